@@ -38,6 +38,7 @@ pub fn builtins() -> &'static [Builtin] {
     static BUILTINS: &[Builtin] = &[
         builtin!("add-headers"),
         builtin!("cast-fields"),
+        builtin!("connect-transforms"),
         builtin!("count-by-window"),
         builtin!("dedupe"),
         builtin!("encrypt-fields"),

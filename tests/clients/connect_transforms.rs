@@ -1,6 +1,8 @@
 //! The first-party plugins beside the transforms of Kafka Connect and Debezium, on the same records.
 //! `broker/docs/plugins/from-connect.md` has the results.
 
+mod classes;
+
 use crate::first_party::{awkward, run, text_or_hex};
 use millrace_tests::paths;
 use millrace_tests::tools::{self, Java};
@@ -15,17 +17,21 @@ fn record(value: Value) -> Value {
     json!({"value": value, "headers": headers, "timestamp": 1_700_000_000_000_i64})
 }
 
+/// Returns the lines that `Transform.java` prints for these tasks.
+fn printed_by_java(java: &Java, tasks: &[Value]) -> Vec<String> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, tasks.iter().map(|task| format!("{task}\n")).collect::<String>()).expect("a file");
+    tools::stdout(java.tool("Transform").arg(file.path())).lines().map(str::to_owned).collect()
+}
+
 /// Returns for each pair and each of its records the results of the transform and of the plugin, as `Transform.java` describes them.
 fn both_results(java: &Java, cases: &[(&Pair, Vec<Value>)]) -> Vec<Vec<(String, String)>> {
-    let mut lines = String::new();
+    let mut tasks = Vec::new();
     for ((transform, name, config), records) in cases {
-        lines += &format!("{}\n", json!({"transform": transform, "records": records}));
-        lines += &format!("{}\n", json!({"records": run(name, config, records)}));
+        tasks.push(json!({"transform": transform, "records": records}));
+        tasks.push(json!({"records": run(name, config, records)}));
     }
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, lines).expect("a file");
-    let printed = tools::stdout(java.tool("Transform").arg(file.path()));
-    let mut printed = printed.lines().map(str::to_owned);
+    let mut printed = printed_by_java(java, &tasks).into_iter();
     let mut next = |count| Vec::from_iter((0..count).map(|_| printed.next().expect("a result")));
     cases.iter().map(|(_, records)| next(records.len()).into_iter().zip(next(records.len())).collect()).collect()
 }

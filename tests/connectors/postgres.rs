@@ -14,6 +14,7 @@ mod session;
 mod sink;
 mod sink_cases;
 mod tls;
+mod tutorials;
 
 use millrace_tests::patience::until;
 use serde_json::{Value, json};

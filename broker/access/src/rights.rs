@@ -133,11 +133,20 @@ pub fn of_settings(settings: &Settings) -> Vec<Right> {
 
 /// Returns the rights on the topics that the config of a connector names. Others are checked when a task meets them.
 pub fn of_named_topics(kind: ConnectorKind, settings: &Settings) -> Vec<Right> {
-    let (ConnectorSettings { topics, dead_letter_topic, .. }, _) = ConnectorSettings::read(kind, settings);
+    let (settings, _) = ConnectorSettings::read(kind, settings);
     let operation = if kind == ConnectorKind::Source { Operation::Write } else { Operation::Read };
-    let names = if let Topics::Named(names) = topics { names } else { Vec::new() };
-    let letters = dead_letter_topic.map(|letters| Right::topic(Operation::Write, &letters).needed_for("dead letters"));
-    names.iter().map(|name| Right::topic(operation, name)).chain(letters).collect()
+    let letters =
+        settings.dead_letter_topic.iter().map(|it| Right::topic(Operation::Write, it).needed_for("dead letters"));
+    named_topics(kind, &settings).iter().map(|name| Right::topic(operation, name)).chain(letters).collect()
+}
+
+/// Returns the topics that a config names, for a source after its routers.
+fn named_topics(kind: ConnectorKind, settings: &ConnectorSettings) -> Vec<String> {
+    match (&settings.topics, kind) {
+        (Topics::Named(names), ConnectorKind::Source) => names.iter().map(|name| settings.route(name)).collect(),
+        (Topics::Named(names), ConnectorKind::Sink) => names.clone(),
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the rights to see what the plugins of a topic have seen: their state, refusals and logs.
@@ -151,7 +160,7 @@ pub fn to_see_plugins(image: &Image, topic: &str) -> Vec<Right> {
 /// Returns the rights to see what a connector has seen: its offsets, errors and logs.
 pub fn to_see_connector(connector: &Connector) -> Vec<Right> {
     let (settings, _) = ConnectorSettings::read(connector.spec.kind, &connector.spec.settings);
-    let named = if let Topics::Named(names) = settings.topics { names } else { Vec::new() };
+    let named = named_topics(connector.spec.kind, &settings);
     let topics = named.iter().chain(&connector.topics);
     let topics = topics.map(|topic| Right::topic(Operation::Read, topic).needed_for("the records of the connector"));
     std::iter::once(Right::new(Operation::Read, Resource::connector(&connector.name))).chain(topics).collect()

@@ -5,12 +5,13 @@ use crate::wasm::kind;
 use crate::{ConnectError, Connectors, class, resolve};
 use millrace_access::{Caller, rights};
 use millrace_config::connector::{
-    CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, check_connector_name, common_fields, find_plugin,
-    may_have_password, take_misplaced_secrets,
+    CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, Translation, check_connector_name, common_fields, find_plugin,
+    has_password_in_url, is_of_creation_group, key_of_java_class, may_have_password, take_misplaced_secrets,
+    unlisted_transforms,
 };
 use millrace_config::secrets::without;
 use millrace_config::units::show_bytes;
-use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, PluginReference, Settings};
+use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, MetadataVersion, PluginReference, Settings};
 use millrace_plugin_host::connector::{Field, FieldProblem, FieldType};
 use millrace_plugin_host::{Interfaces, Kind};
 use millrace_writers::logs::connector_subject;
@@ -90,7 +91,9 @@ impl Connectors {
         let (Described { plugin, kind, fields }, of_plugin) =
             class.describe(&self.plugins, plugin, config.secrets.clone(), usable).await?;
         self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
-        let Resolved { settings, mut secrets, problems: of_node, .. } = config;
+        let Resolved { settings, mut secrets, problems: of_node, translation, .. } = config;
+        let Translation { mut refused, origins } = translation;
+        refused.retain(|refusal| of_node.iter().all(|it| it.field != refusal.field));
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
         let name = stored.get("name").map_or("", String::as_str);
         problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason)));
@@ -99,31 +102,45 @@ impl Connectors {
         let is_here = common.node.is_none_or(|node| node == self.io.cluster.node_id());
         problems.extend(of_node.into_iter().filter(|_| is_here));
         problems.extend(of_plugin);
+        problems.extend(unlisted_transforms(&stored));
         if kind == ConnectorKind::Source
             && class.needs_topic()
             && problems.is_empty()
-            && !["topic", "topic.prefix"].iter().any(|key| stored.contains_key(*key))
+            && !["topic", "topic.prefix"].iter().any(|key| settings.contains_key(*key))
         {
             problems.push(problem("topic", "missing: a source needs topic or topic.prefix, and can write only there"));
         }
         let transforms = self.check_transforms(image, name, (&stored, &common), &mut problems).await;
         let all: Vec<_> = common_fields(kind).into_iter().chain(fields.clone()).collect();
         let is_known = |key: &str| {
-            all.iter().any(|field| field.defines(key)) || kind == ConnectorKind::Source && key == "topic.prefix"
+            all.iter().any(|field| field.defines(key))
+                || kind == ConnectorKind::Source && (key == "topic.prefix" || is_of_creation_group(&stored, key))
         };
+        let unsupported = origins.iter().filter(|(key, _)| settings.contains_key(*key) && !is_known(key));
+        refused.extend(unsupported.map(|(key, origin)| problem(origin, format!("{plugin} has no setting {key}"))));
+        problems.iter_mut().for_each(|it| it.field = origins.get(&it.field).unwrap_or(&it.field).clone());
+        problems.retain(|problem| refused.iter().all(|it| it.field != problem.field));
         let before = image.connector(name).map(|connector| &connector.spec);
         // An unknown key may be a misspelt password, and another plugin may not know the key of one.
         let is_password = |key: &&String| {
-            fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key))
-                || !is_known(key) && stored.get(*key).is_some_and(|text| may_have_password(key, text))
+            let renamed = origins.iter().find(|(_, origin)| origin == key && !is_known(key));
+            let ours = renamed.map_or(*key, |(ours, _)| ours);
+            fields.iter().any(|it| it.kind == FieldType::Password && it.defines(ours))
+                || !is_known(ours) && stored.get(*key).is_some_and(|text| may_have_password(key, text))
+                || stored.get(*key).is_some_and(|text| has_password_in_url(key, text))
                 || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
         };
         secrets.extend(stored.keys().filter(is_password).filter_map(|key| settings.get(key)).cloned());
-        let unknown = stored.keys().filter(|key| !is_known(key)).cloned().collect();
+        let unknown = stored.keys().filter(|key| !is_known(key) && settings.contains_key(*key)).cloned().collect();
         let passwords = stored.keys().filter(is_password).cloned().collect();
+        let too_early = key_of_java_class(&stored).filter(|_| image.version() < MetadataVersion::V10);
+        refused.extend(
+            too_early.map(|key| problem(key, "this class needs metadata version 10; upgrade the cluster first")),
+        );
         problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
         problems.extend(misplaced);
         problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
+        problems.append(&mut refused);
         let owner = before.and_then(|before| before.owner.clone());
         let mut spec =
             ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node, owner };

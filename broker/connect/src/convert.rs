@@ -23,16 +23,24 @@ pub(crate) fn convert(
     bytes: Option<&[u8]>,
 ) -> Result<Option<Cow<'_, [u8]>>, String> {
     match (converter, kind, bytes) {
-        (Converter::Json { envelope }, ConnectorKind::Source, Some(bytes)) => to_json(bytes, envelope).map(Some),
-        (Converter::Json { envelope }, ConnectorKind::Sink, Some(bytes)) => from_json(bytes, envelope),
+        (Converter::Json { envelope, scalars }, ConnectorKind::Source, Some(bytes)) => {
+            to_json(bytes, envelope, scalars).map(Some)
+        }
+        (Converter::Json { envelope, .. }, ConnectorKind::Sink, Some(bytes)) => from_json(bytes, envelope),
         _ => Ok(bytes.map(Cow::Borrowed)),
     }
 }
 
-/// A JSON object or array remains as it is. All other text becomes a JSON string.
-fn to_json(bytes: &[u8], envelope: bool) -> Result<Cow<'_, [u8]>, String> {
+/// Returns true for the tombstone that `JsonConverter` writes if it knows the schema of the value.
+pub(crate) fn is_null_with_schema(value: &[u8]) -> bool {
+    value.ends_with(b"null}") && from_json(value, true).is_ok_and(|payload| payload.is_none())
+}
+
+/// A JSON object or array remains as it is, and with `scalars` any other JSON. All other text becomes a JSON string.
+fn to_json(bytes: &[u8], envelope: bool, scalars: bool) -> Result<Cow<'_, [u8]>, String> {
     let text = str::from_utf8(bytes).map_err(|_| "it is not text in UTF-8")?;
-    let is_structured = text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<&RawValue>(text).is_ok();
+    let is_structured =
+        (scalars || text.trim_start().starts_with(['{', '['])) && serde_json::from_str::<&RawValue>(text).is_ok();
     let (schema, payload) = match is_structured {
         true => ("null", Cow::Borrowed(bytes)),
         false => {
@@ -69,7 +77,7 @@ mod tests {
     use super::*;
 
     fn converted(kind: ConnectorKind, envelope: bool, text: &str) -> Result<Option<String>, String> {
-        let converted = convert(Converter::Json { envelope }, kind, Some(text.as_bytes()))?;
+        let converted = convert(Converter::Json { envelope, scalars: false }, kind, Some(text.as_bytes()))?;
         Ok(converted.map(|bytes| String::from_utf8(bytes.into_owned()).unwrap()))
     }
 

@@ -72,6 +72,10 @@ pub enum TaskError {
     UnknownOutput,
     #[error("the view {view} stands at offset {offset}; `millrace plugin refusals {view}` shows why")]
     ViewHalted { view: String, offset: Offset },
+    #[error(
+        "the predicate of a RegexRouter holds for only some parts of a record; put the router before the transform that splits it"
+    )]
+    DividedRecord,
     #[error("the connector {0} was deleted")]
     ConnectorDeleted(String),
     #[error("the setting {field} of {connector} cannot be used on this node")]

@@ -2,6 +2,7 @@
 
 use crate::TaskError;
 use crate::owner::Owner;
+use crate::topics::check_routed;
 use crate::worker::{Worker, retried, retries};
 use millrace_access::{Denied, KeptDecision, Operation};
 use millrace_client::{
@@ -9,7 +10,7 @@ use millrace_client::{
     PartitionRef, PendingOffsets,
 };
 use millrace_config::connector::{ConnectorSettings, Topics};
-use millrace_metadata::Image;
+use millrace_metadata::{Image, Topic};
 use millrace_model::{NodeId, Offset, PartitionId, TopicPartition, partition_of_key};
 use millrace_plugin_host::connector::{Failure, Position, TaskSetup};
 use millrace_protocol::ErrorCode;
@@ -38,6 +39,8 @@ pub(crate) struct Assigned {
     pub topic: Arc<str>,
     /// The topic from which the records come, if this is a partition of an inbox.
     pub inbox_of: Option<Arc<str>>,
+    /// The name that the routers give to the topic of the records, if the sink knows it by that.
+    routed: Option<Arc<str>>,
     /// The offset of the next record for the sink.
     pub next: Offset,
     /// The offset before which the target has all records, as of the last flush.
@@ -53,13 +56,16 @@ pub(crate) struct Assigned {
 }
 
 impl Assigned {
+    /// Returns the topic to which the records were written.
+    pub fn origin(&self) -> &Arc<str> {
+        self.inbox_of.as_ref().unwrap_or(&self.topic)
+    }
+
     /// Returns the topic and the partition that the sink knows it by. The records of an inbox are those of their topic, in a partition with a
     /// negative number. A target that stores its position would take a record with an old offset for one that it has, or go back to that offset.
     pub fn for_sink(&self, at: TopicPartition) -> (Arc<str>, i32) {
-        match &self.inbox_of {
-            Some(source) => (Arc::clone(source), -1 - at.partition.get()),
-            None => (Arc::clone(&self.topic), at.partition.get()),
-        }
+        let partition = if self.inbox_of.is_some() { -1 - at.partition.get() } else { at.partition.get() };
+        (Arc::clone(self.routed.as_ref().unwrap_or(self.origin())), partition)
     }
 }
 
@@ -120,18 +126,22 @@ pub(crate) fn is_of_task(topic: &str, partition: PartitionId, (task, tasks): (u3
 /// The name of a topic, and that of its source if it is an inbox.
 type Names = (Arc<str>, Option<Arc<str>>);
 
-/// Returns the partitions of a task. That of an inbox belongs to the task that has the partition of its source.
-fn share_of(image: &Image, feed: &Feed) -> BTreeMap<TopicPartition, Names> {
-    let (Feed { owner, connector, topics, group, .. }, task) = (feed, feed.share);
-    let wanted: Vec<_> = match topics {
+/// Returns the topics of all tasks.
+fn topics_of<'a>(image: &'a Image, Feed { owner, connector, topics, .. }: &Feed) -> Vec<&'a Arc<Topic>> {
+    match topics {
         Topics::Named(names) => names.iter().filter_map(|name| image.topic(name)).collect(),
         _ => image
             .topics()
             .filter(|topic| topics.contains(&topic.name) && owner.sees(image, connector, &topic.name))
             .collect(),
-    };
+    }
+}
+
+/// Returns the partitions of a task. That of an inbox belongs to the task that has the partition of its source.
+fn share_of(image: &Image, feed: &Feed) -> BTreeMap<TopicPartition, Names> {
+    let (group, task) = (&feed.group, feed.share);
     let mut share = BTreeMap::new();
-    for topic in wanted {
+    for topic in topics_of(image, feed) {
         let name = Arc::<str>::from(topic.name.as_str());
         let inbox =
             image.topic(&inbox::name(&name, group)).map(|it| (it, (it.name.as_str().into(), Some(Arc::clone(&name)))));
@@ -193,8 +203,7 @@ impl Feed {
         }
         let image = self.io.cluster.image();
         let decide = || {
-            let topics: BTreeSet<_> =
-                self.partitions.values().map(|it| it.inbox_of.as_ref().unwrap_or(&it.topic)).collect();
+            let topics: BTreeSet<_> = self.partitions.values().map(Assigned::origin).collect();
             topics.into_iter().try_for_each(|topic| self.owner.check_topic(&image, &[Operation::Read], topic))
         };
         self.owner.check_config().and_then(|()| self.may_read.get(&image, decide))
@@ -219,11 +228,44 @@ impl Feed {
                 None => boundary(&self.io, at, OffsetSpec::LogStart).await?,
             };
             let (saved, is_tentative) = found.map_or((-1, true), |it| (it.offset, it.metadata.starts_with(TENTATIVE)));
-            let assigned =
-                Assigned { topic, inbox_of, next, durable: saved, saved, is_tentative, is_at_end: false, error: None };
+            let assigned = Assigned {
+                topic,
+                inbox_of,
+                routed: None,
+                next,
+                durable: saved,
+                saved,
+                is_tentative,
+                is_at_end: false,
+                error: None,
+            };
             self.ids.insert(assigned.for_sink(at), at);
             self.partitions.insert(at, assigned);
         }
+        Ok(())
+    }
+
+    /// Returns the topics of the task to which the routers give other names, with these names.
+    pub fn aliases(&self, settings: &ConnectorSettings) -> Result<BTreeMap<Arc<str>, String>, Failure> {
+        let topics = BTreeSet::from_iter(self.partitions.values().map(Assigned::origin));
+        let routed = topics.into_iter().map(|topic| (Arc::clone(topic), settings.route(topic)));
+        routed.filter(|(topic, alias)| **topic != *alias).map(|it| check_routed(&it.1).map(|()| it)).collect()
+    }
+
+    /// Makes the sink know its topics by their aliases. Fails if two would have one name, because the sink would mix up their offsets.
+    pub fn rename(&mut self, settings: &ConnectorSettings) -> Result<(), Failure> {
+        let (image, mut by_alias) = (self.io.cluster.image(), BTreeMap::new());
+        for topic in topics_of(&image, self).into_iter().map(|topic| &topic.name) {
+            if let Some(other) = by_alias.insert(settings.route(topic), topic).filter(|other| *other != topic) {
+                return Err(Failure::fatal(format!(
+                    "RegexRouter gives {other} and {topic} the same name, and this sink could not tell their offsets apart; \
+                     use one connector for each, or give them different names"
+                )));
+            }
+        }
+        let aliases = self.aliases(settings)?;
+        self.partitions.values_mut().for_each(|it| it.routed = aliases.get(it.origin()).map(|it| it.as_str().into()));
+        self.ids = self.partitions.iter().map(|(at, assigned)| (assigned.for_sink(*at), *at)).collect();
         Ok(())
     }
 

@@ -25,6 +25,7 @@ mod ledger;
 mod mirror;
 mod offsets;
 mod owner;
+mod places;
 mod redrive;
 mod sink;
 mod source;
@@ -36,7 +37,7 @@ mod worker;
 pub use check::{Checked, Described};
 pub use error::{ConnectError, TaskError};
 pub use mirror::MirrorError;
-pub use redrive::{SinkProgress, is_sink_of};
+pub use redrive::{SinkProgress, is_sink_of, routed_topic};
 
 use futures::future::BoxFuture;
 use millrace_config::connector::Resolved;

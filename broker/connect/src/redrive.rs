@@ -1,6 +1,7 @@
 //! What a redrive needs to know of connectors.
 
 use crate::feed::is_saved_by_task;
+use crate::places::Places;
 use crate::transforms::{Rows, Transforms};
 use crate::{Connectors, TaskError, resolve};
 use millrace_client::GroupOffset;
@@ -28,6 +29,11 @@ pub fn is_sink_of(connector: &Connector, topic: &str) -> bool {
     spec.kind == ConnectorKind::Sink && ConnectorSettings::read(spec.kind, &spec.settings).0.topics.contains(topic)
 }
 
+/// Returns the topic in which a source stores the records that its plugin has polled for a topic.
+pub fn routed_topic(source: &Connector, polled: &str) -> String {
+    ConnectorSettings::read(source.spec.kind, &source.spec.settings).0.route(polled)
+}
+
 impl SinkProgress {
     /// Compares the saved position of a sink with the offset of a record.
     pub fn of(sink: &Connector, saved: Option<&GroupOffset>, record: Offset) -> Self {
@@ -42,10 +48,11 @@ impl SinkProgress {
 
 impl Connectors {
     /// Runs numbered records through the transforms and converters of a source. Adds the numbers of those that are
-    /// refused to `refused`.
+    /// refused to `refused`. The records were polled for the topic `polled`, and can be stored only in `topic`.
     pub async fn transform(
         &self,
         name: &str,
+        [polled, topic]: [&str; 2],
         records: Vec<(usize, OwnedRecord)>,
         refused: &mut BTreeMap<usize, String>,
     ) -> Result<Vec<(usize, OwnedRecord)>, TaskError> {
@@ -64,10 +71,15 @@ impl Connectors {
             let mut batch = BatchBuilder::new();
             rest.iter().try_for_each(|(_, record)| record.lend(|record| record.append_to(&mut batch)))?;
             let rows = Rows::new(Some(batch.build()?), (0..rest.len()).collect());
-            let (rows, effects) = transforms.apply(rows).await?;
+            let mut places = Places::polled(rest.iter().map(|_| polled));
+            let (rows, effects) = transforms.apply(rows, &mut places).await?;
             let number = |source: usize| rest.get(source).map(|(number, _)| *number);
             let reason = |reason| format!("the source {name} refuses the record: {reason}");
             refused.extend(effects.refused.into_iter().filter_map(|it| Some((number(it.source)?, reason(it.reason)))));
+            let elsewhere = rows.sources.iter().filter(|source| places.topic(**source) != Some(topic));
+            let routed =
+                || reason(format!("a router sends it to another topic than {topic}; produce it there yourself"));
+            refused.extend(elsewhere.filter_map(|source| Some((number(*source)?, routed()))));
             results.extend(rows.iter().filter_map(|(source, record)| Some((number(source)?, OwnedRecord::of(record)))));
             rest = effects.rest.and_then(|from| rest.get(from..)).unwrap_or_default();
         }

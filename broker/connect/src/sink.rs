@@ -2,9 +2,10 @@
 
 use crate::feed::{Assigned, Feed, Fetched, Missing};
 use crate::ledger::{Fate, Ledger};
+use crate::places::Places;
 use crate::topics::{self, Refused};
 use crate::transforms::{Effects, Rows, Transforms};
-use crate::wasm::Attempt;
+use crate::wasm::{ALIASES, Attempt};
 use crate::worker::{FIRST_PAUSE, Worker, retries};
 use millrace_client::{GroupOffset, Producer};
 use millrace_config::connector::ConnectorSettings;
@@ -34,9 +35,10 @@ const MOST_WAITING: usize = 16;
 
 /// Fetched records of a partition on their way to the sink.
 struct Delivery {
-    /// The topic and the partition as the sink knows them.
+    /// The topic to which the records were written.
     topic: Arc<str>,
-    partition: i32,
+    /// The topic and the partition as the sink knows them.
+    known_as: (Arc<str>, i32),
     /// The offsets that the records have in their topic, if they were fetched from the inbox.
     origins: Option<Vec<Offset>>,
     /// The records as they were fetched, their offsets, and the offset after them.
@@ -76,8 +78,15 @@ struct SinkTask<'a> {
 
 /// Runs a task until it must stop, or must be opened again because it has other partitions.
 pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
-    let Attempt { instance, setup, settings, transforms } = attempt;
-    let (producer, feed) = (worker.claim().await?, Feed::open(worker, &settings, &setup).await?);
+    let Attempt { instance, mut setup, settings, transforms, takes_aliases } = attempt;
+    let producer = worker.claim().await?;
+    let mut feed = Feed::open(worker, &settings, &setup).await?;
+    match takes_aliases {
+        true => setup
+            .config
+            .extend(feed.aliases(&settings)?.into_iter().map(|(topic, alias)| (format!("{ALIASES}{topic}"), alias))),
+        false => feed.rename(&settings)?,
+    }
     let mut task =
         SinkTask { worker, instance, settings, transforms, producer, feed, waiting: BTreeMap::new(), buffers: false };
     task.open(setup).await?;
@@ -143,7 +152,8 @@ impl SinkTask<'_> {
             self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
         // A fetch may have waited since before a right was revoked.
         let Some(assigned) = assigned.filter(|_| self.feed.check_rights().is_ok()) else { return Ok(()) };
-        let ((topic, partition), name, from) = (assigned.for_sink(at), Arc::clone(&assigned.topic), assigned.next);
+        let (known_as, name, from) = (assigned.for_sink(at), Arc::clone(&assigned.topic), assigned.next);
+        let topic = Arc::clone(assigned.origin());
         let (chunk, origins) = match assigned.inbox_of {
             Some(_) => inbox::restore(chunk, |_, _| true).map(|(chunk, origins)| (chunk, Some(origins)))?,
             None => (chunk, None),
@@ -158,7 +168,12 @@ impl SinkTask<'_> {
             self.worker.propose(ConnectorChange::UseTopics([topic.to_string()].into())).await?;
         }
         let fetched = Rows::new(records, (0..offsets.len()).collect());
-        let (mut rows, Effects { refused, rest, balances }) = self.transforms.apply(fetched.clone()).await?;
+        let mut places = match self.transforms.uses_topics() {
+            true => Places::fetched(&topic, at.partition, origins.as_ref().unwrap_or(&offsets)),
+            false => Places::default(),
+        };
+        let (mut rows, Effects { refused, rest, balances }) =
+            self.transforms.apply(fetched.clone(), &mut places).await?;
         // The next fetch begins with the rest.
         if let Some(rest) = rest {
             next = offsets.get(rest).copied().unwrap_or(next);
@@ -174,7 +189,7 @@ impl SinkTask<'_> {
         let (skipped, waited) = (BTreeSet::new(), None);
         let delivery = Delivery {
             topic,
-            partition,
+            known_as,
             origins,
             fetched,
             offsets,
@@ -254,7 +269,7 @@ impl SinkTask<'_> {
 
     /// Passes the open records to the sink, as far as they fit its memory. Returns those that it wants again, and those that it did not get.
     async fn put(&mut self, delivery: &mut Delivery) -> Result<Vec<Unconfirmed>, Failure> {
-        let Delivery { topic, partition, offsets, rows, refused, .. } = delivery;
+        let Delivery { known_as, offsets, rows, refused, .. } = delivery;
         let most = usize::try_from(self.settings.limits.memory / SHARE_OF_MEMORY).unwrap_or(usize::MAX);
         let records = first_records(rows, most)?;
         let count = records.len();
@@ -264,7 +279,7 @@ impl SinkTask<'_> {
         let sources = rows.sources.iter().take(count);
         let of_rows = sources.filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
         self.buffers = true;
-        let unconfirmed = self.instance.put((Arc::clone(topic), *partition), of_rows, records).await?;
+        let unconfirmed = self.instance.put(known_as.clone(), of_rows, records).await?;
         let (metrics, confirmed) = (&self.worker.metrics, count.saturating_sub(unconfirmed.len()));
         let (rejected, mut again): (Vec<_>, Vec<_>) =
             unconfirmed.into_iter().partition(|it| it.outcome == Outcome::Rejected);

@@ -3,6 +3,7 @@
 use crate::TaskError;
 use crate::ledger::{RoundBalance, TransformBalances};
 use crate::offsets::{self, Changes, SavedOffsets};
+use crate::places::Places;
 use crate::topics::{self, Refused};
 use crate::transforms::{Effects, Rows, Transforms};
 use crate::wasm::Attempt;
@@ -188,7 +189,7 @@ impl WaitingInput {
 
 /// Runs a task until it must stop, or must be opened again.
 pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
-    let Attempt { mut instance, setup, settings, transforms } = attempt;
+    let Attempt { mut instance, setup, settings, transforms, .. } = attempt;
     let producer = worker.claim().await?;
     let saved = SavedOffsets::read(&worker.io, &worker.connector.name).await?;
     let is_saved = |(partition, offset): (&String, &Option<String>)| saved.entries.get(partition) == offset.as_ref();
@@ -302,8 +303,13 @@ impl SourceTask<'_> {
         from: usize,
         written: &mut Written,
     ) -> Result<(Vec<OutputBatch>, Effects), StoreError> {
-        let outputs = self.outputs(round).await?;
-        let (io, codec, round) = (&self.worker.io, self.settings.codec, Arc::clone(round));
+        let polled: BTreeSet<_> = round.polls.iter().flat_map(|polled| &polled.topics).map(String::as_str).collect();
+        self.check_polled(&polled)?;
+        let mut places = match self.transforms.uses_topics() {
+            true => Places::polled(round.records().map(|(topic, ..)| topic)),
+            false => Places::default(),
+        };
+        let (io, codec, round) = (Arc::clone(&self.worker.io), self.settings.codec, Arc::clone(round));
         let rejected = written.skipped.clone();
         let (mut transformed, mut effects) = (None, Effects::default());
         if !self.transforms.is_empty() {
@@ -312,19 +318,25 @@ impl SourceTask<'_> {
             let collect =
                 move || Rows::collect(all.records().map(|it| it.2).enumerate().filter(|(at, _)| is_open(*at)));
             let rows;
-            (rows, effects) = self.transforms.apply(io.compute(collect).await??).await?;
+            (rows, effects) = self.transforms.apply(io.compute(collect).await??, &mut places).await?;
             written.transformed(from..effects.rest.unwrap_or(round.records), &rows);
             transformed = Some(rows);
         }
+        let outputs = match transformed.as_ref().filter(|_| self.transforms.uses_topics()) {
+            Some(rows) => self.outputs(rows.sources.iter().filter_map(|at| places.topic(*at)).collect()).await?,
+            None => self.outputs(polled).await?,
+        };
         // Records without a key stay in order in one partition, which is not the same for all connectors.
         let first = partition_of_key(self.worker.connector.name.as_bytes(), 1 << 20);
         let home = PartitionId::new(first + self.worker.id.task.unwrap_or(0).cast_signed());
         let distribute = move || {
             let (mut batches, mut changed) = (Batches::new(codec), transformed.iter().flat_map(Rows::iter).peekable());
             for (at, (topic, partition, record)) in round.records().enumerate() {
-                let output = outputs.get(topic).ok_or(TaskError::UnknownOutput)?;
-                let mut append =
-                    |record| batches.append(output, (home, partition), record, at.try_into().unwrap_or(i32::MAX));
+                let mut append = |record| {
+                    let output = outputs.get(places.topic(at).unwrap_or(topic)).ok_or(TaskError::UnknownOutput)?;
+                    let appended = batches.append(output, (home, partition), record, at.try_into().unwrap_or(i32::MAX));
+                    appended.map_err(TaskError::from)
+                };
                 if transformed.is_none() && !rejected.contains(&at) {
                     append(record)?;
                 }
@@ -337,26 +349,37 @@ impl SourceTask<'_> {
         Ok((io.compute(distribute).await??, effects))
     }
 
-    /// Returns the topics of a round. Checks that the source may write to them, and creates the missing ones.
-    async fn outputs(&mut self, round: &Round) -> Result<Arc<BTreeMap<String, Output>>, Failure> {
+    /// Checks that the plugin has named only topics that its config allows.
+    fn check_polled(&self, names: &BTreeSet<&str>) -> Result<(), Failure> {
+        let granted = &self.settings.topics;
+        let Some(name) = names.iter().find(|name| !granted.contains(name) || check_topic_name(name).is_err()) else {
+            return Ok(());
+        };
+        let key = match granted {
+            Topics::Prefix(_) => "a valid name that begins with topic.prefix",
+            _ => "the setting topic",
+        };
+        let name = format!("{name:.250}");
+        Err(Failure::fatal(format!("the source may not write to {name:?}, which is not {key}")))
+    }
+
+    /// Returns the topics with these names. Checks that the owner may write to them, and creates the missing ones.
+    async fn outputs(&mut self, mut names: BTreeSet<&str>) -> Result<Arc<BTreeMap<String, Output>>, Failure> {
         let image = self.worker.io.cluster.image();
         if self.outputs.0 != image.index() {
             self.outputs = (image.index(), Arc::default());
         }
-        let used = round.polls.iter().flat_map(|polled| &polled.topics);
-        let names: BTreeSet<_> = used.filter(|it| !self.outputs.1.contains_key(*it)).collect();
-        let granted = &self.settings.topics;
-        if let Some(name) = names.iter().find(|name| !granted.contains(name) || check_topic_name(name).is_err()) {
-            let key = match granted {
-                Topics::Prefix(_) => "a valid name that begins with topic.prefix",
-                _ => "the setting topic",
-            };
-            let name = format!("{name:.250}");
-            return Err(Failure::fatal(format!("the source may not write to {name:?}, which is not {key}")));
+        names.retain(|name| !self.outputs.1.contains_key(*name));
+        if self.transforms.uses_topics() {
+            names.iter().try_for_each(|name| topics::check_routed(name))?;
         }
         let known = image.connector(&self.worker.connector.name).map(|connector| &connector.topics);
-        let new: BTreeSet<_> =
-            names.iter().copied().filter(|name| known.is_none_or(|it| !it.contains(*name))).cloned().collect();
+        let new: BTreeSet<_> = names
+            .iter()
+            .copied()
+            .filter(|name| known.is_none_or(|it| !it.contains(*name)))
+            .map(str::to_owned)
+            .collect();
         if new.len() > MOST_CONNECTOR_TOPICS {
             return Err(Failure::fatal(format!("a connector can use at most {MOST_CONNECTOR_TOPICS} topics")));
         }
@@ -364,8 +387,8 @@ impl SourceTask<'_> {
             self.worker.propose(ConnectorChange::UseTopics(new)).await?;
         }
         for name in names {
-            let output = topics::permitted_output(self.worker, name, &self.settings.creation).await?;
-            Arc::make_mut(&mut self.outputs.1).insert(name.clone(), output);
+            let output = topics::permitted_output(self.worker, name, self.settings.creation_of(name)).await?;
+            Arc::make_mut(&mut self.outputs.1).insert(name.to_owned(), output);
         }
         Ok(Arc::clone(&self.outputs.1))
     }

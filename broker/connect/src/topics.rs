@@ -7,7 +7,7 @@ use millrace_client::OffsetSpec;
 use millrace_cluster::ProposeError;
 use millrace_config::connector::{ConnectorSettings, TopicCreation};
 use millrace_config::kafka_keys::BrokerSettings;
-use millrace_metadata::{ApplyError, Command, NewTopic, Response};
+use millrace_metadata::{ApplyError, Command, NewTopic, Response, check_topic_name};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId};
@@ -20,6 +20,17 @@ use serde_json::Value;
 /// A dead letter that is too large has this header with the size of the value, and only the first bytes of key and value.
 const TRUNCATED: &str = "__connect.errors.truncated";
 const KEPT: usize = 1024;
+
+/// Fails unless a name that a router has made is that of an ordinary topic.
+pub(crate) fn check_routed(name: &str) -> Result<(), Failure> {
+    if check_topic_name(name).is_ok() && !name.starts_with("__") {
+        return Ok(());
+    }
+    let name = format!("{name:.250}");
+    Err(Failure::fatal(format!(
+        "RegexRouter has made the name {name:?}, which is invalid or begins with __; correct its replacement"
+    )))
+}
 
 /// Like [`output`], for the records of a connector. Fails unless its owner may write to the topic, and create it if it is missing.
 pub(crate) async fn permitted_output(worker: &Worker, name: &str, creation: &TopicCreation) -> Result<Output, Failure> {

@@ -1,11 +1,12 @@
 //! The transforms and converters of a connector. A source converts after its transforms, and a sink before them.
 
 use crate::TaskError;
-use crate::convert::convert;
+use crate::convert::{convert, is_null_with_schema};
 use crate::ledger::TransformBalances;
+use crate::places::Places;
 use crate::topics::Refused;
 use bytes::Bytes;
-use millrace_config::connector::{ConnectorSettings, Converter, Step};
+use millrace_config::connector::{Action, ConnectorSettings, Converter, Predicate, Step, Transform};
 use millrace_metadata::{
     Attachment, ConnectorKind, ConnectorSpec, FaultPolicy, Grants, Limits, PluginReference, Stage,
 };
@@ -18,7 +19,7 @@ use millrace_plugins::{Plugins, Stores, TopicStage};
 use millrace_writers::TopicIo;
 use millrace_writers::logs::connector_subject;
 use millrace_writers::output::NewRecord;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The limits of a transform. No client waits for it, and it gets records as large as those of the connector.
@@ -89,8 +90,13 @@ pub(crate) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
     }
 }
 
-/// A transform, its predicate with the answer for which the transform applies, and its stage in dead letters if it is a converter.
-type Link = (Arc<TopicStage>, Option<(Arc<TopicStage>, bool)>, Option<&'static str>);
+/// The plugin of a transform, a predicate or a converter.
+struct Started {
+    stage: Arc<TopicStage>,
+    /// Its stage in dead letters if it is a converter.
+    refuses_at: Option<&'static str>,
+    reads_place: bool,
+}
 
 /// Kafka Connect's name for the stage at which a transform refuses a record.
 const TRANSFORMATION: &str = "TRANSFORMATION";
@@ -111,7 +117,9 @@ pub(crate) struct Transforms {
     subject: Arc<str>,
     kind: ConnectorKind,
     converters: [Converter; 2],
-    chain: Vec<Link>,
+    converts_first: bool,
+    chain: Vec<Transform<Started>>,
+    uses_topics: bool,
     has_dead_letters: bool,
 }
 
@@ -128,20 +136,18 @@ impl Transforms {
             let attachment = attachment(spec.transforms.get(&step.key)?, step);
             let stage = plugins.lone_stage(&subject, &attachment, &earlier);
             earlier.push(attachment);
-            Some(stage)
+            Some(Started { stage, refuses_at: step.converter_stage(), reads_place: step.reads_place })
         };
         // A config is stored only with a plugin for each step.
-        let chain = settings.transforms.iter().filter_map(|transform| {
-            let predicate = transform.predicate.as_ref().and_then(&mut stage).map(|it| (it, !transform.negate));
-            Some((stage(&transform.step)?, predicate, transform.step.converter_stage()))
-        });
-        let chain = chain.collect();
+        let chain = settings.transforms.iter().filter_map(|transform| transform.started(&mut stage)).collect();
         Self {
             io: Arc::clone(io),
             subject: subject.into(),
             kind: spec.kind,
             converters: settings.converters,
+            converts_first: settings.converts_first,
             chain,
+            uses_topics: settings.transforms.iter().any(Transform::uses_topic),
             has_dead_letters: settings.dead_letter_topic.is_some(),
         }
     }
@@ -151,17 +157,23 @@ impl Transforms {
         self.chain.is_empty() && self.converters == [Converter::Bytes; 2]
     }
 
+    /// Returns true if the transforms need the [`Places`] of the records.
+    pub const fn uses_topics(&self) -> bool {
+        self.uses_topics
+    }
+
     /// Returns the records after all transforms and converters. The caller must pass [`Effects::rest`] again. The first record is never part of it.
-    pub async fn apply(&self, mut rows: Rows) -> Result<(Rows, Effects), TaskError> {
+    pub async fn apply(&self, mut rows: Rows, places: &mut Places) -> Result<(Rows, Effects), TaskError> {
         let mut effects = Effects::default();
-        if self.kind == ConnectorKind::Sink {
+        if self.converts_first {
             rows = self.convert(rows, &mut effects.refused).await?;
         }
         for link in &self.chain {
             let mut of_link = Effects::default();
-            let changed = self.run_link(link, rows.numbered(), &mut of_link).await?;
+            let changed = self.run_link(link, &rows, places, &mut of_link).await?;
             let source = |at: usize| rows.sources.get(at).copied().unwrap_or_default();
-            let of_rows = |it: Refused| Refused { source: source(it.source), stage: link.2.unwrap_or(it.stage), ..it };
+            let stage = if let Action::Plugin(plugin) = &link.action { plugin.refuses_at } else { None };
+            let of_rows = |it: Refused| Refused { source: source(it.source), stage: stage.unwrap_or(it.stage), ..it };
             effects.refused.extend(of_link.refused.into_iter().map(of_rows));
             effects.balances.append(&mut of_link.balances);
             let (first, rest) = (source(0), of_link.rest.map(source));
@@ -177,28 +189,80 @@ impl Transforms {
             effects.refused.retain(|it| it.source < rest);
             effects.rest = Some(rest);
         }
-        if self.kind == ConnectorKind::Source {
+        if !self.converts_first {
             rows = self.convert(rows, &mut effects.refused).await?;
         }
         Ok((rows, effects))
     }
 
+    /// Runs one transform. The sources of its results and of its effects are positions in `input`.
     async fn run_link(
         &self,
-        (transform, predicate, _): &Link,
-        rows: Rows,
+        Transform { action, predicate, negate }: &Transform<Started>,
+        input: &Rows,
+        places: &mut Places,
         effects: &mut Effects,
     ) -> Result<Rows, TaskError> {
-        let Some((predicate, wanted)) = predicate else { return self.run(transform, rows, effects).await };
-        let kept: BTreeSet<_> = self.run(predicate, rows.clone(), effects).await?.sources.into_iter().collect();
+        let rows = input.numbered();
+        let Some(predicate) = predicate else { return self.act(action, rows, input, places, effects).await };
+        let matching = self.matching(predicate, input, places, effects).await?;
         let (failed, end) = (BTreeSet::from_iter(effects.refused.iter().map(|it| it.source)), effects.rest);
         let applies = |at: usize| {
-            (!failed.contains(&at) && end.is_none_or(|end| at < end)).then(|| kept.contains(&at) == *wanted)
+            (!failed.contains(&at) && end.is_none_or(|end| at < end)).then(|| matching.contains(&at) != *negate)
         };
-        let changed = self.run(transform, rows.select(|at| applies(at) == Some(true))?, effects).await?;
+        let changed = self.act(action, rows.select(|at| applies(at) == Some(true))?, input, places, effects).await?;
         let mut all: Vec<_> = rows.iter().filter(|(at, _)| applies(*at) == Some(false)).chain(changed.iter()).collect();
         all.sort_by_key(|(source, _)| *source);
         Rows::collect(all.into_iter())
+    }
+
+    /// Returns the positions of the records for which a predicate holds.
+    async fn matching(
+        &self,
+        predicate: &Predicate<Started>,
+        input: &Rows,
+        places: &Places,
+        effects: &mut Effects,
+    ) -> Result<BTreeSet<usize>, TaskError> {
+        if let Predicate::Plugin(filter) = predicate {
+            return Ok(self.run(&filter.stage, input.numbered(), effects).await?.sources.into_iter().collect());
+        }
+        let mut by_topic = BTreeMap::new();
+        let mut holds = |source, record: NewRecord<'_>| match predicate {
+            Predicate::Topic(pattern) => {
+                places.topic(source).is_some_and(|it| *by_topic.entry(it).or_insert_with(|| pattern.is_match(it)))
+            }
+            Predicate::Header(name) => record.headers.to_pairs().iter().any(|(key, _)| *key == name.as_bytes()),
+            Predicate::Tombstone | Predicate::Plugin(_) => record.value.is_none_or(is_null_with_schema),
+        };
+        Ok(input.iter().enumerate().filter(|(_, (source, record))| holds(*source, *record)).map(|(at, _)| at).collect())
+    }
+
+    /// Applies a transform to some rows, whose sources are positions in `input`.
+    async fn act(
+        &self,
+        action: &Action<Started>,
+        rows: Rows,
+        input: &Rows,
+        places: &mut Places,
+        effects: &mut Effects,
+    ) -> Result<Rows, TaskError> {
+        match action {
+            Action::Plugin(Started { stage, reads_place: false, .. }) => self.run(stage, rows, effects).await,
+            Action::Plugin(Started { stage, .. }) => {
+                Places::detach(&self.run(stage, places.attach(&rows, &input.sources)?, effects).await?)
+            }
+            Action::Drop => Ok(Rows::default()),
+            Action::Route(router) => {
+                let sources = BTreeSet::from_iter(rows.sources.iter().filter_map(|at| input.sources.get(*at)).copied());
+                // All results of a record have one topic.
+                if input.sources.iter().filter(|source| sources.contains(source)).count() > rows.sources.len() {
+                    return Err(TaskError::DividedRecord);
+                }
+                places.route(router, &sources);
+                Ok(rows)
+            }
+        }
     }
 
     async fn run(&self, stage: &TopicStage, rows: Rows, effects: &mut Effects) -> Result<Rows, TaskError> {

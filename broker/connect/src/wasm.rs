@@ -26,12 +26,18 @@ const MOST_FIELDS: usize = 1000;
 /// The most bytes of the settings of all tasks of a connector, which are part of the metadata.
 const TASK_SETTINGS: usize = 256 << 10;
 
+/// A sink that defines the settings with this prefix gets its topics under their own names, and there the names that the routers give them. So
+/// it can keep the positions of several topics that have one target.
+pub(crate) const ALIASES: &str = "topic.alias.";
+
 /// What a task needs for one attempt.
 pub(crate) struct Attempt {
     pub instance: ConnectorInstance,
     pub setup: TaskSetup,
     pub settings: Arc<ConnectorSettings>,
     pub transforms: Transforms,
+    /// Whether the plugin defines the settings [`ALIASES`].
+    pub takes_aliases: bool,
 }
 
 pub(crate) const fn kind(direction: Direction) -> ConnectorKind {
@@ -69,7 +75,7 @@ impl ConnectorClass for WasmConnector {
 
     fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
         Box::pin(async move {
-            let (mut instance, config, ConnectorSettings { most_tasks, .. }) = start_with_grants(worker).await?;
+            let (mut instance, config, ConnectorSettings { most_tasks, .. }, _) = start_with_grants(worker).await?;
             let tasks = instance.split(config, most_tasks).await?;
             let count = tasks.len();
             if !(1..=most_tasks as usize).contains(&count) {
@@ -84,13 +90,13 @@ impl ConnectorClass for WasmConnector {
 
     fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let (instance, mut config, settings) = start_with_grants(worker).await?;
+            let (instance, mut config, settings, takes_aliases) = start_with_grants(worker).await?;
             let Connector { name, spec, tasks, .. } = &*worker.connector;
             config.extend(tasks.get(index as usize).into_iter().flat_map(|task| task.settings.clone()));
             let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
             let setup = TaskSetup { connector: name.clone(), index, count, config };
             let transforms = Transforms::new(&worker.io, &worker.plugins, name, spec, &settings);
-            let attempt = Attempt { instance, setup, settings: Arc::new(settings), transforms };
+            let attempt = Attempt { instance, setup, settings: Arc::new(settings), transforms, takes_aliases };
             match spec.kind {
                 ConnectorKind::Source => source::run(worker, attempt).await,
                 ConnectorKind::Sink => sink::run(worker, attempt).await,
@@ -118,16 +124,17 @@ async fn start_without_grants(
     Ok((Described { plugin, kind, fields }, instance))
 }
 
-/// Starts an instance with the grants and secrets of the config. Also returns the settings for it and for the broker.
+/// Starts an instance with the grants and secrets of the config. Also returns the settings for it and for the broker, and whether it
+/// takes aliases.
 async fn start_with_grants(
     worker: &Worker,
-) -> Result<(ConnectorInstance, Vec<(String, String)>, ConnectorSettings), Failure> {
+) -> Result<(ConnectorInstance, Vec<(String, String)>, ConnectorSettings, bool), Failure> {
     let spec = &worker.connector.spec;
     let (Resolved { settings, mut secrets, grants, .. }, common) = worker.config().await?;
     secrets.extend(spec.passwords.iter().filter_map(|key| settings.get(key)).cloned());
     let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&worker.connector.name).into());
     let options = ConnectorOptions { plugin, subject, limits: common.limits, grants, secrets };
     let mut instance = worker.plugins.connect(spec.plugin.hash, options).await?;
-    let config = for_plugin(&instance.fields().await?, &settings);
-    Ok((instance, config, common))
+    let fields = instance.fields().await?;
+    Ok((instance, for_plugin(&fields, &settings), common, fields.iter().any(|field| field.name == ALIASES)))
 }

@@ -20,7 +20,8 @@ import org.apache.kafka.connect.transforms.predicates.Predicate;
 /**
  * Runs records through transforms of Kafka Connect. Each line of the file in the argument has "records" in the form of `millrace plugin test`, and the
  * config of a "transform" with its "type". Without a transform, the records are the results of a plugin, and are only described in the same way.
- * Prints a line for each record: "failed", "dropped", or its parts.
+ * With "schemas", keys and values have schemas, which are part of their descriptions. Prints a line for each record: "failed", "dropped", or its parts;
+ * for a record with a "topic", its new topic.
  */
 public class Transform {
     static final String PACKAGE = "org.apache.kafka.connect.transforms.";
@@ -31,9 +32,10 @@ public class Transform {
         for (String line : Files.readAllLines(Path.of(arguments[0]))) {
             JsonNode task = JSON.readTree(line), config = task.path("transform");
             var transform = config.isMissingNode() ? null : transform(config);
-            var converter = config.path("type").asText().startsWith("io.debezium") ? WITH_SCHEMAS : PLAIN;
+            var format = task.path("schemas").asBoolean() ? WITH_SCHEMAS : PLAIN;
+            var converter = config.path("type").asText().startsWith("io.debezium") ? WITH_SCHEMAS : format;
             for (JsonNode record : task.get("records")) {
-                String result = record.has("rejected") ? "failed" : record.has("dropped") ? "dropped" : run(transform, converter, record);
+                String result = record.has("rejected") ? "failed" : record.has("dropped") ? "dropped" : run(transform, converter, format, record);
                 System.out.write((result + "\n").getBytes(StandardCharsets.UTF_8));
             }
         }
@@ -59,19 +61,21 @@ public class Transform {
         return record -> predicate.test(record) ? transform.apply(record) : record;
     }
 
-    static String run(UnaryOperator<SourceRecord> transform, JsonConverter converter, JsonNode input) throws IOException {
+    static String run(UnaryOperator<SourceRecord> transform, JsonConverter converter, JsonConverter format, JsonNode input) throws IOException {
         if (input.has("fault")) throw new IllegalStateException(input.toString());
         SourceRecord record;
         try {
-            SchemaAndValue key = PLAIN.toConnectData("t", bytes(input.path("key"))), value = converter.toConnectData("t", bytes(input.path("value")));
-            record = new SourceRecord(null, null, "t", 0, key.schema(), key.value(), value.schema(), value.value(), input.get("timestamp").asLong());
+            SchemaAndValue key = format.toConnectData("t", bytes(input.path("key"))), value = converter.toConnectData("t", bytes(input.path("value")));
+            record = new SourceRecord(null, null, input.path("topic").asText("t"), 0, key.schema(), key.value(), value.schema(), value.value(), input.get("timestamp").asLong());
             for (JsonNode header : input.path("headers")) record.headers().addString(header.get("key").asText(), header.get("value").asText());
             if (transform != null) record = transform.apply(record);
         } catch (DataException error) {
             return transform != null ? "failed" : "stored, but not JSON";
         }
         if (record == null) return "dropped";
-        var parts = new StringBuilder("key " + describe(record.keySchema(), record.key()) + ", value " + describe(record.valueSchema(), record.value()));
+        if (input.has("topic")) return record.topic();
+        var parts = new StringBuilder("key " + describe(format, record.keySchema(), record.key()));
+        parts.append(", value " + describe(format, record.valueSchema(), record.value()));
         for (var header : record.headers()) {
             byte[] bytes = new SimpleHeaderConverter().fromConnectHeader("t", header.key(), header.schema(), header.value());
             parts.append(", " + header.key() + " " + JSON.writeValueAsString(bytes == null ? null : new String(bytes, StandardCharsets.UTF_8)));
@@ -84,10 +88,10 @@ public class Transform {
         return part.isTextual() ? part.asText().getBytes(StandardCharsets.UTF_8) : null;
     }
 
-    /** Returns the JSON that Connect writes, with sorted names. A long text is cut, and gets its hash. */
-    static String describe(Schema schema, Object value) throws IOException {
+    /** Returns the JSON that Connect writes, with sorted names. A long text without a schema is cut, and gets its hash. */
+    static String describe(JsonConverter format, Schema schema, Object value) throws IOException {
         if (value == null) return "null";
-        String text = JSON.writeValueAsString(JSON.readValue(PLAIN.fromConnectData("t", schema, value), Object.class));
-        return text.length() > 300 ? text.substring(0, 100) + "... " + text.hashCode() : text;
+        String text = JSON.writeValueAsString(JSON.readValue(format.fromConnectData("t", schema, value), Object.class));
+        return format == PLAIN && text.length() > 300 ? text.substring(0, 100) + "... " + text.hashCode() : text;
     }
 }

@@ -21,13 +21,13 @@ fn what_a_publication_or_a_config_withholds_is_never_captured() {
     let Some(server) = Postgres::start() else { return };
     let broker = Broker::start();
     let http = broker.http();
-    for key in ["column.exclude.list", "column.mask.with.8.chars", "message.key.columns", "table.whitelist"] {
+    for key in ["column.mask.hash.SHA-256.with.salt.x", "snapshot.select.statement.overrides"] {
         let reason = refusal(http, "x", source_config(&server, &json!({key: "public.first.secret"})));
-        assert!(reason.contains(&format!("{key}: this connector does not support it")), "{reason}");
+        assert!(reason.contains(&format!("{key}: not supported")), "{reason}");
     }
-    for key in ["fields.whitelist", "field.exclude.list", "pk.mode", "primary.key.fields"] {
+    for key in ["pk.mode", "primary.key.mode"] {
         let reason = refusal(http, "x", sink_config(&server, &json!({"topics": "t", key: "kafka"})));
-        assert!(reason.contains(&format!("{key}: this connector does not support it")), "{reason}");
+        assert!(reason.contains(&format!("{key}: not supported")), "{reason}");
     }
 
     let publication = "CREATE PUBLICATION own FOR TABLE first (id) WHERE (id > 1), other.first";

@@ -1,5 +1,6 @@
 //! What the connectors and the plugins of a node may be granted, and the secrets that their configs refer to.
 
+use super::foreign::{Translation, translate};
 use super::items;
 use crate::document::Section;
 use crate::{secret_file, secrets, units};
@@ -50,7 +51,7 @@ impl Default for ConnectorPolicy {
 /// The config of a connector on one node.
 #[derive(Clone, Debug, Default)]
 pub struct Resolved {
-    /// The settings, with secrets instead of the references to them.
+    /// The settings, with secrets instead of the references to them, and with the keys of the plugin instead of foreign ones.
     pub settings: Settings,
     /// These secrets.
     pub secrets: Vec<String>,
@@ -58,6 +59,8 @@ pub struct Resolved {
     pub grants: Grants,
     /// References that cannot be resolved, and grants that the node refuses.
     pub problems: Vec<FieldProblem>,
+    /// What has become of the foreign keys.
+    pub translation: Translation,
 }
 
 fn absolute(text: &str) -> Result<PathBuf, String> {
@@ -110,6 +113,7 @@ impl ConnectorPolicy {
             });
             resolved.settings.insert(key.clone(), text);
         }
+        translate(stored, &mut resolved);
         // Grants are read as they are stored, so that `plan` shows all of them.
         fn granted<T>(
             (stored, problems): (&Settings, &mut Vec<FieldProblem>),

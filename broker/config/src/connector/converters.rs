@@ -1,7 +1,8 @@
 //! The settings `key.converter` and `value.converter`. The broker converts JSON itself. Avro and Protobuf become a step of the transforms,
 //! because their libraries would add minutes to its build.
 
-use super::{Reader, Step, Transform};
+use super::classes::{is_java_transform, is_native, simple_name};
+use super::{Action, Reader, Step, Transform};
 use millrace_metadata::ConnectorKind;
 use serde_json::{Map, Value};
 
@@ -17,6 +18,8 @@ pub enum Converter {
     Json {
         /// Whether it is the field `payload` of an object that also has the field `schema`.
         envelope: bool,
+        /// Whether a transform of a source makes strings, numbers and booleans, which are JSON already.
+        scalars: bool,
     },
 }
 
@@ -32,14 +35,41 @@ impl Step {
 }
 
 impl Reader<'_> {
-    /// Returns the converters of keys and values, and all steps. A source converts after its transforms, and a sink before them.
-    pub(super) fn conversions(&mut self, kind: ConnectorKind) -> ([Converter; 2], Vec<Transform>) {
+    /// Returns the converters of keys and values, and whether they come first, and all steps. A source converts after its transforms, and
+    /// a sink before them.
+    pub(super) fn conversions(&mut self, kind: ConnectorKind) -> ([Converter; 2], bool, Vec<Transform>) {
         let [(of_key, key_step), (of_value, value_step)] = ["key", "value"].map(|part| self.converter(kind, part));
-        let mut transforms = self.transforms();
+        let has_schemas = |converter| matches!(converter, Converter::Json { envelope: true, .. });
+        // Connect's transforms need the schemas that the converters of a sink remove. `ValueToKey` gives the key one if the value has one.
+        let needs_schemas = has_schemas(of_value)
+            && self.transforms_read_schemas()
+            && (has_schemas(of_key) || self.transform_classes().iter().all(|it| simple_name(it) != "ValueToKey"));
+        let converts_first = kind == ConnectorKind::Sink && !needs_schemas;
+        let mut transforms =
+            self.transforms(kind, if converts_first { [Converter::Bytes; 2] } else { [of_key, of_value] });
         let at = if kind == ConnectorKind::Source { transforms.len() } else { 0 };
         let steps = key_step.into_iter().chain(value_step);
-        transforms.splice(at..at, steps.map(|step| Transform { step, predicate: None, negate: false }));
-        ([of_key, of_value], transforms)
+        transforms.splice(
+            at..at,
+            steps.map(|step| Transform { action: Action::Plugin(step), predicate: None, negate: false }),
+        );
+        ([of_key, of_value], converts_first, transforms)
+    }
+
+    /// Returns true if all transforms and predicates are those of Kafka Connect. Other plugins need a payload without its schema.
+    pub(super) fn transforms_read_schemas(&self) -> bool {
+        let of_predicates = self.below("predicates.");
+        let of_predicates =
+            of_predicates.iter().filter(|(key, _)| key.ends_with(".type")).map(|(_, class)| class.as_str());
+        let mut classes = of_predicates.chain(self.transform_classes());
+        classes.all(|class| is_java_transform(class) || is_native(class))
+    }
+
+    /// Returns true if a transform can replace the whole key or value by a string, a number or a boolean.
+    fn makes_scalars(&self, part: &str) -> bool {
+        self.transform_classes().iter().filter_map(|class| simple_name(class).split_once('$')).any(|(name, of)| {
+            of.eq_ignore_ascii_case(part) && matches!(name, "Cast" | "ExtractField" | "TimestampConverter")
+        })
     }
 
     fn converter(&mut self, kind: ConnectorKind, part: &str) -> (Converter, Option<Step>) {
@@ -48,7 +78,7 @@ impl Reader<'_> {
         let class = self.text(&key).unwrap_or("bytes");
         match class.rsplit('.').next().unwrap_or(class).trim_end_matches("Converter") {
             "ByteArray" | "String" | "bytes" | "string" => {}
-            "Json" | "json" => return (Converter::Json { envelope }, None),
+            "Json" | "json" => return (Converter::Json { envelope, scalars: self.makes_scalars(part) }, None),
             "Avro" | "avro" | "Protobuf" | "protobuf" => return (Converter::Bytes, self.schema_step(kind, part, key)),
             _ => self.complain(
                 &key,
@@ -77,6 +107,6 @@ impl Reader<'_> {
             ("to", Some(if writes { "schema" } else { "json" }.into())),
         ];
         let config: Value = fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-        Some(Step { key, config: config.to_string() })
+        Some(Step { key, config: config.to_string(), reads_place: false })
     }
 }

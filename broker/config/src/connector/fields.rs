@@ -1,7 +1,9 @@
 //! The definitions of settings: those of all connectors, the checks of their types, and which of them are shown.
 
-use super::CLASS;
+use super::foreign::hide_passwords;
 use super::mirror_security::guards_password;
+use super::transforms::is_run_by_broker;
+use super::{CLASS, URL};
 use crate::secrets::{self, HIDDEN};
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Settings};
 use millrace_plugin_host::connector::FieldType::{Boolean, Integer, Text, Texts};
@@ -41,10 +43,15 @@ const COMMON: [Definition; 32] = [
         "transforms.",
         Text,
         None,
-        "NAME.type is a plugin, NAME.config its config as JSON, and NAME.predicate a predicate.",
+        "NAME.type is a plugin or a class of Kafka Connect, NAME.config the config of a plugin as JSON, and NAME.predicate a predicate.",
     ),
     ("predicates", Texts, None, "The names of the predicates."),
-    ("predicates.", Text, None, "NAME.type is a filter, and NAME.config its config as JSON."),
+    (
+        "predicates.",
+        Text,
+        None,
+        "NAME.type is a filter or a class of Kafka Connect, and NAME.config the config of a filter as JSON.",
+    ),
     ("errors.tolerance", Text, Some("none"), "With none, a refused record stops the task. With all, it is skipped."),
     ("errors.deadletterqueue.topic.name", Text, None, "The topic for skipped records."),
     (
@@ -71,8 +78,15 @@ const COMMON: [Definition; 32] = [
     ),
 ];
 
-const OF_SOURCES: &[Definition] =
-    &[("producer.override.compression.type", Text, Some("none"), "The codec of its batches.")];
+const OF_SOURCES: &[Definition] = &[
+    ("producer.override.compression.type", Text, Some("none"), "The codec of its batches."),
+    (
+        "topic.creation.groups",
+        Texts,
+        None,
+        "Groups of topics that are created with topic.creation.GROUP.*, if they match its include and not its exclude.",
+    ),
+];
 
 const OF_SINKS: &[Definition] = &[
     ("topics", Texts, None, "The topics to read."),
@@ -137,18 +151,20 @@ pub fn for_plugin(fields: &[Field], settings: &Settings) -> Vec<(String, String)
     all.into_iter().collect()
 }
 
-fn is_of_step(key: &str) -> bool {
+pub(super) fn is_of_step(key: &str) -> bool {
     key.starts_with("transforms.") || key.starts_with("predicates.")
 }
 
 /// Removes the settings that refer to a secret although the broker reads them, and returns their problems. Their values become the names of
 /// topics and of other keys, or parts of errors, where they could not be hidden.
 pub fn take_misplaced_secrets(settings: &mut Settings) -> Vec<FieldProblem> {
+    let all = settings.clone();
     let is_of_broker = |key: &str| match is_of_step(key) {
-        true => [".type", ".predicate", ".negate"].iter().any(|end| key.ends_with(end)),
+        true => [".type", ".predicate", ".negate"].iter().any(|end| key.ends_with(end)) || is_run_by_broker(&all, key),
         false => {
             let mut names = COMMON.iter().chain(OF_SOURCES).chain(OF_SINKS).map(|(name, ..)| *name);
-            ["topic", "topic.prefix"].contains(&key)
+            ["topic", "topic.prefix", "database.server.name"].contains(&key)
+                || key.starts_with("topic.creation.")
                 || names.any(|name| key == name || name.ends_with('.') && key.starts_with(name))
         }
     };
@@ -167,6 +183,11 @@ pub fn may_have_password(key: &str, text: &str) -> bool {
         || text.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
 }
 
+/// Returns true if a setting is the URL of a database, and has a password in it.
+pub fn has_password_in_url(key: &str, text: &str) -> bool {
+    key == URL && may_have_password(key, text)
+}
+
 /// Returns the config of a connector without its passwords. References to secrets are shown.
 pub fn shown(spec: &ConnectorSpec) -> Settings {
     let value = |key: &String, text: &String| {
@@ -175,7 +196,7 @@ pub fn shown(spec: &ConnectorSpec) -> Settings {
         // The first two parts are `transforms` and the name of the step.
         let is_secret_of_step = is_of_step && key.split('.').skip(2).any(secrets::names_a_secret);
         if !is_reference && (spec.passwords.contains(key) || is_secret_of_step) {
-            return HIDDEN.to_owned();
+            return hide_passwords(text).filter(|_| key == URL).unwrap_or_else(|| HIDDEN.to_owned());
         }
         // The config of a transform may be JSON with secrets in it.
         let json = serde_json::from_str::<Value>(text).ok().filter(|_| is_of_step);

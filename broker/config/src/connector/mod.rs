@@ -3,37 +3,46 @@
 //! This module reads the settings that the broker itself uses. All others belong to the plugin, which defines them.
 
 mod access;
+mod classes;
 mod converters;
+mod creation;
 mod fields;
 mod file;
+mod foreign;
 mod mirror;
 mod mirror_security;
+mod router;
+mod transforms;
 
 pub use access::{ConnectorPolicy, Resolved};
+pub use classes::{find_plugin, key_of_java_class};
 pub use converters::{Converter, SCHEMA_PLUGIN};
+pub use creation::{TopicCreation, is_of_creation_group};
 pub use fields::{
-    check_types, common_fields, for_plugin, keep_hidden, may_have_password, shown, take_misplaced_secrets,
+    check_types, common_fields, for_plugin, has_password_in_url, keep_hidden, may_have_password, shown,
+    take_misplaced_secrets,
 };
 pub use file::{ConnectorFile, describes_connector, parse_connectors};
+pub use foreign::Translation;
 pub use mirror::{CopiedAccess, MirrorSettings, mirror_fields};
 pub use mirror_security::{granted_security, mirror_security};
+pub use router::Router;
+pub use transforms::{Action, Predicate, Step, Transform, unlisted_transforms};
 
-use super::{component, kafka_keys, units};
-use millrace_metadata::{ConnectorKind, Image, MIRROR, Plugin, PluginReference, Settings, check_topic_name};
+use super::units;
+use creation::{CreationGroup, TOPIC_CREATION};
+use millrace_metadata::{ConnectorKind, Settings, check_topic_name};
 use millrace_model::{Compression, NodeId};
 use millrace_plugin_host::Limits;
 use millrace_plugin_host::connector::{ConnectorLimits, FieldProblem};
 use regex::{Regex, RegexBuilder};
-use serde_json::Value;
 use std::time::Duration;
 
 /// The key that names the plugin.
 pub const CLASS: &str = "connector.class";
 /// The most tasks of a connector.
 const MOST_TASKS: u32 = 1024;
-/// The most transforms of a connector.
-const MOST_TRANSFORMS: usize = 64;
-const TOPIC_CREATION: &str = "topic.creation.default.";
+const URL: &str = "connection.url";
 const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
 
 /// The topics that a connector may use.
@@ -59,39 +68,6 @@ impl Topics {
     }
 }
 
-/// A plugin that changes or selects the records of a connector.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
-    /// The key that names the plugin, such as `transforms.mask.type`, or the converter that it runs.
-    pub key: String,
-    /// The plugin's config as JSON.
-    pub config: String,
-}
-
-/// A transform of a connector.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transform {
-    /// The filter or transform.
-    pub step: Step,
-    /// The filter that selects the records to which it applies.
-    pub predicate: Option<Step>,
-    /// Whether it applies to the records that the predicate drops instead.
-    pub negate: bool,
-}
-
-/// The settings of topics that a source creates.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TopicCreation {
-    /// Whether the config has any. Otherwise `auto.create.topics.enable` decides whether topics are created.
-    pub is_set: bool,
-    /// The number of partitions, unless it is the broker's default.
-    pub partitions: Option<i32>,
-    /// The replication factor, unless it is the broker's default.
-    pub factor: Option<i16>,
-    /// The topic configs.
-    pub config: Settings,
-}
-
 /// The settings of a connector that the broker uses. `broker/docs/reference/connector-file.md` describes them.
 #[derive(Clone, Debug)]
 pub struct ConnectorSettings {
@@ -103,6 +79,7 @@ pub struct ConnectorSettings {
     pub topics: Topics,
     /// `topic.creation.default.*`.
     pub creation: TopicCreation,
+    creation_groups: Vec<CreationGroup>,
     /// The codec of its batches.
     pub codec: Compression,
     /// Whether a sink without a position begins at the end.
@@ -121,6 +98,8 @@ pub struct ConnectorSettings {
     pub rate: Option<u32>,
     /// The formats of keys and of values.
     pub converters: [Converter; 2],
+    /// Whether the converters run before the transforms, and not after them.
+    pub converts_first: bool,
     /// Its transforms in order, with the steps that convert Avro and Protobuf.
     pub transforms: Vec<Transform>,
 }
@@ -212,18 +191,6 @@ impl<'a> Reader<'a> {
         Topics::Named(self.parsed("topics", |text| items(text).map(name).collect()).unwrap_or_default())
     }
 
-    fn creation(&mut self) -> TopicCreation {
-        let mut config = self.below(TOPIC_CREATION);
-        let is_set = !config.is_empty();
-        config.retain(|key, _| key != "partitions" && key != "replication.factor");
-        if let Err(error) = kafka_keys::validate_topic(&config) {
-            self.complain(&format!("{TOPIC_CREATION}{}", error.key()), error.to_string());
-        }
-        let partitions = self.integer(&format!("{TOPIC_CREATION}partitions"), -1, 10_000).filter(|it| *it > 0);
-        let factor = self.integer(&format!("{TOPIC_CREATION}replication.factor"), -1, 1000).filter(|it| *it > 0);
-        TopicCreation { is_set, partitions, factor, config }
-    }
-
     fn limits(&mut self) -> ConnectorLimits {
         let memory = self.parsed("limits.memory", |text| {
             let memory = units::bytes(text)?;
@@ -241,40 +208,6 @@ impl<'a> Reader<'a> {
             wait: time("limits.wait", 86_400).unwrap_or(DEFAULT_LIMITS.wait),
         }
     }
-
-    /// Reads a transform or a predicate. Its config is the JSON of `PREFIX.config`, with each further `PREFIX.KEY` as a field.
-    fn step(&mut self, prefix: &str) -> Step {
-        let key = format!("{prefix}type");
-        if self.text(&key).is_none() {
-            self.complain(&key, "missing: name a plugin, such as mask-fields");
-        }
-        let object = |text: &str| serde_json::from_str(text).map_err(|error| format!("must be a JSON object: {error}"));
-        let mut config: serde_json::Map<_, _> = self.parsed(&format!("{prefix}config"), object).unwrap_or_default();
-        for (name, text) in self.below(prefix) {
-            if !["type", "config", "predicate", "negate"].contains(&name.as_str()) {
-                config.insert(name, serde_json::from_str(&text).unwrap_or(Value::String(text)));
-            }
-        }
-        Step { key, config: Value::Object(config).to_string() }
-    }
-
-    fn transforms(&mut self) -> Vec<Transform> {
-        let names: Vec<_> = items(self.text("transforms").unwrap_or_default()).collect();
-        if names.len() > MOST_TRANSFORMS {
-            self.complain("transforms", format!("a connector can have {MOST_TRANSFORMS}"));
-            return Vec::new();
-        }
-        let transform = |name| {
-            let prefix = format!("transforms.{name}.");
-            let predicate = self.text(&format!("{prefix}predicate")).map(|it| self.step(&format!("predicates.{it}.")));
-            Transform {
-                step: self.step(&prefix),
-                predicate,
-                negate: self.flag(&format!("{prefix}negate")).unwrap_or(false),
-            }
-        };
-        names.into_iter().map(transform).collect()
-    }
 }
 
 impl ConnectorSettings {
@@ -285,12 +218,14 @@ impl ConnectorSettings {
         let codecs: Vec<_> = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().zip(codecs).collect();
         let retry_timeout =
             reader.integer::<i64>("errors.retry.timeout", -1, 1 << 40).and_then(|ms| ms.try_into().ok());
-        let (converters, transforms) = reader.conversions(kind);
+        let (converters, converts_first, transforms) = reader.conversions(kind);
+        let creation = reader.creation(TOPIC_CREATION);
         let read = Self {
             most_tasks: reader.integer("tasks.max", 1, MOST_TASKS.into()).unwrap_or(1),
             node: reader.integer("node", 0, i32::MAX.into()).map(NodeId::new),
             topics: if kind == ConnectorKind::Source { reader.source_topics() } else { reader.sink_topics() },
-            creation: reader.creation(),
+            creation_groups: reader.creation_groups(&creation),
+            creation,
             codec: reader.choice("producer.override.compression.type", &codecs).unwrap_or(Compression::None),
             begins_at_end: reader
                 .choice("consumer.override.auto.offset.reset", &[("earliest", false), ("latest", true)])
@@ -304,6 +239,7 @@ impl ConnectorSettings {
             limits: reader.limits(),
             rate: reader.integer("limits.rate", 1, u32::MAX.into()),
             converters,
+            converts_first,
             transforms,
         };
         if kind == ConnectorKind::Sink && read.dead_letter_topic.as_ref().is_some_and(|it| read.topics.contains(it)) {
@@ -312,53 +248,20 @@ impl ConnectorSettings {
         (read, reader.problems)
     }
 
-    /// Returns the transforms and their predicates.
+    /// Returns the plugins of the transforms and their predicates.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
-        self.transforms.iter().flat_map(|transform| transform.predicate.iter().chain([&transform.step]))
+        self.transforms.iter().flat_map(Transform::steps)
     }
-}
 
-/// Finds the plugin that a config names as `name` or `name@version`. The classes of Kafka's file connectors and of MirrorMaker 2 name ours.
-///
-/// # Errors
-/// Fails with the reason if the registry has no such plugin.
-pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String> {
-    let simple = class.trim().trim_start_matches("org.apache.kafka.connect.file.").trim_end_matches("Connector");
-    let (name, version) = match simple {
-        "FileStreamSource" => ("file-source", None),
-        "FileStreamSink" => ("file-sink", None),
-        _ if simple.ends_with("MirrorSource") => (MIRROR, None),
-        _ if is_java_class(class) => return Err(instead_of(class.trim())),
-        _ => class.trim().split_once('@').map_or((class.trim(), None), |(name, version)| (name, Some(version))),
-    };
-    match version.and_then(|version| image.plugin(name, version)) {
-        Some(exact) => Ok(exact.reference()),
-        None if name == MIRROR && version.is_none_or(|it| it == PluginReference::mirror().version) => {
-            Ok(PluginReference::mirror())
-        }
-        None => component::newest(image, name, version).map(Plugin::reference),
+    /// Returns the name that the routers give to a topic, without those whose predicates look at single records.
+    pub fn route(&self, topic: &str) -> String {
+        self.transforms.iter().fold(topic.to_owned(), |topic, transform| transform.route(&topic).unwrap_or(topic))
     }
-}
 
-/// The names of plugins have no capital letters.
-fn is_java_class(class: &str) -> bool {
-    class.split('@').next().is_some_and(|name| name.contains(|it: char| it.is_ascii_uppercase()))
-}
-
-/// Returns what to use instead of a Java class.
-fn instead_of(class: &str) -> String {
-    let similar = [
-        ("PostgresConnector", "postgres-cdc"),
-        ("JdbcSinkConnector", "postgres-sink"),
-        ("ExtractNewRecordState", "unwrap-debezium"),
-        ("MaskField", "mask-fields"),
-        ("MirrorCheckpoint", MIRROR),
-    ];
-    let advice = match similar.iter().find(|(java, _)| class.contains(java)) {
-        Some((_, plugin)) => format!("the plugin {plugin} is similar"),
-        None => "`millrace connector plugins` and `millrace plugin list` show what there is".to_owned(),
-    };
-    format!("{class} is not the name of a plugin, and Java classes cannot run here; {advice}")
+    /// Returns the settings with which a topic is created: those of the first group that has it, or else the default ones.
+    pub fn creation_of(&self, topic: &str) -> &TopicCreation {
+        self.creation_groups.iter().find(|group| group.contains(topic)).map_or(&self.creation, |group| &group.creation)
+    }
 }
 
 /// Checks the name of a connector.

@@ -7,7 +7,7 @@ use super::{RedriveError, retried};
 use millrace_access::Caller;
 use millrace_api::{RedriveReport, RedriveRequest};
 use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
-use millrace_connect::{SinkProgress, is_sink_of};
+use millrace_connect::{SinkProgress, is_sink_of, routed_topic};
 use millrace_follow::VersionHistory;
 use millrace_metadata::{
     Attachment, ConnectorKind, Follow, Image, TargetState, Topic, is_internal_topic, is_plugin_topic,
@@ -50,8 +50,11 @@ pub(super) enum Reader {
     AllInPart,
     /// Everybody, a second time.
     AllAgain,
-    /// Everybody, after the transforms of this source.
-    Source(String),
+    /// Everybody, after the transforms of a source, whose plugin has polled the record for the topic `polled`.
+    Source {
+        name: String,
+        polled: String,
+    },
     /// A plugin at the stage follow, with the index of the command that added or reset it.
     Plugin {
         name: String,
@@ -103,7 +106,7 @@ impl fmt::Display for Target {
                 write!(f, "the topic {topic}, which has stored some parts of each, and gets those a second time")
             }
             Reader::AllAgain => write!(f, "the topic {topic}, whose plugins and consumers all get them a second time"),
-            Reader::Source(name) => write!(f, "the topic {topic}, through the transforms of the source {name}"),
+            Reader::Source { name, .. } => write!(f, "the topic {topic}, through the transforms of the source {name}"),
             Reader::Plugin { name, .. } => write!(f, "the plugin {name} of {topic}"),
             Reader::Sink { name, .. } => write!(f, "the sink {name} of {topic}"),
         }
@@ -189,10 +192,16 @@ impl<'a> Judge<'a> {
 
     /// Returns the verdict on a letter. `None` stands for a record that is no letter.
     pub async fn verdict(&mut self, letter: Option<Letter>) -> Result<Verdict, RedriveError> {
-        let Some(letter) = letter else {
+        let Some(mut letter) = letter else {
             let reason = "it is not a dead letter: no headers name its topic, partition and offset";
             return Ok(Verdict::blocked(reason, "check that this is the dead-letter topic"));
         };
+        let polled = letter.topic.clone();
+        if let Sender::Source { connector, .. } = &letter.sender
+            && let Some(source) = self.image.connector(connector)
+        {
+            letter.topic = routed_topic(source, &polled);
+        }
         let (image, name, partition) = (Arc::clone(&self.image), &letter.topic, letter.partition);
         if let Err(denied) = self.permits.for_letter(&letter) {
             return Ok(Verdict::blocked(denied.to_string(), GRANT));
@@ -208,7 +217,7 @@ impl<'a> Judge<'a> {
                 self.of_plugin(&letter, topic, mark.as_ref(), [plugin, component]).await?
             }
             Sender::Sink(connector) => self.of_sink(&letter, topic, connector).await?,
-            Sender::Source { connector, is_unread } => self.of_source(&letter, connector, *is_unread),
+            Sender::Source { connector, is_unread } => self.of_source(&letter, connector, polled, *is_unread),
         };
         let Verdict::Send(target, _) = &verdict else { return Ok(verdict) };
         if let Err(denied) = self.permits.for_target(target) {
@@ -370,14 +379,14 @@ impl<'a> Judge<'a> {
         Ok(self.send(letter, Reader::Sink { name: name.to_owned(), group }, Some(identity(letter))))
     }
 
-    fn of_source(&mut self, letter: &Letter, name: &str, is_unread: bool) -> Verdict {
+    fn of_source(&mut self, letter: &Letter, name: &str, polled: String, is_unread: bool) -> Verdict {
         if is_unread {
             let reason =
                 format!("the source {name:.250} could not read it, and a source takes no records from the broker");
             return Verdict::blocked(reason, "correct the data where the source reads it");
         }
         match self.image.connector(name).filter(|it| it.spec.kind == ConnectorKind::Source) {
-            Some(_) => self.send(letter, Reader::Source(name.to_owned()), None),
+            Some(_) => self.send(letter, Reader::Source { name: name.to_owned(), polled }, None),
             None => Verdict::blocked(
                 format!("there is no source {name:.250} whose transforms it could pass"),
                 "apply its file",

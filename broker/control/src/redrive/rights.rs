@@ -32,7 +32,7 @@ impl<'a> Permits<'a> {
         let (image, of_file) = (Arc::clone(&self.image), rights::topic_of_file(topic));
         match reader {
             Reader::All | Reader::AllInPart | Reader::AllAgain => self.require(Right::topic(Operation::Write, of_file)),
-            Reader::Source(name) => {
+            Reader::Source { name, .. } => {
                 self.require(Right::new(Operation::Alter, Resource::connector(name)))?;
                 self.require(Right::topic(Operation::Write, of_file))
             }

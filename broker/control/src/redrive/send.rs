@@ -116,7 +116,7 @@ impl Courier<'_> {
             let record = match target.reader {
                 Reader::Plugin { since, .. } => inbox::wrap(letter.record, letter.offset, since, self.io.clock.now()),
                 Reader::Sink { .. } => inbox::wrap(letter.record, letter.offset, 0, self.io.clock.now()),
-                Reader::All | Reader::AllInPart | Reader::AllAgain | Reader::Source(_) => letter.record,
+                Reader::All | Reader::AllInPart | Reader::AllAgain | Reader::Source { .. } => letter.record,
             };
             parcels.entry(Arc::clone(target)).or_default().push((position, letter.partition, record));
         }
@@ -133,9 +133,13 @@ impl Courier<'_> {
     ) -> Result<(), RedriveError> {
         let (output, mut choice) =
             (self.output(&target.inbox().unwrap_or(target.topic.clone()))?, RoutePartition::Same);
-        if let Reader::Source(name) = &target.reader {
+        if let Reader::Source { name, polled } = &target.reader {
             let records = parcel.into_iter().map(|(position, _, record)| (position, record)).collect();
-            let changed = self.connectors.transform(name, records, refused).await.map_err(RedriveError::Transform)?;
+            let changed = self
+                .connectors
+                .transform(name, [polled, &target.topic], records, refused)
+                .await
+                .map_err(RedriveError::Transform)?;
             parcel = changed.into_iter().map(|(position, record)| (position, PartitionId::new(0), record)).collect();
             choice = RoutePartition::ByKey;
         }

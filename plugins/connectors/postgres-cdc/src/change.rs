@@ -1,5 +1,6 @@
 //! Turns the changes of one table into events.
 
+use crate::columns::lacks_chosen_key;
 use crate::definition::Drift;
 use crate::event::{Cell, Event, NoRow, Operation, TableFormat};
 use crate::order::KeyOrder;
@@ -50,7 +51,13 @@ fn cell(data: &ColumnData) -> Cell<'_> {
 }
 
 impl StreamedTable {
-    pub fn new(name: TableName, oid: Oid, columns: &[ColumnInfo], key: &[String], capture: &Capture) -> Self {
+    pub fn new(
+        name: TableName,
+        oid: Oid,
+        columns: &[ColumnInfo],
+        key: &[String],
+        capture: &Capture,
+    ) -> Result<Self, Error> {
         let column = |column: &ColumnInfo| Column {
             name: column.name.to_string(),
             type_id: column.type_id,
@@ -62,8 +69,8 @@ impl StreamedTable {
             true => offset.incomplete_until,
             false => Some(Lsn::new(u64::MAX)),
         });
-        Self {
-            format: TableFormat::new(&capture.config, &name, &columns),
+        Ok(Self {
+            format: TableFormat::new(&capture.config, &name, &columns)?,
             has_key: !key.is_empty(),
             are_old_rows_whole: partitioned.map(|it| it.has_full_identity).filter(|is_full| key.is_empty() || !is_full),
             provisional_until: provisional_until.unwrap_or_default(),
@@ -71,7 +78,7 @@ impl StreamedTable {
             name,
             oid,
             columns,
-        }
+        })
     }
 
     pub fn old_row<'a>(&self, tuple: &'a TupleData, kind: char) -> OldRow<'a> {
@@ -105,6 +112,7 @@ impl StreamedTable {
 
     pub fn delete(&self, old: OldRow<'_>, capture: &mut Capture, polled: &mut Polled) -> Result<(), Error> {
         self.check_width(old.tuple)?;
+        self.check_chosen_key(Some(old))?;
         self.push_deletion(old, &[], capture, polled);
         Ok(())
     }
@@ -121,16 +129,14 @@ impl StreamedTable {
         polled: &mut Polled,
     ) -> Result<(), Error> {
         [new].into_iter().chain(old.map(|old| old.tuple)).try_for_each(|tuple| self.check_width(tuple))?;
+        self.check_chosen_key(old)?;
         let after = new.columns.iter().enumerate().map(|(index, data)| {
             match (cell(data), old.and_then(|old| old.tuple.columns.get(index)).map(cell)) {
                 (Cell::Unchanged, Some(known @ Cell::Text(_))) => known,
                 (value, _) => value,
             }
         });
-        let has_other_key = |old: &OldRow<'_>| {
-            let mut pairs = self.columns.iter().zip(self.before(*old).zip(after.clone()));
-            pairs.any(|(column, (before, after))| column.is_key && before != after)
-        };
+        let has_other_key = |old: &OldRow<'_>| self.format.keys_differ(self.before(*old).zip(after.clone()));
         if let Some(old) = old.filter(has_other_key) {
             let (old_key, new_key) = (self.format.key(self.before(old)), self.format.key(after.clone()));
             self.push_deletion(old, &[("__debezium.newkey", Some(&new_key))], capture, polled);
@@ -236,6 +242,11 @@ impl StreamedTable {
     fn before<'a>(&'a self, old: OldRow<'a>) -> impl Iterator<Item = Cell<'a>> + Clone {
         let pairs = self.columns.iter().zip(&old.tuple.columns);
         pairs.map(move |(column, data)| if old.is_whole || column.is_key { cell(data) } else { Cell::Absent })
+    }
+
+    fn check_chosen_key(&self, old: Option<OldRow<'_>>) -> Result<(), Error> {
+        let is_known = !self.format.has_chosen_key || old.is_some_and(|old| old.is_whole);
+        if is_known { Ok(()) } else { Err(lacks_chosen_key(&self.name)) }
     }
 
     fn check_width(&self, tuple: &TupleData) -> Result<(), PostgresError> {

@@ -1,12 +1,12 @@
 //! The settings.
 
+use crate::columns::{ColumnRules, KeyColumns};
 use crate::event::Operation;
 use crate::table::TableName;
 use millrace::connector::{Field, Problem};
 use postgres_client::{Options, TlsSettings, sql, tls};
 use regex_lite::{Regex, RegexBuilder};
 use serde::Deserialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub const FIELDS: &[Field] = &[
@@ -39,17 +39,21 @@ pub const FIELDS: &[Field] = &[
     Field::integer("heartbeat.interval.ms", "How often the position is saved without changes.").default("10000"),
     Field::boolean("tombstones.on.delete", "Whether a record without a value follows a deletion.").default("true"),
     Field::texts("skipped.operations", "The operations to leave out: c, u, d, t, or none.").default("none"),
-    // If these keys of Debezium were ignored like other unknown ones, data that they withhold would be captured.
-    Field::text("column.", REFUSED),
-    Field::text("message.key.columns", REFUSED).default(""),
-    Field::text("snapshot.include.collection.list", REFUSED).default(""),
-    Field::text("snapshot.select.statement.overrides", REFUSED).default(""),
-    Field::text("schema.whitelist", REFUSED).default(""),
-    Field::text("schema.blacklist", REFUSED).default(""),
-    Field::text("table.whitelist", REFUSED).default(""),
-    Field::text("table.blacklist", REFUSED).default(""),
+    Field::texts(
+        "column.",
+        "Regular expressions for schema.table.column after include.list, exclude.list, mask.with.N.chars or truncate.to.N.chars.",
+    ),
+    Field::text("message.key.columns", "Other keys for the records of some tables, as SCHEMA.TABLE:COLUMN,COLUMN;…")
+        .default(""),
+    Field::text("decimal.handling.mode", "string, or double for numbers of JSON.").default("string"),
 ];
-const REFUSED: &str = "A setting of Debezium that this connector refuses.";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DecimalMode {
+    String,
+    Double,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -68,9 +72,20 @@ pub enum SnapshotMode {
 }
 
 /// Regular expressions for whole names.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(try_from = "Vec<String>")]
-struct Patterns(Vec<Regex>);
+pub struct Patterns(Vec<Regex>);
+
+impl Patterns {
+    pub fn matches(&self, name: &str) -> bool {
+        self.0.iter().any(|pattern| pattern.is_match(name))
+    }
+
+    /// Returns true if a name passes two lists. An empty one includes all names.
+    pub fn admit(name: &str, included: &Self, excluded: &Self) -> bool {
+        (included.0.is_empty() || included.matches(name)) && !excluded.matches(name)
+    }
+}
 
 impl TryFrom<Vec<String>> for Patterns {
     type Error = String;
@@ -110,14 +125,9 @@ pub struct Config {
     pub heartbeat_interval_ms: u64,
     pub tombstones_on_delete: bool,
     skipped_operations: Vec<String>,
-    column: BTreeMap<String, String>,
-    message_key_columns: String,
-    snapshot_include_collection_list: String,
-    snapshot_select_statement_overrides: String,
-    schema_whitelist: String,
-    schema_blacklist: String,
-    table_whitelist: String,
-    table_blacklist: String,
+    pub column: ColumnRules,
+    pub message_key_columns: KeyColumns,
+    pub decimal_handling_mode: DecimalMode,
 }
 
 /// Returns true if the name of a topic may contain the character, apart from the dot.
@@ -144,31 +154,7 @@ impl Config {
             ("skipped.operations", are_operations, "write some of c, u, d and t, or none"),
         ];
         let invalid = checks.into_iter().filter(|check| !check.1).map(|(field, _, reason)| Problem::new(field, reason));
-        invalid.chain(self.connection().tls.problem()).chain(self.unsupported()).collect()
-    }
-
-    fn unsupported(&self) -> Vec<Problem> {
-        let columns = "give the table a column list in the publication, or add the transform mask-fields";
-        let rows = "give the table a column list or a row filter in the publication";
-        let others = [
-            ("message.key.columns", &self.message_key_columns, "add the transform set-key"),
-            (
-                "snapshot.include.collection.list",
-                &self.snapshot_include_collection_list,
-                "use a second connector with no_data",
-            ),
-            ("snapshot.select.statement.overrides", &self.snapshot_select_statement_overrides, rows),
-            ("schema.whitelist", &self.schema_whitelist, "write schema.include.list"),
-            ("schema.blacklist", &self.schema_blacklist, "write schema.exclude.list"),
-            ("table.whitelist", &self.table_whitelist, "write table.include.list"),
-            ("table.blacklist", &self.table_blacklist, "write table.exclude.list"),
-        ];
-        let of_columns = self.column.iter().map(|(key, text)| (format!("column.{key}"), text, columns));
-        let all = of_columns.chain(others.map(|(key, text, advice)| (key.to_owned(), text, advice)));
-        let given = all.filter(|(_, text, _)| !text.trim().is_empty());
-        given
-            .map(|(key, _, advice)| Problem::new(&key, format!("this connector does not support it; {advice}")))
-            .collect()
+        invalid.chain(self.connection().tls.problem()).collect()
     }
 
     /// A default that all connectors share would let a second one take the slot and the publication of the first.
@@ -195,12 +181,8 @@ impl Config {
     }
 
     pub fn includes(&self, table: &TableName) -> bool {
-        let passes = |name: &str, included: &Patterns, excluded: &Patterns| {
-            let matches = |patterns: &Patterns| patterns.0.iter().any(|pattern| pattern.is_match(name));
-            (included.0.is_empty() || matches(included)) && !matches(excluded)
-        };
-        passes(&table.schema, &self.schema_include_list, &self.schema_exclude_list)
-            && passes(&table.to_string(), &self.table_include_list, &self.table_exclude_list)
+        Patterns::admit(&table.schema, &self.schema_include_list, &self.schema_exclude_list)
+            && Patterns::admit(&table.to_string(), &self.table_include_list, &self.table_exclude_list)
     }
 
     /// Returns true if the config says which tables or schemas it wants.
@@ -245,25 +227,15 @@ pub mod tests {
     }
 
     #[test]
-    fn settings_of_debezium_that_withhold_data_are_not_ignored() {
-        let keys = [
-            "column.mask.with.8.chars",
-            "message.key.columns",
-            "snapshot.include.collection.list",
-            "snapshot.select.statement.overrides",
-            "schema.whitelist",
-            "schema.blacklist",
-            "table.whitelist",
-            "table.blacklist",
-        ];
-        keys.into_iter().for_each(|key| assert_eq!(config(&[(key, "x")]).unwrap().problems()[0].field, key));
-    }
-
-    #[test]
     fn bad_settings_are_refused_by_name() {
         assert!(config(&[]).unwrap().problems().is_empty());
-        let bad =
-            [("slot.name", "a b"), ("database.sslmode", "always"), ("table.include.list", "("), ("snapshot.mode", "x")];
+        let bad = [
+            ("slot.name", "a b"),
+            ("database.sslmode", "always"),
+            ("table.include.list", "("),
+            ("snapshot.mode", "x"),
+            ("message.key.columns", "x"),
+        ];
         for setting in bad {
             let problem = config(&[setting]).map_or_else(|problem| problem, |config| config.problems().remove(0));
             assert_eq!(problem.field, setting.0);

@@ -167,7 +167,9 @@ pub fn mend(capture: &mut Capture, name: &TableName, drift: Drift) -> Result<(),
         return Ok(());
     }
     millrace::log(Level::Warn, &format!("the table {name} is read again: {cause}"));
-    match capture.progress.table(name).filter(|offset| matches!(drift, Drift::Values(_)) && !offset.key.is_empty()) {
+    // Other values can be other keys of the records.
+    let keeps_keys = matches!(drift, Drift::Values(_)) && !capture.config.message_key_columns.covers(name);
+    match capture.progress.table(name).filter(|offset| keeps_keys && !offset.key.is_empty()) {
         Some(offset) => {
             capture.progress.set_table(name, TableOffset { ranges: vec![KeyRange::default()], ..offset.clone() })
         }

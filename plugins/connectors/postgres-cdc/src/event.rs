@@ -1,9 +1,10 @@
 //! Writes Debezium's change events. All that is constant for a table is prepared once, and the buffers are reused.
 
-use crate::config::Config;
+use crate::columns::Concealment;
+use crate::config::{Config, DecimalMode};
 use crate::progress::Lsn;
 use crate::table::{Column, TableName};
-use millrace::connector::{Polled, SourceRecord};
+use millrace::connector::{Error, Polled, SourceRecord};
 use postgres_client::UNAVAILABLE_VALUE;
 use serde_json::json;
 
@@ -39,6 +40,8 @@ pub enum Cell<'a> {
     Absent,
 }
 
+const NUMERIC: u32 = 1700;
+
 /// How the text of a type becomes JSON.
 #[derive(Clone, Copy, Debug)]
 enum Notation {
@@ -46,9 +49,20 @@ enum Notation {
     Integer,
     Float,
     Text,
+    Concealed(Concealment),
 }
 
 impl Notation {
+    fn configured(config: &Config, table: &TableName, column: &Column) -> Self {
+        // These are name, text, character and varchar. A part of the text of another type would be a wrong value.
+        let is_text = matches!(column.type_id, 19 | 25 | 1042 | 1043);
+        match config.column.concealment(table, &column.name) {
+            Some(concealment) if is_text || matches!(concealment, Concealment::Mask(_)) => Self::Concealed(concealment),
+            _ if column.type_id == NUMERIC && config.decimal_handling_mode == DecimalMode::Double => Self::Float,
+            _ => Self::of(column.type_id),
+        }
+    }
+
     const fn of(type_id: u32) -> Self {
         match type_id {
             16 => Self::Boolean,
@@ -70,6 +84,7 @@ impl Notation {
             // The fraction tells a consumer without a schema that the column is no integer.
             Self::Float if is_integer() => json.extend(text.iter().chain(b".0")),
             Self::Float if serde_json::from_slice::<f64>(text).is_ok() => json.extend_from_slice(text),
+            Self::Concealed(concealment) => write_string(concealment.apply(text).as_bytes(), json),
             _ => write_string(text, json),
         }
     }
@@ -92,7 +107,10 @@ struct ColumnFormat {
     /// The quoted name and the colon.
     label: String,
     notation: Notation,
+    /// Whether the key of the record has it.
     is_key: bool,
+    /// Whether the rows in the value have it.
+    is_included: bool,
 }
 
 /// The constant parts of the events of a table.
@@ -103,25 +121,44 @@ pub struct TableFormat {
     source: String,
     columns: Vec<ColumnFormat>,
     has_key: bool,
+    /// Whether the records have another key than the table.
+    pub has_chosen_key: bool,
 }
 
 impl TableFormat {
-    pub fn new(config: &Config, name: &TableName, columns: &[Column]) -> Self {
+    pub fn new(config: &Config, name: &TableName, columns: &[Column]) -> Result<Self, Error> {
+        let mut columns = columns.to_vec();
+        let has_chosen_key = config.message_key_columns.apply(name, &mut columns)?;
+        let notation = |column: &Column| Notation::configured(config, name, column);
+        if let Some(column) = columns.iter().find(|it| it.is_key && matches!(notation(it), Notation::Concealed(_))) {
+            let advice = "choose another key with `message.key.columns`, or use the transform hash-fields";
+            return Err(Error::fatal(format!(
+                "{name}.{} is in the key, so it cannot be masked or truncated; {advice}",
+                column.name
+            )));
+        }
         let texts = [&config.topic_prefix, &config.database_dbname, &name.schema, &name.table];
         let [server, db, schema, table] = texts.map(|text| json!(text));
         let format = |column: &Column| ColumnFormat {
             label: format!("{}:", json!(column.name)),
-            notation: Notation::of(column.type_id),
+            notation: notation(column),
             is_key: column.is_key,
+            is_included: config.column.includes(name, &column.name),
         };
-        Self {
+        Ok(Self {
             topic: name.topic(&config.topic_prefix),
             source: format!(
                 r#","source":{{"connector":"postgresql","name":{server},"db":{db},"schema":{schema},"table":{table}"#
             ),
             columns: columns.iter().map(format).collect(),
             has_key: columns.iter().any(|column| column.is_key),
-        }
+            has_chosen_key,
+        })
+    }
+
+    /// Returns true if the records of two rows have different keys.
+    pub fn keys_differ<'a, 'b>(&self, pairs: impl Iterator<Item = (Cell<'a>, Cell<'b>)>) -> bool {
+        self.columns.iter().zip(pairs).any(|(column, (one, other))| column.is_key && one != other)
     }
 
     /// Returns the key of a row as JSON.
@@ -148,6 +185,9 @@ impl TableFormat {
             json.extend_from_slice(column.label.as_bytes());
             match cell {
                 Cell::Text(text) => column.notation.write(text, json),
+                _ if matches!(column.notation, Notation::Concealed(Concealment::Mask(_))) => {
+                    column.notation.write(&[], json)
+                }
                 Cell::Unchanged => write_string(UNAVAILABLE_VALUE.as_bytes(), json),
                 Cell::Null | Cell::Absent => json.extend_from_slice(b"null"),
             }
@@ -251,7 +291,7 @@ impl EventWriter {
     fn write_field<'a>(&mut self, table: &TableFormat, label: &str, row: Option<impl Iterator<Item = Cell<'a>>>) {
         self.value.extend_from_slice(label.as_bytes());
         match row {
-            Some(row) => table.write_row(row, |_| true, &mut self.value),
+            Some(row) => table.write_row(row, |column| column.is_included, &mut self.value),
             None => self.value.extend_from_slice(b"null"),
         }
     }
@@ -284,7 +324,8 @@ mod tests {
     fn an_event_is_the_envelope_of_debezium() {
         let column = |name: &str, is_key| Column { name: name.into(), type_id: 23, is_key };
         let config = crate::config::tests::config(&[]).unwrap();
-        let table = TableFormat::new(&config, &TableName::new("s", "a\"b"), &[column("n", false), column("id", true)]);
+        let table =
+            TableFormat::new(&config, &TableName::new("s", "a\"b"), &[column("n", false), column("id", true)]).unwrap();
         let (mut writer, mut polled) = (EventWriter::default(), Polled::default());
         writer.set_time(9);
         writer.set_origin(Origin { lsn: Lsn::new(5), xid: Some(6), time: 7 });

@@ -14,6 +14,7 @@
 
 mod catalog;
 mod change;
+mod columns;
 mod config;
 mod definition;
 mod description;

@@ -79,7 +79,7 @@ impl Relation {
             is_included && capture.progress.is_streamed(name, oid)
         };
         self.decision = match is_streamed {
-            true => Decision::Streamed(StreamedTable::new(name.clone(), oid, &self.columns, &key, capture)),
+            true => Decision::Streamed(StreamedTable::new(name.clone(), oid, &self.columns, &key, capture)?),
             false => Decision::LeftOut,
         };
         Ok(())

@@ -1,6 +1,7 @@
 //! Reads one table from a snapshot. Each reader runs one query for one range, and TCP holds its rows back until they are wanted.
 
 use crate::Capture;
+use crate::columns::lacks_chosen_key;
 use crate::description::Table;
 use crate::event::{Cell, Event, Operation, TableFormat};
 use crate::order::KeyOrder;
@@ -79,7 +80,11 @@ impl Scan {
         let session = readers.first_mut().ok_or_else(|| Error::fatal("`snapshot.max.threads` must be at least 1"))?;
         let selection = Selection::lock(session, table)?;
         let (table, order) = (&selection.table, selection.order.signature());
-        let format = TableFormat::new(&capture.config, &table.name, &table.columns());
+        let format = TableFormat::new(&capture.config, &table.name, &table.columns())?;
+        let has_edits = [Operation::Update, Operation::Delete].iter().any(|it| !capture.config.skips(*it));
+        if format.has_chosen_key && has_edits && !table.has_full_identity {
+            return Err(lacks_chosen_key(&table.name));
+        }
         capture.progress.invalidate(|other, oid| oid == table.oid && *other != table.name);
         capture.progress.check_topic(&table.name)?;
         let mut offset = match capture.progress.table(&table.name) {

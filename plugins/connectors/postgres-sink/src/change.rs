@@ -84,6 +84,8 @@ impl<'a> Builder<'_, 'a> {
         let result = match (operation, self.table.key.is_empty()) {
             (Operation::Message, _) => Ok(()),
             (Operation::Truncate, _) => self.push(Action::Truncate, 0..0),
+            (Operation::Create | Operation::Update, _) if self.config.only_appends() => self.insert(),
+            (Operation::Create | Operation::Update, _) if self.config.only_updates() => self.update(),
             (Operation::Create, true) if self.config.demands_key(self.parsed) => Err(NO_KEY.into()),
             (Operation::Create, true) => self.insert(),
             (Operation::Update, true) => self.delete_equal().and_then(|()| self.insert()),
@@ -107,6 +109,14 @@ impl<'a> Builder<'_, 'a> {
             (_, true) => Err(UNAVAILABLE.into()),
             (cells, false) => self.push(Action::Insert, cells),
         }
+    }
+
+    fn update(&mut self) -> Result<(), String> {
+        let (cells, _) = self.after()?;
+        if self.table.key.is_empty() {
+            return Err(NO_KEY.into());
+        }
+        if self.has_key(&cells) { self.push(Action::Patch, cells) } else { Err(self.lack_of_key()) }
     }
 
     fn write(&mut self, operation: Operation) -> Result<(), String> {

@@ -4,6 +4,7 @@ use crate::record::Parsed;
 use millrace::connector::{Field, Problem};
 use postgres_client::{Options, TlsSettings, sql, tls};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub const FIELDS: &[Field] = &[
@@ -17,13 +18,13 @@ pub const FIELDS: &[Field] = &[
     Field::password("connection.sslpassword", tls::PASSWORD),
     Field::text("connection.channelBinding", tls::BINDING),
     Field::integer("connection.timeout.ms", "The time after which a silent server is lost.").default("120000"),
-    Field::text("table.name.format", "TABLE or SCHEMA.TABLE, with ${topic}, ${topic.schema} or ${topic.table}.")
+    Field::text("table.name.format", "TABLE or SCHEMA.TABLE, with a placeholder such as ${topic} or ${topic.table}.")
         .default("${topic}"),
     Field::text("value.format", "plain, debezium, or auto, which tells them apart by their fields.").default("auto"),
     Field::text("value.encoding", "How values without a schema are written: text, debezium or auto.").default("auto"),
     Field::text(
         "insert.mode",
-        "upsert replaces a row with the same key, and insert does not. Without it, a table with a key gets upserts.",
+        "upsert replaces a row with the same key, insert does not, and update adds no row. Without it, a table with a key gets upserts.",
     ),
     Field::texts("pk.fields", "The columns of the key. The default is the primary key of the table.").default(""),
     Field::boolean("delete.enabled", "Whether tombstones and deletions delete rows.").default("true"),
@@ -34,16 +35,22 @@ pub const FIELDS: &[Field] = &[
     Field::boolean("verify.row.counts", "Whether a record must change exactly the rows that it describes.")
         .default("true"),
     Field::text("offsets.table", "The table in which the positions are stored.").default("millrace_offsets"),
-    // If these keys of the JDBC sinks were ignored like other unknown ones, withheld fields would be written, or rows would get other keys.
     Field::text("pk.mode", MODE).default("record_value"),
-    Field::text("primary.key.mode", MODE).default("record_value"),
-    Field::text("primary.key.fields", REFUSED).default(""),
-    Field::text("fields.whitelist", REFUSED).default(""),
-    Field::text("field.include.list", REFUSED).default(""),
-    Field::text("field.exclude.list", REFUSED).default(""),
+    Field::texts("field.include.list", "The only fields that are written, as FIELD or TOPIC:FIELD.").default(""),
+    Field::texts("field.exclude.list", "The fields that are not written, as FIELD or TOPIC:FIELD.").default(""),
+    Field::boolean("quote.identifiers", "Whether the names of tables and columns keep their case.").default("true"),
+    Field::text("connection.search.path", "The schemas in which a table without a schema is found."),
+    Field::text("topic.alias.", "The name that stands for a topic in the other settings. RegexRouter sets it."),
 ];
-const MODE: &str = "record_key or record_value. The key of a row comes from the value, or else from the record's key. With record_key, the two must agree.";
-const REFUSED: &str = "A setting of a JDBC sink that this connector refuses.";
+const MODE: &str = "record_key or record_value: the key of a row comes from the value, or else from the record's key. With record_key, the two must agree. With none, each record is a new row.";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum KeyMode {
+    None,
+    RecordKey,
+    RecordValue,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -58,6 +65,7 @@ pub enum ValueFormat {
 pub enum InsertMode {
     Insert,
     Upsert,
+    Update,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -106,7 +114,7 @@ pub struct Config {
     #[serde(flatten)]
     tls: TlsSettings,
     connection_timeout_ms: u64,
-    table_name_format: String,
+    pub table_name_format: String,
     pub value_format: ValueFormat,
     pub value_encoding: ValueEncoding,
     insert_mode: Option<InsertMode>,
@@ -118,16 +126,19 @@ pub struct Config {
     pub rounding_enabled: bool,
     pub verify_row_counts: bool,
     offsets_table: String,
-    pk_mode: String,
-    primary_key_mode: String,
-    primary_key_fields: String,
-    fields_whitelist: String,
-    field_include_list: String,
-    field_exclude_list: String,
+    pk_mode: KeyMode,
+    pub field_include_list: Vec<String>,
+    pub field_exclude_list: Vec<String>,
+    pub quote_identifiers: bool,
+    pub connection_search_path: Option<String>,
+    pub topic_alias: BTreeMap<String, String>,
+    /// Whether `table_name_format` has a part of the events' `source`.
+    #[serde(skip)]
+    pub is_named_by_source: bool,
 }
 
 /// Returns `TABLE` or `SCHEMA.TABLE` in quotes.
-fn quoted(field: &str, name: &str) -> Result<String, Problem> {
+pub fn quoted(field: &str, name: &str) -> Result<String, Problem> {
     let parts: Vec<_> = name.split('.').collect();
     if parts.len() > 2 || name.contains("${") || !parts.iter().all(|part| sql::is_valid_name(part)) {
         let reason = format!("`{name}` is no name of a table; write TABLE or SCHEMA.TABLE, each of 1 to 63 bytes");
@@ -143,24 +154,31 @@ impl Config {
             (!is_timeout).then(|| Problem::new("connection.timeout.ms", "write a number from 1000 to 280000"));
         let are_names = self.pk_fields.iter().all(|name| sql::is_valid_name(name));
         let key = (!are_names).then(|| Problem::new("pk.fields", "write names of 1 to 63 bytes"));
-        let invalid = [timeout, key, self.table("s.t").err(), self.offsets_table().err()];
-        invalid.into_iter().flatten().chain(self.connection("").tls.problem()).chain(self.unsupported()).collect()
+        // A format may suit only topics with dots, or only those without.
+        let table = self.table("t").or_else(|_| self.table("s.t"));
+        let invalid = [timeout, key, table.err(), self.offsets_table().err(), self.lack_of_key()];
+        invalid.into_iter().flatten().chain(self.connection("").tls.problem()).collect()
     }
 
-    fn unsupported(&self) -> impl Iterator<Item = Problem> {
-        let is_mode = |mode: &str| ["record_key", "record_value"].contains(&mode);
-        let (mode, fields) =
-            ("remove it; the key is that of the table, or pk.fields", "add the transform project-fields");
-        let checks = [
-            ("pk.mode", is_mode(&self.pk_mode), mode),
-            ("primary.key.mode", is_mode(&self.primary_key_mode), mode),
-            ("primary.key.fields", self.primary_key_fields.is_empty(), "write pk.fields"),
-            ("fields.whitelist", self.fields_whitelist.is_empty(), fields),
-            ("field.include.list", self.field_include_list.is_empty(), fields),
-            ("field.exclude.list", self.field_exclude_list.is_empty(), fields),
-        ];
-        let refused = checks.into_iter().filter(|check| !check.1);
-        refused.map(|(key, _, advice)| Problem::new(key, format!("this connector does not support it; {advice}")))
+    /// Returns the problem of a mode that needs a key, if there is none.
+    fn lack_of_key(&self) -> Option<Problem> {
+        let needs_key = self.delete_enabled || self.insert_mode != Some(InsertMode::Insert);
+        let reason = "without a key, rows are only added; set insert.mode to insert and delete.enabled to false, or this to record_key";
+        (self.only_appends() && needs_key).then(|| Problem::new("pk.mode", reason))
+    }
+
+    /// Returns true if each record with a row is a new row, whatever keys the record and the table have.
+    pub fn only_appends(&self) -> bool {
+        self.pk_mode == KeyMode::None
+    }
+
+    /// Returns true if a record changes only a row that exists.
+    pub fn only_updates(&self) -> bool {
+        self.insert_mode == Some(InsertMode::Update)
+    }
+
+    pub fn database(&self) -> &str {
+        &self.connection_url.database
     }
 
     /// Returns true if a new row replaces the one with its key.
@@ -169,12 +187,12 @@ impl Config {
     }
 
     pub fn is_keyed_by_record(&self) -> bool {
-        self.pk_mode == "record_key" || self.primary_key_mode == "record_key"
+        self.pk_mode == KeyMode::RecordKey
     }
 
     /// Returns true if the config says that this record replaces a row. An event without a key comes from a table without one.
     pub fn demands_key(&self, record: &Parsed<'_>) -> bool {
-        let is_demanded = self.insert_mode.map_or(self.is_keyed_by_record(), |mode| mode == InsertMode::Upsert);
+        let is_demanded = self.insert_mode.map_or(self.is_keyed_by_record(), |mode| mode != InsertMode::Insert);
         is_demanded && (!record.is_event || record.has_key())
     }
 
@@ -189,14 +207,6 @@ impl Config {
             timeout: Duration::from_millis(self.connection_timeout_ms),
             tls: self.tls.named("connection."),
         }
-    }
-
-    /// Returns the quoted name of the table for a topic.
-    pub fn table(&self, topic: &str) -> Result<String, Problem> {
-        let mut parts = topic.rsplit('.');
-        let name = self.table_name_format.replace("${topic}", &topic.replace('.', "_"));
-        let name = name.replace("${topic.table}", parts.next().unwrap_or_default());
-        quoted("table.name.format", &name.replace("${topic.schema}", parts.next().unwrap_or_default()))
     }
 
     /// Returns the quoted name of the table of the positions.

@@ -62,6 +62,7 @@ impl<'d, 'a> Decoder<'d, 'a> {
         let (config, earlier) = (self.config, self.decoded.deleted.take());
         let operation =
             self.parsed.parse(record.key(), record.value(), config.value_format).map_err(WriteError::Rejected)?;
+        config.map(self.records.topic, &mut self.parsed, self.table).map_err(WriteError::Rejected)?;
         let is_deletion = operation == Operation::Delete;
         self.decoded.deleted = record.key().filter(|_| is_deletion && self.parsed.is_event);
         let reading = self.reading(is_deletion && !self.parsed.is_event);
@@ -75,7 +76,8 @@ impl<'d, 'a> Decoder<'d, 'a> {
             Operation::Delete | Operation::Truncate if !table.exists && config.auto_create => return Ok(()),
             // All records without a key are in one partition.
             Operation::Truncate
-                if !table.key.is_empty() && transaction.has_several_partitions(self.records.topic)? =>
+                if (!table.key.is_empty() || config.only_appends())
+                    && transaction.has_several_partitions(self.records.topic)? =>
             {
                 let reason = "a truncation has no order with other partitions; use a topic with one, or unset `truncate.enabled`";
                 return Err(WriteError::Rejected(reason.into()));

@@ -163,7 +163,7 @@ impl<'e> Evolution<'e, '_> {
         let record_key = self.record.key().map_err(WriteError::Rejected)?;
         let no_fields = Fields::new();
         let key_fields = if let Key::Object(fields, _) = &record_key { fields } else { &no_fields };
-        let key: Vec<&str> = match config.pk_fields.is_empty() {
+        let key: Vec<&str> = match config.pk_fields.is_empty() && !config.only_appends() {
             true => key_fields.iter().map(|(name, _)| name.as_ref()).collect(),
             false => config.pk_fields.iter().map(String::as_str).collect(),
         };

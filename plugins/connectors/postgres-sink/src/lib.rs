@@ -10,6 +10,7 @@ mod decoder;
 mod encoding;
 mod evolution;
 mod json;
+mod mapping;
 mod overlap;
 mod record;
 mod rounding;
@@ -51,10 +52,12 @@ impl Sink for PostgresSink {
     }
 
     fn open(config: Config, task: &Task, assigned: &[Position]) -> Result<Self, Error> {
+        let config = config.prepared();
         let connection = Connection::open(&config.connection(&task.connector), Protocol::Pooled)?;
         let offsets = config.offsets_table()?;
+        let search_path = config.connection_search_path.as_deref().filter(|path| !path.trim().is_empty());
         let subject = format!("the table {offsets} (`offsets.table`)");
-        let transaction = Transaction::claim(connection, &task.connector, offsets, assigned);
+        let transaction = Transaction::claim(connection, &task.connector, offsets, search_path, assigned);
         let transaction = transaction.map_err(|error| Error::from(error).about(subject))?;
         Ok(Self { config, transaction, tables: BTreeMap::new(), deleted: BTreeMap::new(), data: Vec::new() })
     }

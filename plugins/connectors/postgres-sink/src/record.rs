@@ -24,6 +24,8 @@ pub struct Parsed<'a> {
     pub is_event: bool,
     /// Whether it is a row of a snapshot.
     pub is_read: bool,
+    /// Whether the names of its fields are read in lower case.
+    pub has_folded_names: bool,
     /// The fields of a change event.
     event: Fields<'a>,
     /// The last schema, and its JSON.
@@ -145,6 +147,14 @@ impl<'a> Parsed<'a> {
 
     /// Parses the key. This is rarely needed, because values usually contain it.
     pub fn key(&self) -> Result<Key<'a>, String> {
+        let mut key = self.written_key()?;
+        if let (Key::Object(fields, _), true) = (&mut key, self.has_folded_names) {
+            crate::mapping::fold(fields);
+        }
+        Ok(key)
+    }
+
+    fn written_key(&self) -> Result<Key<'a>, String> {
         let text = self.key.and_then(|key| str::from_utf8(key).ok()).filter(|text| !text.contains('\0'));
         let Some(text) = text else { return Ok(Key::Absent) };
         let mut fields = Fields::new();

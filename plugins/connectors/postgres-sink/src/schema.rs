@@ -42,7 +42,10 @@ impl Schema {
     /// Returns the schema of a field of a struct or a map. The search begins at `hint`.
     pub fn field(&self, name: &str, hint: usize) -> Option<&Self> {
         let mut fields = self.fields.get(hint).into_iter().chain(&self.fields);
-        fields.find(|field| field.field.as_deref() == Some(name)).or(self.items.as_deref())
+        // Without `quote.identifiers`, the name has lost its capital letters.
+        let folded =
+            || self.fields.iter().find(|field| field.field.as_ref().is_some_and(|it| it.to_ascii_lowercase() == name));
+        fields.find(|field| field.field.as_deref() == Some(name)).or_else(folded).or(self.items.as_deref())
     }
 
     /// Returns the schema of the elements of an array.

@@ -88,7 +88,7 @@ impl Table {
                 None => self.columns.push(column),
             }
         }
-        if self.exists && !config.pk_fields.is_empty() {
+        if self.exists && (!config.pk_fields.is_empty() || config.only_appends()) {
             names.clone_from(&config.pk_fields);
         }
         let missing = |name| Error::fatal(format!("there is no column {name}; correct `pk.fields`"));

@@ -52,6 +52,8 @@ pub struct Transaction {
     connector: String,
     /// The quoted name of the table of the positions.
     offsets: String,
+    /// The statement that sets the search path of a transaction, or nothing.
+    search_path: String,
     claims: BTreeMap<(String, i32), Claim>,
     is_open: bool,
 }
@@ -62,10 +64,19 @@ impl Transaction {
         connection: Connection,
         connector: &str,
         offsets: String,
+        search_path: Option<&str>,
         assigned: &[Position],
     ) -> Result<Self, PostgresError> {
-        let mut this =
-            Self { connection, connector: connector.to_owned(), offsets, claims: BTreeMap::new(), is_open: false };
+        let set = |path| format!("SELECT set_config('search_path', {}, true);", sql::literal(path));
+        let search_path = search_path.map(set).unwrap_or_default();
+        let mut this = Self {
+            connection,
+            connector: connector.to_owned(),
+            offsets,
+            search_path,
+            claims: BTreeMap::new(),
+            is_open: false,
+        };
         this.create_table()?;
         let statement = format!(
             "INSERT INTO {} AS o (connector, topic, partition, epoch) VALUES ($1, $2, $3, 1)
@@ -118,11 +129,12 @@ impl Transaction {
         if !std::mem::replace(&mut self.is_open, true) {
             // A deferred constraint would fail in the commit, where no record can be blamed. The broker must not save a position
             // that a crash of the server can undo. The timeout frees the locks of a task whose node has vanished.
-            self.connection.begin(
-                "SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL idle_in_transaction_session_timeout = '60s';
+            self.connection.begin(&format!(
+                "{}SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL idle_in_transaction_session_timeout = '60s';
                 SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off';
                 SAVEPOINT attempt",
-            )?;
+                self.search_path
+            ))?;
         }
         Ok(())
     }

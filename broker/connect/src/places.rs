@@ -1,0 +1,83 @@
+//! The topics of the records that pass through transforms. Plugins do not know them, so the broker routes and matches them itself.
+
+use crate::TaskError;
+use crate::transforms::Rows;
+use millrace_config::connector::Router;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Offset, PartitionId};
+use millrace_writers::output::NewRecord;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The header in which the plugin `connect-transforms` gets the topic, and in a sink the partition and the offset.
+const PLACE: &[u8] = b"__connect.place";
+
+/// Where records are from and where they go, by their positions among those that were polled or fetched.
+#[derive(Debug, Default)]
+pub(crate) struct Places {
+    /// The topic of each, after the routers so far. It is empty if no transform uses topics.
+    topics: Vec<Arc<str>>,
+    /// The partition and the offsets from which a sink has read them.
+    read_from: Option<(PartitionId, Vec<Offset>)>,
+}
+
+impl Places {
+    /// Returns the places of the records of a source.
+    pub fn polled<'a>(topics: impl Iterator<Item = &'a str>) -> Self {
+        let mut shared = BTreeMap::new();
+        let topics = topics.map(|topic| Arc::clone(shared.entry(topic).or_insert_with(|| Arc::from(topic))));
+        Self { topics: topics.collect(), read_from: None }
+    }
+
+    /// Returns the places of the records of a sink.
+    pub fn fetched(topic: &Arc<str>, partition: PartitionId, offsets: &[Offset]) -> Self {
+        Self { topics: vec![Arc::clone(topic); offsets.len()], read_from: Some((partition, offsets.to_vec())) }
+    }
+
+    pub fn topic(&self, source: usize) -> Option<&str> {
+        self.topics.get(source).map(|topic| &**topic)
+    }
+
+    /// Gives these records the topics that a router chooses.
+    pub fn route(&mut self, router: &Router, sources: &BTreeSet<usize>) {
+        let mut routes = BTreeMap::new();
+        for (_, topic) in self.topics.iter_mut().enumerate().filter(|(source, _)| sources.contains(source)) {
+            let route = || router.route(topic).map_or_else(|| Arc::clone(topic), Arc::from);
+            *topic = Arc::clone(routes.entry(Arc::clone(topic)).or_insert_with(route));
+        }
+    }
+
+    /// Appends the header with its place to each record. `sources` has their positions by those that the rows have now.
+    pub fn attach(&self, rows: &Rows, sources: &[usize]) -> Result<Rows, TaskError> {
+        let place = |at: &usize| {
+            let source = sources.get(*at).copied().unwrap_or_default();
+            let topic = self.topic(source).unwrap_or_default();
+            let read_from = self.read_from.as_ref().and_then(|(partition, all)| Some((partition, all.get(source)?)));
+            read_from.map_or_else(|| topic.to_owned(), |(partition, offset)| format!("{topic} {partition} {offset}"))
+        };
+        let places = Vec::from_iter(rows.sources.iter().map(place));
+        let mut headers = headers_of(rows);
+        headers.iter_mut().zip(&places).for_each(|(headers, place)| headers.push((PLACE, Some(place.as_bytes()))));
+        with_headers(rows, &headers)
+    }
+
+    /// Removes the header of [`Self::attach`].
+    pub fn detach(rows: &Rows) -> Result<Rows, TaskError> {
+        let mut headers = headers_of(rows);
+        for headers in &mut headers {
+            headers.pop_if(|(name, _)| *name == PLACE);
+        }
+        with_headers(rows, &headers)
+    }
+}
+
+type Headers<'a> = Vec<(&'a [u8], Option<&'a [u8]>)>;
+
+fn headers_of(rows: &Rows) -> Vec<Headers<'_>> {
+    rows.iter().map(|(_, record)| record.headers.to_pairs()).collect()
+}
+
+fn with_headers(rows: &Rows, headers: &[Headers<'_>]) -> Result<Rows, TaskError> {
+    let pairs = rows.iter().zip(headers);
+    Rows::collect(pairs.map(|((at, record), it)| (at, NewRecord { headers: HeaderSource::Pairs(it), ..record })))
+}

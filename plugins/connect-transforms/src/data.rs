@@ -1,0 +1,244 @@
+//! Keys, values and their fields, each with the schema that Kafka's `JsonConverter` may have written beside it.
+//!
+//! Both stay JSON texts, so what a transform does not change is copied as it was written.
+
+use crate::Format;
+use std::borrow::Cow;
+use toolkit::{Json, Kind, Scanner, ValueError, add_fields, push_plain_name, push_string, separate};
+
+/// Debezium's placeholder in a column of text. Sinks know it for columns of all types.
+pub const PLACEHOLDER: &str = "__debezium_unavailable_value";
+pub const DATE: &str = "org.apache.kafka.connect.data.Date";
+pub const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+pub const TIME: &str = "org.apache.kafka.connect.data.Time";
+pub const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
+
+#[derive(Clone, Debug)]
+pub struct Data {
+    /// Valid JSON without white space around it.
+    json: Vec<u8>,
+    /// An object, or null in an envelope that describes nothing. `None` if there is no envelope.
+    schema: Option<Vec<u8>>,
+}
+
+/// The fields of an object, in order.
+pub struct Object {
+    pub fields: Vec<(String, Data)>,
+    schema: Option<Vec<u8>>,
+}
+
+fn view(text: &[u8]) -> Json<'_> {
+    let kind = Scanner::new(text.get(..1).unwrap_or_default()).and_then(|mut first| first.kind());
+    Json { kind: kind.unwrap_or(Kind::Null), text }
+}
+
+fn reason(error: ValueError) -> String {
+    error.to_string()
+}
+
+fn members(object: &[u8]) -> Result<Vec<(String, Json<'_>)>, ValueError> {
+    let (mut scanner, mut members) = (Scanner::new(object)?, Vec::new());
+    scanner.enter()?;
+    while let Some(name) = scanner.next_field()? {
+        members.push((String::from_utf8_lossy(&name.plain).into_owned(), scanner.value()?));
+    }
+    Ok(members)
+}
+
+fn elements(array: &[u8]) -> Result<Vec<Json<'_>>, ValueError> {
+    let (mut scanner, mut elements) = (Scanner::new(array)?, Vec::new());
+    scanner.enter()?;
+    while scanner.next_element()? {
+        elements.push(scanner.value()?);
+    }
+    Ok(elements)
+}
+
+/// Returns a text as a JSON string.
+pub fn quoted(text: &str) -> Vec<u8> {
+    let mut json = Vec::new();
+    push_string(&mut json, text);
+    json
+}
+
+/// Returns the schema of a primitive type, or of a logical type on top of it.
+pub fn schema(primitive: &str, logical: Option<&str>, is_optional: bool) -> Vec<u8> {
+    let name = logical.map(|name| format!(r#","name":"{name}","version":1"#)).unwrap_or_default();
+    format!(r#"{{"type":"{primitive}","optional":{is_optional}{name}}}"#).into_bytes()
+}
+
+impl Data {
+    /// Creates a field. Its schema counts only in an object that has one.
+    pub fn new(json: impl Into<Vec<u8>>, schema: Vec<u8>) -> Self {
+        Self { json: json.into(), schema: Some(schema) }
+    }
+
+    pub fn null() -> Self {
+        Self { json: b"null".into(), schema: None }
+    }
+
+    /// Reads a key or a value. Text that is no JSON is a string. Returns `None` for null.
+    pub fn read(part: Option<&[u8]>) -> Result<Option<Self>, String> {
+        let Some(bytes) = part else { return Ok(None) };
+        let json = match (Json::parse(bytes), str::from_utf8(bytes)) {
+            (Ok(json), _) => json,
+            (Err(ValueError::Invalid(_)), Ok(text)) => return Ok(Some(Self { json: quoted(text), schema: None })),
+            (Err(error), _) => return Err(reason(error)),
+        };
+        let is_schema = |it: Json| it.kind == Kind::Null || it.field("type").is_some_and(|it| it.kind == Kind::String);
+        let all = if json.kind == Kind::Object { members(json.text).map_err(reason)? } else { Vec::new() };
+        let find = |name: &str| all.iter().find(|member| member.0 == name).map(|member| member.1);
+        let data = match (find("schema"), find("payload")) {
+            (Some(schema), Some(payload)) if all.len() == 2 && is_schema(schema) => {
+                Self::new(payload.text, schema.text.into())
+            }
+            _ => Self { json: json.text.into(), schema: None },
+        };
+        Ok(Some(data).filter(|data| !data.is_null()))
+    }
+
+    /// Returns the bytes of a key or a value.
+    pub fn write(self, format: Format) -> Option<Vec<u8>> {
+        match (&self.schema, self.json().kind) {
+            (_, Kind::Null) => None,
+            (Some(schema), _) => Some([br#"{"schema":"#, &schema[..], br#","payload":"#, &self.json, b"}"].concat()),
+            (None, Kind::String) if !format.quotes_strings => Some(self.json().content_bytes().into_owned()),
+            (None, _) => Some(self.json),
+        }
+    }
+
+    pub fn json(&self) -> Json<'_> {
+        view(&self.json)
+    }
+
+    pub fn is_null(&self) -> bool {
+        self.json == b"null"
+    }
+
+    /// Returns true for what Debezium writes instead of a large value that an update has not changed.
+    pub fn is_placeholder(&self) -> bool {
+        self.json().is_unavailable()
+    }
+
+    pub fn schema(&self) -> Option<Json<'_>> {
+        self.schema.as_deref().map(view).filter(|schema| schema.kind == Kind::Object)
+    }
+
+    /// Returns a text of the schema, such as its `type` or the `name` of its logical type.
+    pub fn described(&self, attribute: &str) -> Option<Cow<'_, str>> {
+        Some(self.schema()?.field(attribute)?.content())
+    }
+
+    /// Returns true if Kafka Connect would have it as a struct, and not as a map.
+    pub fn is_struct(&self, format: Format) -> bool {
+        format.has_structs || self.schema().is_some()
+    }
+
+    /// Returns another value with the same schema.
+    pub fn with(&self, json: impl Into<Vec<u8>>) -> Self {
+        Self { json: json.into(), schema: self.schema.clone() }
+    }
+
+    /// Returns a value of another type in its place.
+    pub fn retyped(&self, json: impl Into<Vec<u8>>, primitive: &str, logical: Option<&str>) -> Self {
+        match self.schema() {
+            Some(_) => {
+                Self::new(json, schema(primitive, logical, self.described("optional").as_deref() == Some("true")))
+            }
+            None => self.with(json),
+        }
+    }
+
+    /// Returns it with a schema that allows null.
+    pub fn optional(self) -> Result<Self, String> {
+        let Some(schema) = self.schema() else { return Ok(self) };
+        let schema = Scanner::new(schema.text).and_then(|mut it| add_fields(&mut it, &[("optional", b"true")]));
+        Ok(Self::new(self.json, schema.map_err(reason)?))
+    }
+
+    pub fn object(&self) -> Result<Object, String> {
+        if self.json().kind != Kind::Object {
+            return Err("it needs a JSON object".to_owned());
+        }
+        let described = match self.schema().and_then(|schema| schema.field("fields")) {
+            Some(list) if list.kind == Kind::Array => elements(list.text).map_err(reason)?,
+            _ => Vec::new(),
+        };
+        let names = Vec::from_iter(described.iter().map(|it| it.field("field").map(Json::content)));
+        let field = |(at, (name, json)): (usize, (String, Json))| {
+            let is_its = |at: &usize| names.get(*at).is_some_and(|it| it.as_deref() == Some(&name));
+            let found = Some(at).filter(is_its).or_else(|| (0..names.len()).find(is_its));
+            let schema = found.and_then(|at| described.get(at)).map_or(&b"null"[..], |it| it.text);
+            (name, Self { json: json.text.into(), schema: self.schema.as_ref().map(|_| schema.into()) })
+        };
+        let fields = members(&self.json).map_err(reason)?.into_iter().enumerate().map(field).collect();
+        Ok(Object { fields, schema: self.schema.clone() })
+    }
+
+    /// Returns the object with these fields converted. A map gets the missing ones as nulls.
+    pub fn convert_fields(
+        &self,
+        names: &[&str],
+        format: Format,
+        convert: &dyn Fn(&str, &Self) -> Result<Self, String>,
+    ) -> Result<Self, String> {
+        let mut object = self.object()?;
+        for (name, field) in object.fields.iter_mut().filter(|(name, _)| names.contains(&name.as_str())) {
+            *field = convert(name, field).map_err(|reason| format!("the field {name}: {reason}"))?;
+        }
+        for name in names.iter().filter(|_| !self.is_struct(format)) {
+            if object.get(name).is_none() {
+                object.set(name, Self::null());
+            }
+        }
+        object.into_data()
+    }
+}
+
+impl Object {
+    pub fn get(&self, name: &str) -> Option<&Data> {
+        self.fields.iter().find(|field| field.0 == name).map(|field| &field.1)
+    }
+
+    /// Replaces a field, or appends it.
+    pub fn set(&mut self, name: &str, data: Data) {
+        match self.fields.iter_mut().find(|field| field.0 == name) {
+            Some(field) => field.1 = data,
+            None => self.fields.push((name.to_owned(), data)),
+        }
+    }
+
+    /// Returns an object without fields, which has a schema if this one has.
+    pub fn blank(&self) -> Self {
+        let blank = |schema: &Vec<u8>| match view(schema).kind {
+            Kind::Object => br#"{"type":"struct","optional":false,"fields":[]}"#.into(),
+            _ => schema.clone(),
+        };
+        Self { fields: Vec::new(), schema: self.schema.as_ref().map(blank) }
+    }
+
+    pub fn into_data(self) -> Result<Data, String> {
+        let mut json = vec![b'{'];
+        for (name, field) in &self.fields {
+            push_plain_name(&mut json, name);
+            json.extend_from_slice(&field.json);
+        }
+        json.push(b'}');
+        let schema = match self.schema.as_deref().map(view).filter(|schema| schema.field("fields").is_some()) {
+            Some(schema) => Some(self.describe(schema).map_err(reason)?),
+            None => self.schema,
+        };
+        Ok(Data { json, schema })
+    }
+
+    /// Returns the schema of a struct with the present fields.
+    fn describe(&self, schema: Json) -> Result<Vec<u8>, ValueError> {
+        let mut list = vec![b'['];
+        for (name, schema) in self.fields.iter().filter_map(|(name, field)| Some((name, field.schema()?))) {
+            separate(&mut list);
+            list.extend(add_fields(&mut Scanner::new(schema.text)?, &[("field", &quoted(name))])?);
+        }
+        list.push(b']');
+        add_fields(&mut Scanner::new(schema.text)?, &[("fields", &list)])
+    }
+}

@@ -1,0 +1,225 @@
+//! `MaskField`, `ReplaceField`, `InsertField`, `ExtractField` and `ValueToKey`.
+
+use crate::Format;
+use crate::cast::java_notation;
+use crate::data::{DECIMAL, Data, Object, TIMESTAMP, quoted, schema};
+use crate::keys::Keys;
+use json_scan::hiding::Sightings;
+use millrace::Record;
+use toolkit::{Kind, Path};
+
+/// The header in which a connector passes the topic of a record, and in a sink its partition and offset, separated by spaces.
+const PLACE: &str = "__connect.place";
+
+pub struct Mask {
+    fields: Vec<String>,
+    replacement: Option<String>,
+    sightings: Sightings,
+}
+
+impl Mask {
+    pub fn read(keys: &mut Keys) -> Result<Self, String> {
+        let fields = keys.required_list("fields")?;
+        let paths = Vec::from_iter(fields.iter().map(|name| Path { text: name.clone(), names: vec![name.clone()] }));
+        Ok(Self { fields, replacement: keys.text("replacement")?, sightings: Sightings::new(&paths) })
+    }
+
+    pub fn apply(&self, data: &Data, format: Format) -> Result<Data, String> {
+        let names = Vec::from_iter(self.fields.iter().map(String::as_str));
+        let masked = data.convert_fields(&names, format, &|name, field| {
+            names.iter().enumerate().filter(|(_, it)| **it == name).for_each(|(at, _)| self.sightings.note(at));
+            self.masked(field).map(|json| field.with(json))
+        })?;
+        self.sightings.report(|line| millrace::log(millrace::Level::Trace, line));
+        Ok(masked)
+    }
+
+    fn masked(&self, field: &Data) -> Result<Vec<u8>, String> {
+        let (json, primitive) = (field.json(), field.described("type"));
+        if field.is_null() || field.is_placeholder() {
+            return Ok(json.text.into());
+        }
+        let is_float = match primitive.as_deref() {
+            Some(primitive) => matches!(primitive, "float" | "double"),
+            None => json.kind == Kind::Number && json.text.iter().any(|byte| b".eE".contains(byte)),
+        };
+        let is_binary = primitive.as_deref() == Some("bytes") && json.kind == Kind::String;
+        let is_decimal = field.described("name").as_deref() == Some(DECIMAL);
+        let number = |text: &str| {
+            let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
+            number.ok_or("it is a number, but `replacement` is none")
+        };
+        Ok(match (json.kind, self.replacement.as_deref()) {
+            (_, None) if is_binary && is_decimal => br#""AA==""#.into(),
+            _ if is_binary || primitive.as_deref() == Some("struct") => {
+                return Err("bytes and structs cannot be masked; leave it out with ReplaceField".to_owned());
+            }
+            (_, replacement) if is_float => java_notation(number(replacement.unwrap_or("0"))?).into(),
+            (Kind::Number, Some(text)) if let Ok(integer) = text.parse::<i64>() => integer.to_string().into(),
+            (Kind::Number, replacement) => (number(replacement.unwrap_or("0"))? as i64).to_string().into(),
+            (Kind::String, replacement) => quoted(replacement.unwrap_or_default()),
+            (_, Some(_)) => return Err("`replacement` fits only strings and numbers".to_owned()),
+            (Kind::Array, None) => b"[]".into(),
+            (Kind::Object, None) => b"{}".into(),
+            (_, None) => b"false".into(),
+        })
+    }
+}
+
+pub struct Replace {
+    included: Vec<String>,
+    excluded: Vec<String>,
+    renames: Vec<(String, String)>,
+}
+
+impl Replace {
+    pub fn read(keys: &mut Keys) -> Result<Self, String> {
+        let rename = |pair: String| match pair.split(':').map(str::trim).collect::<Vec<_>>()[..] {
+            [old, new] if !new.is_empty() => Ok((old.to_owned(), new.to_owned())),
+            _ => Err("`renames`: expected pairs such as old:new".to_owned()),
+        };
+        Ok(Self {
+            included: [keys.list("include")?, keys.list("whitelist")?].concat(),
+            excluded: [keys.list("exclude")?, keys.list("blacklist")?].concat(),
+            renames: keys.list("renames")?.into_iter().map(rename).collect::<Result<_, _>>()?,
+        })
+    }
+
+    pub fn apply(&self, data: &Data) -> Result<Data, String> {
+        let mut object = data.object()?;
+        let is_included = |name: &String| self.included.is_empty() || self.included.contains(name);
+        object.fields.retain(|(name, _)| is_included(name) && !self.excluded.contains(name));
+        for (name, _) in &mut object.fields {
+            if let Some((_, new)) = self.renames.iter().rfind(|(old, _)| old == name) {
+                name.clone_from(new);
+            }
+        }
+        let is_twice = |new: &&String| object.fields.iter().filter(|(name, _)| name == *new).count() > 1;
+        match self.renames.iter().map(|(_, new)| new).find(is_twice) {
+            Some(name) => Err(format!("two fields would have the name {name}; exclude one")),
+            None => object.into_data(),
+        }
+    }
+}
+
+/// The name of a field that is inserted, and whether its schema is optional.
+type Inserted = Option<(String, bool)>;
+
+pub struct Insert {
+    /// The fields for the topic, the partition and the offset.
+    place: [Inserted; 3],
+    timestamp: Inserted,
+    constant: Inserted,
+    text: String,
+}
+
+impl Insert {
+    pub fn read(keys: &mut Keys) -> Result<Self, String> {
+        let mut field = |key| {
+            let parse =
+                |name: String| (name.strip_suffix(['!', '?']).unwrap_or(&name).to_owned(), !name.ends_with('!'));
+            keys.text(key).map(|name| name.map(parse))
+        };
+        let place = [field("topic.field")?, field("partition.field")?, field("offset.field")?];
+        let (timestamp, constant) = (field("timestamp.field")?, field("static.field")?);
+        let text = keys.verbatim("static.value")?;
+        if constant.is_some() != text.is_some() {
+            return Err("`static.field` and `static.value` need each other".to_owned());
+        }
+        if place.iter().chain([&timestamp, &constant]).all(Option::is_none) {
+            return Err("it needs a field to insert, such as `static.field`".to_owned());
+        }
+        Ok(Self { place, timestamp, constant, text: text.unwrap_or_default() })
+    }
+
+    pub fn apply(&self, data: &Data, record: &Record) -> Result<Data, String> {
+        let mut object = data.object()?;
+        let mut insert = |field: &Inserted, json: Vec<u8>, primitive, logical| {
+            if let Some((name, is_optional)) = field {
+                object.set(name, Data::new(json, schema(primitive, logical, *is_optional)));
+            }
+        };
+        if self.place.iter().any(Option::is_some) {
+            let place = record.headers().filter(|header| header.name == PLACE).last().and_then(|header| header.value);
+            let place = String::from_utf8_lossy(place.ok_or("only a connector knows the topic, partition and offset")?);
+            let mut words = place.split(' ');
+            insert(&self.place[0], quoted(words.next().unwrap_or_default()), "string", None);
+            let numbers = words.map_while(|word| word.parse::<i64>().ok());
+            for ((field, primitive), number) in self.place[1..].iter().zip(["int32", "int64"]).zip(numbers) {
+                insert(field, number.to_string().into(), primitive, None);
+            }
+        }
+        if record.timestamp() >= 0 {
+            insert(&self.timestamp, record.timestamp().to_string().into(), "int64", Some(TIMESTAMP));
+        }
+        insert(&self.constant, quoted(&self.text), "string", None);
+        object.into_data()
+    }
+}
+
+pub struct Extract {
+    path: Vec<String>,
+}
+
+impl Extract {
+    pub fn read(keys: &mut Keys) -> Result<Self, String> {
+        let field = keys.required("field")?;
+        if keys.choice("field.syntax.version", &[("V1", false), ("V2", true)])? != Some(true) {
+            return Ok(Self { path: vec![field] });
+        }
+        let (mut path, mut rest) = (Vec::new(), Some(field.as_str()));
+        while let Some(text) = rest {
+            let (name, after) = match text.strip_prefix('`') {
+                Some(inner) => match inner.split_once("`.") {
+                    Some((name, after)) => (name, Some(after)),
+                    None => (inner.strip_suffix('`').ok_or("`field`: a backtick is not closed")?, None),
+                },
+                None => text.split_once('.').map_or((text, None), |(name, after)| (name, Some(after))),
+            };
+            if name.ends_with('\\') {
+                return Err("`field`: a backtick cannot be escaped; extract one level at a time with V1".to_owned());
+            }
+            path.push(name.to_owned());
+            rest = after;
+        }
+        Ok(Self { path })
+    }
+
+    pub fn apply(&self, data: &Data, format: Format) -> Result<Data, String> {
+        self.path.iter().try_fold(data.clone(), |data, name| match data.is_null() {
+            true => Ok(data),
+            false => field_of(&data, &data.object()?, name, format),
+        })
+    }
+}
+
+/// Returns a field. One that a map lacks is null.
+fn field_of(data: &Data, object: &Object, name: &str, format: Format) -> Result<Data, String> {
+    let missing = || (!data.is_struct(format)).then(Data::null);
+    object.get(name).cloned().or_else(missing).ok_or_else(|| format!("there is no field {name}"))
+}
+
+pub struct ValueToKey {
+    fields: Vec<String>,
+}
+
+impl ValueToKey {
+    pub fn read(keys: &mut Keys) -> Result<Self, String> {
+        Ok(Self { fields: keys.required_list("fields")? })
+    }
+
+    pub fn apply(&self, record: &Record, format: Format) -> Result<Option<Vec<u8>>, String> {
+        let value = Data::read(record.value())?;
+        let value = value.ok_or("a tombstone has no fields; pass it by with the predicate RecordIsTombstone")?;
+        let object = value.object()?;
+        let mut key = object.blank();
+        for name in &self.fields {
+            let field = field_of(&value, &object, name, format)?;
+            if field.is_placeholder() {
+                return Err(format!("the event lacks the unchanged value of {name}; set REPLICA IDENTITY FULL"));
+            }
+            key.set(name, field);
+        }
+        Ok(key.into_data()?.write(format))
+    }
+}

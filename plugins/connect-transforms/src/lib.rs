@@ -1,0 +1,166 @@
+//! The plugin `connect-transforms`: the single message transforms of Kafka Connect and Debezium that change keys and values.
+//! `README.md` is its reference.
+//!
+//! Invariants:
+//! - A key or a value that comes with a schema leaves with a schema that describes it.
+//! - Debezium's placeholder for an unchanged value is never masked or converted.
+//! - No reason for a rejection contains a value.
+
+mod cast;
+mod data;
+mod fields;
+mod keys;
+mod pattern;
+mod time;
+mod unwrap;
+
+use data::Data;
+use keys::Keys;
+use millrace::{Change, NewRecord, Record};
+use toolkit::Table;
+
+#[derive(serde::Deserialize)]
+#[serde(try_from = "Table")]
+struct Config {
+    transform: Transform,
+    /// The name of the class, for the reasons of rejections.
+    name: String,
+    format: Format,
+}
+
+/// What Kafka Connect would know from the connector and its converters.
+#[derive(Clone, Copy)]
+struct Format {
+    /// Whether an object without a schema counts as a struct, to which no missing field is added.
+    has_structs: bool,
+    /// Whether a key or a value that is a string is written as JSON, and not as its text.
+    quotes_strings: bool,
+    /// Whether a date or a time without a schema is written as text, and not as a number.
+    writes_iso_times: bool,
+}
+
+enum Transform {
+    Key(Edit),
+    Value(Edit),
+    ValueToKey(fields::ValueToKey),
+    Unwrap(unwrap::Unwrap),
+}
+
+/// A transform that changes either the key or the value.
+enum Edit {
+    Cast(cast::Cast),
+    Extract(fields::Extract),
+    Insert(fields::Insert),
+    Mask(fields::Mask),
+    Replace(fields::Replace),
+    Time(time::Converter),
+}
+
+const CLASSES: &str = "expected ExtractNewRecordState, ValueToKey, or one of Cast, ExtractField, InsertField, MaskField, \
+    ReplaceField and TimestampConverter with $Key or $Value at its end";
+
+impl TryFrom<Table> for Config {
+    type Error = String;
+
+    fn try_from(table: Table) -> Result<Self, String> {
+        let mut keys = Keys::new(table);
+        let class = keys.required("type")?;
+        let name = class.rsplit('.').next().unwrap_or_default();
+        let transform = match name.split_once('$') {
+            Some((edit, "Key")) => Transform::Key(Edit::read(edit, &mut keys)?),
+            Some((edit, "Value")) => Transform::Value(Edit::read(edit, &mut keys)?),
+            None if name == "ValueToKey" => Transform::ValueToKey(fields::ValueToKey::read(&mut keys)?),
+            None if matches!(name, "ExtractNewRecordState" | "UnwrapFromEnvelope") => {
+                Transform::Unwrap(unwrap::Unwrap::read(&mut keys)?)
+            }
+            _ => return Err(format!("`type`: {CLASSES}")),
+        };
+        if keys.flag("replace.null.with.default")? == Some(true) {
+            return Err("`replace.null.with.default`: a null always stays null here; remove the key".to_owned());
+        }
+        let mut flag = |key| keys.flag(key).map(Option::unwrap_or_default);
+        let format = Format {
+            has_structs: flag("structs")?,
+            quotes_strings: flag("quoted.strings")?,
+            writes_iso_times: flag("iso.times")?,
+        };
+        keys.finish()?;
+        Ok(Self { transform, name: name.to_owned(), format })
+    }
+}
+
+impl Edit {
+    fn read(name: &str, keys: &mut Keys) -> Result<Self, String> {
+        match name {
+            "Cast" => cast::Cast::read(keys).map(Self::Cast),
+            "ExtractField" => fields::Extract::read(keys).map(Self::Extract),
+            "InsertField" => fields::Insert::read(keys).map(Self::Insert),
+            "MaskField" => fields::Mask::read(keys).map(Self::Mask),
+            "ReplaceField" => fields::Replace::read(keys).map(Self::Replace),
+            "TimestampConverter" => time::Converter::read(keys).map(Self::Time),
+            _ => Err(format!("`type`: {CLASSES}")),
+        }
+    }
+
+    fn apply(&self, part: Option<&[u8]>, record: &Record, format: Format) -> Result<Option<Vec<u8>>, String> {
+        let Some(data) = Data::read(part)? else { return Ok(None) };
+        let changed = match self {
+            Self::Cast(cast) => cast.apply(&data, format),
+            Self::Extract(extract) => extract.apply(&data, format),
+            Self::Insert(insert) => insert.apply(&data, record),
+            Self::Mask(mask) => mask.apply(&data, format),
+            Self::Replace(replace) => replace.apply(&data),
+            Self::Time(converter) => converter.apply(&data, format),
+        };
+        Ok(changed?.write(format))
+    }
+}
+
+#[millrace::transform]
+fn transform(record: &Record, config: &Config) -> Change {
+    let (new, format) = (NewRecord::new(), config.format);
+    let change = match &config.transform {
+        Transform::Key(edit) => edit.apply(record.key(), record, format).map(|key| Change::Record(new.key(key))),
+        Transform::Value(edit) => {
+            edit.apply(record.value(), record, format).map(|value| Change::Record(new.value(value)))
+        }
+        Transform::ValueToKey(transform) => transform.apply(record, format).map(|key| Change::Record(new.key(key))),
+        Transform::Unwrap(unwrap) => unwrap.apply(record, format),
+    };
+    change.unwrap_or_else(|reason| Change::Reject(format!("{}: {reason}", config.name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use toolkit::testing::Tested;
+
+    #[test]
+    fn the_examples_of_the_readme_are_true() {
+        Tested(transform).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn the_placeholder_of_an_unchanged_value_stays_one() {
+        let configs = [
+            r#"{ type = "MaskField$Value", fields = "a", replacement = "x" }"#,
+            r#"{ type = "Cast$Value", spec = "a:boolean" }"#,
+            r#"{ type = "TimestampConverter$Value", field = "a", "target.type" = "unix", format = "yyyy" }"#,
+        ];
+        let (text, bytes) = (r#""__debezium_unavailable_value""#, r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#);
+        for (config, placeholder) in configs.iter().flat_map(|config| [(config, text), (config, bytes)]) {
+            let result = Tested(transform).run(config, &format!(r#"{{"a":{placeholder}}}"#));
+            assert!([text, placeholder].iter().any(|it| result == format!(r#"{{"a":{it}}}"#)), "{config}: {result}");
+        }
+        let result = Tested(transform).run(r#"{ type = "ValueToKey", fields = "a" }"#, &format!(r#"{{"a":{text}}}"#));
+        assert!(result.starts_with("rejected: "), "{result}");
+    }
+
+    #[test]
+    fn a_mask_lets_nothing_pass_that_it_cannot_read() {
+        for value in [r#"{"a":"x","a":"y"}"#, r#"{"a":"x""#, "\u{feff}{\"a\":\"x\"}", "a=x", "hex: ff", "[]"] {
+            let result = Tested(transform).run(r#"{ type = "MaskField$Value", fields = "a" }"#, value);
+            assert!(result.starts_with("rejected: MaskField$Value: "), "{value}: {result}");
+        }
+    }
+}

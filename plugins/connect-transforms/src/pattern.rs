@@ -1,0 +1,242 @@
+//! The patterns of Java's `SimpleDateFormat`, in English and in UTC.
+//!
+//! Java reads a field that is out of range, such as the milliseconds of `.123456`, by carrying it into the next one. Here the digits
+//! after a decimal point are a fraction, and any other such field does not match.
+
+use chrono::{DateTime, Datelike as _, NaiveDate, NaiveDateTime, Timelike as _};
+
+const MONTHS: [&str; 12] = [
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+];
+const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
+const LETTERS: &str = "yMdHhamsSEXZz";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Item {
+    Literal(char),
+    /// A letter, and how often it is repeated.
+    Field(char, usize),
+}
+
+pub struct Pattern(Vec<Item>);
+
+/// The parts of a time that were read.
+#[derive(Clone, Copy, Default)]
+struct ParsedTime {
+    /// The year, the month and the day.
+    date: [Option<u32>; 3],
+    /// The hour, the minute, the second and the millisecond.
+    time: [u32; 4],
+    /// Whether the hour is one of twelve.
+    is_half_day: bool,
+    is_afternoon: bool,
+    /// The seconds that the zone is ahead of UTC.
+    offset: i64,
+}
+
+impl Item {
+    const fn is_number(self) -> bool {
+        matches!(self, Self::Field('y' | 'd' | 'H' | 'h' | 'm' | 's' | 'S', _) | Self::Field('M', 1..=2))
+    }
+}
+
+impl Pattern {
+    pub fn new(text: &str) -> Result<Self, String> {
+        let (mut items, mut characters, mut is_quoted) = (Vec::new(), text.chars().peekable(), false);
+        while let Some(character) = characters.next() {
+            match character {
+                '\'' if characters.next_if_eq(&'\'').is_none() => is_quoted = !is_quoted,
+                _ if is_quoted || !character.is_ascii_alphabetic() => items.push(Item::Literal(character)),
+                _ if LETTERS.contains(character) => {
+                    let count = 1 + std::iter::from_fn(|| characters.next_if_eq(&character)).count();
+                    items.push(Item::Field(character, count.min(20)));
+                }
+                _ => return Err(format!("the letter {character} is not supported; use {LETTERS}, and quote text")),
+            }
+        }
+        if is_quoted { Err("a quote is not closed".to_owned()) } else { Ok(Self(items)) }
+    }
+
+    /// Writes milliseconds since the Unix epoch.
+    pub fn format(&self, milliseconds: i64) -> Result<String, String> {
+        let time = DateTime::from_timestamp_millis(milliseconds).filter(|time| (1..=9999).contains(&time.year()));
+        let time = time.ok_or("the time is not in the years 1 to 9999; check `unix.precision`")?.naive_utc();
+        let write = |item: &Item| match *item {
+            Item::Literal(character) => character.to_string(),
+            Item::Field(letter, count) => write_field(time, letter, count),
+        };
+        Ok(self.0.iter().map(write).collect())
+    }
+
+    /// Returns the milliseconds since the Unix epoch. Like Java, it ignores what follows the last field.
+    pub fn parse(&self, text: &str) -> Option<i64> {
+        let mut parts = ParsedTime::default();
+        self.read(text, &mut parts)?;
+        parts.milliseconds()
+    }
+
+    /// Parses a date or a time of ISO 8601, also as PostgreSQL writes it.
+    pub fn parse_iso(text: &str) -> Option<i64> {
+        let (mut parts, mut rest) = (ParsedTime::default(), text);
+        for piece in ["yyyy-MM-dd", " HH:mm:ss", "'T'HH:mm:ss", "HH:mm:ss", ".SSS", "X"] {
+            let mut further = parts;
+            if let Some(after) = Self::new(piece).ok()?.read(rest, &mut further) {
+                (parts, rest) = (further, after);
+            }
+        }
+        parts.milliseconds().filter(|_| rest.is_empty() && text.len() >= "00:00:00".len())
+    }
+
+    /// Returns the rest of the text.
+    fn read<'a>(&self, mut text: &'a str, parts: &mut ParsedTime) -> Option<&'a str> {
+        for (at, item) in self.0.iter().enumerate() {
+            let (letter, count) = match *item {
+                Item::Literal(character) => {
+                    text = text.strip_prefix(character)?;
+                    continue;
+                }
+                Item::Field(letter, count) => (letter, count),
+            };
+            text = text.trim_start_matches(' ');
+            if !item.is_number() {
+                text = parts.read_word(letter, text)?;
+                continue;
+            }
+            // Only its width tells where a number ends that another one follows.
+            let most = if self.0.get(at + 1).is_some_and(|next| next.is_number()) { count } else { usize::MAX };
+            let digits;
+            (digits, text) = text.split_at(text.bytes().take(most).take_while(u8::is_ascii_digit).count());
+            let is_fraction = matches!(self.0.get(at.wrapping_sub(1)), Some(Item::Literal('.' | ',')));
+            match letter {
+                'S' if is_fraction && !digits.is_empty() => parts.time[3] = format!("{digits:0<3.3}").parse().ok()?,
+                // Java would choose the century by the present year.
+                'y' if count <= 2 && digits.len() == 2 => return None,
+                _ => parts.set(letter, digits.parse().ok()?),
+            }
+        }
+        Some(text)
+    }
+}
+
+fn write_field(time: NaiveDateTime, letter: char, count: usize) -> String {
+    let name = |names: &[&str], at: u32| names[at as usize].chars().take(if count < 4 { 3 } else { 9 }).collect();
+    let number = match letter {
+        'y' if count == 2 => time.year().unsigned_abs() % 100,
+        'y' => time.year().unsigned_abs(),
+        'M' if count > 2 => return name(&MONTHS, time.month0()),
+        'M' => time.month(),
+        'd' => time.day(),
+        'H' => time.hour(),
+        'h' => time.hour12().1,
+        'm' => time.minute(),
+        's' => time.second(),
+        'S' => time.nanosecond() / 1_000_000,
+        'E' => return name(&WEEKDAYS, time.weekday().num_days_from_monday()),
+        'a' => return if time.hour12().0 { "PM" } else { "AM" }.to_owned(),
+        'X' => return "Z".to_owned(),
+        'Z' => return "+0000".to_owned(),
+        _ => return if count < 4 { "UTC" } else { "Coordinated Universal Time" }.to_owned(),
+    };
+    format!("{number:0count$}")
+}
+
+/// Returns the index of the name with which a text begins, in full or with three letters, and the rest of the text.
+fn read_name<'a>(names: &[&str], text: &'a str) -> Option<(u32, &'a str)> {
+    let strip = |name: &str| text.split_at_checked(name.len()).filter(|it| it.0.eq_ignore_ascii_case(name));
+    (0..).zip(names).find_map(|(at, name)| Some((at, strip(name).or_else(|| strip(name.get(..3)?))?.1)))
+}
+
+impl ParsedTime {
+    fn set(&mut self, letter: char, number: u32) {
+        self.is_half_day |= letter == 'h';
+        match letter {
+            'y' => self.date[0] = Some(number),
+            'M' => self.date[1] = Some(number),
+            'd' => self.date[2] = Some(number),
+            'H' | 'h' => self.time[0] = number,
+            'm' => self.time[1] = number,
+            's' => self.time[2] = number,
+            _ => self.time[3] = number,
+        }
+    }
+
+    fn read_word<'a>(&mut self, letter: char, text: &'a str) -> Option<&'a str> {
+        let names: &[&str] = match letter {
+            'M' => &MONTHS,
+            'E' => &WEEKDAYS,
+            'a' => &["AM", "PM"],
+            _ => return self.read_zone(text),
+        };
+        let (at, rest) = read_name(names, text)?;
+        match letter {
+            'M' => self.set('M', at + 1),
+            'a' => self.is_afternoon = at == 1,
+            _ => {}
+        }
+        Some(rest)
+    }
+
+    /// Reads `Z`, `UTC`, `GMT`, or an offset such as `+01`, `+0100` or `GMT+01:00`.
+    fn read_zone<'a>(&mut self, text: &'a str) -> Option<&'a str> {
+        let named = read_name(&["Z", "UTC", "GMT"], text).map(|(_, rest)| rest);
+        let signed = named.unwrap_or(text);
+        let Some(mut rest) = signed.strip_prefix(['+', '-']) else { return named };
+        let mut seconds = None;
+        for unit in [3600, 60, 1] {
+            let pair = rest.strip_prefix(':').unwrap_or(rest).split_at_checked(2);
+            let Some((digits, after)) = pair.filter(|it| it.0.bytes().all(|byte| byte.is_ascii_digit())) else { break };
+            (seconds, rest) = (Some(seconds.unwrap_or(0) + unit * digits.parse::<i64>().ok()?), after);
+        }
+        self.offset = if signed.starts_with('-') { -seconds? } else { seconds? };
+        Some(rest)
+    }
+
+    fn milliseconds(&self) -> Option<i64> {
+        let ([year, month, day], [mut hour, minute, second, millisecond]) = (self.date, self.time);
+        if self.is_half_day {
+            hour = Some(hour).filter(|hour| *hour <= 12)? % 12 + if self.is_afternoon { 12 } else { 0 };
+        }
+        let date = NaiveDate::from_ymd_opt(year.unwrap_or(1970).try_into().ok()?, month.unwrap_or(1), day.unwrap_or(1));
+        let time = date?.and_hms_milli_opt(hour, minute, second, millisecond).filter(|_| millisecond < 1000)?;
+        Some(time.and_utc().timestamp_millis() - 1000 * self.offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_times_of_postgresql_are_read_without_a_pattern() {
+        let times = [
+            ("1970-01-02", Some(86_400_000)),
+            ("1970-01-01 00:00:01.5", Some(1500)),
+            ("1970-01-01 01:00:00.123456+01", Some(123)),
+            ("1970-01-01T00:00:00-00:30", Some(1_800_000)),
+            ("00:01:00", Some(60_000)),
+            ("1970-01-01 00:00:00 BC", None),
+            ("1970-02-30", None),
+            ("infinity", None),
+            ("", None),
+        ];
+        assert_eq!(times.map(|(text, _)| (text, Pattern::parse_iso(text))), times);
+    }
+
+    #[test]
+    fn a_field_that_is_out_of_range_does_not_carry() {
+        let parse = |pattern, text| Pattern::new(pattern).unwrap().parse(text);
+        assert_eq!(parse("ss.SSS", "01.123456"), Some(1123));
+        assert_eq!([parse("ss:SSS", "01:1234"), parse("MM/dd", "13/01"), parse("yy", "24")], [None; 3]);
+    }
+}

@@ -1,0 +1,125 @@
+//! `TimestampConverter`. As in Kafka Connect, a time has milliseconds and is in UTC.
+
+use crate::Format;
+use crate::data::{DATE, Data, PLACEHOLDER, TIME, TIMESTAMP, quoted};
+use crate::keys::Keys;
+use crate::pattern::Pattern;
+use toolkit::Kind;
+
+const DAY: i64 = 86_400_000;
+const ISO_DATE: &str = "yyyy-MM-dd";
+const ISO_TIME: &str = "HH:mm:ss.SSS'Z'";
+const ISO_TIMESTAMP: &str = "yyyy-MM-dd'T'HH:mm:ss.SSS'Z'";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    String,
+    Unix,
+    Date,
+    Time,
+    Timestamp,
+}
+
+pub struct Converter {
+    field: Option<String>,
+    target: Target,
+    pattern: Option<Pattern>,
+    /// The units of a Unix time in a second.
+    per_second: i64,
+}
+
+impl Converter {
+    pub fn read(keys: &mut Keys) -> Result<Self, String> {
+        let targets = [
+            ("string", Target::String),
+            ("unix", Target::Unix),
+            ("Date", Target::Date),
+            ("Time", Target::Time),
+            ("Timestamp", Target::Timestamp),
+        ];
+        let target = keys.choice("target.type", &targets)?.ok_or("`target.type` is missing")?;
+        let pattern = keys.text("format")?.map(|text| Pattern::new(&text)).transpose();
+        let pattern = pattern.map_err(|reason| format!("`format`: {reason}"))?;
+        if target == Target::String && pattern.is_none() {
+            return Err("`format` is missing".to_owned());
+        }
+        let units =
+            [("seconds", 1), ("milliseconds", 1000), ("microseconds", 1_000_000), ("nanoseconds", 1_000_000_000)];
+        let per_second = keys.choice("unix.precision", &units)?.unwrap_or(1000);
+        Ok(Self { field: keys.text("field")?, target, pattern, per_second })
+    }
+
+    pub fn apply(&self, data: &Data, format: Format) -> Result<Data, String> {
+        match &self.field {
+            Some(name) => data.convert_fields(&[name], format, &|_, field| self.convert(field, format)),
+            None => self.convert(data, format),
+        }
+    }
+
+    fn convert(&self, data: &Data, format: Format) -> Result<Data, String> {
+        let json = match data {
+            _ if data.is_null() => b"null".into(),
+            _ if data.is_placeholder() => quoted(PLACEHOLDER),
+            _ => self.write(self.milliseconds(data)?, format.writes_iso_times && data.schema().is_none())?,
+        };
+        let (primitive, logical) = match self.target {
+            Target::String => ("string", None),
+            Target::Unix => ("int64", None),
+            Target::Date => ("int32", Some(DATE)),
+            Target::Time => ("int32", Some(TIME)),
+            Target::Timestamp => ("int64", Some(TIMESTAMP)),
+        };
+        Ok(data.retyped(json, primitive, logical))
+    }
+
+    fn milliseconds(&self, data: &Data) -> Result<i64, String> {
+        let text = data.json().content();
+        if data.json().kind == Kind::String {
+            let parsed = self.pattern.as_ref().and_then(|pattern| pattern.parse(&text));
+            let parsed = parsed.or_else(|| Pattern::parse_iso(&text));
+            return parsed.ok_or_else(|| "the text is no time in `format`, and none of ISO 8601".to_owned());
+        }
+        if let Some(time) = logical_milliseconds(data) {
+            return Ok(time);
+        }
+        let number = text.parse().ok().filter(|_| data.described("type").is_none_or(|primitive| primitive == "int64"));
+        rescale(number.ok_or("a time is a string, an int64, or a Date, Time or Timestamp")?, self.per_second, 1000)
+    }
+
+    fn write(&self, time: i64, as_text: bool) -> Result<Vec<u8>, String> {
+        let (number, iso) = match (self.target, &self.pattern) {
+            (Target::String, Some(pattern)) => return Ok(quoted(&pattern.format(time)?)),
+            (Target::String | Target::Unix, _) => return Ok(rescale(time, 1000, self.per_second)?.to_string().into()),
+            (Target::Date, _) => (time.div_euclid(DAY), ISO_DATE),
+            (Target::Time, _) => (time.rem_euclid(DAY), ISO_TIME),
+            (Target::Timestamp, _) => (time, ISO_TIMESTAMP),
+        };
+        Ok(if as_text { quoted(&Pattern::new(iso)?.format(time)?) } else { number.to_string().into() })
+    }
+}
+
+/// Converts between units, of which a second has `from` and `to`.
+fn rescale(time: i64, from: i64, to: i64) -> Result<i64, String> {
+    let scaled = i128::from(time) * i128::from(to) / i128::from(from);
+    scaled.try_into().map_err(|_| "the time is too large; check `unix.precision`".to_owned())
+}
+
+fn logical_milliseconds(data: &Data) -> Option<i64> {
+    let number = || data.json().content().parse::<i64>().ok();
+    match &*data.described("name")? {
+        DATE => number()?.checked_mul(DAY),
+        TIME | TIMESTAMP => number(),
+        _ => None,
+    }
+}
+
+/// Returns the text to which `Cast` converts a Date, Time or Timestamp. Kafka Connect writes midnight as a date.
+pub fn logical_text(data: &Data) -> Result<Option<String>, String> {
+    let Some(time) = logical_milliseconds(data) else { return Ok(None) };
+    let notation = match data.described("name").as_deref() {
+        Some(TIME) => ISO_TIME,
+        _ if time % DAY == 0 => ISO_DATE,
+        _ => ISO_TIMESTAMP,
+    };
+    Pattern::new(notation)?.format(time).map(Some)
+}

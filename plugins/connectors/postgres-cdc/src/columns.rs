@@ -1,0 +1,129 @@
+//! Debezium's settings for single columns: which of them events have, which are masked, and which are the key of the record.
+
+use crate::config::Patterns;
+use crate::table::{Column, TableName};
+use millrace::connector::Error;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// The longest mask. A record has it once for each masked column.
+const LONGEST_MASK: usize = 1000;
+
+/// What replaces the text of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Concealment {
+    /// This many asterisks, also for null.
+    Mask(usize),
+    /// Its first characters, this many at most.
+    Truncate(usize),
+}
+
+impl Concealment {
+    pub fn apply(self, text: &[u8]) -> String {
+        match self {
+            Self::Mask(length) => "*".repeat(length),
+            Self::Truncate(length) => String::from_utf8_lossy(text).chars().take(length).collect(),
+        }
+    }
+}
+
+/// Returns the error for a table whose updates and deletions do not tell the key of their records.
+pub fn lacks_chosen_key(table: &TableName) -> Error {
+    Error::fatal(format!(
+        "{table} needs REPLICA IDENTITY FULL, because `message.key.columns` gives it another key; if its rows never change, \
+         add u and d to `skipped.operations` instead"
+    ))
+}
+
+/// The settings `column.*`. Their patterns are for `schema.table.column`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(try_from = "BTreeMap<String, Vec<String>>")]
+pub struct ColumnRules {
+    included: Patterns,
+    excluded: Patterns,
+    /// The masks come first.
+    concealed: Vec<(Concealment, Patterns)>,
+}
+
+impl TryFrom<BTreeMap<String, Vec<String>>> for ColumnRules {
+    type Error = String;
+
+    fn try_from(settings: BTreeMap<String, Vec<String>>) -> Result<Self, String> {
+        let mut rules = Self::default();
+        for (key, patterns) in settings.into_iter().filter(|(_, patterns)| !patterns.is_empty()) {
+            let patterns = Patterns::try_from(patterns).map_err(|reason| format!("column.{key}: {reason}"))?;
+            let length = |prefix| key.strip_prefix(prefix)?.strip_suffix(".chars")?.parse().ok();
+            match (key.as_str(), length("mask.with.").filter(|it| *it <= LONGEST_MASK), length("truncate.to.")) {
+                ("include.list", ..) => rules.included = patterns,
+                ("exclude.list", ..) => rules.excluded = patterns,
+                (_, Some(length), _) => rules.concealed.push((Concealment::Mask(length), patterns)),
+                (_, _, Some(length)) => rules.concealed.push((Concealment::Truncate(length), patterns)),
+                _ => {
+                    return Err(format!(
+                        "column.{key:.40} is unknown; there are column.include.list, column.exclude.list, \
+                         column.mask.with.N.chars with N up to {LONGEST_MASK}, and column.truncate.to.N.chars"
+                    ));
+                }
+            }
+        }
+        Ok(rules)
+    }
+}
+
+impl ColumnRules {
+    /// Returns true if the rows of events have the column. The key of a record has its columns in any case.
+    pub fn includes(&self, table: &TableName, column: &str) -> bool {
+        Patterns::admit(&format!("{table}.{column}"), &self.included, &self.excluded)
+    }
+
+    pub fn concealment(&self, table: &TableName, column: &str) -> Option<Concealment> {
+        let name = format!("{table}.{column}");
+        self.concealed.iter().find(|(_, patterns)| patterns.matches(&name)).map(|(concealment, _)| *concealment)
+    }
+}
+
+/// The setting `message.key.columns`: patterns for tables, each with the patterns for the columns of its key.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub struct KeyColumns(Vec<(Patterns, Vec<Patterns>)>);
+
+impl TryFrom<String> for KeyColumns {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let compile = |pattern: &str| Patterns::try_from(vec![pattern.trim().to_owned()]);
+        let entry = |entry: &str| {
+            let (table, columns) =
+                entry.split_once(':').ok_or("write SCHEMA.TABLE:COLUMN,COLUMN;SCHEMA.TABLE:COLUMN")?;
+            Ok((compile(table)?, columns.split(',').map(compile).collect::<Result<_, _>>()?))
+        };
+        text.split(';').filter(|entry| !entry.trim().is_empty()).map(entry).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl KeyColumns {
+    pub fn covers(&self, table: &TableName) -> bool {
+        self.0.iter().any(|(tables, _)| tables.matches(&table.to_string()))
+    }
+
+    /// Makes the columns that the setting names the key of the records. Returns true if that is another key than the table's.
+    pub fn apply(&self, table: &TableName, columns: &mut [Column]) -> Result<bool, Error> {
+        let name = table.to_string();
+        let mut is_changed = false;
+        let wanted = Vec::from_iter(self.0.iter().filter(|(tables, _)| tables.matches(&name)).flat_map(|it| &it.1));
+        let found = wanted.iter().filter(|it| columns.iter().any(|column| it.matches(&column.name))).count();
+        // As in Debezium, a pattern may cover tables that have none of the columns.
+        if found == 0 {
+            return Ok(false);
+        } else if found < wanted.len() {
+            return Err(Error::fatal(format!(
+                "{table} has only some of its columns in `message.key.columns`; correct that"
+            )));
+        }
+        for column in columns {
+            let is_key = wanted.iter().any(|it| it.matches(&column.name));
+            is_changed |= std::mem::replace(&mut column.is_key, is_key) != is_key;
+        }
+        Ok(is_changed)
+    }
+}

@@ -1,0 +1,137 @@
+//! The transforms and predicates of Kafka Connect in sources and sinks. `tests/clients` compares their results with those of Java.
+
+use crate::runtime::{Target, broker, numbers, position, source, stored, with, write};
+use crate::support::{command, committed, deploy, produce, refusal, rest, task_in_state};
+use millrace_tests::patience::until;
+use millrace_tests::record::{Record, Seen};
+use serde_json::{Value, json};
+
+/// Returns the settings of transforms such as `name Class key=value`. The class of a predicate begins with `?`.
+pub fn chain(steps: &[&str]) -> Value {
+    let (mut config, mut names) = (json!({}), Vec::new());
+    for step in steps {
+        let mut words = step.split(' ');
+        let (name, class) = (words.next().unwrap(), words.next().unwrap());
+        let list = if class.starts_with('?') { "predicates" } else { "transforms" };
+        names.extend((list == "transforms").then_some(name));
+        let package = if class.contains('.') { "" } else { "org.apache.kafka.connect.transforms." };
+        config[format!("{list}.{name}.type")] = format!("{package}{}", class.replace('?', "predicates.")).into();
+        for (key, text) in words.map(|pair| pair.split_once('=').unwrap()) {
+            config[format!("{list}.{name}.{key}")] = text.into();
+        }
+    }
+    with(config, json!({"transforms": names.join(",")}))
+}
+
+fn texts(records: &[Seen]) -> Vec<String> {
+    let text = |part: &Option<Vec<u8>>| String::from_utf8(part.clone().unwrap_or_default()).unwrap();
+    assert!(records.iter().all(|seen| seen.record.headers.is_empty()));
+    records.iter().map(|seen| format!("{} {}", text(&seen.record.key), text(&seen.record.value))).collect()
+}
+
+#[test]
+fn a_source_writes_where_its_routers_say_and_its_letters_follow() {
+    let broker = broker();
+    let (http, bootstrap) = (broker.http(), broker.bootstrap());
+    let steps = chain(&[
+        "all RegexRouter regex=num(.*) replacement=$1_v1",
+        "one RegexRouter regex=.* replacement=ones predicate=one",
+        "from InsertField$Value topic.field=from predicate=ones negate=true",
+        "ones ?TopicNameMatches pattern=ones",
+        "key ValueToKey fields=n",
+        "bare ExtractField$Key field=n",
+        "less ReplaceField$Value exclude=task",
+    ]);
+    let further = json!({
+        "count": 3, "predicates.one.type": "filter-fields", "predicates.one.where": "n == 1",
+        "key.converter": "org.apache.kafka.connect.json.JsonConverter", "key.converter.schemas.enable": "false",
+        "topic.creation.default.partitions": 1, "topic.creation.groups": "wide",
+        "topic.creation.wide.include": "x, on.*", "topic.creation.wide.partitions": 3,
+    });
+    deploy(http, "in", source(with(steps, further)));
+    let expected = [r#"0 {"n":0,"from":"bers_v1"}"#, r#"2 {"n":2,"from":"bers_v1"}"#];
+    assert_eq!(texts(&stored(&bootstrap, "bers_v1", 2)), expected);
+    assert_eq!(texts(&stored(&bootstrap, "ones", 1)), [r#"1 {"n":1}"#]);
+    assert_eq!(rest(http, "GET", "/connectors/in/topics", None).1["in"]["topics"], json!(["bers_v1", "ones"]));
+    // Only the topics of the group have a third partition.
+    produce(&bootstrap, "ones", &[Record::new(None, None, 1).on(2)]);
+
+    let routed = |spec: &str| {
+        let steps = chain(&["to RegexRouter regex=.* replacement=ones", &format!("cast Cast$Value spec={spec}")]);
+        source(with(steps, json!({"count": 2, "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"})))
+    };
+    deploy(http, "letters", routed("int8"));
+    stored(&bootstrap, "dead", 2);
+    deploy(http, "letters", routed("n:int8"));
+    let (is_done, printed) = command(http, &["dead-letters", "redrive", "dead"]);
+    assert!(is_done && printed.contains("the topic ones"), "{printed}");
+    let redriven =
+        Vec::from_iter(stored(&bootstrap, "ones", 4).into_iter().filter(|it| it.record.key == Some(b"0".into())));
+    assert_eq!((numbers(&redriven, 0), committed(&bootstrap, "numbers").len()), (vec![0, 1], 0));
+
+    deploy(http, "inner", source(chain(&["to RegexRouter regex=.* replacement=__consumer_offsets"])));
+    assert!(task_in_state(http, "inner", "FAILED")["trace"].to_string().contains("correct its replacement"));
+}
+
+#[test]
+fn a_sink_sees_routed_names_and_keeps_the_offsets_of_the_real_topics() {
+    let (broker, [target, other]) = (broker(), [Target::new(), Target::new()]);
+    let http = broker.http();
+    let steps = chain(&[
+        "dead Filter predicate=dead",
+        "dead ?RecordIsTombstone",
+        "mask MaskField$Value fields=a replacement=* predicate=open negate=true",
+        "open ?HasHeaderKey name=open",
+        "to RegexRouter regex=i(.) replacement=out-$1",
+        "at InsertField$Value topic.field=t partition.field=p offset.field=o",
+    ]);
+    let config = target.config(with(steps, json!({"topics": "in", "keeps.positions": true})));
+    let row = || Record::new(None, Some(br#"{"a":"x"}"#), 1);
+    produce(&broker.bootstrap(), "in", &[row(), Record::new(None, None, 1), row().header("open", None)]);
+    deploy(http, "out", config);
+    until(|| position(http, "out"), |position| *position == 3);
+    assert!(command(http, &["connector", "restart", "out"]).0);
+    produce(&broker.bootstrap(), "in", &[row()]);
+    target.values(3);
+    let line = |offset, text| format!(r#"out-n 0 {offset} {{"a":"{text}","t":"out-n","p":0,"o":{offset}}}"#);
+    assert_eq!(target.lines(), [line(0, "*"), line(2, "x"), line(3, "*")]);
+
+    write(&broker, "in2", &["{}"]);
+    deploy(
+        http,
+        "mixed",
+        other.config(with(chain(&["to RegexRouter regex=.* replacement=x"]), json!({"topics": "in,in2"}))),
+    );
+    assert!(task_in_state(http, "mixed", "FAILED")["trace"].to_string().contains("gives in and in2 the same name"));
+
+    // The converter removes the schema only after the transform has read that the number counts days.
+    let day = r#"{"schema":{"type":"int32","name":"org.apache.kafka.connect.data.Date"},"payload":1}"#;
+    write(&broker, "days", &[day]);
+    let steps = chain(&["day TimestampConverter$Value target.type=string format=yyyy-MM-dd"]);
+    deploy(http, "days", other.config(with(steps, json!({"topics": "days", "value.converter": "JsonConverter"}))));
+    assert_eq!(other.values(1), ["1970-01-02"]);
+}
+
+#[test]
+fn a_transform_that_would_not_do_what_its_config_says_is_refused() {
+    let broker = broker();
+    let mask = chain(&["m MaskField$Value fields=email"]);
+    let cases = [
+        (with(mask.clone(), json!({"transforms": ""})), "transforms does not list m"),
+        (with(mask.clone(), json!({"transforms.n.type": "flatten"})), "transforms does not list n"),
+        (with(mask.clone(), json!({"predicates.p.type": "RecordIsTombstone"})), "predicates does not list p"),
+        (with(mask, json!({"transforms.m.replacment": "x"})), "`replacment`: unknown key"),
+        (chain(&["f Filter"]), "Filter drops every record"),
+        (chain(&["r RegexRouter regex=a replacement=$1"]), "transforms.r.replacement: after $"),
+        (
+            chain(&["r RegexRouter regex=a replacement=${env:HOME}"]),
+            "transforms.r.replacement: cannot refer to a secret",
+        ),
+        (chain(&["i InsertField$Value offset.field=o"]), "have no offset yet"),
+        (chain(&["f Flatten$Value"]), "the plugin flatten is similar"),
+    ];
+    for (config, expected) in cases {
+        let refused = refusal(broker.http(), "in", source(config));
+        assert!(refused.contains(expected), "{refused}");
+    }
+}

@@ -1,0 +1,194 @@
+//! Configs with the classes and keys that the examples of Debezium have for Kafka Connect.
+
+use super::server::{PASSWORD, Postgres};
+use super::{events, with};
+use crate::connect_classes::chain;
+use crate::runtime::write;
+use crate::support::{deploy, refusal, rest, task_in_state};
+use millrace_tests::broker::Broker;
+use millrace_tests::patience::until;
+use serde_json::{Value, json};
+
+const DEBEZIUM_SINK: &str = "io.debezium.connector.jdbc.JdbcSinkConnector";
+const CONFLUENT_SINK: &str = "io.confluent.connect.jdbc.JdbcSinkConnector";
+const UNWRAP: &str = "unwrap io.debezium.transforms.ExtractNewRecordState";
+
+fn source(server: &Postgres, further: &Value) -> Value {
+    let config = json!({
+        "connector.class": "io.debezium.connector.postgresql.PostgresConnector", "tasks.max": "1",
+        "database.hostname": "127.0.0.1", "database.port": server.port().to_string(), "database.user": "owner",
+        "database.password": PASSWORD, "database.dbname": "a", "topic.prefix": "dbserver1", "schema.include.list": "inventory",
+    });
+    with(config, further)
+}
+
+fn debezium_sink(server: &Postgres, further: &Value) -> Value {
+    let config = json!({
+        "connector.class": DEBEZIUM_SINK, "tasks.max": "1", "connection.url": format!("jdbc:postgresql://{}/b", server.address()),
+        "connection.username": "owner", "connection.password": PASSWORD, "schema.evolution": "basic",
+    });
+    with(config, further)
+}
+
+fn confluent_sink(server: &Postgres, further: &Value) -> Value {
+    let password: String = PASSWORD.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    let url = format!("jdbc:postgresql://{}/b?currentSchema=copy&user=owner&password={password}", server.address());
+    with(json!({"connector.class": CONFLUENT_SINK, "tasks.max": "1", "connection.url": url}), further)
+}
+
+/// Posts a config as it is, and again with the grant that the error spells out. Returns what the API then shows.
+fn register(http: u16, name: &str, config: Value) -> Value {
+    let post = |config| rest(http, "POST", "/connectors", Some(json!({"name": name, "config": config})));
+    let (status, answer) = post(&config);
+    let message = answer["message"].as_str().unwrap_or_default();
+    assert!(status == 400 && message.contains("1 error(s)"), "{answer}");
+    let grant = message.split_once("; add ").and_then(|(_, rest)| rest.lines().next()).unwrap();
+    let granted = with(config.clone(), &serde_json::from_str(&format!("{{{grant}}}")).unwrap());
+    let (status, mut answer) = post(&granted);
+    assert_eq!(status, 201, "{answer}");
+    for (key, sent) in with(granted, &json!({"name": name})).as_object().unwrap() {
+        assert!(answer["config"][key] == *sent || key.ends_with("password") || key.ends_with("url"), "{key}: {answer}");
+    }
+    assert_eq!(answer["config"].as_object().unwrap().len(), config.as_object().unwrap().len() + 2);
+    answer["config"].take()
+}
+
+/// Waits for the result of a query in the copy, and shows the state of a connector if it does not come.
+#[track_caller]
+fn wait_for(server: &Postgres, (http, name): (u16, &str), query: &str, expected: &str) {
+    let rows = || String::from_utf8(server.psql("b").args(["-c", query]).output().unwrap().stdout).unwrap();
+    let status = || rest(http, "GET", &format!("/connectors/{name}/status"), None).1;
+    let (found, status) =
+        until(|| (rows(), status()), |it| it.0.trim() == expected || it.1["tasks"][0]["state"] == "FAILED");
+    assert_eq!(found.trim(), expected, "{status}");
+}
+
+#[test]
+fn the_configs_of_the_tutorials_need_only_a_grant() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let http = broker.http();
+    server.sql(
+        "a",
+        r#"CREATE SCHEMA inventory; CREATE TABLE inventory.customers (id int PRIMARY KEY, "lastName" text, email text, bio text);
+        ALTER TABLE inventory.customers ALTER bio SET STORAGE EXTERNAL;
+        INSERT INTO inventory.customers VALUES (1, 'A', 'a@x', repeat('x', 9000)), (2, 'B', 'b@x', 'b')"#,
+    );
+    server.sql("b", r#"CREATE SCHEMA copy; CREATE TABLE copy.customers (id int PRIMARY KEY, "lastName" text, email text, bio text)"#);
+    register(http, "source", source(&server, &json!({})));
+    // In the tutorial, the password is also the name of the host.
+    let refused = refusal(
+        http,
+        "x",
+        source(&server, &json!({"database.hostname": "localhost", "database.password": "localhost"})),
+    );
+    assert!(refused.contains(r#"add "grants.network": "localhost:"#), "{refused}");
+    let keyed = json!({"topics": "dbserver1.inventory.customers", "insert.mode": "upsert", "delete.enabled": "true"});
+    let of_debezium = with(keyed.clone(), &json!({"primary.key.mode": "record_key", "primary.key.fields": "id"}));
+    register(http, "plain", debezium_sink(&server, &of_debezium));
+    let named = json!({"collection.name.format": "Of_${source.table}", "field.exclude.list": "email,other:lastName"});
+    register(http, "named", debezium_sink(&server, &with(of_debezium, &named)));
+    register(
+        http,
+        "history",
+        debezium_sink(&server, &json!({"topics": keyed["topics"], "table.name.format": "history"})),
+    );
+    let steps = chain(&[&format!("{UNWRAP} drop.tombstones=false"), "mask MaskField$Value fields=bio replacement=**"]);
+    let of_confluent =
+        json!({"table.name.format": "customers", "auto.create": "false", "pk.fields": "id", "pk.mode": "record_key"});
+    let shown = register(http, "unwrapped", confluent_sink(&server, &with(with(keyed, &of_confluent), &steps)));
+    assert!(shown["connection.url"].as_str().unwrap().ends_with("/b?currentSchema=copy&user=owner&password=(hidden)"));
+    // A script reads the config and sends it back.
+    deploy(http, "unwrapped", shown);
+
+    let copied = "SELECT id, lastname, email, length(bio) FROM dbserver1_inventory_customers ORDER BY id";
+    wait_for(&server, (http, "plain"), copied, "1|A|a@x|9000\n2|B|b@x|1");
+    assert_eq!(
+        server.sql(
+            "a",
+            "SELECT slot_name, min(pubname) FROM pg_replication_slots, pg_publication WHERE NOT temporary GROUP BY 1"
+        ),
+        "debezium|dbz_publication"
+    );
+    wait_for(&server, (http, "unwrapped"), "SELECT count(*) FROM copy.customers WHERE bio = '**'", "2");
+    server.sql("b", "UPDATE copy.customers SET bio = 'kept'");
+    server.sql(
+        "a",
+        r#"UPDATE inventory.customers SET "lastName" = 'C' WHERE id = 2; DELETE FROM inventory.customers WHERE id = 2"#,
+    );
+    wait_for(&server, (http, "history"), "SELECT id, lastname FROM history ORDER BY 2", "1|A\n2|B\n2|C");
+    server.sql("a", "UPDATE inventory.customers SET email = 'new'");
+    wait_for(&server, (http, "plain"), copied, "1|A|new|9000");
+    wait_for(
+        &server,
+        (http, "named"),
+        "SELECT to_jsonb(t) - 'bio' FROM of_customers t",
+        r#"{"id": 1, "lastname": "A"}"#,
+    );
+    wait_for(&server, (http, "unwrapped"), "TABLE copy.customers", "1|A|new|kept");
+    // A row that is only appended has no earlier value to keep.
+    assert!(task_in_state(http, "history", "FAILED")["trace"].to_string().contains("REPLICA IDENTITY FULL"));
+    assert!(!broker.log().contains(PASSWORD));
+}
+
+#[test]
+fn the_keys_that_choose_columns_keys_and_tables_are_honoured() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let (http, bootstrap) = (broker.http(), broker.bootstrap());
+    server.sql(
+        "a",
+        "CREATE SCHEMA inventory; SET search_path = inventory;
+        CREATE TABLE eu (id int PRIMARY KEY, code text, pin text, card text, note text, price numeric); ALTER TABLE eu REPLICA IDENTITY FULL;
+        CREATE TABLE us (id int PRIMARY KEY, code text);
+        INSERT INTO eu VALUES (1, 'a', '1234', '4111', 'äöü', 9.90); INSERT INTO us VALUES (2, 'b')",
+    );
+    server.sql("b", "CREATE SCHEMA copy; CREATE SCHEMA shop; CREATE TABLE shop.dated (id int PRIMARY KEY, day date, n int); INSERT INTO shop.dated VALUES (1, NULL, 5)");
+    let of_columns = json!({
+        "topic.prefix": "", "database.server.name": "old", "plugin.name": "pgoutput", "decimal.handling.mode": "double",
+        "column.blacklist": r".*\.pin, inventory.eu.id", "column.mask.with.3.chars": "inventory.eu.card",
+        "column.truncate.to.2.chars": r".*\.note", "message.key.columns": "inventory.eu:code",
+    });
+    let router = chain(&[r"route RegexRouter regex=([^.]+)\.([^.]+)\.([^.]+) replacement=$3"]);
+    register(http, "source", source(&server, &with(of_columns, &router)));
+    until(|| events(&bootstrap, "eu").len(), |count| *count == 1);
+    server.sql("a", "UPDATE inventory.eu SET code = 'c'");
+    let found = until(|| events(&bootstrap, "eu"), |found| found.len() == 4);
+    let row = |code| json!({"code": code, "card": "***", "note": "äö", "price": 9.9});
+    let found = Vec::from_iter(found.iter().map(|(key, event)| json!([key["code"], event["before"], event["after"]])));
+    let expected = json!([["a", null, row("a")], ["a", row("a"), null], ["a", null, null], ["c", null, row("c")]]);
+    assert_eq!(json!(found), expected);
+
+    // Both topics go to one table, and each keeps its own position.
+    let steps = chain(&[
+        UNWRAP,
+        "gone Filter predicate=gone",
+        "gone ?RecordIsTombstone",
+        "to RegexRouter regex=.. replacement=codes",
+    ]);
+    let merged = json!({"topics": "eu,us", "auto.create": "true", "fields.whitelist": "code"});
+    register(http, "merged", confluent_sink(&server, &with(merged, &steps)));
+    wait_for(&server, (http, "merged"), "SELECT * FROM copy.codes ORDER BY 1", "a\nb\nc");
+    rest(http, "POST", "/connectors/merged/restart?includeTasks=true", None);
+    server.sql("a", "INSERT INTO inventory.us VALUES (3, 'd')");
+    wait_for(&server, (http, "merged"), "SELECT * FROM copy.codes ORDER BY 1", "a\nb\nc\nd");
+
+    // The dot of the topic names the schema, and the schema of the record tells the sink that a number is a date.
+    let fields = json!([{"field": "id", "type": "int32"}, {"field": "day", "type": "int64"}]);
+    let record = |id| {
+        json!({"schema": {"type": "struct", "fields": fields}, "payload": {"id": id, "day": 86_400_000}}).to_string()
+    };
+    write(&broker, "shop.dated", &[&record(1), &record(2)]);
+    let updates = json!({
+        "topics": "shop.dated", "insert.mode": "UPDATE", "pk.mode": "record_value", "pk.fields": "id", "errors.tolerance": "all",
+        "errors.deadletterqueue.topic.name": "dead", "value.converter": "org.apache.kafka.connect.json.JsonConverter",
+    });
+    let steps = chain(&["day TimestampConverter$Value field=day target.type=Date"]);
+    register(http, "dated", confluent_sink(&server, &with(updates, &steps)));
+    until(|| events(&bootstrap, "dead").len(), |count| *count == 1);
+    wait_for(&server, (http, "dated"), "SELECT id, day = '1970-01-02', n FROM shop.dated", "1|t|5");
+
+    let other_key = json!({"slot.name": "other", "topic.prefix": "other", "message.key.columns": "inventory.us:code"});
+    register(http, "other", source(&server, &other_key));
+    assert!(task_in_state(http, "other", "FAILED")["trace"].to_string().contains("REPLICA IDENTITY FULL"));
+}
