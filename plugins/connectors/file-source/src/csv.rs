@@ -5,6 +5,7 @@
 
 use crate::format::Next;
 use crate::text::Text;
+use std::ops::Range;
 
 /// The most cells of a row. Spreadsheets have no more columns.
 const MOST_CELLS: usize = 16_384;
@@ -26,12 +27,24 @@ pub struct Cell<'a> {
     pub is_quoted: bool,
 }
 
+/// How a cell is written, and so where its text is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spelling {
+    Plain,
+    Quoted,
+    Joined,
+}
+
 /// The row that was parsed last.
 #[derive(Default)]
 pub struct Row {
-    text: String,
-    /// For each cell its end in `text`, and whether it is quoted.
-    ends: Vec<(usize, bool)>,
+    /// The lines of the row. One copy of each is faster than one for each cell.
+    lines: String,
+    /// The cells that have a quote or a line break.
+    joined: String,
+    cells: Vec<(Spelling, Range<usize>)>,
+    /// The beginning in `joined` of a cell whose quote is open.
+    open: Option<usize>,
     /// The reason why the row is not valid.
     pub fault: Option<&'static str>,
     /// True if it begins with a byte order mark, as the header row of a further file does if files were joined.
@@ -40,11 +53,11 @@ pub struct Row {
     pub has_looked_ahead: bool,
 }
 
-/// Splits a text at an ASCII character. Cells are too short for a search by words to pay.
+/// Returns the position of the first byte from a position on that is wanted, or else the length. Cells are too short for a search by words.
 #[inline]
-fn split(text: &str, character: u8) -> Option<(&str, &str)> {
-    let at = text.bytes().position(|byte| byte == character)?;
-    text.get(..at).zip(text.get(at + 1..))
+fn find(line: &str, from: usize, is_wanted: impl Fn(u8) -> bool) -> usize {
+    let rest = line.as_bytes().get(from..).unwrap_or_default();
+    rest.iter().position(|byte| is_wanted(*byte)).map_or(line.len(), |at| from + at)
 }
 
 impl Row {
@@ -57,8 +70,10 @@ impl Row {
         is_last: bool,
         most: usize,
     ) -> Next<'a> {
-        self.text.clear();
-        self.ends.clear();
+        self.lines.clear();
+        self.joined.clear();
+        self.open = None;
+        self.cells.clear();
         (self.fault, self.has_mark, self.has_looked_ahead) = (None, false, false);
         let (mut start, mut lines, mut first) = (0, 0, None);
         loop {
@@ -78,73 +93,90 @@ impl Row {
             });
             self.has_mark |= start == 0 && decoded.starts_with('\u{feff}');
             let decoded = if start == 0 { decoded.trim_start_matches('\u{feff}') } else { &decoded };
-            let fault = match self.add_line(decoded, dialect, start > 0) {
+            let fault = match self.add_line(decoded, dialect) {
                 Ok(false) => return row,
                 Ok(true) if used > length => {
                     let end = rest.get(length..used).unwrap_or_default();
-                    self.text.push_str(&text.string(end).unwrap_or_default());
+                    self.joined.push_str(&text.string(end).unwrap_or_default());
                     start += used;
                     continue;
                 }
                 Ok(true) => NEVER_CLOSED,
                 Err(fault) => fault,
             };
-            self.ends.clear();
+            self.cells.clear();
             (self.fault, self.has_looked_ahead) = (Some(fault), start > 0);
             return first;
         }
     }
 
     /// Adds the cells of a line. Returns true if it ends within quotes.
-    fn add_line(&mut self, mut rest: &str, dialect: Dialect, mut is_in_quotes: bool) -> Result<bool, &'static str> {
-        let (separator, quote) = (char::from(dialect.separator), dialect.quote.map(char::from));
-        let is_padding = |next: char| next == ' ' && separator != ' ';
+    fn add_line(&mut self, line: &str, Dialect { separator, quote }: Dialect) -> Result<bool, &'static str> {
+        let (base, mut at) = (self.lines.len(), 0);
+        self.lines.push_str(line);
+        let byte = |at: usize| line.as_bytes().get(at).copied();
+        let after_spaces = |from| find(line, from, |next| next != b' ' || next == separator);
+        while self.cells.len() < MOST_CELLS {
+            let first = after_spaces(at);
+            let end = match quote.filter(|_| self.open.is_some() || byte(first) == quote) {
+                None => {
+                    let end = find(line, at, |next| next == separator);
+                    self.cells.push((Spelling::Plain, base + at..base + end));
+                    end
+                }
+                Some(quote) => match self.add_quoted(line, if self.open.is_some() { at } else { first + 1 }, quote) {
+                    Some(closing) => after_spaces(closing + 1),
+                    None => return Ok(true),
+                },
+            };
+            match byte(end) {
+                None => return Ok(false),
+                Some(next) if next == separator => at = end + 1,
+                Some(_) => return Err(AFTER_QUOTE),
+            }
+        }
+        Err(TOO_MANY)
+    }
+
+    /// Adds a quoted cell whose text begins or continues at a position of the last line. Returns the position of its closing quote.
+    fn add_quoted(&mut self, line: &str, mut at: usize, quote: u8) -> Option<usize> {
+        let base = self.lines.len() - line.len();
         loop {
-            if self.ends.len() >= MOST_CELLS {
-                return Err(TOO_MANY);
+            let end = find(line, at, |next| next == quote);
+            let is_closed = end < line.len() && line.as_bytes().get(end + 1) != Some(&quote);
+            if is_closed && self.open.is_none() {
+                self.cells.push((Spelling::Quoted, base + at..base + end));
+                return Some(end);
             }
-            let opened = || rest.trim_start_matches(is_padding).strip_prefix(quote?);
-            let quoted = if std::mem::take(&mut is_in_quotes) { Some(rest) } else { opened() };
-            let (Some(mut quoted), Some(quote)) = (quoted, quote) else {
-                let next = split(rest, dialect.separator);
-                self.text.push_str(next.map_or(rest, |(cell, _)| cell));
-                self.ends.push((self.text.len(), false));
-                let Some((_, after)) = next else { return Ok(false) };
-                rest = after;
-                continue;
-            };
-            let after = loop {
-                let Some((part, after)) = split(quoted, quote as u8) else {
-                    self.text.push_str(quoted);
-                    return Ok(true);
-                };
-                self.text.push_str(part);
-                let Some(more) = after.strip_prefix(quote) else { break after.trim_start_matches(is_padding) };
-                self.text.push(quote);
-                quoted = more;
-            };
-            self.ends.push((self.text.len(), true));
-            if after.is_empty() {
-                return Ok(false);
+            let start = *self.open.get_or_insert(self.joined.len());
+            self.joined.push_str(line.get(at..end)?);
+            if is_closed {
+                self.cells.push((Spelling::Joined, start..self.joined.len()));
+                self.open = None;
+                return Some(end);
+            } else if end == line.len() {
+                return None;
             }
-            rest = after.strip_prefix(separator).ok_or(AFTER_QUOTE)?;
+            self.joined.push(quote.into());
+            at = end + 2;
         }
     }
 
     /// Returns the number of cells. A malformed row has none.
     pub fn width(&self) -> usize {
-        self.ends.len()
+        self.cells.len()
     }
 
     pub fn cells(&self) -> impl Iterator<Item = Cell<'_>> {
-        self.ends.iter().scan(0, |start, &(end, is_quoted)| {
-            Some(Cell { text: self.text.get(std::mem::replace(start, end)..end)?, is_quoted })
+        self.cells.iter().map(|(spelling, range)| {
+            let text = if *spelling == Spelling::Joined { &self.joined } else { &self.lines };
+            Cell { text: text.get(range.clone()).unwrap_or_default(), is_quoted: *spelling != Spelling::Plain }
         })
     }
 
     /// Returns true for a blank line, and for the bare separators that a spreadsheet writes for an empty row.
     pub fn is_blank(&self) -> bool {
-        self.fault.is_none() && self.text.trim_start().is_empty() && self.cells().all(|cell| !cell.is_quoted)
+        self.fault.is_none() && self.cells().all(|cell| !cell.is_quoted && cell.text.trim_start().is_empty())
     }
 
     /// Returns true if a space follows each separator that is not before a quote or an empty cell, and there is such a one.

@@ -3,9 +3,10 @@
 use crate::config::{Config, Format};
 use crate::csv::Row;
 use crate::syntax::{Rules, Saved, State, Syntax};
-use crate::table::Table;
+use crate::table::{Table, is_total};
 use crate::text::Text;
 use millrace::connector::{Polled, Problem, SourceRecord};
+use millrace::{Level, log};
 
 /// The bytes of a line that is too long that its dead letter gets.
 const EXCERPT: usize = 1024;
@@ -48,6 +49,8 @@ pub struct Decoder {
     checks_json: bool,
     row: Row,
     object: Vec<u8>,
+    /// The last file about whose row of totals the log has a warning.
+    warned_of: String,
 }
 
 fn check_json(line: &str) -> Result<(), String> {
@@ -84,6 +87,7 @@ impl Decoder {
             topic: config.topic,
             row: Row::default(),
             object: Vec::new(),
+            warned_of: String::new(),
         })
     }
 
@@ -181,6 +185,12 @@ impl Decoder {
             Some(table) => {
                 table.write(&self.row, &mut self.object)?;
                 push(&self.object);
+                if is_total(&self.row) && self.warned_of != chunk.name {
+                    chunk.name.clone_into(&mut self.warned_of);
+                    let what =
+                        "has a row that looks like totals, which has become a record; export the table without it";
+                    log(Level::Warn, &format!("{} {what}", chunk.name));
+                }
             }
             None if self.checks_json => {
                 let line = text.string(line)?;

@@ -76,7 +76,9 @@ pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Foun
             let lines = format!("line {} or line {}", first.line, header.line);
             Some(format!("its header row could be {lines}; set `csv.header.line`, and for one column `csv.separator`"))
         }
-        None => doubt_separator(header, below, separator).or_else(|| doubt_names(header, below)),
+        None => doubt_separator(header, below, separator)
+            .or_else(|| doubt_names(header, below))
+            .or_else(|| doubt_units(below)),
     };
     // The first releases took the first row for the header. A file that they have begun goes on as before.
     match doubt {
@@ -170,4 +172,19 @@ fn doubt_names(header: &Sampled, below: &[Sampled]) -> Option<String> {
         };
         Some(format!("in line {line}, column {column} {cause}; correct the header, or to read it as it is, {accept}"))
     })
+}
+
+/// Doubts a first row that has only words, and only in columns whose next values are numbers, as a row of units has.
+fn doubt_units(below: &[Sampled]) -> Option<String> {
+    let (first, others) = below.split_first().filter(|(first, _)| first.row.width() > 1)?;
+    let has_numbers = |column: usize| {
+        let cells = others.iter().take(5).filter_map(|other| other.row.cells().nth(column)).map(name);
+        let mut values = cells.filter(|value| !value.is_empty()).peekable();
+        values.peek().is_some() && values.all(is_numeric)
+    };
+    let mut filled = first.row.cells().map(name).enumerate().filter(|(_, cell)| !cell.is_empty()).peekable();
+    let is_units = filled.peek().is_some()
+        && filled.all(|(column, cell)| cell.parse::<f64>().is_err() && !is_numeric(cell) && has_numbers(column));
+    let remedy = "to skip it, set `csv.header.line` to it and name the columns in `csv.columns`; to read it, set only `csv.header.line`";
+    is_units.then(|| format!("line {} looks like a second header row, such as one of units; {remedy}", first.line))
 }

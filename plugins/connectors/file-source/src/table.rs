@@ -4,6 +4,9 @@ use crate::csv::{Cell, Dialect, Row};
 use std::collections::BTreeSet;
 use text_lines::spreadsheet::unescape;
 
+/// The labels that spreadsheets give a row of totals.
+const TOTALS: [&str; 6] = ["Total", "Totals", "Grand Total", "Sum", "Summe", "Gesamt"];
+
 /// Returns the name in a cell of a header row, without the blank and invisible characters around it.
 pub fn name(cell: Cell<'_>) -> &str {
     cell.text.trim_matches(|next: char| next.is_whitespace() || matches!(next, '\u{feff}' | '\u{200b}'))
@@ -40,6 +43,12 @@ pub fn columns<'a>(names: impl Iterator<Item = &'a str>, unescapes: bool) -> Vec
         Column { name: name.to_owned(), key: format!("{}:", serde_json::Value::from(field)) }
     };
     (1..).zip(names).map(column).collect()
+}
+
+/// Returns true if a row begins like one of totals.
+pub fn is_total(row: &Row) -> bool {
+    let label = row.cells().next().map_or("", |cell| cell.text.trim_end_matches(':'));
+    TOTALS.iter().any(|total| label.eq_ignore_ascii_case(total))
 }
 
 impl Table {

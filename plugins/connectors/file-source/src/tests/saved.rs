@@ -72,13 +72,15 @@ fn the_values_of_a_clean_file_stay_as_they_are() {
     expect(&[CSV], ",2025,2026\nx,1,\n", &[r#"{"":"x","2025":"1","2026":""}"#]);
     expect(&[CSV], "tags\na\nb;c\n\"\"\n", &[r#"{"tags":"a"}"#, r#"{"tags":"b;c"}"#, r#"{"tags":""}"#]);
     expect(&[CSV], "id;price\n1;2,5\n2;3,5\n", &[r#"{"id":"1","price":"2,5"}"#, r#"{"id":"2","price":"3,5"}"#]);
+    expect(&[CSV], "a,b\nx,n/a\ny,1\n", &[r#"{"a":"x","b":"n/a"}"#, r#"{"a":"y","b":"1"}"#]);
     expect(&[], "a\n1%\r2%\n", &["a", "1%\r2%"]);
 }
 
 #[test]
 fn a_file_that_could_be_misread_stops_the_task_with_the_cause_until_a_setting_decides() {
     type Case = (&'static [u8], &'static str, (&'static str, &'static str), &'static str);
-    let cases: [Case; 13] = [
+    let cases: [Case; 14] = [
+        (b"a,b\n,kg\nx,1\n", "line 2 looks like a second header row", ("csv.header.line", "1"), r#"{"a":"","b":"kg"}"#),
         (b"Stra\xdfe\nx\n", "line 1 is not UTF-8", ("encoding", "latin-1"), r#"{"Straße":"x"}"#),
         (b"\x95\x5c\n\x83\x7c\n", "line 1 is not UTF-8", ("encoding", "shift_jis"), r#"{"表":"ポ"}"#),
         (b"\x2f\x04\n\0x\0\n\0", "control character", ("encoding", "utf-16le"), r#"{"Я":"x"}"#),
