@@ -174,6 +174,11 @@ impl Row {
         })
     }
 
+    /// Returns true if a character is in a cell without quotes.
+    pub fn has_bare(&self, character: u8) -> bool {
+        self.cells().any(|cell| !cell.is_quoted && cell.text.as_bytes().contains(&character))
+    }
+
     /// Returns true for a blank line, and for the bare separators that a spreadsheet writes for an empty row.
     pub fn is_blank(&self) -> bool {
         self.fault.is_none() && self.cells().all(|cell| !cell.is_quoted && cell.text.trim_start().is_empty())

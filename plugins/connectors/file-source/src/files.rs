@@ -13,7 +13,7 @@ use millrace::{Level, log};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The number of files that stay open. The others are opened for each read.
 const OPEN_FILES: usize = 64;
@@ -23,6 +23,8 @@ const POLL_BYTES: usize = 8 << 20;
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 /// The time after which the last row of a CSV file that has appeared whole needs no line end.
 const WHOLE_FILE_WAIT: Duration = Duration::from_secs(5);
+/// The age that it needs besides if `file` names it, which is also the usual setting for a log.
+const EXPORT_AGE: Duration = Duration::from_secs(60);
 /// Programs buffer their output in multiples of this, so a file that ends there has probably more to come.
 const BLOCK: u64 = 4096;
 const MISSING: &str = "a line feed or a closing quote is missing";
@@ -115,13 +117,20 @@ impl Files {
 
     /// Decides which files this round verifies, and in which it takes the end for the end of a line.
     fn plan(&mut self) {
+        let rotated = self.tails.iter().filter(|tail| self.is_csv && tail.name != tail.origin);
+        let logs: BTreeSet<String> = rotated.map(|tail| tail.origin.clone()).collect();
         for tail in self.tails.iter_mut().filter(|tail| tail.stat.size > 0) {
             let is_rotated = tail.is_missing || !self.selection.contains(&tail.name);
             let quiet = tail.changed.elapsed();
             if !is_rotated {
                 tail.content.schedule(tail.position, tail.stat, quiet);
             }
-            let is_export = self.is_csv && tail.is_whole && !tail.stat.size.is_multiple_of(BLOCK);
+            let is_old = || UNIX_EPOCH.elapsed().is_ok_and(|now| now.saturating_sub(tail.stat.modified) >= EXPORT_AGE);
+            let is_export = self.is_csv
+                && tail.is_whole
+                && !tail.stat.size.is_multiple_of(BLOCK)
+                && !logs.contains(&tail.origin)
+                && (self.selection.is_pattern || is_old());
             let wait = self.last_line_wait.unwrap_or(if is_export { WHOLE_FILE_WAIT } else { Duration::MAX });
             let wait = if is_rotated { self.rotate_wait.min(wait) } else { wait };
             tail.is_finished = tail.position < tail.stat.size && quiet >= wait;

@@ -1,12 +1,13 @@
 //! Turns the bytes of a file into records.
 
 use crate::config::{Config, Format};
-use crate::csv::Row;
+use crate::csv::{Cell, Row};
 use crate::syntax::{Rules, Saved, State, Syntax};
 use crate::table::{Table, is_total};
 use crate::text::Text;
 use millrace::connector::{Polled, Problem, SourceRecord};
 use millrace::{Level, log};
+use text_lines::spreadsheet::unescape;
 
 /// The bytes of a line that is too long that its dead letter gets.
 const EXCERPT: usize = 1024;
@@ -51,6 +52,8 @@ pub struct Decoder {
     object: Vec<u8>,
     /// The last file about whose row of totals the log has a warning.
     warned_of: String,
+    /// True if the log has a warning about removed apostrophes.
+    has_unescaped: bool,
 }
 
 fn check_json(line: &str) -> Result<(), String> {
@@ -88,6 +91,7 @@ impl Decoder {
             row: Row::default(),
             object: Vec::new(),
             warned_of: String::new(),
+            has_unescaped: false,
         })
     }
 
@@ -185,6 +189,16 @@ impl Decoder {
             Some(table) => {
                 table.write(&self.row, &mut self.object)?;
                 push(&self.object);
+                let is_escaped = |cell: Cell<'_>| cell.is_quoted && unescape(cell.text) != cell.text;
+                if table.guesses_escapes && !self.has_unescaped && self.row.cells().any(is_escaped) {
+                    self.has_unescaped = true;
+                    let what =
+                        "begins like a file of file-sink, so apostrophes before numbers and formulas are removed";
+                    log(
+                        Level::Warn,
+                        &format!("{} {what}; set `csv.escape.text` to confirm or prevent this", chunk.name),
+                    );
+                }
                 if is_total(&self.row) && self.warned_of != chunk.name {
                     chunk.name.clone_into(&mut self.warned_of);
                     let what =

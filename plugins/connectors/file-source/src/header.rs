@@ -9,7 +9,9 @@ use crate::table::{Table, columns, name};
 use std::collections::BTreeMap;
 use text_lines::MARK;
 
-const SEPARATORS: [u8; 4] = *b",;\t|";
+pub const SEPARATORS: [u8; 4] = *b",;\t|";
+/// What people write for a missing number.
+const MISSING: [&str; 7] = ["na", "n/a", "#n/a", "null", "none", "-", "?"];
 
 /// The settings for CSV.
 #[derive(Clone)]
@@ -35,7 +37,7 @@ fn shown(separator: u8) -> String {
 
 /// Finds the table in a file that has been read up to `position`. Fails with the reason.
 pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Found, String> {
-    let has_mark = head.text.form.mark() == MARK.len();
+    let (whole, has_mark) = (head, head.text.form.mark() == MARK.len());
     let separator = match (take_separator_line(&mut head), options.separator) {
         (Some(named), Some(set)) if named != set => {
             return Err(format!("line 1 names the separator {}; correct or remove `csv.separator`", shown(named)));
@@ -65,7 +67,7 @@ pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Foun
     if let Some(fault) = header.row.fault.filter(|_| has_header) {
         return Err(format!("its header row in line {} {fault}", header.line));
     }
-    let is_certain = sample.has_only_titles_above(*index);
+    let is_certain = sample.has_only_titles_above(*index, separator.is_none());
     let doubt = match rival.filter(|_| has_rows) {
         Some(rival) => {
             let [one, other] = [sample.dialect.separator, rival].map(shown);
@@ -83,10 +85,18 @@ pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Foun
     // The first releases took the first row for the header. A file that they have begun goes on as before.
     match doubt {
         Some(doubt) if position <= first.end.0 => return Err(doubt),
+        Some(doubt) if searches && (!is_certain || rival.is_some()) => {
+            let old = Options { separator: separator.or(Some(b',')), header_line: Some(first.line), ..options.clone() };
+            // With both settings there is no doubt, so this call makes no further one.
+            return Ok(match find(whole, &old, position)? {
+                Found::Table(table, _) => Found::Table(table, Some(doubt)),
+                nothing => nothing,
+            });
+        }
         _ if !has_rows => return Ok(Found::Nothing { is_waiting: sample.has_rest || !is_certain }),
         _ => {}
     }
-    let header = if is_certain { header } else { first };
+    let is_begun = searches && position > first.end.0;
     let is_of_sink = has_mark && has_header && header.line == 1 && header.row.cells().all(|cell| cell.is_quoted);
     let unescapes = options.escapes_text.unwrap_or(is_of_sink);
     let table = Table {
@@ -95,6 +105,8 @@ pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Foun
         start: if has_header { header.end } else { head.start },
         trims: header.row.is_padded(),
         unescapes,
+        guesses_escapes: is_of_sink && options.escapes_text.is_none(),
+        lacks_separator: separator.is_none() && options.columns.is_none() && header.row.width() == 1 && !is_begun,
         columns: match &options.columns {
             Some(names) => columns(names.iter().map(String::as_str), false),
             None => columns(header.row.cells().map(name), unescapes),
@@ -127,12 +139,9 @@ fn choose<'a>(samples: &'a [(usize, Sample)], options: &Options) -> Option<(&'a 
 
 /// Doubts a table of one column that another separator would split.
 fn doubt_separator(header: &Sampled, below: &[Sampled], set: Option<u8>) -> Option<String> {
-    let has = |sampled: &Sampled, separator: u8| {
-        sampled.row.cells().any(|cell| !cell.is_quoted && cell.text.contains(char::from(separator)))
-    };
-    let splits = |&separator: &u8| {
-        has(header, separator) || (set.is_none() && !below.is_empty() && below.iter().all(|row| has(row, separator)))
-    };
+    let has = |sampled: &Sampled, separator: u8| sampled.row.has_bare(separator);
+    let splits =
+        |&separator: &u8| has(header, separator) || (set.is_none() && below.iter().any(|row| has(row, separator)));
     let other = shown(SEPARATORS.into_iter().find(splits).filter(|_| header.row.width() == 1)?);
     Some(format!(
         "its header row in line {} has one column, but the file has the separator {other}; set `csv.separator` and `csv.header.line`",
@@ -184,7 +193,12 @@ fn doubt_units(below: &[Sampled]) -> Option<String> {
     };
     let mut filled = first.row.cells().map(name).enumerate().filter(|(_, cell)| !cell.is_empty()).peekable();
     let is_units = filled.peek().is_some()
-        && filled.all(|(column, cell)| cell.parse::<f64>().is_err() && !is_numeric(cell) && has_numbers(column));
+        && filled.all(|(column, cell)| {
+            !MISSING.iter().any(|word| cell.eq_ignore_ascii_case(word))
+                && cell.parse::<f64>().is_err()
+                && !is_numeric(cell)
+                && has_numbers(column)
+        });
     let remedy = "to skip it, set `csv.header.line` to it and name the columns in `csv.columns`; to read it, set only `csv.header.line`";
     is_units.then(|| format!("line {} looks like a second header row, such as one of units; {remedy}", first.line))
 }

@@ -79,7 +79,10 @@ impl Sampled {
 
     /// Returns true if the separators in this row seem to be punctuation, unlike those in a header below it.
     fn is_prose(&self, header: &Self) -> bool {
-        self.is_comment() || (self.row.is_padded() && !header.row.is_padded())
+        // Some programs put a # before the first name of a header.
+        let is_marked_header =
+            header.fits(self) && self.row.cells().next().is_some_and(|cell| !cell.text.contains(' '));
+        (self.is_comment() && !is_marked_header) || (self.row.is_padded() && !header.row.is_padded())
     }
 
     /// Returns the number of columns that this row would have as a header. The first one often has no name.
@@ -148,11 +151,13 @@ impl Sample {
     }
 
     /// Returns true if the rows above a header are certainly no part of the table.
-    pub fn has_only_titles_above(&self, index: usize) -> bool {
+    pub fn has_only_titles_above(&self, index: usize, is_guess: bool) -> bool {
         let Some((above, header, below)) = self.around(index) else { return true };
         let is_title = |row: &Sampled| row.filled <= 1 || (row.is_prose(header) && !header.fits(row));
         let is_set_off = header.follows_blank || above.iter().all(Sampled::is_comment);
-        above.iter().all(is_title) && (is_set_off || below.iter().any(|row| row.has_data))
+        // With commas, the same rows may be a table of one column whose values have this separator.
+        let may_be_values = is_guess && self.dialect.separator != b',' && !above.iter().all(|row| header.fits(row));
+        above.iter().all(is_title) && (is_set_off || (!may_be_values && below.iter().any(|row| row.has_data)))
     }
 
     /// Returns how many rows fit a header, and how many do so right below it. The separator of the file has the most.

@@ -2,7 +2,7 @@
 //!
 //! The encoding and the columns are read from the beginning of the file, also when a task continues in the middle.
 
-use crate::config::{Config, parse_separator};
+use crate::config::{Config, Format, parse_separator};
 use crate::directory::File;
 use crate::header::{self, Found, Options};
 use crate::sample::Head;
@@ -12,6 +12,7 @@ use encoding_rs::Encoding;
 use millrace::{Level, log};
 use serde::{Deserialize, Serialize};
 use std::io;
+use text_lines::Units;
 
 /// The bytes of the first read of a file's beginning.
 const HEAD: usize = 64 << 10;
@@ -57,6 +58,7 @@ pub enum State {
 pub struct Rules {
     encoding: Option<&'static Encoding>,
     csv: Option<Options>,
+    is_raw: bool,
     pub most_bytes: usize,
 }
 
@@ -77,7 +79,12 @@ fn invalid(reason: impl Into<String>) -> io::Error {
 
 impl Rules {
     pub fn new(config: &Config) -> Result<Self, millrace::connector::Problem> {
-        Ok(Self { encoding: config.encoding()?, csv: config.csv()?, most_bytes: config.max_line_bytes })
+        Ok(Self {
+            encoding: config.encoding()?,
+            csv: config.csv()?,
+            is_raw: config.format == Format::Lines,
+            most_bytes: config.max_line_bytes,
+        })
     }
 }
 
@@ -131,6 +138,10 @@ impl Syntax {
         let Some(mut text) = text else { return Ok(State::Unknown { is_waiting: true }) };
         let (start, bytes) = (hole + text.form.mark() as u64, bytes.split_at(text.form.mark()).1);
         let Some(options) = &rules.csv else {
+            // A log may begin with a progress bar, whose CRs end no lines.
+            if rules.is_raw && text.form.units() == Units::Bytes && bytes.contains(&b'\n') {
+                text.form.line(b"\n", false);
+            }
             // The end of the first line decides about the later ones.
             let is_known = place.position <= start || text.form.line(bytes, false).is_some() || is_end || is_most;
             return Ok(if is_known {
@@ -141,8 +152,8 @@ impl Syntax {
         };
         let mut options = options.clone();
         options.separator = options.separator.or_else(|| parse_separator(&self.saved.separator?.to_string()));
-        options.header_line = options.header_line.or(self.saved.header_line);
-        if hole > 0 && options.header_line.is_none() && options.columns.is_none() {
+        options.header_line = options.header_line.or(self.saved.header_line).filter(|_| hole == 0);
+        if hole > 0 && options.columns.is_none() {
             return Err(invalid(TRUNCATED));
         }
         let head = Head { text, bytes, start: (start, 0), is_last };
@@ -161,7 +172,8 @@ impl Syntax {
         } else if let Some(line @ 2..) = table.header_line.filter(|_| self.saved.header_line.is_none()) {
             log(Level::Info, &format!("{name} has its header row in line {line}; the lines above it are skipped"));
         }
-        (self.saved.separator, self.saved.header_line) = (Some(table.dialect.separator.into()), table.header_line);
+        self.saved.separator = (!table.lacks_separator).then_some(table.dialect.separator.into());
+        self.saved.header_line = table.header_line;
         if position <= table.start.0 {
             self.saved.lines = Some(table.start.1);
         }

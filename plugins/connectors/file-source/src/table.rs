@@ -1,6 +1,7 @@
 //! Turns the rows of a CSV file into JSON objects.
 
 use crate::csv::{Cell, Dialect, Row};
+use crate::header::SEPARATORS;
 use std::collections::BTreeSet;
 use text_lines::spreadsheet::unescape;
 
@@ -22,6 +23,10 @@ pub struct Table {
     pub trims: bool,
     /// True if texts have the apostrophes of `file-sink`.
     pub unescapes: bool,
+    /// True if that is concluded from the header row. Other programs write the same beginning.
+    pub guesses_escapes: bool,
+    /// True if the table has one column only because its first rows have no separator. They may have been titles.
+    pub lacks_separator: bool,
     pub columns: Vec<Column>,
 }
 
@@ -65,6 +70,11 @@ impl Table {
         row.fault.map_or(Ok(()), Err)?;
         if self.columns.get(row.width()..).is_none_or(|missing| missing.iter().any(|column| !column.name.is_empty())) {
             return Err(format!("has {} fields, but the table has {} columns", row.width(), self.columns.len()));
+        }
+        if self.lacks_separator && SEPARATORS.iter().any(|separator| row.has_bare(*separator)) {
+            return Err(
+                "has a separator, but the header row has none; set `csv.separator` or `csv.header.line`".to_owned()
+            );
         }
         out.clear();
         out.push(b'{');

@@ -9,6 +9,15 @@ fn export(second: &str, lines: usize) -> String {
 }
 
 impl Fixture {
+    /// Saves the offset that the first releases have for a position in `a.log`.
+    fn save_old_offset(&mut self, position: u64) {
+        let file = directory::Directory::new(self.path("").to_str().unwrap()).unwrap().open("a.log").unwrap();
+        let fingerprint = fingerprint::Fingerprint::of(&file, position).unwrap().to_string();
+        let inode = format!("{:016x}", file.inode().unwrap().0);
+        let offset = json!({"position": position, "fingerprint": fingerprint, "inode": inode, "sequence": 0});
+        self.saved.0.push((json!({"filename": self.path("a.log")}), offset));
+    }
+
     /// Writes `a.log` with a time of its own, because the clock of files is coarse.
     fn replace(&self, text: &str, is_in_place: bool, second: u64) {
         let name = if is_in_place { "a.log" } else { "new" };
@@ -52,11 +61,7 @@ fn an_offset_of_the_first_releases_is_continued_and_completed() {
     both(&[("format", "csv")], |files| {
         let old = format!("id,id\n0,0\n{}", "1,2\n".repeat(600));
         files.replace(&format!("{old}3,4\n"), true, 1);
-        let file = directory::Directory::new(files.path("").to_str().unwrap()).unwrap().open("a.log").unwrap();
-        let fingerprint = fingerprint::Fingerprint::of(&file, old.len() as u64).unwrap().to_string();
-        let inode = format!("{:016x}", file.inode().unwrap().0);
-        let offset = json!({"position": old.len(), "fingerprint": fingerprint, "inode": inode, "sequence": 0});
-        files.saved.0.push((json!({"filename": files.path("a.log")}), offset));
+        files.save_old_offset(old.len() as u64);
         files.expect(&[r#"{"id":"3","id_2":"4"}"#]);
         files.replace(&format!("{}3,4\n", old.replace("0,0", "0,1")), true, 2);
         assert!(files.read()[0].contains("column 2 has the name of column 1"));
@@ -76,6 +81,20 @@ fn the_hole_that_a_writer_leaves_after_a_truncation_is_skipped() {
                 files.copy("a.log", &format!("a.log-{round}"));
                 writer.set_len(0).unwrap();
                 assert!(files.read() == lines[1..], "round {round}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_table_of_one_column_that_the_first_releases_have_begun_stays_one() {
+    for old in ["tags\na;b\nc;d\n", "tags\na;b\nc;1\n", "tags\na\nb\nc\n"] {
+        both(&[("format", "csv")], |files| {
+            files.append("a.log", old);
+            files.save_old_offset(old.len() as u64);
+            for _ in 0..2 {
+                files.append("a.log", "e;f\n");
+                files.expect(&[r#"{"tags":"e;f"}"#]);
             }
         });
     }

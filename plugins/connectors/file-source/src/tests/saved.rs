@@ -70,7 +70,10 @@ fn the_values_of_a_clean_file_stay_as_they_are() {
     let row = r#"{"a":" x ","b;c":"5\" disk","d":"1,\"2\"\r\n\n3","e":"'007"}"#;
     expect(&[CSV], "a,b;c,d,e\n x ,5\" disk,\"1,\"\"2\"\"\r\n\n3\",\"'007\"\n", &[row]);
     expect(&[CSV], ",2025,2026\nx,1,\n", &[r#"{"":"x","2025":"1","2026":""}"#]);
-    expect(&[CSV], "tags\na\nb;c\n\"\"\n", &[r#"{"tags":"a"}"#, r#"{"tags":"b;c"}"#, r#"{"tags":""}"#]);
+    expect(&[CSV], "x,y\nNA,-\n1,2\n", &[r#"{"x":"NA","y":"-"}"#, r#"{"x":"1","y":"2"}"#]);
+    expect(&[CSV], "#id,n\nA,Ada\nB,7\n", &[r##"{"#id":"A","n":"Ada"}"##, r##"{"#id":"B","n":"7"}"##]);
+    expect(&[], "1%\r2%\na\rb\n", &["1%\r2%", "a\rb"]);
+    expect(&[CSV], "tags\na\n\"b;c\"\n\"\"\n", &[r#"{"tags":"a"}"#, r#"{"tags":"b;c"}"#, r#"{"tags":""}"#]);
     expect(&[CSV], "id;price\n1;2,5\n2;3,5\n", &[r#"{"id":"1","price":"2,5"}"#, r#"{"id":"2","price":"3,5"}"#]);
     expect(&[CSV], "a,b\nx,n/a\ny,1\n", &[r#"{"a":"x","b":"n/a"}"#, r#"{"a":"y","b":"1"}"#]);
     expect(&[], "a\n1%\r2%\n", &["a", "1%\r2%"]);
@@ -79,7 +82,14 @@ fn the_values_of_a_clean_file_stay_as_they_are() {
 #[test]
 fn a_file_that_could_be_misread_stops_the_task_with_the_cause_until_a_setting_decides() {
     type Case = (&'static [u8], &'static str, (&'static str, &'static str), &'static str);
-    let cases: [Case; 14] = [
+    let cases: [Case; 16] = [
+        (b"tags\nred\nred;blue\ngreen;1\n", "line 1 or line 3", ("csv.separator", ","), r#"{"tags":"red"}"#),
+        (
+            b"Report\nQ1\na;2026-01-31\nx;5\n",
+            "has one column",
+            ("csv.header.line", "3"),
+            r#"{"a":"x","2026-01-31":"5"}"#,
+        ),
         (b"a,b\n,kg\nx,1\n", "line 2 looks like a second header row", ("csv.header.line", "1"), r#"{"a":"","b":"kg"}"#),
         (b"Stra\xdfe\nx\n", "line 1 is not UTF-8", ("encoding", "latin-1"), r#"{"Straße":"x"}"#),
         (b"\x95\x5c\n\x83\x7c\n", "line 1 is not UTF-8", ("encoding", "shift_jis"), r#"{"表":"ポ"}"#),
@@ -166,7 +176,8 @@ fn the_header_stays_the_same_when_a_file_grows() {
         files.append("a.log", "tags\nx\n");
         files.expect(&[r#"{"tags":"x"}"#]);
         files.append("a.log", "a;b\n1;2\n");
-        files.expect(&[r#"{"tags":"a;b"}"#, r#"{"tags":"1;2"}"#]);
+        let reasons = files.read();
+        assert!(reasons.len() == 2 && reasons.iter().all(|reason| reason.contains("csv.separator")), "{reasons:?}");
     });
 }
 
@@ -208,19 +219,40 @@ fn text_that_file_sink_has_escaped_comes_back() {
 }
 
 #[test]
+fn a_file_with_a_hole_has_no_header_row_whatever_the_settings_say() {
+    let (content, line) = ("\0\0\0\x001,x\n", ("csv.header.line", "1"));
+    both(&[CSV, line], |files| {
+        files.append("a.log", content);
+        assert!(matches!(&files.read()[..], [reason] if reason.contains("was truncated")));
+    });
+    expect(&[CSV, line, ("csv.columns", "a,b")], content, &[r#"{"a":"1","b":"x"}"#]);
+}
+
+#[test]
 fn the_last_row_of_an_export_needs_no_line_end_but_that_of_a_file_that_is_being_written_does() {
-    let block = format!("n\n1\n{}", "2".repeat(4092));
-    let cases: [(&[&str], usize); 4] =
-        [(&["n\n1\n2"], 1), (&["n\n\"1\n2\n3\n"], 3), (&["n\n1\n", "2"], 0), (&[&block], 0)];
-    for (pieces, late) in cases {
-        both(&[CSV], |files| {
+    let (block, file, pattern) = (format!("n\n1\n{}", "2".repeat(4092)), ("file", "a.log"), ("file.pattern", "*.log"));
+    // The setting, the pieces, the age of the file in seconds, whether it has a predecessor, and the late rows.
+    let cases: [(_, &[&str], u64, bool, usize); 7] = [
+        (pattern, &["n\n1\n2"], 0, false, 1),
+        (file, &["n\n1\n2"], 60, false, 1),
+        (file, &["n\n\"1\n2\n3\n"], 60, false, 3),
+        (file, &["n\n1\n2"], 0, false, 0),
+        (pattern, &["n\n1\n2"], 60, true, 0),
+        (pattern, &["n\n1\n", "2"], 60, false, 0),
+        (pattern, &[&block], 60, false, 0),
+    ];
+    for (index, (setting, pieces, age, is_successor, late)) in cases.into_iter().enumerate() {
+        both(&[CSV, setting], |files| {
             files.restarts = false;
+            files.append(if is_successor { "a.log.1" } else { "other" }, "n\n0\n");
             for piece in pieces {
                 files.append("a.log", piece);
+                let written = fs::File::options().write(true).open(files.path("a.log")).unwrap();
+                written.set_modified(std::time::SystemTime::now() - Duration::from_secs(age)).unwrap();
                 files.read();
             }
             files.source.as_mut().unwrap().files.age(Duration::from_secs(5));
-            assert_eq!(files.read().len(), late, "{pieces:?}");
+            assert_eq!(files.read().len(), late, "case {index}");
         });
     }
 }
