@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::session::{Row, Session, identifier, literal};
 use super::table::{Column, Relation};
 
-/// Returns the first difference. The columns of an inferred copy are cast to the types of the original, and may be missing if
-/// they have no value.
+/// Returns the first difference. The columns of an inferred copy are cast to the types of the original, and may be
+/// missing if they have no value.
 pub fn difference(
     original: &mut Session,
     copy: &mut Session,

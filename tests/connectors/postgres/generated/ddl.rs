@@ -1,6 +1,7 @@
 //! Draws the statements that change tables and publications.
 //!
-//! The copy gets a new column or a wider type beforehand, as an operator would arrange it. All values must come from the connectors.
+//! The copy gets a new column or a wider type beforehand, as an operator would arrange it. All values must come from
+//! the connectors.
 
 use super::author::{Author, FILTERS, Kind};
 use super::plan::{Publication, Step};
@@ -18,7 +19,8 @@ impl Author {
         }
     }
 
-    /// Replaces a table of the model, and runs the statements that do the same. Sometimes their transaction also changes rows.
+    /// Replaces a table of the model, and runs the statements that do the same. Sometimes their transaction also
+    /// changes rows.
     fn migrate(&mut self, index: usize, changed: Table, mut statements: Vec<String>) {
         let former = std::mem::replace(&mut self.tables[index], changed.clone());
         if self.dice.one_in(3) && self.kind == Kind::Ours {
@@ -40,6 +42,9 @@ impl Author {
     }
 
     fn add_column(&mut self, index: usize, has_default: bool) {
+        // A new column and a new file look like a rewrite with a default. Our source then reads the table again, and
+        // Debezium does not.
+        self.may_truncate &= self.kind == Kind::Ours;
         let mut table = self.tables[index].clone();
         let mut column = Column { is_external: false, ..self.draw_column(None, &table.columns) };
         self.alter_copy(&table, &format!("ADD {}", column.definition()));

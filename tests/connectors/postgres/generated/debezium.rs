@@ -1,5 +1,5 @@
-//! Generated schemas through Debezium itself, in a worker of Kafka Connect. Its events must say the same as ours, and must give the
-//! same tables through `postgres-sink`, with their schemas and without.
+//! Generated schemas through Debezium itself, in a worker of Kafka Connect. Its events must say the same as ours, and
+//! must give the same tables through `postgres-sink`, with their schemas and without.
 
 mod decode;
 mod events;
@@ -54,13 +54,21 @@ fn tables(plan: &Plan) -> impl Iterator<Item = &str> {
     plan.relations.iter().map(|relation| relation.name.as_str()).chain(["fence"])
 }
 
-/// Returns true if a new row has a placeholder. No sink can know that value.
-fn has_incomplete_row(trial: &Trial<'_>, prefix: &str) -> bool {
-    let all = tables(trial.plan)
-        .flat_map(|table| events(&trial.stage.bootstrap, &format!("{prefix}.{}.{table}", trial.plan.name)));
-    let mut rows =
-        all.filter(|(_, event)| event["payload"]["op"] == "c").map(|(_, mut event)| event["payload"]["after"].take());
-    rows.any(|row| row.as_object().unwrap().values().any(decode::is_placeholder))
+/// Returns the cause for which the sink may stop at an event, because no sink can know one of its values.
+fn excuse(event: &Value) -> Option<Excuse> {
+    let (payload, schema) = (&event["payload"], &event["schema"]);
+    let mut fields = payload["after"].as_object()?.iter();
+    let is_array = |name: &str| events::field(events::field(schema, "after"), name)["type"] == "array";
+    let (cause, words): (_, &[_]) = match payload["op"].as_str()? {
+        "c" if fields.any(|(_, value)| decode::is_placeholder(value)) => {
+            ("a large value that Debezium's event for a new key lacks", &["unchanged large"])
+        }
+        "u" if payload["before"].is_null() && fields.any(|(name, value)| value.is_null() && is_array(name)) => {
+            ("a null that may be Debezium's placeholder of an array", &["a null would replace an array"])
+        }
+        _ => return None,
+    };
+    Some(Excuse { cause, subject: payload["source"]["table"].as_str()?.to_owned(), words })
 }
 
 /// Empties the copy, and writes it again from the events as `schemas.enable=false` gives them.
@@ -109,9 +117,9 @@ fn run(trial: &mut Trial<'_>, worker: u16) -> Result<(), Halt> {
     }
     let integer = Type::all(Kind::Debezium).into_iter().find(|it| it.name == "integer").unwrap();
     plan.relations.iter().try_for_each(|relation| events::compare(trial, relation, &prefix, integer.clone()))?;
-    if has_incomplete_row(trial, &prefix) {
-        let cause = "a large value that Debezium's event for a new key lacks";
-        trial.excuses.push(Excuse { cause, subject: String::new(), words: &["unchanged large"] });
+    for relation in &plan.relations {
+        let events = events(&stage.bootstrap, &plan.topic(&prefix, relation));
+        trial.excuses.extend(events.iter().filter_map(|(_, event)| excuse(event)));
     }
     deploy_sink(trial, &prefix, &json!({}));
     trial.await_copy(&plan.relations)?;

@@ -9,7 +9,8 @@ use super::table::{BALLAST, Column, Key, Layout, Role, Table};
 /// The number of the keys that statements choose from. It is small, so that keys return after their deletion.
 const KEYS: usize = 30;
 
-/// Returns the values of the key's columns for an integer expression. The first of two columns has each value several times.
+/// Returns the values of the key's columns for an integer expression. The first of two columns has each value several
+/// times.
 fn key_values<'a>(table: &'a Table, integer: &'a str) -> impl Iterator<Item = (String, String)> + 'a {
     let columns = table.columns.iter().filter(|column| column.role == Role::Key).rev().enumerate();
     columns.map(move |(place, column)| (column.quoted(), column.of.key(&format!("{integer}{}", " / 4".repeat(place)))))
@@ -71,7 +72,8 @@ impl Author {
         }
     }
 
-    /// Debezium's event for a row with a new key lacks the large values that have not changed, so a sink has to stop at it.
+    /// Debezium's event for a row with a new key lacks the large values that have not changed, so a sink has to stop at
+    /// it.
     fn renews_large_values(&mut self) -> bool {
         self.kind == Kind::Debezium && !self.dice.one_in(10)
     }
@@ -136,7 +138,7 @@ impl Author {
     pub fn statement(&mut self, table: &Table) -> String {
         let only = if table.layout == Layout::Inherited && self.dice.one_in(2) { "ONLY " } else { "" };
         match self.dice.below(40) {
-            0 if self.is_risky || self.plan.partitions == 1 => {
+            0 if self.may_truncate => {
                 self.excuse_truncation(&table.name);
                 format!("TRUNCATE {only}{}", table.quoted())
             }

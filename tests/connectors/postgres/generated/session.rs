@@ -1,5 +1,5 @@
-//! A connection to PostgreSQL with the simple query protocol. A seed sends hundreds of statements, and a psql for each would cost
-//! more than the connectors do.
+//! A connection to PostgreSQL with the simple query protocol. A seed sends hundreds of statements, and a psql for each
+//! would cost more than the connectors do.
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -46,7 +46,8 @@ impl Session {
         self.send(b"Q", statements)
     }
 
-    /// Does the same for statements that must succeed. Repeats them if the server chooses them as the victim of a deadlock.
+    /// Does the same for statements that must succeed. Repeats them if the server chooses them as the victim of a
+    /// deadlock.
     pub fn must(&mut self, statements: &str) -> Vec<Row> {
         loop {
             match self.query(statements) {

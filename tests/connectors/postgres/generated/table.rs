@@ -1,6 +1,7 @@
 //! A generated table, and the SQL that creates it in the original and in the copy.
 //!
-//! Each table has the integer `n`, by which statements choose rows, and the integer `p`, by which partitions and row filters do.
+//! Each table has the integer `n`, by which statements choose rows, and the integer `p`, by which partitions and row
+//! filters do.
 
 use super::session::identifier;
 use super::types::Type;

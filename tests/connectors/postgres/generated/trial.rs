@@ -204,7 +204,8 @@ impl<'a> Trial<'a> {
         found.map_or(Value::Null, |it| it["offset"].clone())
     }
 
-    /// Returns the tasks that do not simply run. Fails if one has failed, or if it `is_held` up for a cause in the seed.
+    /// Returns the tasks that do not simply run. Fails if one has failed, or if it `is_held` up for a cause in the
+    /// seed.
     fn troubles(&self, is_held: bool) -> Result<Vec<Value>, Halt> {
         let mut troubles = Vec::new();
         for (http, name) in &self.connectors {
@@ -244,7 +245,8 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// The tables may be equal by chance while events are under way. So the sink must have all events before a fence, too.
+    /// The tables may be equal by chance while events are under way. So the sink must have all events before a fence,
+    /// too.
     pub fn compare(&mut self, relations: &[Relation]) -> Result<(), Halt> {
         self.original.must(&format!("INSERT INTO fence VALUES ({})", self.steps));
         self.await_copy(relations)

@@ -1,5 +1,5 @@
-//! Turns the fields of events into SQL, so that the server can say whether two of them are the same value. It shares no code with
-//! the sink, whose decoding it helps to check.
+//! Turns the fields of events into SQL, so that the server can say whether two of them are the same value. It shares no
+//! code with the sink, whose decoding it helps to check.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

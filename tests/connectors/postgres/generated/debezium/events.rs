@@ -96,7 +96,7 @@ impl Reader<'_, '_> {
     }
 }
 
-fn field<'a>(schema: &'a Value, name: &str) -> &'a Value {
+pub fn field<'a>(schema: &'a Value, name: &str) -> &'a Value {
     schema["fields"].as_array().unwrap().iter().find(|field| field["field"] == name).unwrap()
 }
 

@@ -1,12 +1,15 @@
-//! What the events of Debezium 3.6 do not carry, so that neither a comparison nor a sink could have it. The plans for Debezium leave it out.
+//! What the events of Debezium 3.6 do not carry, so that neither a comparison nor a sink could have it. The plans for
+//! Debezium leave it out.
 //!
 //! Besides these lists, `types.txt` marks single values:
 //! - A `numeric` loses its trailing zeros, and NaN and the infinities become null.
 //! - A `timetz` is converted to UTC.
-//! - An infinite `date`, one before Christ and one in the gap of 1582 have other numbers in the snapshot than in the stream.
+//! - An infinite `date`, one before Christ and one in the gap of 1582 have other numbers in the snapshot than in the
+//!   stream.
 //! - In an array, a time loses its microseconds, 24:00 becomes 00:00, and early timestamps move or lose their era.
 //!
-//! An array also loses its bounds, and its elements if it has two dimensions. Domains over arrays and arrays of domains are left out, too.
+//! An array also loses its bounds, and its elements if it has two dimensions. Domains over arrays and arrays of domains
+//! are left out, too.
 
 /// A `refcursor` ends the snapshot with an error, the vectors become empty, and a `bit varying` loses its length.
 pub const TYPES: &[&str] = &["refcursor", "int2vector", "oidvector", "bit varying"];
