@@ -8,8 +8,8 @@ use serde_json::{Map, Value, json};
 
 use super::capture::{operations, stop};
 use super::server::{Options, Postgres, Version};
-use super::{events, source_config, troubles, wait_until_read, with};
-use crate::support::{deploy, rest, task_in_state};
+use super::{events, source_config, source_offset, troubles, wait_until_read, with};
+use crate::support::{committed, deploy, rest, task_in_state};
 
 const PLAIN: &str = "CREATE TABLE @ (id int PRIMARY KEY, n int); INSERT INTO @ VALUES (1, 1)";
 const KEYLESS: &str = "CREATE TABLE @ (n int); ALTER TABLE @ REPLICA IDENTITY FULL; INSERT INTO @ VALUES (1)";
@@ -17,7 +17,8 @@ const PARTED: &str = "CREATE TABLE @ (id int PRIMARY KEY, n int) PARTITION BY LI
     CREATE TABLE other.@ PARTITION OF @ FOR VALUES IN (1); INSERT INTO @ VALUES (1, 1)";
 const TYPED: &str = "CREATE TYPE @_e AS ENUM ('a'); CREATE DOMAIN @_d AS @_e; CREATE TYPE @_c AS (d @_d[]);
     CREATE TABLE @ (id int PRIMARY KEY, c @_c); INSERT INTO @ VALUES (1, '({a})')";
-const WORDS: &str = "CREATE TABLE @ (id int PRIMARY KEY, n varchar(3)); INSERT INTO @ VALUES (1, 'a')";
+const FULL: &str = "CREATE TABLE @ (id int PRIMARY KEY); ALTER TABLE @ REPLICA IDENTITY FULL; INSERT INTO @ VALUES (1)";
+const WORDS: &str = "CREATE TABLE @ (id int PRIMARY KEY, n varchar(30)); INSERT INTO @ VALUES (1, 'a')";
 
 /// A table with one row, statements in which `@` is its name, and the operations of the events after the first.
 const CASES: &[(&str, &str, &str)] = &[
@@ -36,6 +37,12 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (PLAIN, "ALTER TABLE @ SET SCHEMA other; UPDATE other.@ SET n = 2; ALTER TABLE other.@ SET SCHEMA public", "tr"),
     (PLAIN, "DROP TABLE @; CREATE TABLE @ (id int PRIMARY KEY); INSERT INTO @ VALUES (2)", "tr"),
+    (
+        FULL,
+        "ALTER TABLE @ DROP CONSTRAINT @_pkey; INSERT INTO @ VALUES (1); DELETE FROM @ WHERE ctid = '(0,2)';
+        ALTER TABLE @ ADD PRIMARY KEY (id)",
+        "tr",
+    ),
     (KEYLESS, "ALTER TABLE @ ADD m int DEFAULT 7", "tr"),
     (KEYLESS, "ALTER TABLE @ ADD PRIMARY KEY (n)", "tr"),
     (TYPED, "ALTER TYPE @_e RENAME VALUE 'a' TO 'b'", "r"),
@@ -154,6 +161,7 @@ fn failures() -> Vec<(&'static str, Value, &'static str, &'static str)> {
         (PLAIN, none.clone(), "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (id, n)", "from (id) to (id, n)"),
         (PLAIN, none.clone(), "ALTER TABLE @ RENAME id TO number", "from (id) to (number)"),
         (PLAIN, none.clone(), "ALTER TABLE @ RENAME TO elsewhere", "was renamed to public.elsewhere"),
+        (WORDS, none.clone(), "UPDATE @ SET n = '__debezium_unavailable_value'", "in the column n"),
         (PLAIN, none.clone(), generated, "has the generated column b"),
         (PARTED, none, "CREATE UNLOGGED TABLE other.@_2 PARTITION OF @ DEFAULT", "unlogged or foreign partition"),
         (PLAIN, no_data.clone(), gap, "it was out of the publication"),
@@ -189,15 +197,17 @@ fn a_publication_of_postgres_18_that_was_missing_or_narrower_leaves_no_gap() {
     let broker = Broker::start();
     let http = broker.http();
     let create = "CREATE PUBLICATION own FOR TABLES IN SCHEMA public";
-    server.sql("a", &format!("{}; {create}", PLAIN.replace('@', "t")));
-    let config = json!({"publication.name": "own", "publication.autocreate.mode": "disabled"});
+    server.sql("a", &format!("{}; ALTER TABLE t ADD words text; {create}", PLAIN.replace('@', "t")));
+    let config = json!({"publication.name": "own", "publication.autocreate.mode": "disabled", "slot.failover": "true"});
     deploy(http, "source", source_config(&server, &config));
     wait_until_read(http, "t");
+    assert_eq!(server.sql("a", "SELECT failover FROM pg_replication_slots WHERE NOT temporary"), "t");
     let schema = |action| format!("ALTER PUBLICATION own {action} TABLES IN SCHEMA public");
     let options = |list| format!("ALTER PUBLICATION own SET (publish = '{list}')");
     for (before, after) in [
         ("DROP PUBLICATION own".to_owned(), create.to_owned()),
         (schema("DROP"), schema("ADD")),
+        ("ALTER TABLE t SET UNLOGGED".to_owned(), "ALTER TABLE t SET LOGGED".to_owned()),
         (options("insert"), options("insert, update, delete, truncate")),
     ] {
         server.sql("a", &format!("{before}; UPDATE t SET n = n + 1; {after}"));
@@ -209,8 +219,9 @@ fn a_publication_of_postgres_18_that_was_missing_or_narrower_leaves_no_gap() {
 }
 
 #[test]
-fn without_a_snapshot_only_a_table_that_is_younger_than_the_connector_is_read() {
-    let Some(server) = Postgres::start() else { return };
+fn only_a_table_that_is_younger_than_the_connector_is_read_with_no_data_and_its_wait_holds_up_no_other() {
+    let settings = "max_prepared_transactions = 1";
+    let Some(server) = Postgres::with(Options { settings, ..Options::default() }) else { return };
     let broker = Broker::start();
     let (http, topic) = (broker.http(), |table| operations(&events(&broker.bootstrap(), &format!("a.public.{table}"))));
     let create = |name| server.sql("a", &PLAIN.replace('@', name));
@@ -220,12 +231,38 @@ fn without_a_snapshot_only_a_table_that_is_younger_than_the_connector_is_read() 
     create("excluded");
     deploy(http, "source", config("public.excluded"));
     wait_until_read(http, "old");
+    server.sql("a", "BEGIN; DELETE FROM excluded; PREPARE TRANSACTION 'open'");
     create("running");
+    let problems = || rest(http, "GET", "/v1/problems", None).1.to_string();
+    until(problems, |all| all.contains("public.running is read when the transactions"));
+    server.sql("a", "DELETE FROM old");
+    until(|| topic("old"), |found| found == "d-");
+    server.sql("a", "ROLLBACK PREPARED 'open'");
     wait_until_read(http, "running");
     stop(http, &server);
     create("stopped");
     deploy(http, "source", config("none"));
     resume(http);
     wait_until_read(http, "stopped");
-    assert_eq!(["old", "excluded", "running", "stopped"].map(topic), ["", "", "r", "r"]);
+    assert_eq!(["old", "excluded", "running", "stopped"].map(topic), ["d-", "", "r", "r"]);
+}
+
+#[test]
+fn a_snapshot_gives_way_to_ddl_and_does_not_truncate_an_archive() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let http = broker.http();
+    let rows = "INSERT INTO t SELECT n, repeat('x', 1000) FROM generate_series(1, 8000) n";
+    server.sql("a", &format!("CREATE TABLE t (id int PRIMARY KEY, words text); {rows}"));
+    let config = |rate| json!({"skipped.operations": "d,t", "snapshot.max.threads": "1", "limits.rate": rate});
+    deploy(http, "source", source_config(&server, &config("500")));
+    until(|| source_offset(http, Some("t")), |offset| !offset.is_null());
+    server.sql("a", "DELETE FROM t WHERE id > 1; ALTER TABLE t ALTER id TYPE bigint");
+    let is_again = |headers: &[(String, _)]| headers.iter().any(|(name, _)| name == "__millrace.again");
+    until(
+        || committed(&broker.bootstrap(), "a.public.t").last().map(|seen| is_again(&seen.record.headers)),
+        |found| *found == Some(true),
+    );
+    let found = operations(&events(&broker.bootstrap(), "a.public.t"));
+    assert!(found.len() < 8000 && !found.contains('t'), "{} events", found.len());
 }

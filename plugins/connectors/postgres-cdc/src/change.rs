@@ -9,7 +9,7 @@ use crate::table::{Column, Oid, TableName};
 use crate::{Capture, drift};
 use millrace::connector::{Error, Polled};
 use pg_walstream::{ColumnData, ColumnInfo, TupleData};
-use postgres_client::{Connection, PostgresError, Row, sql};
+use postgres_client::{Connection, PostgresError, Row, UNAVAILABLE_VALUE, sql};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,8 @@ pub struct StreamedTable {
     provisional_until: Lsn,
     /// The way to find a row, once that was needed.
     order: Option<KeyOrder>,
+    /// The last transaction whose rows were looked up.
+    awaited: Option<u32>,
 }
 
 fn cell(data: &ColumnData) -> Cell<'_> {
@@ -75,6 +77,7 @@ impl StreamedTable {
             are_old_rows_whole: partitioned.map(|it| it.has_full_identity).filter(|is_full| key.is_empty() || !is_full),
             provisional_until: provisional_until.unwrap_or_default(),
             order: None,
+            awaited: None,
             name,
             oid,
             columns,
@@ -85,12 +88,12 @@ impl StreamedTable {
         OldRow { tuple, is_whole: self.are_old_rows_whole.unwrap_or(kind == 'O') }
     }
 
-    /// Returns true if an update or a deletion tells which row it means.
+    /// Returns true if the old row, where a change has one, tells which row it was.
     pub fn identifies(&self, old: Option<OldRow<'_>>) -> bool {
         let has_no_null = |old: OldRow<'_>| {
             self.columns.iter().zip(&old.tuple.columns).all(|(column, data)| !column.is_key || cell(data) != Cell::Null)
         };
-        if self.has_key { old.is_none_or(has_no_null) } else { old.is_some_and(|old| old.is_whole) }
+        if self.has_key { old.is_none_or(has_no_null) } else { old.is_none_or(|old| old.is_whole) }
     }
 
     pub fn insert(
@@ -130,6 +133,9 @@ impl StreamedTable {
     ) -> Result<(), Error> {
         [new].into_iter().chain(old.map(|old| old.tuple)).try_for_each(|tuple| self.check_width(tuple))?;
         self.check_chosen_key(old)?;
+        if let Some(cause) = self.mistakable_value(new) {
+            return drift::refuse_change(capture, &self.name, &cause);
+        }
         let after = new.columns.iter().enumerate().map(|(index, data)| {
             match (cell(data), old.and_then(|old| old.tuple.columns.get(index)).map(cell)) {
                 (Cell::Unchanged, Some(known @ Cell::Text(_))) => known,
@@ -189,8 +195,11 @@ impl StreamedTable {
     fn read_unchanged(&mut self, row: &[Cell<'_>], xid: u32, capture: &mut Capture) -> Result<Row, Error> {
         let catalog = Rc::clone(&capture.watch.catalog);
         let Some(table) = catalog.tables.get(&self.oid) else { return Ok(Row::default()) };
+        let is_visible = self.awaited.replace(xid) == Some(xid) || capture.watch.ended.contains(xid);
         let session = capture.session()?;
-        wait_until_visible(session, xid)?;
+        if !is_visible {
+            wait_until_visible(session, xid)?;
+        }
         if self.order.is_none() {
             self.order = table.index.map(|index| KeyOrder::read(session, index)).transpose()?;
         }
@@ -220,9 +229,7 @@ impl StreamedTable {
 
     /// The updates of a row that has gone still arrive, up to its deletion.
     fn note_incomplete_row(&mut self, capture: &mut Capture) -> Result<(), Error> {
-        let query =
-            "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END";
-        let end: Lsn = capture.session()?.execute(query)?.first().get(0)?;
+        let end = drift::end_of_log(capture)?;
         self.provisional_until = self.provisional_until.max(end);
         if let Some(offset) = capture.progress.table(&self.name) {
             capture.progress.set_table(&self.name, TableOffset { incomplete_until: Some(end), ..offset.clone() });
@@ -242,6 +249,15 @@ impl StreamedTable {
     fn before<'a>(&'a self, old: OldRow<'a>) -> impl Iterator<Item = Cell<'a>> + Clone {
         let pairs = self.columns.iter().zip(&old.tuple.columns);
         pairs.map(move |(column, data)| if old.is_whole || column.is_key { cell(data) } else { Cell::Absent })
+    }
+
+    /// Describes a value of an update that consumers would take for the placeholder.
+    fn mistakable_value(&self, new: &TupleData) -> Option<String> {
+        let mut pairs = self.columns.iter().zip(&new.columns);
+        let name = &pairs.find(|(_, data)| data.as_bytes() == UNAVAILABLE_VALUE.as_bytes())?.0.name;
+        Some(format!(
+            "has the text {UNAVAILABLE_VALUE} in the column {name}, which stands for an unchanged value; store another text"
+        ))
     }
 
     fn check_chosen_key(&self, old: Option<OldRow<'_>>) -> Result<(), Error> {

@@ -27,6 +27,10 @@ pub fn hash(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }
 
+fn differ(old: Option<Oid>, new: Option<Oid>) -> bool {
+    old.zip(new).is_some_and(|(old, new)| old != new)
+}
+
 /// The number, the name, the type and the version of a column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredColumn(i16, String, u32, u32);
@@ -49,6 +53,10 @@ pub struct Definition {
     partitions: Vec<(Oid, u32, Oid)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub edits: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    constraint: Option<Oid>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    toast: Option<Oid>,
 }
 
 impl Definition {
@@ -66,6 +74,8 @@ impl Definition {
             former: names.filter(|name| table.attributes.iter().all(|it| it.name != **name)).cloned().collect(),
             partitions: table.partitions.iter().map(|(oid, it)| (*oid, it.link, it.file)).collect(),
             edits: table.edits,
+            toast: table.toast,
+            constraint: table.constraint,
         }
     }
 
@@ -96,14 +106,21 @@ impl Definition {
         self.partitions.iter().any(|(oid, link, _)| table.partitions.get(oid).is_some_and(|it| it.link != *link))
     }
 
-    /// Returns the worst drift that the publication and the columns show.
+    /// Returns the worst drift that the publication, the key and the columns show.
     pub fn drift(&self, table: &Table) -> Option<Drift> {
         let is_rewritten = self.file != table.file || self.may_have_lost_partition(table);
         let column = |it: &Attribute| {
             let cause = format!("its column {} {}", it.name, self.column_change(it, table, is_rewritten)?);
             Some(if table.is_key(&it.name) { Drift::Rows(cause) } else { Drift::Values(cause) })
         };
-        table.attributes.iter().filter_map(column).chain(self.membership_drift(table)).max()
+        // Without its primary key, the table may have had two rows with the key of one record.
+        let key =
+            differ(self.constraint, table.constraint).then(|| Drift::Rows("its primary key was made anew".into()));
+        let worst = table.attributes.iter().filter_map(column).chain(key).chain(self.membership_drift(table)).max();
+        worst.or_else(|| {
+            differ(self.toast, table.toast)
+                .then(|| Drift::Rows("it was rewritten, perhaps after being unlogged".into()))
+        })
     }
 
     fn membership_drift(&self, table: &Table) -> Option<Drift> {

@@ -19,7 +19,8 @@ const DETAILS: &str = "SELECT c.oid, relnatts, indexrelid,
         (SELECT bool_or(a.attinhcount > 0 AND a.xmin = s.xmin AND a.cmin = s.cmin) FROM pg_attribute a, pg_attribute s
             WHERE relispartition AND a.attrelid = c.oid AND a.attnum > 0 AND s.attrelid = c.oid AND s.attnum = -1),
         (SELECT xmin FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND refclassid = 'pg_namespace'::regclass LIMIT 1),
-        pg_stat_get_tuples_updated(c.oid) + pg_stat_get_tuples_deleted(c.oid)
+        pg_stat_get_tuples_updated(c.oid) + pg_stat_get_tuples_deleted(c.oid),
+        (SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'), nullif(reltoastrelid, 0)
     FROM pg_class c LEFT JOIN pg_index ON indrelid = c.oid AND indimmediate AND indisvalid
         AND CASE relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END
     WHERE c.oid = ANY ($1::oid[])";
@@ -76,6 +77,11 @@ pub struct Table {
     /// The name and the type of each column of the key, in the order of its index. It is empty unless all are published.
     pub key: Vec<(String, u32)>,
     pub index: Option<Oid>,
+    /// The primary key, unless the stream shows when it is missing, as it does for the default identity.
+    pub constraint: Option<Oid>,
+    /// Its table of large values, which `SET UNLOGGED` replaces, unlike `TRUNCATE` and `VACUUM FULL`. It is left out if the publication
+    /// names the table, because the server then refuses `SET UNLOGGED`.
+    pub toast: Option<Oid>,
     /// A column of the index that is not published.
     pub hidden_key: Option<String>,
     pub is_partitioned: bool,
@@ -127,6 +133,8 @@ impl Table {
 struct Details {
     width: i16,
     index: Option<Oid>,
+    constraint: Option<Oid>,
+    toast: Option<Oid>,
     key: Vec<String>,
     with_default: Vec<String>,
     was_attached: bool,
@@ -139,6 +147,8 @@ fn details(row: &Row) -> Result<(Oid, Details), PostgresError> {
     let details = Details {
         width: row.get(1)?,
         index: row.get(2).ok(),
+        constraint: row.get(8).ok(),
+        toast: row.get(9).ok(),
         key: names(3)?,
         with_default: names(4)?,
         was_attached: !row.is_true(5),
@@ -206,6 +216,8 @@ impl Reader<'_> {
             file: relation.file,
             width: details.width,
             index: details.index,
+            toast: details.toast.filter(|_| found.is_some_and(|found| !found.entries.contains_key(&oid))),
+            constraint: details.constraint.filter(|_| matches!(relation.identity, 'f' | 'n')),
             is_partitioned: relation.is_partitioned,
             partitions: partitions.iter().map(partition).collect(),
             membership: found.map(|found| found.membership(oid, details.schema_link, self.relations)),

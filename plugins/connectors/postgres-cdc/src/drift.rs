@@ -5,7 +5,7 @@ use crate::config::SnapshotMode;
 use crate::definition::{Definition, Drift};
 use crate::description::Table;
 use crate::event::Operation;
-use crate::progress::{KeyRange, TableOffset};
+use crate::progress::{KeyRange, Lsn, TableOffset};
 use crate::table::{Oid, TableName};
 use crate::{Capture, omission};
 use millrace::Level;
@@ -69,10 +69,12 @@ fn begin_without_rows(capture: &mut Capture, catalog: &Catalog, table: &Table) -
     let is_young = capture.progress.stream.newest_table.is_some_and(|newest| table.oid > newest);
     let is_renamed = capture.progress.captured().any(|(_, oid)| oid == table.oid);
     let is_new = catalog.publications.are_managed && !is_renamed && (is_young || !capture.watch.is_start);
+    let is_reset = capture.progress.table(&table.name).is_some_and(|offset| offset.oid == Oid::INVALID);
+    let reset_at = is_reset.then(|| end_of_log(capture)).transpose()?;
     capture.progress.invalidate(|_, oid| oid == table.oid);
     capture.progress.check_topic(&table.name)?;
     let ranges = Vec::from_iter(is_new.then(KeyRange::default));
-    capture.progress.set_table(&table.name, TableOffset { is_new, ranges, ..TableOffset::new(table) });
+    capture.progress.set_table(&table.name, TableOffset { is_new, ranges, reset_at, ..TableOffset::new(table) });
     Ok(())
 }
 
@@ -92,7 +94,7 @@ fn compare_table(capture: &mut Capture, table: &Table, mut offset: TableOffset) 
         }
     }
     if offset.key != table.key && !offset.ranges.is_empty() {
-        offset.ranges = vec![KeyRange::default()];
+        (offset.ranges, offset.is_again) = (vec![KeyRange::default()], true);
     }
     capture
         .progress
@@ -151,6 +153,23 @@ fn partition_drift(capture: &mut Capture, table: &Table, old: &Definition) -> Re
     Ok(attached.filter(|_| has_rows))
 }
 
+pub fn end_of_log(capture: &mut Capture) -> Result<Lsn, Error> {
+    let query =
+        "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END";
+    Ok(capture.session()?.execute(query)?.first().get(0)?)
+}
+
+/// Fails for a change that has no right event, unless it is older than a reset of the table's offset.
+pub fn refuse_change(capture: &Capture, name: &TableName, cause: &str) -> Result<(), Error> {
+    let lsn = capture.progress.stream.position.lsn;
+    let is_reset = |offset: &TableOffset| offset.oid == Oid::INVALID || offset.reset_at.is_some_and(|end| lsn < end);
+    if !capture.progress.table(name).is_some_and(is_reset) {
+        return Err(Error::fatal(format!("a change of the table {name} {cause}, {RESET}")));
+    }
+    millrace::log(Level::Warn, &format!("a change of the table {name} is left out after the reset of its offset"));
+    Ok(())
+}
+
 /// Has a table read again. Its key tells a consumer which row an event replaces, so a truncation is needed only if rows may have gone.
 pub fn mend(capture: &mut Capture, name: &TableName, drift: Drift) -> Result<(), Error> {
     let (Drift::Values(cause) | Drift::Rows(cause) | Drift::Gap(cause)) = &drift;
@@ -166,15 +185,26 @@ pub fn mend(capture: &mut Capture, name: &TableName, drift: Drift) -> Result<(),
         millrace::log(Level::Warn, &warning);
         return Ok(());
     }
-    millrace::log(Level::Warn, &format!("the table {name} is read again: {cause}"));
+    // Without deletions, the copies are archives, and a truncation would take rows that only they have.
+    let is_archive = capture.config.skips(Operation::Delete);
+    let keyed = capture.progress.table(name).filter(|offset| !offset.key.is_empty());
     // Other values can be other keys of the records.
     let keeps_keys = matches!(drift, Drift::Values(_)) && !capture.config.message_key_columns.covers(name);
-    match capture.progress.table(name).filter(|offset| keeps_keys && !offset.key.is_empty()) {
+    match keyed.filter(|_| is_archive || keeps_keys).cloned() {
         Some(offset) => {
-            capture.progress.set_table(name, TableOffset { ranges: vec![KeyRange::default()], ..offset.clone() })
+            capture
+                .progress
+                .set_table(name, TableOffset { ranges: vec![KeyRange::default()], is_again: true, ..offset });
+        }
+        None if is_archive => {
+            return Err(Error::fatal(format!(
+                "the table {name} has no key and must be read again: {cause}. That begins with a truncation, although \
+                 `skipped.operations` has d; save the rows that only the copies have, {RESET}"
+            )));
         }
         None => capture.progress.invalidate(|other, _| other == name),
     }
+    millrace::log(Level::Warn, &format!("the table {name} is read again: {cause}"));
     capture.revision += 1;
     Ok(())
 }

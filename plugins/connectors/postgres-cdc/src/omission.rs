@@ -52,8 +52,13 @@ pub fn tables(
     let (publications, mut all) = (&catalog.publications, Vec::new());
     all.extend(catalog.published().filter_map(|table| without_identity(config, catalog, table)));
     for (oid, relation) in &catalog.relations.0 {
-        let has_rows = !relation.is_partitioned || publications.main.via_root;
-        if !has_rows || catalog.captures(*oid) || !config.includes(&relation.name) {
+        // Unless the publication goes by the root, the partitions stand for their table.
+        let is_replaced = || {
+            catalog.relations.tree(*oid).skip(1).any(|(_, it)| config.includes(&it.name))
+                || relation.partitions.is_empty()
+        };
+        let is_by_partition = relation.is_partitioned && !publications.main.via_root;
+        if catalog.captures(*oid) || !config.includes(&relation.name) || (is_by_partition && is_replaced()) {
             continue;
         }
         // Without a list of tables, a publication that somebody else manages says what is wanted.
@@ -63,6 +68,13 @@ pub fn tables(
             let cause = format!("the table {} is not captured: {reason}", relation.name);
             all.push(Omission { cause, next_step: format!("{step}, or {EXCLUDE}") });
         }
+    }
+    if all.is_empty() && catalog.tables.is_empty() {
+        let cause = format!("the publication {} has no table that the config includes", publications.main.name);
+        all.push(Omission {
+            cause,
+            next_step: "check it and `table.include.list`, with names such as public.orders".into(),
+        });
     }
     all
 }
@@ -93,6 +105,9 @@ fn absence(catalog: &Catalog, (oid, relation): (Oid, &Relation), refusal: Option
     let publications = &catalog.publications;
     match (refusal, catalog.tables.get(&oid).and_then(|table| table.identity_flaw.as_ref())) {
         _ if !relation.is_logged => ("it is unlogged or foreign".into(), "make it an ordinary table"),
+        _ if relation.is_partitioned && !publications.main.via_root => {
+            ("the publication has the changes under the names of its partitions".into(), "include those")
+        }
         (Some(error), _) => (error.reason.clone(), "add it to the publication"),
         (_, Some(flaw)) => (format!("{flaw}, so its UPDATE and DELETE would fail in the publication"), IDENTITY),
         _ if relation.parent.is_some() && publications.main.via_root && publications.are_managed => {

@@ -105,6 +105,12 @@ pub struct TableOffset {
     /// Whether the ranges are read even in the mode `no_data`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
+    /// Whether the topic may already have the rows of the ranges.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_again: bool,
+    /// In the mode `no_data`, the position at which an operator chose to go on without the changes that the connector refuses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset_at: Option<Lsn>,
     /// A position before which the topic may have a row without its large values, because the row had gone when they were read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incomplete_until: Option<Lsn>,

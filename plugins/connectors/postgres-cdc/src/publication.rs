@@ -10,6 +10,7 @@ use crate::description::Table;
 use crate::membership::{Publication, inserts_name};
 use crate::omission;
 use crate::table::{Oid, TableName};
+use millrace::Level;
 use millrace::connector::Error;
 use postgres_client::{Connection, PostgresError, sql};
 
@@ -28,6 +29,12 @@ pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Resu
     };
     if found.is_none() {
         check_creation(config, session)?;
+        if has_slot {
+            millrace::log(
+                Level::Warn,
+                &format!("the publication {name} is younger than the slot, and lacks the changes until now"),
+            );
+        }
         session
             .execute(&statement(&name, "insert, update, delete, truncate"))
             .map_err(|error| refusal(config, error))?;
@@ -40,7 +47,9 @@ pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Resu
             response => has_inserts = response.map(|_| true).map_err(|error| refusal(config, error))?,
         }
     }
-    for (_, statements) in alterations(config, &Catalog::read(config, session, has_inserts)?, true) {
+    let catalog = Catalog::read(config, session, has_inserts)?;
+    let unpublished = catalog.tables.values().filter(|table| table.membership.is_none());
+    for statements in unpublished.filter_map(|table| placement(table, &catalog)) {
         session.execute(&statements).map_err(|error| refusal(config, error))?;
     }
     omission::refuse(&Catalog::read(config, session, has_inserts)?)?;

@@ -18,6 +18,9 @@ const SAMPLED_PAGES: f64 = 200.0;
 /// The rows that a reader delivers before the next one has its turn.
 const ROWS_PER_TURN: usize = 256;
 
+/// The header of a row that a consumer may have already. One that appends rows would double it.
+const AGAIN: &[(&str, Option<&[u8]>)] = &[("__millrace.again", Some(b"true"))];
+
 /// The query of a reader.
 struct Cursor {
     /// The keys that it has not delivered yet.
@@ -97,6 +100,7 @@ impl Scan {
             }
         };
         let mut waiting = std::mem::take(&mut offset.ranges);
+        offset.is_again |= !waiting.is_empty() && waiting != [KeyRange::default()] && offset.order != order;
         if waiting.is_empty() || waiting == [KeyRange::default()] || offset.order != order {
             waiting = divide(session, &selection, cursors.len())?;
         }
@@ -131,7 +135,10 @@ impl Scan {
         let is_read = self.ranges().next().is_none();
         if is_read || !polled.is_empty() {
             let (ranges, is_new) = (self.ranges().cloned().collect(), self.offset.is_new && !is_read);
-            capture.progress.set_table(self.name(), TableOffset { ranges, is_new, ..self.offset.clone() });
+            capture.progress.set_table(
+                self.name(),
+                TableOffset { ranges, is_new, is_again: self.offset.is_again && !is_read, ..self.offset.clone() },
+            );
         }
         Ok(is_read)
     }
@@ -171,7 +178,8 @@ impl Scan {
             }
             if message.tag == Message::DATA_ROW {
                 let row = Cells::new(&message.body)?.map(|text| text.map_or(Cell::Null, Cell::Text));
-                capture.writer.push(&self.format, Event::new_row(Operation::Read, row), polled);
+                let headers = if self.offset.is_again { AGAIN } else { &[] };
+                capture.writer.push(&self.format, Event { headers, ..Event::new_row(Operation::Read, row) }, polled);
                 last_row = Some(message.body);
             }
         }

@@ -8,11 +8,14 @@ use std::time::{Duration, Instant};
 /// The time after which an unused session is replaced, because the server or a firewall may have ended it.
 const LIFE: Duration = Duration::from_secs(10);
 
-/// Opens a connection in which no object of a user can stand in for one of the system, and values such as `regclass` have one text. Its
-/// commits wait for no synchronous standby, which could be the connector itself.
+/// The names of the system come first. The role's schemas stay, because the functions of indexes and event triggers may rely on them.
+/// A commit waits for no synchronous standby, which could be the connector itself.
+const SETTINGS: &str = "SET synchronous_commit = local; SELECT pg_catalog.set_config('search_path',
+    pg_catalog.rtrim(pg_catalog.concat('pg_catalog,', pg_catalog.current_setting('search_path')), ', '), false)";
+
 pub fn connect(config: &Config, protocol: Protocol) -> Result<Connection, Error> {
     let mut connection = Connection::open(&config.connection(), protocol)?;
-    connection.execute("SET search_path = pg_catalog; SET synchronous_commit = local")?;
+    connection.execute(SETTINGS)?;
     Ok(connection)
 }
 

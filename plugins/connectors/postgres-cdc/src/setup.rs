@@ -41,12 +41,16 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
             "another client uses the replication slot {slot}; choose another `slot.name`"
         )));
     }
+    if config.slot_failover && session.server_version() < 17_00_00 {
+        return Err(Error::fatal("`slot.failover` needs PostgreSQL 17 or later; remove it"));
+    }
     if let Some(saved) = saved {
-        return Ok(StreamOffset { timeline, ..saved });
+        return enable_failover(config, &mut replication).map(|()| StreamOffset { timeline, ..saved });
     }
     let found = slot_position(session, &slot)?;
     let has_inserts = publication::create(config, session, found.is_some())?;
     let lsn = found.map_or_else(|| create_slot(&mut replication, &slot), Ok)?;
+    enable_failover(config, &mut replication)?;
     Ok(StreamOffset {
         system,
         timeline,
@@ -55,6 +59,14 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
         has_inserts,
         newest_table: None,
     })
+}
+
+fn enable_failover(config: &Config, replication: &mut Connection) -> Result<(), Error> {
+    if config.slot_failover {
+        let command = format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", sql::identifier(&config.slot()));
+        replication.execute(&command).map_err(|error| Error::from(error).about("`slot.failover`"))?;
+    }
+    Ok(())
 }
 
 fn create_slot(replication: &mut Connection, slot: &str) -> Result<Lsn, Error> {

@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A round that waits for its snapshot. The server exports one when all transactions that were writing have ended.
 pub struct Export {
@@ -86,9 +87,20 @@ impl Export {
             readers.push(reader);
         }
         let tables = readers.first_mut().map_or(Ok(Vec::new()), |reader| self.plan(capture, reader))?;
-        readers.iter_mut().try_for_each(|reader| reader.execute("SET enable_sort = off").map(drop))?;
+        let prepare = |reader: &mut Connection| {
+            reader.execute("SET enable_sort = off; SAVEPOINT unlocked; SELECT pg_backend_pid()")?.first().get(0)
+        };
+        let processes = format!("{{{}}}", sql::list(readers.iter_mut().map(prepare).collect::<Result<Vec<_>, _>>()?));
         let origin = Origin { lsn: slot.get(1)?, xid: None, time: millrace::now() };
-        Ok(Some(Snapshot { origin, readers, tables, scan: None, began: self.began }))
+        Ok(Some(Snapshot {
+            origin,
+            readers,
+            processes,
+            checked: Instant::now(),
+            tables,
+            scan: None,
+            began: self.began,
+        }))
     }
 }
 
@@ -96,6 +108,9 @@ impl Export {
 pub struct Snapshot {
     origin: Origin,
     readers: Vec<Connection>,
+    /// Their process ids, as an array.
+    processes: String,
+    checked: Instant,
     /// The tables that are left. The last one is next.
     tables: Vec<Table>,
     scan: Option<Scan>,
@@ -107,8 +122,26 @@ impl Snapshot {
         self.origin.lsn
     }
 
-    /// Adds rows. The stream must be at [`Self::lsn`]. Returns true if all tables are read.
+    /// Returns true if a statement waits for the lock of a reader. All later queries of the table would queue behind it.
+    fn is_in_the_way(&mut self, capture: &mut Capture) -> Result<bool, Error> {
+        if self.checked.elapsed() < LOCK_CHECK_INTERVAL {
+            return Ok(false);
+        }
+        self.checked = Instant::now();
+        let query = "SELECT FROM pg_locks WHERE CASE WHEN NOT granted THEN pg_blocking_pids(pid) && $1::int4[] END";
+        Ok(!capture.session()?.query(query, &[&self.processes])?.rows.is_empty())
+    }
+
+    /// Adds rows. The stream must be at [`Self::lsn`]. Returns true if the round is over. The next one reads what is left.
     pub fn poll(&mut self, capture: &mut Capture, deadline: Instant, polled: &mut Polled) -> Result<bool, Error> {
+        if self.is_in_the_way(capture)? {
+            millrace::log(
+                Level::Warn,
+                "the snapshot gives way to a statement that needs its table, and continues afterwards",
+            );
+            capture.watch.end_round(self.began.elapsed());
+            return Ok(true);
+        }
         capture.writer.set_origin(self.origin);
         if self.scan.is_none() {
             let Some(table) = self.tables.pop() else {
@@ -123,6 +156,7 @@ impl Snapshot {
             let is_read = scan.poll(&mut self.readers, capture, deadline, polled);
             if is_read.map_err(|error| error.about(format!("the snapshot of {}", scan.name())))? {
                 self.scan = None;
+                self.readers.iter_mut().try_for_each(|reader| reader.execute("ROLLBACK TO unlocked").map(drop))?;
             }
         }
         Ok(false)

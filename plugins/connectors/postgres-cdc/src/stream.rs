@@ -1,12 +1,11 @@
 //! Follows the log: keeps the position, leaves out what is stored already, and decides which changes become events.
 
-use crate::definition::Drift;
 use crate::event::{Operation, Origin};
 use crate::progress::{LogPosition, Lsn};
 use crate::relation::Relation;
 use crate::replication::{POSTGRES_EPOCH, Received, Replication};
 use crate::table::{Oid, TableName};
-use crate::{Capture, drift, setup};
+use crate::{Capture, drift, setup, watch};
 use millrace::connector::{Error, Polled};
 use pg_walstream::LogicalReplicationMessage as Output;
 use postgres_client::PostgresError;
@@ -15,6 +14,9 @@ use std::time::Instant;
 
 /// The most messages of a poll. It ends a poll in which few changes become events.
 const MOST_MESSAGES: usize = 20_000;
+
+const UNIDENTIFIED: &str =
+    "does not tell which row it means; give the table and its partitions one primary key, or REPLICA IDENTITY FULL";
 
 #[derive(Clone, Copy)]
 struct Transaction {
@@ -33,7 +35,8 @@ pub struct Stream {
     described: Option<Oid>,
     /// The [`Capture::revision`] for which the relations have decided.
     revision: u64,
-    needs_round: bool,
+    /// If a round is needed: the transactions that were running then. It would wait for them, so the stream goes on meanwhile.
+    awaited: Option<Vec<u32>>,
 }
 
 impl Stream {
@@ -49,11 +52,11 @@ impl Stream {
             transaction: None,
             described: None,
             revision: capture.revision,
-            needs_round: false,
+            awaited: None,
         })
     }
 
-    /// Adds events. Returns true if the stream has reached its end, or has none and a table needs a round.
+    /// Adds events. Returns true if the stream has reached its end, or has none and a round can begin.
     pub fn poll(&mut self, capture: &mut Capture, deadline: Instant, polled: &mut Polled) -> Result<bool, Error> {
         self.replication.keep_alive()?;
         let now = Instant::now();
@@ -61,7 +64,9 @@ impl Stream {
             if polled.is_full() || self.is_over(capture) {
                 break;
             }
-            match self.replication.receive(if polled.is_empty() { deadline } else { now })? {
+            let received = self.replication.receive(if polled.is_empty() { deadline } else { now });
+            // Before version 18, the server cannot get past a change that was made while the publication was missing.
+            match received.map_err(|error| if error.has_code(&["42704"]) { setup::gap(error) } else { error.into() })? {
                 Some(Received::Output(output)) => self.handle(output, capture, polled)?,
                 Some(Received::Keepalive { end, wants_reply }) => {
                     if self.transaction.is_none() {
@@ -77,15 +82,22 @@ impl Stream {
                 None => break,
             }
         }
-        Ok(self.is_over(capture))
+        let is_over = self.is_over(capture);
+        if !is_over && self.end.is_none() && self.awaited.is_some() {
+            watch::report_wait(capture, polled);
+        }
+        Ok(is_over)
     }
 
     fn is_over(&mut self, capture: &Capture) -> bool {
         if std::mem::replace(&mut self.revision, capture.revision) != capture.revision {
             self.relations.values_mut().for_each(Relation::reconsider);
-            self.needs_round = capture.needs_round();
+            let awaited = self.awaited.take().unwrap_or_else(|| capture.watch.ended.running.clone());
+            self.awaited = capture.needs_round().then_some(awaited);
         }
-        self.end.map_or(self.needs_round, |end| capture.progress.stream.position.lsn >= end)
+        let can_begin =
+            || self.awaited.as_ref().is_some_and(|xids| xids.iter().all(|xid| capture.watch.ended.contains(*xid)));
+        self.end.map_or_else(can_begin, |end| capture.progress.stream.position.lsn >= end)
     }
 
     /// Notes that all transactions that commit before `lsn` have been handled.
@@ -159,11 +171,7 @@ impl Stream {
                     table.update((old, new_tuple), xid, capture, polled)?
                 }
                 (Output::Delete { .. }, Some(row)) if table.identifies(old) => table.delete(row, capture, polled)?,
-                _ => drift::mend(
-                    capture,
-                    &table.name,
-                    Drift::Gap("its replica identity does not tell which row has changed".into()),
-                )?,
+                _ => drift::refuse_change(capture, &table.name, UNIDENTIFIED)?,
             }
         }
         Ok(())

@@ -21,9 +21,9 @@ const VISIBILITY_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The transactions that had ended at some moment, from the text of `pg_current_snapshot`.
 #[derive(Debug, Default)]
-struct Ended {
+pub struct Ended {
     before: Option<u32>,
-    running: Vec<u32>,
+    pub running: Vec<u32>,
 }
 
 impl Ended {
@@ -33,7 +33,7 @@ impl Ended {
         Self { before: ids.next(), running: ids.collect() }
     }
 
-    fn contains(&self, xid: u32) -> bool {
+    pub fn contains(&self, xid: u32) -> bool {
         self.before.is_some_and(|before| xid.wrapping_sub(before).cast_signed() < 0) && !self.running.contains(&xid)
     }
 }
@@ -43,7 +43,7 @@ pub struct Watch {
     /// The result of [`fingerprint`] from before the catalog was read. `None` makes the next look read it.
     fingerprint: Option<String>,
     /// The transactions whose DDL the catalog contains.
-    ended: Ended,
+    pub ended: Ended,
     due: Instant,
     /// Whether the offsets have been compared with this catalog.
     is_compared: bool,
@@ -104,11 +104,20 @@ impl Watch {
     }
 }
 
+/// Lists the problem that a table cannot be read yet.
+pub fn report_wait(capture: &Capture, polled: &mut Polled) {
+    if let Some(table) = capture.watch.catalog.published().find(|table| capture.is_unread(table)) {
+        let cause = format!("the table {} is read when the transactions that are writing have ended", table.name);
+        polled.report_waiting(&cause, "if this lasts, look for an open transaction in pg_stat_activity");
+    }
+}
+
 /// Returns a text that changes with everything that [`Catalog`] has, and the transactions that it reflects.
 fn fingerprint(session: &mut Connection, catalog: &Catalog) -> Result<(String, Ended), Error> {
-    let of_users = |table: &str, column: &str| format!("{table} WHERE {column} >= {FIRST_USER_OID}");
+    let lasting = format!("SELECT oid FROM pg_class WHERE oid >= {FIRST_USER_OID} AND relpersistence <> 't'");
+    let of_users = |(table, column)| format!("{table} WHERE {column} >= {FIRST_USER_OID} AND {column} IN ({lasting})");
     let mut tables =
-        vec![of_users("pg_class", "oid"), of_users("pg_attribute", "attrelid"), of_users("pg_index", "indrelid")];
+        Vec::from([("pg_class", "oid"), ("pg_attribute", "attrelid"), ("pg_index", "indrelid")].map(of_users));
     tables.extend(["pg_namespace", "pg_inherits", "pg_enum", "pg_publication", "pg_publication_rel"].map(String::from));
     tables.extend((session.server_version() >= 15_00_00).then(|| "pg_publication_namespace".to_owned()));
     let sums: String =
@@ -133,7 +142,7 @@ pub fn look(capture: &mut Capture) -> Result<(), Error> {
             let limit = if watch.is_start { "" } else { "SET LOCAL lock_timeout = '1500ms';" };
             match session.execute(&format!("{limit}{statements}")).map_err(|error| publication::refusal(config, error))
             {
-                Err(error) if watch.is_start => return Err(error),
+                Err(error) if watch.is_start && error.retriable => return Err(error),
                 response => refusals.extend(response.err().map(|error| (*oid, error))),
             }
         }
