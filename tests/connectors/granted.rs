@@ -38,7 +38,12 @@ fn a_plugin_at_the_stage_follow_reaches_what_its_topic_file_grants_and_nothing_e
     // The calls for three partitions wait until the plugin is detached. There are not so many slots for guests.
     let record = |value: &str| Record::new(None, Some(value.as_bytes()), 1);
     produce(&broker.bootstrap(), "in", &[1, 2, 3].map(|partition| record("sleep").on(partition)));
-    let allowed = [format!("get http://127.0.0.1:{http}/health"), format!("read {dir}/file"), "env NAME".to_owned()];
+    let allowed = [
+        format!("get http://127.0.0.1:{http}/health"),
+        format!("read {dir}/file"),
+        "env NAME".to_owned(),
+        "hello host".to_owned(),
+    ];
     let denied = [
         format!("get http://127.0.0.1:{port}/"),
         "read /etc/passwd".to_owned(),
@@ -50,7 +55,7 @@ fn a_plugin_at_the_stage_follow_reaches_what_its_topic_file_grants_and_nothing_e
     let values = |records: &[Seen]| {
         records.iter().map(|seen| String::from_utf8(seen.record.value.clone().unwrap()).unwrap()).collect::<Vec<_>>()
     };
-    assert_eq!(values(&stored(&broker.bootstrap(), "out", 3)), ["ok\n", "token=do-not-show", "ada"]);
+    assert_eq!(values(&stored(&broker.bootstrap(), "out", 4)), ["ok\n", "token=do-not-show", "ada", "22"]);
     let letters = stored(&broker.bootstrap(), "dead", 5);
     assert_eq!(values(&letters), denied);
     let reason = String::from_utf8(letters[3].record.headers.last().unwrap().1.clone().unwrap()).unwrap();

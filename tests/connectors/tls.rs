@@ -109,6 +109,10 @@ fn messages_pass_through_mosquitto_with_certificates_on_both_sides() {
         assert_stops(http, config(port, more), "FAILED", cause);
     }
     assert_stops(http, config(plain, json!({})), "RESTARTING", "check that this port has TLS");
+    let picky = ports::free();
+    let server = format!("openssl s_server -www -alpn h2 -accept 127.0.0.1:{picky} -cert server.pem -key server.key");
+    let _picky = serve(&mut files.command(&server), picky);
+    assert_stops(http, config(picky, json!({"mqtt.ssl.alpn": "mqtt"})), "FAILED", "offered with ALPN");
     assert!(refusal(http, "x", config(port, json!({"mqtt.server.uri": "tcp://localhost"}))).contains("write ssl://"));
 }
 
@@ -143,6 +147,16 @@ fn records_reach_redis_over_tls_1_2() {
     assert_stops(http, config(json!({"redis.cacert": other})), "FAILED", "add that to redis.cacert");
     assert_stops(http, config(json!({"redis.key.file": ""})), "FAILED", "requires a certificate in redis.key.cert");
     assert_stops(http, config(json!({"redis.key.password": "millet"})), "FAILED", "check redis.key.password");
+    let without_auth = ports::free();
+    let mut server =
+        files.command(&format!("redis-server --bind 127.0.0.1 --port {without_auth} --rename-command AUTH other"));
+    let _without_auth = serve(&mut server, without_auth);
+    let address = format!("127.0.0.1:{without_auth}");
+    let more = json!({
+        "redis.uri": format!("redis://:barley@{address}"), "grants.network": address,
+        "redis.cacert": "", "redis.key.file": "", "redis.key.password": "",
+    });
+    assert_stops(http, config(more), "FAILED", "ERR unknown command AUTH; use Redis 5");
     assert!(refusal(http, "x", config(json!({"redis.uri": "redis://localhost"}))).contains("redis.tls"));
 }
 

@@ -42,6 +42,13 @@ impl Failure {
         if error.retriable { Self::NotWritten(error.reason) } else { Self::Task(error) }
     }
 
+    fn without_arguments(self) -> Self {
+        match self {
+            Self::Task(error) if error.reason.contains("unknown command") => Self::refused("ERR unknown command AUTH"),
+            other => other,
+        }
+    }
+
     pub fn into_error(self, config: &Config) -> Error {
         let error = match self {
             Self::NotWritten(reason) | Self::Uncertain(reason) => Error::retriable(reason),
@@ -96,7 +103,8 @@ impl Connection {
         let mut connection = Self { stream, timeout, reply: Vec::new() };
         if let Some(password) = &config.redis_password {
             let words = ["AUTH"].into_iter().chain(config.redis_username.as_deref()).chain([password.as_str()]);
-            connection.call(&words.map(str::as_bytes).collect::<Vec<_>>())?;
+            // A server that does not know the command repeats its arguments, and the broker hides only the whole of `redis.uri`.
+            connection.call(&words.map(str::as_bytes).collect::<Vec<_>>()).map_err(Failure::without_arguments)?;
         }
         if config.redis_database != 0 {
             connection.call(&[b"SELECT", config.redis_database.to_string().as_bytes()])?;

@@ -1,7 +1,8 @@
 //! A transform that needs grants. It replaces `get URL`, `read FILE` and `env NAME` by what it finds there, rejects `tell NAME` with the value of the
-//! variable, and obeys `loop`, `sleep` and `wait MS`.
+//! variable, replaces `hello HOST` by the type of the first record of TLS, and obeys `loop`, `sleep` and `wait MS`.
 
 use millrace::connector::http::Request;
+use millrace::connector::tls::{Config, Session, Store, Stores, Verification};
 use millrace::{Change, Record};
 use std::error::Error;
 use std::time::Duration;
@@ -15,6 +16,12 @@ fn look_up(record: &Record) -> Result<Change, Box<dyn Error>> {
         "get" => Request { method: "GET", url: subject, headers: &[], body: &[], timeout, most_bytes: 99 }.send()?.body,
         "read" => std::fs::read(subject)?,
         "env" => std::env::var(subject)?.into(),
+        "hello" => {
+            let none = Store::new("none", None);
+            let stores = Stores { trusted: none, certificate: none, key: none, password: none };
+            let mut session = Session::connect(&Config::client(&stores, Verification::None, &[])?, subject)?;
+            session.decrypt(&[]).reply[0].to_string().into()
+        }
         "tell" => return Err(std::env::var(subject)?.into()),
         "sleep" => {
             std::thread::sleep(timeout);
