@@ -34,6 +34,8 @@ pub struct Change {
     /// The index of its record. A record can have two changes.
     pub record: usize,
     pub action: Action,
+    /// Whether one of its nulls may stand for a large value that the update has not changed.
+    pub has_doubtful_null: bool,
     cells: Range<usize>,
 }
 
@@ -100,8 +102,20 @@ impl<'a> Builder<'_, 'a> {
         if cells.is_empty() && action != Action::Truncate {
             return Err("the record has no field that is a column".into());
         }
-        self.changes.list.push(Change { record: self.record, action, cells });
+        let has_doubtful_null = self.reading.dialect.is_debezium() && self.has_doubtful_null(&cells);
+        self.changes.list.push(Change { record: self.record, action, has_doubtful_null, cells });
         Ok(())
+    }
+
+    /// With the whole row `before`, Debezium fills unchanged values in.
+    fn has_doubtful_null(&self, cells: &Range<usize>) -> bool {
+        let is_doubtful = |cell: &Cell<'_>| {
+            cell.text.is_none() && self.table.columns.get(cell.column).is_some_and(|it| it.lacks_placeholder)
+        };
+        self.parsed.is_event
+            && !self.parsed.is_read
+            && self.parsed.before.is_empty()
+            && self.changes.cells.get(cells.clone()).unwrap_or_default().iter().any(is_doubtful)
     }
 
     fn insert(&mut self) -> Result<(), String> {

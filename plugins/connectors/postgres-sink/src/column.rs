@@ -28,6 +28,8 @@ pub enum Kind {
     Name,
     #[default]
     Text,
+    /// An enum or another type whose values can be words, which look like Base64.
+    Word,
     Other,
 }
 
@@ -57,6 +59,8 @@ pub struct Column {
     pub is_literal: bool,
     /// True if the empty text is a value of the type.
     pub has_empty: bool,
+    /// True if Debezium has no placeholder for the type, and writes null for a large value that an update has not changed.
+    pub lacks_placeholder: bool,
 }
 
 /// Returns the comment that marks a column as inferred. It names the type, so it lapses when somebody chooses another.
@@ -79,10 +83,13 @@ pub const COLUMNS: &str = "
                 SELECT oid, typname, typtype, typcategory, typbasetype, typelem, typtypmod FROM pg_type
                 WHERE oid = CASE WHEN c.typtype = 'd' THEN c.typbasetype WHEN c.typcategory = 'A' THEN c.typelem END LIMIT 1) t)
         SELECT (array_agg(oid ORDER BY depth) FILTER (WHERE typtype <> 'd'))[1] AS base, max(typtypmod) AS modifier,
-            (array_agg(CASE typtype WHEN 'b' THEN typname END ORDER BY depth DESC))[1] AS element,
+            (array_agg(CASE typtype WHEN 'b' THEN typname WHEN 'e' THEN 'enum' END ORDER BY depth DESC))[1] AS element,
             (array_agg(typcategory ORDER BY depth))[1] AS category, bool_or(typcategory = 'A') AS is_array
         FROM chain) chain
     WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+
+const ARRAYS_WITH_PLACEHOLDER: &[&str] =
+    &["int4", "int8", "text", "varchar", "bpchar", "bytea", "date", "uuid", "json", "jsonb"];
 
 /// Returns the kind and the limit of a type.
 fn classify(name: &str, modifier: Option<i32>, money_scale: i32) -> (Kind, Option<i32>) {
@@ -113,6 +120,7 @@ fn classify(name: &str, modifier: Option<i32>, money_scale: i32) -> (Kind, Optio
         "char" => (Kind::Name, Some(1)),
         "varchar" => (Kind::Text, modifier.map(|length| length - HEADER)),
         "text" | "bpchar" | "citext" => (Kind::Text, None),
+        "enum" | "xml" | "tsvector" | "ltree" => (Kind::Word, None),
         _ => (Kind::Other, None),
     }
 }
@@ -141,6 +149,7 @@ impl Column {
             is_literal: !is_array
                 && (kind == Kind::Integer || (matches!(element, "text" | "varchar") && row.is_true(12))),
             has_empty: !lacks_empty,
+            lacks_placeholder: is_array && !ARRAYS_WITH_PLACEHOLDER.contains(&element),
             full_type,
         })
     }

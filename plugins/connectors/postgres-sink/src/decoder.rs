@@ -70,8 +70,8 @@ impl<'d, 'a> Decoder<'d, 'a> {
         match operation {
             Operation::Message => return Ok(()),
             Operation::Delete if !config.delete_enabled => return Ok(()),
-            // The tombstone after a deletion is there for compaction.
-            Operation::Delete if !parsed.is_event && earlier.is_some() && earlier == record.key() => return Ok(()),
+            // The tombstone after a deletion is there for compaction. Debezium also sends it for a table without a key.
+            Operation::Delete if !parsed.is_event && (earlier == record.key() || !parsed.has_key()) => return Ok(()),
             Operation::Truncate if !config.truncate_enabled => return Ok(()),
             Operation::Delete | Operation::Truncate if !table.exists && config.auto_create => return Ok(()),
             // All records without a key are in one partition.
@@ -95,6 +95,7 @@ impl<'d, 'a> Decoder<'d, 'a> {
         let Self { config, table, parsed, .. } = self;
         table.dialect = match config.value_encoding {
             ValueEncoding::Text => Dialect::Text,
+            ValueEncoding::Debezium if parsed.is_from_postgres_cdc() => Dialect::Text,
             ValueEncoding::Debezium => Dialect::DebeziumDefaults,
             ValueEncoding::Auto if is_tombstone => table.dialect,
             ValueEncoding::Auto if parsed.is_event && parsed.is_from_debezium() => Dialect::Debezium,
@@ -105,7 +106,7 @@ impl<'d, 'a> Decoder<'d, 'a> {
             may_round: config.rounding_enabled,
             // Earlier releases have not marked the columns whose types they inferred.
             may_unpad: config.rounding_enabled || !(config.auto_create || config.auto_evolve),
-            has_empty_nulls: !parsed.is_event,
+            has_empty_nulls: !parsed.is_event && !table.dialect.is_debezium(),
         }
     }
 

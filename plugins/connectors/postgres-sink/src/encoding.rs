@@ -66,7 +66,13 @@ impl Encoding {
         let integer = || json.raw().parse::<i64>().map_err(|_| "a date or a time must be a whole number".to_owned());
         match self {
             Self::Days => Ok(date(integer()?)),
-            Self::Duration(unit) => Ok(clock(integer()?, unit)),
+            Self::Duration(unit) => match integer()? {
+                i64::MIN | i64::MAX => {
+                    Err("the interval was too long for a number; set `interval.handling.mode` to string at the source"
+                        .into())
+                }
+                count => Ok(clock(count, unit)),
+            },
             Self::Timestamp(unit) => Ok(timestamp(integer()?, unit)),
             Self::Iso => Ok(iso(&json.content()?)),
             Self::Decimal(scale) => decimal(json, scale),
@@ -116,10 +122,10 @@ fn day_and(days: i64, time: &str) -> String {
 }
 
 fn date(days: i64) -> String {
-    // Debezium writes the days of -5877611-06-21 and of the day after it for the infinite dates.
+    // Debezium has these numbers for the infinite dates, in the stream and in a snapshot. They are outside PostgreSQL's range.
     match days {
-        -2_147_472_692 => "infinity".into(),
-        -2_147_472_691 => "-infinity".into(),
+        -2_147_472_692 | -622_191_234 => "infinity".into(),
+        -2_147_472_691 | -625_821_272 => "-infinity".into(),
         _ => day_and(days, ""),
     }
 }
@@ -147,6 +153,9 @@ fn timestamp(count: i64, unit: Unit) -> String {
 fn iso(text: &str) -> String {
     let end = text.get(1..).and_then(|rest| rest.find('-')).map_or(0, |at| at + 1);
     match text.split_at(end) {
+        // These are the years of the JDBC driver's infinite times.
+        ("+292278994", _) => "infinity".into(),
+        ("+292269055", _) => "-infinity".into(),
         (year, rest) if year.len() >= 4 => {
             year.parse::<i32>().map_or_else(|_| text.into(), |year| with_era(year.into(), rest))
         }
@@ -210,7 +219,7 @@ mod tests {
             (Encoding::Days, "2145042905", "5874897-12-31"),
             (Encoding::Duration(Unit::Micro), "86400000000", "24:00:00"),
             (Encoding::Duration(Unit::Milli), "-1001", "-00:00:01.001"),
-            (Encoding::Duration(Unit::Nano), "-9223372036854775808", "-2562047:47:16.854775808"),
+            (Encoding::Duration(Unit::Nano), "-9223372036854775807", "-2562047:47:16.854775807"),
             (Encoding::Timestamp(Unit::Micro), "1529507596945104", "2018-06-20 15:13:16.945104"),
             (Encoding::Timestamp(Unit::Milli), "-1", "1969-12-31 23:59:59.999"),
             (Encoding::Timestamp(Unit::Micro), "-9223372036832400000", "-infinity"),
@@ -238,6 +247,7 @@ mod tests {
     fn a_value_that_does_not_have_its_encoding_is_refused() {
         let cases = [
             (Encoding::Days, "1.5"),
+            (Encoding::Duration(Unit::Micro), "9223372036854775807"),
             (Encoding::Decimal(None), r#""AQ==""#),
             (Encoding::Decimal(Some(2)), r#""""#),
             (Encoding::Decimal(Some(i32::MIN)), r#""AQ==""#),

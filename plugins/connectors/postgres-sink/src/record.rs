@@ -140,6 +140,11 @@ impl<'a> Parsed<'a> {
         source.starts_with(r#"{"version":""#) || (may_have_version() && self.source("version").is_string())
     }
 
+    pub fn is_from_postgres_cdc(&self) -> bool {
+        field(&self.event, "source").raw().starts_with(r#"{"connector":"postgresql","name":"#)
+            && !self.is_from_debezium()
+    }
+
     /// Returns true for an event that names the database from which it was captured, and has no key.
     pub fn is_from_keyless_table(&self) -> bool {
         self.is_event && !self.has_key() && field(&self.event, "source").raw().contains("\"db\":")

@@ -4,6 +4,9 @@ use crate::change::{Action, Change, Changes};
 use crate::column::Column;
 use crate::table::{Table, Uniqueness};
 
+/// The bytes of a row above which PostgreSQL stores values out of line. A value takes at most four times the bytes of its text.
+pub const LARGE_ROW: usize = 2000;
+
 pub struct Run<'r> {
     pub table: &'r Table,
     all: &'r Changes<'r>,
@@ -42,7 +45,7 @@ impl<'r> Run<'r> {
     pub fn first(table: &'r Table, all: &'r Changes<'r>, changes: &'r [Change]) -> Option<Self> {
         let mut model = changes.first()?;
         let columns = |change| all.cells(change).iter().map(|cell| cell.column);
-        let joins = |next: &&'r Change| match (model.action, next.action) {
+        let mut joins = |next: &'r Change| match (model.action, next.action) {
             // One key with two rows could make up for another with none.
             (_, Action::DeleteKey | Action::Patch) | (Action::DeleteKey, _)
                 if table.uniqueness == Uniqueness::Unknown =>
@@ -59,7 +62,17 @@ impl<'r> Run<'r> {
             }
             _ => false,
         };
-        let length = 1 + changes.iter().skip(1).take_while(joins).count();
+        // A doubtful null is compared with the stored row, so a row that may be large must be stored before it.
+        let is_large = |change: &Change| {
+            all.cells(change).iter().flat_map(|cell| &cell.text).map(|text| text.len()).sum::<usize>() > LARGE_ROW / 4
+        };
+        let (can_doubt, mut has_large) = (table.columns.iter().any(|column| column.lacks_placeholder), false);
+        let pairs = changes.iter().zip(changes.iter().skip(1));
+        let continues = |&(last, next): &(&'r Change, &'r Change)| {
+            has_large = has_large || (can_doubt && is_large(last));
+            !(has_large && next.has_doubtful_null) && joins(next)
+        };
+        let length = 1 + pairs.take_while(continues).count();
         Some(Self { table, all, changes: changes.get(..length)?, model })
     }
 

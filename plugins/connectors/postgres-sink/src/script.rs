@@ -14,6 +14,7 @@ pub enum Mismatch {
     NotDeleted,
     Hidden,
     Cut,
+    Erased,
 }
 
 const TRIGGERS: &str = "remove the trigger or rule that interferes, or unset `verify.row.counts`";
@@ -40,6 +41,8 @@ impl Mismatch {
                  the original, or else {TRIGGERS}"
             ),
             Self::Hidden => "no row was deleted, and row security may hide it; give the role BYPASSRLS, or unset `verify.row.counts`".into(),
+            Self::Erased => "a null would replace an array in a large row, and Debezium also writes null if such an array is unchanged; \
+                give the original table REPLICA IDENTITY FULL, or unset `verify.row.counts`".into(),
             Self::Cut => "the declared type of an interval or an array would lose a part of the value; change the type, or set \
                           `rounding.enabled`"
                 .into(),

@@ -4,7 +4,7 @@
 //! they are few, in a `VALUES` list. The deletions are applied first. The table has the alias `t`.
 
 use crate::change::Action;
-use crate::run::{Outcome, Run, RunColumn};
+use crate::run::{LARGE_ROW, Outcome, Run, RunColumn};
 use crate::script::{Expected, Mismatch, Script};
 use crate::table::Uniqueness;
 use postgres_client::sql::{identifier, identifiers, list, literal};
@@ -162,6 +162,7 @@ impl<'r> Statements<'_, 'r> {
                 .change(format!("DELETE FROM {only} t USING {source} WHERE s.is_deleted AND {matches}"), expected);
         }
         if written > 0 {
+            self.try_nulls(source);
             self.write_rows(source, written);
         }
         // A key without a row is no error, so the count of a deletion cannot tell whether a row has been spared.
@@ -171,6 +172,21 @@ impl<'r> Statements<'_, 'r> {
                 format!("SELECT FROM {only} t, {source} WHERE NOT s.is_written AND {}", self.matches([].into_iter()));
             self.script.other(query, Expected::Exactly(0, Mismatch::NotDeleted));
         }
+    }
+
+    /// Looks for large rows in which a doubtful null would replace a value.
+    fn try_nulls(&mut self, source: &str) {
+        if self.proof == Proof::None || !self.run.changes.iter().any(|change| change.has_doubtful_null) {
+            return;
+        }
+        let columns = self.run.columns().filter(|it| it.column.lacks_placeholder);
+        let erases = list(columns.map(|it| format!("s.c{} IS NULL AND t.{} IS NOT NULL", it.place, it.name())));
+        let query = format!(
+            "SELECT FROM {} t, {source} WHERE s.is_written AND {} AND CASE WHEN true IN ({erases}) THEN pg_column_size(t.*) > {LARGE_ROW} END",
+            self.run.table.only(),
+            self.matches([].into_iter())
+        );
+        self.script.other(query, Expected::Exactly(0, Mismatch::Erased));
     }
 
     fn write_rows(&mut self, source: &str, rows: usize) {

@@ -82,7 +82,8 @@ impl Reading {
         if column.is_array && json.is_array() {
             return Ok(Some(self.array(json, schema, column, 1)?.into()));
         }
-        if self.has_empty_nulls && !column.has_empty && !column.is_inferred && is_blank(json) {
+        let is_empty_cell = self.has_empty_nulls && !column.has_empty && !column.is_inferred && is_blank(json);
+        if is_empty_cell && schema.and_then(Schema::encoding).is_none() {
             let reason = || format!("it is empty, and the column needs a value of the type {}", column.full_type);
             return if column.is_required { Err(reason()) } else { Ok(None) };
         }
@@ -123,7 +124,8 @@ impl Reading {
             _ if element.is_array() && depth < MOST_DIMENSIONS => self.array(element, schema, column, depth + 1),
             _ => Ok(encoding::quoted(&self.element(element, schema, column)?)),
         };
-        Ok(format!("{{{}}}", json.elements()?.map(element).collect::<Result<Vec<_>, _>>()?.join(",")))
+        let delimiter = if column.base_type == "box[]" { ";" } else { "," };
+        Ok(format!("{{{}}}", json.elements()?.map(element).collect::<Result<Vec<_>, _>>()?.join(delimiter)))
     }
 
     fn element<'a>(self, json: Json<'a>, schema: Option<&Schema>, column: &Column) -> Result<Cow<'a, str>, String> {
@@ -180,7 +182,8 @@ impl Reading {
             }
             _ if has_schema || !is_debezium => return Ok(None),
             Kind::Bits | Kind::VaryingBits => Encoding::Bits(column.limit.and_then(|bits| bits.try_into().ok())),
-            Kind::Decimal if is_certain && column.limit.is_some() && is_base64() => Encoding::Decimal(column.limit),
+            Kind::Other if is_base64() => Encoding::Bytes,
+            Kind::Decimal if is_certain && column.limit >= Some(0) && is_base64() => Encoding::Decimal(column.limit),
             Kind::Decimal | Kind::Integer | Kind::Real | Kind::Double if is_base64() && !is_infinite(json) => {
                 return Err(ambiguous("a string for a number may be Base64, and its scale is unknown"));
             }
