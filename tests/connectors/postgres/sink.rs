@@ -108,6 +108,20 @@ fn a_change_waits_for_the_one_in_another_partition_that_frees_its_unique_value()
 }
 
 #[test]
+fn a_table_without_a_key_is_not_truncated_if_its_rows_come_from_another_partition() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    server.sql("b", "CREATE TABLE t (n int)");
+    assert!(command(broker.http(), &["topic", "create", "t", "--partitions", "2"]).0);
+    produce(&broker.bootstrap(), "t", &[row(&json!({"n": 1})).on(1)]);
+    deploy(broker.http(), "sink", sink_config(&server, &json!({"topics": "t"})));
+    server.wait_for("b", "SELECT count(*) FROM t", "1");
+    produce(&broker.bootstrap(), "t", &[row(&json!({"op": "t", "source": {}}))]);
+    let trace = task_in_state(broker.http(), "sink", "FAILED")["trace"].to_string();
+    assert!(trace.contains("no order with other partitions"), "{trace}");
+}
+
+#[test]
 fn a_task_that_was_taken_over_commits_nothing() {
     let Some(server) = Postgres::start() else { return };
     let broker = Broker::start();

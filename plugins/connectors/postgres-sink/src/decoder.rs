@@ -10,6 +10,7 @@ use crate::transaction::{Transaction, WriteError};
 use crate::value::{Dialect, Reading};
 use millrace::Record;
 use millrace::connector::{Error, SinkRecords};
+use postgres_client::PostgresError;
 
 #[derive(Default)]
 pub struct Decoded<'a> {
@@ -74,11 +75,7 @@ impl<'d, 'a> Decoder<'d, 'a> {
             Operation::Delete if !parsed.is_event && (earlier == record.key() || !parsed.has_key()) => return Ok(()),
             Operation::Truncate if !config.truncate_enabled => return Ok(()),
             Operation::Delete | Operation::Truncate if !table.exists && config.auto_create => return Ok(()),
-            // All records without a key are in one partition.
-            Operation::Truncate
-                if (!table.key.is_empty() || config.only_appends())
-                    && transaction.has_several_partitions(self.records.topic)? =>
-            {
+            Operation::Truncate if is_spread(table, config, transaction, self.records.topic)? => {
                 let reason = "a truncation has no order with other partitions; use a topic with one, or unset `truncate.enabled`";
                 return Err(WriteError::Rejected(reason.into()));
             }
@@ -128,5 +125,19 @@ impl<'d, 'a> Decoder<'d, 'a> {
         // A deferrable key cannot be the replica identity, so `before` is the whole row.
         departures.extend((has_moved || (is_deletion && parsed.before.len() > table.key.len())).then_some(index));
         Ok(())
+    }
+}
+
+/// Returns true if the rows of a table come from several partitions. postgres-cdc writes all records without a key to the first one.
+fn is_spread(
+    table: &Table,
+    config: &Config,
+    transaction: &mut Transaction,
+    topic: &str,
+) -> Result<bool, PostgresError> {
+    if table.key.is_empty() && !config.only_appends() {
+        transaction.has_written_several_partitions(topic)
+    } else {
+        transaction.has_several_partitions(topic)
     }
 }

@@ -119,8 +119,22 @@ impl Transaction {
 
     /// Returns true if a task of the connector has had a further partition of the topic.
     pub fn has_several_partitions(&mut self, topic: &str) -> Result<bool, PostgresError> {
-        let query =
-            format!("SELECT FROM {} WHERE connector = $1 AND topic = $2 AND partition > 0 LIMIT 1", self.offsets);
+        self.has_further_partition(topic, "true")
+    }
+
+    /// Returns true if the connector has written records of a further partition of the topic.
+    pub fn has_written_several_partitions(&mut self, topic: &str) -> Result<bool, PostgresError> {
+        let is_open = |((name, partition), claim): (&(String, i32), &Claim)| {
+            name == topic && *partition > 0 && claim.written.is_some()
+        };
+        Ok(self.claims.iter().any(is_open) || self.has_further_partition(topic, "next_offset IS NOT NULL")?)
+    }
+
+    fn has_further_partition(&mut self, topic: &str, condition: &str) -> Result<bool, PostgresError> {
+        let query = format!(
+            "SELECT FROM {} WHERE connector = $1 AND topic = $2 AND partition > 0 AND {condition} LIMIT 1",
+            self.offsets
+        );
         Ok(!self.connection.query(&query, &[&self.connector, topic])?.rows.is_empty())
     }
 
