@@ -12,6 +12,9 @@ use millrace::Record;
 use millrace::connector::{Error, SinkRecords};
 use postgres_client::PostgresError;
 
+/// The header of a row that postgres-cdc reads again without a truncation before it.
+const AGAIN: &str = "__millrace.again";
+
 #[derive(Default)]
 pub struct Decoded<'a> {
     pub changes: Changes<'a>,
@@ -73,7 +76,19 @@ impl<'d, 'a> Decoder<'d, 'a> {
             Operation::Delete if !config.delete_enabled => return Ok(()),
             // The tombstone after a deletion is there for compaction. Debezium also sends it for a table without a key.
             Operation::Delete if !parsed.is_event && (earlier == record.key() || !parsed.has_key()) => return Ok(()),
-            Operation::Truncate if !config.truncate_enabled => return Ok(()),
+            Operation::Truncate if !config.truncate_enabled => {
+                // postgres-cdc begins with it when it reads a table again.
+                let is_needed = table.exists && (table.key.is_empty() || config.delete_enabled);
+                let is_reading = parsed.source("snapshot").raw() == "\"true\"";
+                let reason = "the source reads the table again, so the copy would keep old rows or have rows twice; set `truncate.enabled`";
+                return if is_needed && is_reading { Err(WriteError::Rejected(reason.into())) } else { Ok(()) };
+            }
+            Operation::Create
+                if parsed.is_read && table.exists && table.key.is_empty() && record.header(AGAIN).is_some() =>
+            {
+                let reason = "the source reads the table again, so a copy without a key would have rows twice; give it a primary key";
+                return Err(WriteError::Rejected(reason.into()));
+            }
             Operation::Delete | Operation::Truncate if !table.exists && config.auto_create => return Ok(()),
             Operation::Truncate if is_spread(table, config, transaction, self.records.topic)? => {
                 let reason = "a truncation has no order with other partitions; use a topic with one, or unset `truncate.enabled`";
@@ -118,6 +133,11 @@ impl<'d, 'a> Decoder<'d, 'a> {
             let columns = fields.iter().filter_map(|(name, _)| table.find(name, 0));
             table.original_key = columns.filter(|column| !table.key.contains(column)).collect();
         }
+        if is_deletion && table.dialect.is_debezium() && has_invented_key(parsed, table) {
+            let reason = "the table's key has a column that the record's key lacks, and Debezium may have made up its value; \
+                          give the table the key of the original";
+            return Err(WriteError::Rejected(reason.into()));
+        }
         let has_moved = is_deletion && record.header(NEW_KEY).is_some();
         if has_moved && table.has_cascade {
             return Err(WriteError::Rejected(CASCADE.into()));
@@ -140,4 +160,14 @@ fn is_spread(
     } else {
         transaction.has_several_partitions(topic)
     }
+}
+
+/// Without the replica identity FULL, Debezium fills the required columns of `before` that are outside its key with empty values.
+fn has_invented_key(parsed: &Parsed<'_>, table: &Table) -> bool {
+    let is_empty =
+        |raw: &str| matches!(raw, "0" | "0.0" | "false" | "\"\"" | "\"AA==\"") || raw.starts_with("\"1970-01-01");
+    let is_outside =
+        |name: &str| matches!(parsed.key(), Ok(Key::Object(fields, _)) if fields.iter().all(|field| field.0 != name));
+    let is_key = |name: &str| table.find(name, 0).is_some_and(|column| table.key.contains(&column));
+    parsed.before.iter().any(|(name, value)| is_empty(value.raw()) && is_key(name) && is_outside(name))
 }

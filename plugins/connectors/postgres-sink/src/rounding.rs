@@ -36,6 +36,13 @@ pub fn is_padded(text: &str) -> bool {
         || text.contains(|it: char| it == '_' || it.is_ascii_whitespace())
 }
 
+/// Returns true if an amount has a comma that does not separate thousands.
+pub fn has_decimal_comma(text: &str) -> bool {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    fraction.contains(',')
+        || whole.split(',').skip(1).any(|group| group.bytes().take_while(u8::is_ascii_digit).count() != 3)
+}
+
 /// `"char"` writes a byte above 127 as `\377`.
 fn is_escaped_byte(text: &str) -> bool {
     matches!(text.as_bytes(), [b'\\', b'0'..=b'3', b'0'..=b'7', b'0'..=b'7'])

@@ -45,18 +45,23 @@ pub struct Table {
     pub dialect: Dialect,
 }
 
-/// The facts about the table `$1`, whose key has the columns `$2`.
+/// The facts about the table `$1`, whose key has the columns `$2`. The chunks of a hypertable of TimescaleDB inherit from it,
+/// but are its partitions.
 const RELATION: &str = "
-    SELECT oid, relkind = 'p', relkind IN ('r', 'p') AND current_setting('track_counts')::bool,
+    SELECT oid, relkind = 'p' OR is_hypertable, relkind IN ('r', 'p') AND NOT is_hypertable AND current_setting('track_counts')::bool,
         relkind NOT IN ('r', 'p') OR relhasrules OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (tree) AND NOT tgisinternal),
         row_security_active(oid),
-        relhastriggers AND EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')),
+        relhastriggers AND current_setting('session_replication_role') <> 'replica'
+            AND EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')),
         (SELECT bool_and(indimmediate AND NOT indisexclusion) FROM pg_index, LATERAL (
                 SELECT array_agg(attname::text) AS names FROM pg_attribute
                 WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])) a
             WHERE indrelid = c.oid AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
                 AND names <@ $2::text[] AND names @> $2::text[])
-    FROM pg_class c, LATERAL (SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) || c.oid AS tree) t
+    FROM pg_class c, LATERAL (SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) || c.oid AS tree,
+        EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'ts_insert_blocker') OR EXISTS (
+            SELECT FROM pg_inherits JOIN pg_class chunk ON chunk.oid = inhrelid
+            WHERE inhparent = c.oid AND chunk.relnamespace = to_regnamespace('_timescaledb_internal')) AS is_hypertable) t
     WHERE oid = to_regclass($1)";
 
 impl Table {

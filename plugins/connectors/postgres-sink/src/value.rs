@@ -104,6 +104,9 @@ impl Reading {
                 column.full_type
             ));
         }
+        if column.kind == Kind::Decimal && column.base_type == "money" && rounding::has_decimal_comma(text) {
+            return Err("the type money would ignore its decimal comma; write the amount with a decimal point".into());
+        }
         self.unless_lost(rounding::loss(text, column), column)
     }
 
