@@ -196,6 +196,10 @@ impl Data {
 }
 
 impl Object {
+    pub fn has_schema(&self) -> bool {
+        self.schema.as_deref().is_some_and(|schema| view(schema).kind == Kind::Object)
+    }
+
     pub fn get(&self, name: &str) -> Option<&Data> {
         self.fields.iter().find(|field| field.0 == name).map(|field| &field.1)
     }

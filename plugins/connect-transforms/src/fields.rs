@@ -210,7 +210,10 @@ impl ValueToKey {
 
     pub fn apply(&self, record: &Record, format: Format) -> Result<Option<Vec<u8>>, String> {
         let value = Data::read(record.value())?;
-        let value = value.ok_or("a tombstone has no fields; pass it by with the predicate RecordIsTombstone")?;
+        let value = value.ok_or(
+            "a tombstone has no fields; pass it by with the predicate RecordIsTombstone, or give ExtractNewRecordState \
+            delete.tombstone.handling.mode=drop",
+        )?;
         let object = value.object()?;
         let mut key = object.blank();
         for name in &self.fields {

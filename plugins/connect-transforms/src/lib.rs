@@ -71,7 +71,7 @@ impl TryFrom<Table> for Config {
             Some((edit, "Value")) => Transform::Value(Edit::read(edit, &mut keys)?),
             None if name == "ValueToKey" => Transform::ValueToKey(fields::ValueToKey::read(&mut keys)?),
             None if matches!(name, "ExtractNewRecordState" | "UnwrapFromEnvelope") => {
-                Transform::Unwrap(unwrap::Unwrap::read(&mut keys)?)
+                Transform::Unwrap(unwrap::Unwrap::read(&mut keys, name == "UnwrapFromEnvelope")?)
             }
             _ => return Err(format!("`type`: {CLASSES}")),
         };

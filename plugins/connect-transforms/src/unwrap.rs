@@ -50,12 +50,19 @@ impl Added {
             Some(parent) => parent.object()?.get(&self.field).cloned(),
             None => None,
         };
-        found.or_else(|| event.get(&self.field).cloned()).map(Data::optional).transpose()
+        match found.or_else(|| event.get(&self.field).cloned()) {
+            // Debezium leaves out what is not in the schema. An event of postgres-cdc may lack a field that Debezium would add.
+            None if event.has_schema() => Ok(None),
+            None if self.parent.as_deref() == Some("transaction") => Ok(Some(Data::null())),
+            None => Err(format!("the event has no field {}; remove it from add.fields or add.headers", self.field)),
+            Some(found) => found.optional().map(Some),
+        }
     }
 }
 
 impl Unwrap {
-    pub fn read(keys: &mut Keys) -> Result<Self, String> {
+    /// `is_old_class` is true for the name that it had before Debezium 0.10.
+    pub fn read(keys: &mut Keys, is_old_class: bool) -> Result<Self, String> {
         let modes = [
             ("tombstone", (Deletes::Tombstone, false)),
             ("delete-to-tombstone", (Deletes::Tombstone, false)),
@@ -67,7 +74,7 @@ impl Unwrap {
         // These two keys are those of Debezium before 3.2, with the defaults that they had.
         let old_modes = [("drop", Deletes::Drop), ("rewrite", Deletes::Rewrite), ("none", Deletes::Tombstone)];
         let old = match (keys.choice("delete.handling.mode", &old_modes)?, keys.flag("drop.tombstones")?) {
-            (None, None) => None,
+            (None, None) if !is_old_class => None,
             (deletes, drops) => Some((deletes.unwrap_or(Deletes::Drop), drops == Some(false))),
         };
         let (deletes, keeps_tombstones) = mode.or(old).unwrap_or((Deletes::Tombstone, false));
