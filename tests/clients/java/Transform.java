@@ -67,7 +67,7 @@ public class Transform {
         try {
             SchemaAndValue key = format.toConnectData("t", bytes(input.path("key"))), value = converter.toConnectData("t", bytes(input.path("value")));
             record = new SourceRecord(null, null, input.path("topic").asText("t"), 0, key.schema(), key.value(), value.schema(), value.value(), input.get("timestamp").asLong());
-            for (JsonNode header : input.path("headers")) record.headers().addString(header.get("key").asText(), header.get("value").asText());
+            for (JsonNode header : input.path("headers")) record.headers().addString(header.get("key").asText(), header.get("value").textValue());
             if (transform != null) record = transform.apply(record);
         } catch (DataException error) {
             return transform != null ? "failed" : "stored, but not JSON";
@@ -91,7 +91,10 @@ public class Transform {
     /** Returns the JSON that Connect writes, with sorted names. A long text without a schema is cut, and gets its hash. */
     static String describe(JsonConverter format, Schema schema, Object value) throws IOException {
         if (value == null) return "null";
-        String text = JSON.writeValueAsString(JSON.readValue(format.fromConnectData("t", schema, value), Object.class));
+        Object json = JSON.readValue(format.fromConnectData("t", schema, value), Object.class);
+        // Some transforms forget that the whole value is optional, which says nothing about one that is there.
+        if (format == WITH_SCHEMAS && ((Map<?, ?>) json).get("schema") instanceof Map<?, ?> outermost) outermost.remove("optional");
+        String text = JSON.writeValueAsString(json);
         return format == PLAIN && text.length() > 300 ? text.substring(0, 100) + "... " + text.hashCode() : text;
     }
 }
