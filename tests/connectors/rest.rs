@@ -166,7 +166,8 @@ fn mask(value: &mut Value) {
             items.sort_by_key(Value::to_string);
         }
         Value::Object(fields) => {
-            fields.retain(|key, _| !["task.class", "fingerprint", "inode", "sequence"].contains(&key.as_str()));
+            let own = ["task.class", "fingerprint", "inode", "sequence", "digest", "lines", "verified"];
+            fields.retain(|key, _| !own.contains(&key.as_str()));
             for (key, field) in fields {
                 match key.as_str() {
                     "worker_id" | "version" | "commit" | "kafka_cluster_id" | "trace" if field.is_string() => {
