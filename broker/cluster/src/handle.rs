@@ -51,7 +51,7 @@ pub(super) struct ClusterNode {
     pub(super) quorum: Option<Arc<Quorum>>,
     /// The registration of this process.
     pub(super) broker: OnceLock<BrokerEpoch>,
-    /// The last index of the metadata that was on the disk at the start.
+    /// The last index of the metadata that was on the disk at the start, or 0 if an operator has marked the disk as an old copy.
     pub(super) stored_index: u64,
     pub(super) tasks: Tasks,
 }

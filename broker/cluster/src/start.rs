@@ -130,7 +130,8 @@ impl Cluster {
                 newest_snapshot,
                 peers: options.others.as_ref().map_or_else(|| no_peers(options.node_id), |others| others.peers.clone()),
                 broker: OnceLock::new(),
-                stored_index,
+                // A start that was refused may have received newer metadata, but not the records.
+                stored_index: if is_restored { 0 } else { stored_index },
                 admission: tokio::sync::Semaphore::new(QUEUE / 4),
                 tasks: Tasks::start(&group, quorum.as_ref(), options.others.as_ref(), waiting),
                 group,
