@@ -199,6 +199,9 @@ impl ClientError {
         self.is_of_restart()
             || matches!(self, Self::NotRunning(_))
             || matches!(self.code(), Some(NotLeaderOrFollower | LeaderNotAvailable | OffsetNotAvailable))
+            // The leader of a new topic may learn of it later than the broker that has named it.
+            || matches!(self, Self::Refused { request: "ListOffsets", .. })
+                && self.code() == Some(ErrorCode::UnknownTopicOrPartition)
     }
 }
 
