@@ -11,6 +11,7 @@ mod page;
 mod position;
 #[cfg(test)]
 mod tests;
+mod ties;
 
 use config::{Config, Pagination};
 use cursor::fingerprint;
@@ -21,7 +22,9 @@ use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, Task};
 use page::Page;
 use position::{Position, Round};
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::time::{Duration, Instant, SystemTime};
+use ties::PageSize;
 
 const MOST_REDIRECTS: usize = 5;
 const LONGEST_ETAG: usize = 512;
@@ -34,6 +37,7 @@ struct HttpSource {
     timeout: Duration,
     partition: Value,
     position: Position,
+    page_size: RefCell<PageSize>,
     next_request: Instant,
 }
 
@@ -50,7 +54,8 @@ impl Source for HttpSource {
         let partition = json!({"url": base_url.to_string()});
         let mut position = saved.get(&partition).map(Position::from_offset).unwrap_or_default();
         position.cursor.value = position.cursor.value.or_else(|| config.cursor_initial.clone());
-        Ok(Self { config, base_url, headers, timeout, partition, position, next_request: Instant::now() })
+        let page_size = PageSize::new(&config.url).into();
+        Ok(Self { config, base_url, headers, timeout, partition, position, page_size, next_request: Instant::now() })
     }
 
     fn poll(&mut self, wait: Duration, polled: &mut Polled) -> Result<(), Error> {
@@ -71,7 +76,7 @@ impl HttpSource {
         let requested = self.config.page_url(self.position.cursor.value.as_deref(), page).map_err(|why| {
             Error::fatal(format!("the saved cursor or page gives no usable URL: {why}; correct the connector's offset"))
         })?;
-        let (url, response) = self.get(transport, &requested)?;
+        let (url, response) = self.get(transport, &requested, self.timeout)?;
         let interval = Duration::from_millis(self.config.request_interval_ms.into());
         match response.status {
             200 | 201 | 203..=299 => {}
@@ -80,7 +85,9 @@ impl HttpSource {
             304 if self.etag(&requested, &url).is_some() => return Ok(interval),
             _ => return pause_after_failure(&url, &response),
         }
-        let mut position = self.advance(&url, &response, polled).map_err(|error| error.about(format!("GET {url}")))?;
+        let position = Page::parse(&self.config, &response)
+            .and_then(|page| self.advance(&url, &page, self.check_ties(transport, &requested, &page)?, polled));
+        let mut position = position.map_err(|error| error.about(format!("GET {url}")))?;
         // The ETag of one page says nothing about the other pages, or about a link to a new one.
         let etag = response.header("etag").filter(|etag| etag.len() <= LONGEST_ETAG && etag.is_ascii());
         let etag = etag.filter(|_| self.config.pagination == Pagination::None);
@@ -101,9 +108,9 @@ impl HttpSource {
     }
 
     /// Follows redirects. Returns the last URL with its response.
-    fn get(&self, transport: Transport<'_>, requested: &Url) -> Result<(Url, Response), Error> {
-        let (deadline, most_bytes) = (Instant::now() + self.timeout, self.config.http_response_max_bytes);
-        let (mut url, mut timeout) = (requested.clone(), self.timeout);
+    fn get(&self, transport: Transport<'_>, requested: &Url, mut timeout: Duration) -> Result<(Url, Response), Error> {
+        let (deadline, most_bytes) = (Instant::now() + timeout, self.config.http_response_max_bytes);
+        let mut url = requested.clone();
         for _ in 0..=MOST_REDIRECTS {
             let mut headers = if url.has_origin_of(&self.base_url) { self.headers.clone() } else { Headers::new() };
             add_default(&mut headers, "user-agent", "millrace-http-source");
@@ -128,9 +135,9 @@ impl HttpSource {
         Err(Error::fatal(format!("GET {url}: there are more than {MOST_REDIRECTS} redirects; check the URL")))
     }
 
-    /// Adds the new records of a response to the poll. Returns the position after them.
-    fn advance(&self, url: &Url, response: &Response, polled: &mut Polled) -> Result<Position, Error> {
-        let (page, round) = (Page::parse(&self.config, response)?, self.position.round.as_ref());
+    /// Adds the new records of a page to the poll. Returns the position after them. `tied` is that of [`Page::write`].
+    fn advance(&self, url: &Url, page: &Page<'_>, tied: usize, polled: &mut Polled) -> Result<Position, Error> {
+        let round = self.position.round.as_ref();
         let mut cursor = round.map_or(&self.position.cursor, |round| &round.cursor).clone();
         let last_page = self.config.first_number().map(|_| fingerprint(page.records.iter().copied()));
         // Some servers respond with their last page to all greater numbers.
@@ -140,7 +147,7 @@ impl HttpSource {
             return Ok(Position { cursor, etag: None, round: None });
         }
         let mut met = round.map_or(0, |round| round.met);
-        page.write(&self.position.cursor, &mut cursor, &mut met, polled)?;
+        page.write(&self.position.cursor, &mut cursor, &mut met, tied, polled)?;
         let Some(next_page) = page.next(url, round.map(|round| round.next_page.as_str()))? else {
             return Ok(Position { cursor, etag: None, round: None });
         };

@@ -1,6 +1,6 @@
 //! The order of cursors. A wrong guess would leave out new records, so cursors whose order is in doubt have none.
 
-use chrono::{DateTime, NaiveDate};
+use chrono::{DateTime, Datelike as _, NaiveDate, TimeDelta, Timelike as _};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
@@ -33,6 +33,24 @@ pub fn compare(mark: &Mark<'_>, other: &str) -> Option<Ordering> {
     let counts_otherwise = text.len() != other.len() && by_counter(text, other).is_some_and(|it| it != by_bytes);
     let is_unsorted = (times.0.is_none() && is_unsorted_date(text)) || is_unsorted_date(other);
     (!is_mixed && !counts_otherwise && !is_unsorted).then_some(by_bytes)
+}
+
+/// Returns a cursor of the same form that is a little greater: the next whole number, second or day. Other cursors have none.
+pub fn successor(mark: &Mark<'_>) -> Option<String> {
+    let text = &*mark.text;
+    if Number::parse(text, mark.is_number).is_some() {
+        let whole = text.parse::<i128>().ok().or_else(|| Some(text.parse::<f64>().ok()?.floor() as i128))?;
+        let width = if is_digits(text) { text.len() } else { 0 };
+        return Some(format!("{:0width$}", whole.checked_add(1)?));
+    }
+    // What follows the seconds stays as it is, so the zone does not matter.
+    let (local, rest) = text.split_at_checked(text.len().min(19)).filter(|(local, _)| local.get(4..5) == Some("-"))?;
+    let step = if local.len() == 10 { TimeDelta::days(1) } else { TimeDelta::seconds(1) };
+    let next = DateTime::from_timestamp((time(local)? / NANOS).try_into().ok()?, 0)?.checked_add_signed(step)?;
+    let date = format!("{:04}-{:02}-{:02}", next.year(), next.month(), next.day());
+    let Some(separator) = local.get(10..11) else { return Some(date) };
+    let has_seconds = local.len() == 19 && local.get(16..17) == Some(":");
+    has_seconds.then(|| format!("{date}{separator}{:02}:{:02}:{:02}{rest}", next.hour(), next.minute(), next.second()))
 }
 
 /// A decimal number of any size: 0.`digits` times ten to the `power`.

@@ -3,12 +3,13 @@
 use crate::config::{Config, CursorMode, Format, Pagination};
 use crate::cursor::{self, Cursor};
 use crate::json::{self, Pointer};
-use crate::order::Mark;
+use crate::order::{self, Mark};
 use http_client::{Url, excerpt};
 use millrace::connector::http::Response;
 use millrace::connector::{Error, Polled, SourceRecord};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
+use std::cmp::Ordering;
 
 /// The most records of a response. Each needs memory in the poll, however short it is.
 const MOST_RECORDS: usize = 100_000;
@@ -56,15 +57,19 @@ impl<'a> Page<'a> {
 
     /// Adds the records that `written` does not cover to the poll, and moves `reached` over them. `met` is that of
     /// [`Cursor::covers`].
+    ///
+    /// The last `tied` records have one cursor, and the page may end among those that have it. They are left for the next page, which then
+    /// has all of them, if the records before them move the cursor and are older.
     pub fn write(
         &self,
         written: &Cursor,
         reached: &mut Cursor,
         met: &mut usize,
+        tied: usize,
         polled: &mut Polled,
     ) -> Result<(), Error> {
         let (topic, mode) = (&self.config.topic, self.config.cursor_mode);
-        for &record in &self.records {
+        for (index, &record) in self.records.iter().enumerate() {
             let (key, cursor) = match self.key_and_cursor(record) {
                 Ok(found) => found,
                 Err(reason) => {
@@ -72,6 +77,13 @@ impl<'a> Page<'a> {
                     continue;
                 }
             };
+            if index + tied == self.records.len()
+                && let Some((cursor, value)) = cursor.as_ref().zip(reached.value.as_deref())
+                && reached.value != written.value
+                && order::compare(cursor, value).is_some_and(Ordering::is_gt)
+            {
+                break;
+            }
             match (mode, cursor) {
                 (CursorMode::Greatest, Some(cursor)) if written.covers(&cursor, record, met)? => continue,
                 (CursorMode::Greatest, Some(cursor)) => reached.advance(&cursor, record)?,
@@ -80,11 +92,28 @@ impl<'a> Page<'a> {
             }
             polled.push(topic, SourceRecord { key: key.as_deref().map(str::as_bytes), ..SourceRecord::value(record) });
         }
-        let pointer = self.config.cursor_json_pointer.as_ref().filter(|_| mode == CursorMode::Body);
-        if let Some(cursor) = self.text_at(pointer)? {
+        if let Some(cursor) = self.body_cursor()? {
             reached.set(&cursor);
         }
         Ok(())
+    }
+
+    /// Returns the cursor in the body, if the config has it there.
+    pub fn body_cursor(&self) -> Result<Text<'a>, Error> {
+        self.text_at(self.config.cursor_json_pointer.as_ref().filter(|_| self.config.cursor_mode == CursorMode::Body))
+    }
+
+    /// Returns the cursors of the records that have one.
+    pub fn cursors(&self) -> impl Iterator<Item = Mark<'a>> {
+        self.records.iter().filter_map(|record| self.key_and_cursor(record).ok()?.1)
+    }
+
+    /// Returns the cursor of the last record, and the number of records at the end that have it.
+    pub fn last_cursor(&self) -> Option<(Mark<'a>, usize)> {
+        let mut cursors = self.records.iter().rev().map_while(|record| self.key_and_cursor(record).ok()?.1);
+        let last = cursors.next()?;
+        let others = cursors.take_while(|other| order::compare(other, &last.text) == Some(Ordering::Equal)).count();
+        Some((last, 1 + others))
     }
 
     fn key_and_cursor(&self, record: &'a [u8]) -> Result<(Text<'a>, Option<Mark<'a>>), String> {

@@ -1,5 +1,7 @@
 //! Runs the source against scripted responses. It is opened again before each request, as after a kill.
 
+mod ties;
+
 use super::*;
 use millrace::connector::read_config;
 
