@@ -88,13 +88,17 @@ impl Files {
         !self.must_search && self.tails.iter().any(|tail| tail.is_unread)
     }
 
-    /// Returns true if the next round will begin to read a file.
-    pub fn has_preview(&self) -> bool {
-        self.tails.iter().any(|tail| tail.preview.is_some() && tail.stat.size == 0)
+    /// Returns true if the next round will begin to read a file, or go on to verify one.
+    pub fn has_work(&self) -> bool {
+        let has_preview = |tail: &Tail| tail.preview.is_some() && tail.stat.size == 0;
+        self.tails.iter().any(|tail| has_preview(tail) || tail.content.is_verifying_in_background())
     }
 
     /// Begins a round. Returns false if files were rotated meanwhile, so that nothing may be read before another check.
     pub fn check(&mut self) -> Result<bool, Error> {
+        if let Some(tail) = self.tails.iter_mut().find(|tail| tail.content.is_verifying_in_background()) {
+            tail.verify_in_background(&self.directory).map_err(|error| failure(&self.selection, &tail.name, &error))?;
+        }
         self.check_tails(false)?;
         let needs_search = |tail: &Tail| tail.is_missing || (tail.is_unread && tail.is_ambiguous());
         if self.must_search || self.tails.iter().any(needs_search) || self.has_new_name()? {

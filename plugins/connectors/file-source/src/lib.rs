@@ -54,8 +54,7 @@ impl Source for FileSource {
         let has_advanced = is_certain && self.files.read(&mut self.decoder, polled)?;
         self.files.save(polled);
         self.files.report_waiting(polled);
-        let pause =
-            if has_advanced || !is_certain || self.files.has_preview() { SHORTEST_PAUSE } else { 2 * self.pause };
+        let pause = if has_advanced || !is_certain || self.files.has_work() { SHORTEST_PAUSE } else { 2 * self.pause };
         self.pause = pause.min(self.longest_pause);
         if !is_certain || !self.files.has_unread() {
             polled.idle(self.pause);

@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 
 /// The bytes of one read, unless a line is longer.
 const CHUNK: usize = 256 << 10;
+/// The chunks that a round verifies in the background.
+const BACKGROUND_CHUNKS: usize = 16;
 /// File times are coarse. For this time after a change, an equal size and time do not prove that nothing has changed.
 const CLOCK_RESOLUTION: Duration = Duration::from_secs(2);
 
@@ -204,6 +206,7 @@ impl Tail {
 
     fn lose_name(&mut self) {
         (self.is_missing, self.is_unsaved, self.changed) = (true, true, Instant::now());
+        self.content.cancel();
     }
 
     fn lose_file(&mut self) {
@@ -259,13 +262,20 @@ impl Tail {
         }
     }
 
+    /// Continues a verification in the background with a few chunks.
+    pub fn verify_in_background(&mut self, directory: &Directory) -> io::Result<()> {
+        self.open(directory)?;
+        (0..BACKGROUND_CHUNKS)
+            .try_for_each(|_| if self.content.is_verifying_in_background() { self.verify() } else { Ok(()) })
+    }
+
     /// Continues a verification. If the file has other bytes than were read, it begins again.
     fn verify(&mut self) -> io::Result<()> {
         let Some(file) = &self.file else {
             self.is_unread = false;
             return Ok(());
         };
-        match self.content.verify(file, self.position, self.stat, CHUNK)? {
+        match self.content.verify(file, CHUNK)? {
             Verdict::Unfinished => {}
             Verdict::Same => (self.is_unread, self.is_unsaved) = (self.stat.size > self.position, true),
             // It was truncated meanwhile, and may have a copy.

@@ -99,3 +99,23 @@ fn a_table_of_one_column_that_the_first_releases_have_begun_stays_one() {
         });
     }
 }
+
+#[test]
+fn a_large_file_that_is_rewritten_in_place_and_grows_is_read_again() {
+    let body = format!("{}\n", "x".repeat(500_000)).repeat(135);
+    both(&[], |files| {
+        // A task that is opened for each poll finishes no verification. So it is opened again only once.
+        let is_restarted = std::mem::take(&mut files.restarts);
+        let short_lines = |files: &mut Fixture| {
+            let values = (0..80).flat_map(|_| files.poll());
+            Vec::from_iter(values.filter(|value| value.len() < 10))
+        };
+        files.replace(&format!("stock\nold\n{body}"), true, 1);
+        assert_eq!(short_lines(files), ["stock", "old"]);
+        files.replace(&format!("stock\nnew\n{body}end\n"), true, 2);
+        files.source.take_if(|_| is_restarted);
+        assert_eq!(files.poll(), ["end"], "new lines do not wait for the verification");
+        files.source.as_mut().unwrap().files.age(Duration::from_secs(2));
+        assert_eq!(short_lines(files), ["stock", "new", "end"]);
+    });
+}
