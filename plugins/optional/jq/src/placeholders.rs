@@ -1,12 +1,15 @@
 //! Finds out whether a filter computes with the placeholder of an unavailable value.
 //!
 //! The filter also gets the value with objects in the places of the placeholders. If it only copies or removes them, the results are the same.
+//! `guards.rs` finds the filters whose results are the same by chance.
 
 use std::ops::Range;
 use toolkit::{Kind, Scanner, ValueError};
 
+/// The text in the names of a stand-in, and in its last value. So a filter that only takes the values still has it.
+pub const MARK: &[u8] = b"__stand_in";
 /// What a stand-in has before and after its placeholder. It differs from every placeholder in its type or in its length.
-const AROUND: [&[u8]; 2] = [br#"{"__stand_in":"#, br#","__stand_in_end":0}"#];
+const AROUND: [&[u8]; 2] = [br#"{"__stand_in":"#, br#","__stand_in_end":"__stand_in"}"#];
 
 /// Returns a text with a stand-in for each placeholder, or `None` if it has none. Fails if it is not JSON.
 pub fn with_stand_ins(text: &[u8]) -> Result<Option<Vec<u8>>, ValueError> {
