@@ -327,15 +327,26 @@ mod tests {
 
     /// Returns the error of a login to a server that answers with these bytes and is then silent.
     fn login_error(answer: &'static [u8]) -> Error {
+        error_of_attempts(vec![answer])
+    }
+
+    /// Like [`login_error`], with an answer for each connection. The server refuses further ones.
+    fn error_of_attempts(answers: Vec<&'static [u8]>) -> Error {
+        let timeout = Duration::from_millis(if answers == [b""] { 50 } else { 60_000 });
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            stream.write_all(answer).unwrap();
-            drop(stream.read_to_end(&mut Vec::new()));
+            // Each answer has a handle, so that the listener is closed before the last one is sent.
+            let handles: Vec<_> = answers.iter().map(|_| listener.try_clone().unwrap()).collect();
+            drop(listener);
+            for (handle, answer) in handles.into_iter().zip(answers) {
+                let (mut stream, _) = handle.accept().unwrap();
+                drop(handle);
+                stream.write_all(answer).unwrap();
+                drop(stream.read_to_end(&mut Vec::new()));
+            }
         });
         let (user, database, application) = ("u".into(), "d".into(), "a".into());
-        let timeout = Duration::from_millis(if answer.is_empty() { 50 } else { 60_000 });
         let options = Options {
             host: "127.0.0.1".into(),
             port,
@@ -353,6 +364,17 @@ mod tests {
     fn a_silent_server_is_tried_again() {
         let error = login_error(b"");
         assert!(error.retriable && error.reason.ends_with("has not answered within 50ms"), "{error}");
+    }
+
+    #[test]
+    fn a_server_that_goes_down_before_the_attempt_with_tls_is_tried_again() {
+        let refusal: &[u8] = b"E\0\0\0\x16C28000\0Mno entry\0\0";
+        for (answers, is_retriable) in
+            [(vec![refusal], true), (vec![refusal, b"E"], true), (vec![refusal, b"N"], false)]
+        {
+            let error = error_of_attempts(answers);
+            assert!(error.retriable == is_retriable && error.reason.contains("no entry"), "{error}");
+        }
     }
 
     #[test]

@@ -29,11 +29,11 @@ pub(crate) fn negotiate(
         Mode::Disable => authenticate(socket),
         Mode::Allow => match authenticate(socket) {
             Err(plain) if is_refusal(&plain) => {
-                let Ok(mut socket) = connect(options) else { return Err(plain) };
-                if offers_tls(&mut socket, options) != Ok(true) {
-                    return Err(plain);
-                }
-                encrypt(socket).map_err(|encrypted| both(encrypted, &plain))
+                let second = connect(options).and_then(|mut socket| match offers_tls(&mut socket, options)? {
+                    true => encrypt(socket),
+                    false => Err(plain.clone()),
+                });
+                second.map_err(|encrypted| both(encrypted, &plain))
             }
             result => result,
         },
@@ -59,9 +59,10 @@ fn is_refusal(error: &PostgresError) -> bool {
     matches!(error, PostgresError::Tls(_) | PostgresError::Server { .. }) && !error.has_code(&["28P01", "53", "57"])
 }
 
+/// Joins the errors of both ways. If one of them can pass, that way may be the one that the server accepts.
 fn both(encrypted: PostgresError, plain: &PostgresError) -> PostgresError {
     let reason = format!("with TLS: {encrypted}; without TLS: {plain}");
-    match encrypted.is_retriable() || matches!(plain, PostgresError::Network(_)) {
+    match encrypted.is_retriable() || plain.is_retriable() {
         _ if encrypted == *plain => encrypted,
         true => PostgresError::Network(reason),
         false => PostgresError::Unusable(reason),
@@ -101,4 +102,19 @@ fn connect(options: &Options) -> Result<Socket, PostgresError> {
         ErrorKind::PermissionDenied => PostgresError::Unusable(format!("the connection is not allowed; {grant}")),
         _ => PostgresError::Network(format!("cannot connect: {error}")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_failed_attempts_are_repeated_if_either_error_can_pass() {
+        let error = |code: &str| PostgresError::Server { code: code.into(), message: "no".into() };
+        for (encrypted, plain, is_retriable) in
+            [("28000", "57P03", true), ("53300", "28000", true), ("28000", "28P01", false)]
+        {
+            assert_eq!(both(error(encrypted), &error(plain)).is_retriable(), is_retriable, "{encrypted} {plain}");
+        }
+    }
 }
