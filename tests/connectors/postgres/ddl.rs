@@ -23,7 +23,7 @@ const WORDS: &str = "CREATE TABLE @ (id int PRIMARY KEY, n varchar(30)); INSERT 
 /// A table with one row, statements in which `@` is its name, and the operations of the events after the first.
 const CASES: &[(&str, &str, &str)] = &[
     (PLAIN, "ALTER TABLE @ ADD m int DEFAULT 7; ALTER TABLE @ ALTER m DROP DEFAULT", "r"),
-    (PLAIN, "ALTER TABLE @ ADD m float8 DEFAULT random(); ALTER TABLE @ ALTER m DROP DEFAULT", "r"),
+    (PLAIN, "ALTER TABLE @ ADD m int DEFAULT random() * 99; ALTER TABLE @ ALTER m DROP DEFAULT", "r"),
     (PLAIN, "ALTER TABLE @ ADD m serial", "r"),
     (PLAIN, "ALTER TABLE @ ALTER n TYPE int USING n + 1", "r"),
     (PLAIN, "ALTER TABLE @ RENAME n TO m", "r"),

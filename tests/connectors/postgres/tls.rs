@@ -67,7 +67,7 @@ impl Setup {
     fn is_encrypted(&self, settings: &str) -> bool {
         let (http, name) = (self.broker.http(), format!("sink-{}", ports::free()));
         deploy(http, &name, self.sink(settings));
-        let trace = || rest(http, "GET", &format!("/connectors/{name}/status"), None).1["tasks"][0]["trace"].take();
+        let trace = || rest(http, "GET", &format!("/connectors/{name}/status"), None).1["tasks"][0]["trace"].clone();
         let row = || self.server.sql("b", "DELETE FROM probe RETURNING tls");
         let (row, trace) = until(|| (row(), trace()), |(row, trace)| !row.is_empty() || trace.is_string());
         assert!(trace.is_null(), "{settings}: {trace}");
