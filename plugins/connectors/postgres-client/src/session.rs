@@ -80,7 +80,11 @@ impl Connection {
         let settings = settings.into_iter().filter_map(|(applies, setting)| applies.then_some(setting));
         match protocol {
             Protocol::Pooled => self.session.local_settings += &statements("LOCAL", settings),
-            Protocol::Sql | Protocol::Replication => drop(self.execute(&statements("SESSION", settings))?),
+            Protocol::Sql | Protocol::Replication => {
+                // From version 17 on, a login trigger can override the settings of the startup message.
+                let again = startup_settings(protocol).filter(|_| self.session.version >= 17_00_00);
+                self.execute(&statements("SESSION", settings.chain(again)))?;
+            }
         }
         Ok(())
     }
