@@ -9,6 +9,7 @@ mod keys;
 mod pgbench;
 mod publication;
 mod redrive;
+mod rewrite;
 mod server;
 mod session;
 mod sink;

@@ -4,9 +4,10 @@ use millrace_tests::broker::Broker;
 use millrace_tests::patience::until;
 use serde_json::json;
 
-use super::ddl::wait_until_replayed;
+use super::capture::{operations, stop};
+use super::ddl::{resume, wait_until_replayed};
 use super::server::{Options, Postgres, Version};
-use super::{events, source_config, wait_until_read};
+use super::{events, source_config, troubles, wait_until_read};
 use crate::support::{command, deploy, rest, task_in_state};
 
 /// Tables without a usable replica identity.
@@ -40,6 +41,15 @@ fn wait_for_warning(http: u16, words: &str) {
     until(|| command(http, &["connector", "logs", "source"]).1, |log| log.contains(words));
 }
 
+pub fn problems(http: u16) -> String {
+    rest(http, "GET", "/v1/problems", None).1.to_string()
+}
+
+#[track_caller]
+pub fn wait_for_problem(http: u16, words: &str) {
+    until(|| (problems(http), troubles(http)), |found| found.0.contains(words));
+}
+
 fn check_tables(version: Version, mode: &str) {
     let Some(server) = Postgres::with(Options { version, ..Options::default() }) else { return };
     let broker = Broker::start();
@@ -56,10 +66,7 @@ fn check_tables(version: Version, mode: &str) {
     names().for_each(|name| wait_until_replayed(&broker, &server, name));
     TABLES.iter().for_each(|(name, _)| wait_for_warning(http, &format!("the table public.{name}: it")));
     wait_for_warning(http, "public.unlogged is not captured: it is unlogged");
-    until(
-        || rest(http, "GET", "/v1/problems", None).1.to_string(),
-        |all| all.contains("only its inserts are published"),
-    );
+    wait_for_problem(http, "only its inserts are published");
 
     let publication = |name| format!("SELECT pubname FROM pg_publication_tables WHERE tablename = '{name}'");
     run("keyless", "ALTER TABLE @ REPLICA IDENTITY FULL");
@@ -110,4 +117,76 @@ fn stored_generated_columns_of_postgres_18_are_in_keys_and_rows_and_virtual_ones
     wait_until_replayed(&broker, &server, "stored");
     assert_eq!(events(&broker.bootstrap(), "a.public.stored")[0].0, json!({"twice": 2}));
     wait_for_warning(http, "public.virtual lack the generated columns twice");
+}
+
+#[test]
+fn updates_that_the_statistics_have_not_counted_are_read_or_named() {
+    let Some(mut server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let http = broker.http();
+    server.sql("a", &format!("{}; {ROWS}", TABLES[0].1).replace('@', "t"));
+    deploy(http, "source", source_config(&server, &json!({})));
+    wait_until_read(http, "t");
+    stop(http, &server);
+    server.sql("a", "UPDATE t SET n = 3");
+    server.kill();
+    server.restart();
+    resume(http);
+    wait_until_replayed(&broker, &server, "t");
+
+    let count = |server: &Postgres, value| {
+        server.sql("a", &format!("ALTER SYSTEM SET track_counts = {value}"));
+        server.sql("a", "SELECT pg_reload_conf()");
+        server.wait_for("a", "SHOW track_counts", value);
+    };
+    count(&server, "off");
+    wait_for_problem(http, "track_counts is off");
+    server.sql("a", "UPDATE t SET n = 4");
+    count(&server, "on");
+    wait_until_replayed(&broker, &server, "t");
+
+    stop(http, &server);
+    server.sql("a", "SELECT pg_stat_reset()");
+    deploy(http, "source", source_config(&server, &json!({"snapshot.mode": "no_data"})));
+    resume(http);
+    wait_for_problem(http, "the table public.t may be missing: the server's statistics");
+}
+
+#[test]
+fn a_table_without_a_key_leaves_a_publication_that_is_as_old_as_the_slot_without_a_gap() {
+    let settings = "max_prepared_transactions = 1";
+    let Some(server) = Postgres::with(Options { settings, ..Options::default() }) else { return };
+    let broker = Broker::start();
+    let (http, topic) = (broker.http(), || operations(&events(&broker.bootstrap(), "a.public.t")));
+    server.sql("a", "CREATE TABLE t AS SELECT 1 n; CREATE PUBLICATION millrace_a FOR TABLE t");
+    server.sql("a", "SELECT pg_create_logical_replication_slot('millrace_a', 'pgoutput')");
+    deploy(http, "source", source_config(&server, &json!({"publication.autocreate.mode": "disabled"})));
+    wait_until_read(http, "t");
+    wait_for_problem(http, r#"ALTER TABLE \"public\".\"t\" REPLICA IDENTITY FULL"#);
+
+    // The server cannot decode this change with a publication that is younger.
+    server.sql("a", "BEGIN; INSERT INTO t VALUES (2); PREPARE TRANSACTION 'open'");
+    deploy(http, "source", source_config(&server, &json!({})));
+    server.wait_for("a", "SELECT count(*) FROM pg_publication", "2");
+    server.sql("a", "INSERT INTO t VALUES (3)");
+    until(|| (topic(), troubles(http)), |found| found.0 == "rc");
+    server.sql("a", "COMMIT PREPARED 'open'");
+    server.wait_for("a", "SELECT pubname FROM pg_publication_tables", "millrace_a-inserts");
+    server.sql("a", "INSERT INTO t VALUES (4)");
+    assert_eq!(until(|| (topic(), troubles(http)), |found| found.0.len() >= 4).0, "rccc");
+    server.sql("a", "UPDATE t SET n = n + 1");
+    wait_until_replayed(&broker, &server, "t");
+}
+
+#[test]
+fn a_key_of_postgres_18_that_may_have_nulls_stops_the_task() {
+    let Some(server) = Postgres::with(Options { version: Version::V18, ..Options::default() }) else { return };
+    let broker = Broker::start();
+    let table =
+        "CREATE TABLE t (id int, n int); INSERT INTO t VALUES (NULL, 1), (NULL, 2); CREATE UNIQUE INDEX i ON t (id);
+        ALTER TABLE t ADD CONSTRAINT filled NOT NULL id NOT VALID; ALTER TABLE t REPLICA IDENTITY USING INDEX i";
+    server.sql("a", table);
+    deploy(broker.http(), "source", source_config(&server, &json!({})));
+    let trace = task_in_state(broker.http(), "source", "FAILED")["trace"].to_string();
+    assert!(trace.contains("public.t can have nulls") && trace.contains("VALIDATE CONSTRAINT"), "{trace}");
 }

@@ -82,3 +82,21 @@ fn a_gap_in_the_publication_is_filled_or_reported() {
     server.sql("a", "UPDATE first SET secret = 2");
     until(|| (topic("first"), source_offset(http, Some("first")), troubles(http)), |found| found.0 == "rtru");
 }
+
+#[test]
+fn a_publication_that_was_dropped_and_created_again_is_named_as_the_cause() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let http = broker.http();
+    let create = "CREATE PUBLICATION own FOR TABLE first, second";
+    server.sql("a", &format!("{TABLES}; {create}"));
+    deploy(http, "source", source_config(&server, &json!({"publication.name": "own"})));
+    wait_until_read(http, "second");
+    stop(http, &server);
+    for statement in ["DROP PUBLICATION own", "INSERT INTO first VALUES (1)", create] {
+        server.sql("a", statement);
+    }
+    resume(http);
+    let trace = task_in_state(http, "source", "FAILED")["trace"].to_string();
+    assert!(trace.contains("was dropped and created again") && trace.contains("drop its slot"), "{trace}");
+}

@@ -9,8 +9,10 @@ use millrace_tests::ports;
 use millrace_tests::record::Record;
 use serde_json::json;
 
+use super::ddl::wait_until_replayed;
+use super::identity::wait_for_problem;
 use super::server::{Options, Postgres, Version, pgbouncer, run};
-use super::{sink_config, source_config, wait_until_identical, wait_until_read};
+use super::{events, sink_config, source_config, wait_until_identical, wait_until_read};
 use crate::support::{deploy, produce};
 
 #[test]
@@ -42,6 +44,40 @@ fn the_defaults_of_a_role_change_no_value_and_end_no_statement() {
     server.sql("a", &row(2));
     deploy(broker.http(), "sink", sink_config(&server, &json!({"topics": "a.public.t"})));
     wait_until_identical(broker.http(), (&server, &server), "t");
+}
+
+#[test]
+fn a_login_trigger_changes_no_value() {
+    let Some(server) = Postgres::with(Options { version: Version::V18, ..Options::default() }) else { return };
+    let broker = Broker::start();
+    let trigger = "CREATE FUNCTION round_floats() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN SET extra_float_digits = -10; END';
+        CREATE EVENT TRIGGER rounding ON login EXECUTE FUNCTION round_floats()";
+    server.sql("a", &format!("CREATE TABLE t (real float8 PRIMARY KEY); INSERT INTO t VALUES (1.23456789); {trigger}"));
+    deploy(broker.http(), "source", source_config(&server, &json!({})));
+    wait_until_read(broker.http(), "t");
+    server.sql("a", "MERGE INTO t USING (SELECT) s ON false WHEN NOT MATCHED THEN INSERT VALUES (2.34567891)");
+    let found = until(|| events(&broker.bootstrap(), "a.public.t"), |found| found.len() == 2);
+    assert_eq!([&found[0].0["real"], &found[1].0["real"]], [1.234_567_89, 2.345_678_91]);
+}
+
+#[test]
+fn a_standby_for_which_the_server_holds_the_changes_back_is_named() {
+    let Some(server) = Postgres::with(Options { version: Version::V18, ..Options::default() }) else { return };
+    let broker = Broker::start();
+    let http = broker.http();
+    server.sql("a", "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
+    server.sql("a", "SELECT pg_create_physical_replication_slot('spare', true)");
+    deploy(http, "source", source_config(&server, &json!({"slot.failover": "true"})));
+    wait_until_read(http, "t");
+    let await_slots = |names: &str| {
+        server.sql("a", &format!("ALTER SYSTEM SET synchronized_standby_slots = '{names}'"));
+        server.sql("a", "SELECT pg_reload_conf()");
+    };
+    await_slots("spare");
+    server.sql("a", "INSERT INTO t VALUES (2)");
+    wait_for_problem(http, "until the standby of the slot spare has them");
+    await_slots("");
+    wait_until_replayed(&broker, &server, "t");
 }
 
 #[test]

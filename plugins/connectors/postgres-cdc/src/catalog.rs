@@ -8,6 +8,7 @@
 use crate::config::Config;
 use crate::description::{self, Table};
 use crate::membership::Publications;
+use crate::server::Server;
 use crate::table::{Oid, TableName};
 use millrace::connector::Error;
 use postgres_client::{Connection, PostgresError};
@@ -100,6 +101,7 @@ impl Relation {
 
 #[derive(Debug)]
 pub struct Catalog {
+    pub server: Server,
     pub relations: Relations,
     pub publications: Publications,
     /// The included tables that are published, or that the connector is to publish.
@@ -117,14 +119,15 @@ impl Catalog {
 
     /// Reads the state that the transaction of the session sees.
     pub fn read(config: &Config, session: &mut Connection, has_inserts: bool) -> Result<Self, Error> {
+        let server = Server::read(config, session)?;
         let (relations, publications) = (Relations::read(session)?, Publications::read(config, session, has_inserts)?);
         let is_described = |(oid, relation): &(&Oid, &Relation)| match publications.of(**oid, &relations) {
             Some(_) => config.includes(&relation.name),
             None => publications.are_managed && relation.is_wanted(config, publications.main.via_root),
         };
         let oids: Vec<_> = relations.0.iter().filter(is_described).map(|(oid, _)| *oid).collect();
-        let tables = description::read(session, &oids, &relations, &publications)?;
-        Ok(Self { relations, publications, tables })
+        let tables = description::read(session, &oids, &relations, &publications, server.statistics)?;
+        Ok(Self { server, relations, publications, tables })
     }
 
     /// Returns the included tables that are published.

@@ -53,6 +53,9 @@ pub struct Definition {
     partitions: Vec<(Oid, u32, Oid)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub edits: Option<u64>,
+    /// With `edits`, the [`crate::description::Counts`] of a table of which only the inserts are published.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statistics: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     constraint: Option<Oid>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,7 +76,8 @@ impl Definition {
             spellings: table.attributes.iter().filter_map(spelling).collect(),
             former: names.filter(|name| table.attributes.iter().all(|it| it.name != **name)).cloned().collect(),
             partitions: table.partitions.iter().map(|(oid, it)| (*oid, it.link, it.file)).collect(),
-            edits: table.edits,
+            edits: table.is_partial.then_some(table.counts.edits),
+            statistics: table.is_partial.then_some(table.counts.statistics),
             toast: table.toast,
             constraint: table.constraint,
         }
@@ -85,47 +89,69 @@ impl Definition {
     }
 
     pub fn knows_partition(&self, oid: Oid) -> bool {
-        self.partitions.binary_search_by_key(&oid, |it| it.0).is_ok()
+        self.partition(oid).is_some()
+    }
+
+    fn partition(&self, oid: Oid) -> Option<&(Oid, u32, Oid)> {
+        self.partitions.get(self.partitions.binary_search_by_key(&oid, |it| it.0).ok()?)
     }
 
     pub fn new_partitions<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = (Oid, &'a Partition)> {
         table.partitions.iter().map(|(oid, it)| (*oid, it)).filter(|(oid, _)| !self.knows_partition(*oid))
     }
 
-    /// Returns true if a partition has got another file, or has gone or was away.
-    pub fn may_have_lost_partition(&self, table: &Table) -> bool {
-        let is_same = |(oid, link, file): &(Oid, u32, Oid)| {
-            table.partitions.get(oid).is_some_and(|it| (it.link, it.file) == (*link, *file))
-        };
+    /// Returns true if a partition has gone or was away.
+    pub fn has_lost_partition(&self, table: &Table) -> bool {
+        self.partitions.iter().any(|(oid, link, _)| table.partitions.get(oid).is_none_or(|it| it.link != *link))
+    }
+
+    /// Returns the table or those of its partitions that have got another file.
+    pub fn new_files(&self, table: &Table) -> Vec<Oid> {
         // The first file of a table has its number.
-        !self.partitions.iter().all(is_same)
-            || self.new_partitions(table).any(|(oid, it)| ![oid, Oid::INVALID].contains(&it.file))
+        let old = |oid| self.partition(oid).map_or(oid, |it| it.2);
+        let partitions = table.partitions.iter().filter(|(oid, it)| ![old(**oid), Oid::INVALID].contains(&it.file));
+        partitions.map(|(oid, _)| *oid).chain((self.file != table.file).then_some(table.oid)).collect()
+    }
+
+    /// Returns whether `ALTER TABLE` has copied the rows, if the table of large values tells.
+    pub fn was_copied(&self, table: &Table) -> Option<bool> {
+        self.toast.zip(table.toast).map(|(old, new)| old != new)
+    }
+
+    /// Returns true if a column has been altered in any way.
+    pub fn has_altered_column(&self, table: &Table) -> bool {
+        table.attributes.iter().any(|new| self.columns.iter().any(|old| old.0 == new.number && old.3 != new.version))
+    }
+
+    /// Follows the connector's own move of a table to the publication for inserts. The stream has all updates from before the move.
+    pub fn follow_move(&mut self, before: &Table, after: &Table) {
+        if self.membership == before.membership && !before.is_partial && after.is_partial {
+            self.membership.clone_from(&after.membership);
+            (self.edits, self.statistics) = (Some(before.counts.edits), Some(before.counts.statistics));
+        }
     }
 
     pub fn has_reattached_partition(&self, table: &Table) -> bool {
         self.partitions.iter().any(|(oid, link, _)| table.partitions.get(oid).is_some_and(|it| it.link != *link))
     }
 
-    /// Returns the worst drift that the publication, the key and the columns show.
-    pub fn drift(&self, table: &Table) -> Option<Drift> {
-        let is_rewritten = self.file != table.file || self.may_have_lost_partition(table);
+    /// Returns the worst drift that the publication, the key and the columns show. Rows that are kept have not been converted.
+    pub fn drift(&self, table: &Table, are_rows_kept: bool) -> Option<Drift> {
+        let is_rewritten = !self.new_files(table).is_empty() || self.has_lost_partition(table);
         let column = |it: &Attribute| {
-            let cause = format!("its column {} {}", it.name, self.column_change(it, table, is_rewritten)?);
+            let cause =
+                format!("its column {} {}", it.name, self.column_change(it, table, is_rewritten, are_rows_kept)?);
             Some(if table.is_key(&it.name) { Drift::Rows(cause) } else { Drift::Values(cause) })
         };
         // Without its primary key, the table may have had two rows with the key of one record.
         let key =
             differ(self.constraint, table.constraint).then(|| Drift::Rows("its primary key was made anew".into()));
-        let worst = table.attributes.iter().filter_map(column).chain(key).chain(self.membership_drift(table)).max();
-        worst.or_else(|| {
-            differ(self.toast, table.toast)
-                .then(|| Drift::Rows("it was rewritten, perhaps after being unlogged".into()))
-        })
+        table.attributes.iter().filter_map(column).chain(key).chain(self.membership_drift(table)).max()
     }
 
     fn membership_drift(&self, table: &Table) -> Option<Drift> {
         let (old, new) = self.membership.as_ref().zip(table.membership.as_ref())?;
-        if self.edits.is_some() != table.edits.is_some() {
+        if self.edits.is_some() != table.is_partial {
             Some(Drift::Rows("it has got or lost its replica identity".into()))
         } else if old.entries != new.entries {
             Some(Drift::Gap("it was out of the publication, or has another row filter or column list".into()))
@@ -135,7 +161,13 @@ impl Definition {
         }
     }
 
-    fn column_change(&self, new: &Attribute, table: &Table, is_rewritten: bool) -> Option<&'static str> {
+    fn column_change(
+        &self,
+        new: &Attribute,
+        table: &Table,
+        is_rewritten: bool,
+        are_rows_kept: bool,
+    ) -> Option<&'static str> {
         let Some(StoredColumn(_, name, type_id, version)) = self.columns.iter().find(|old| old.0 == new.number) else {
             let added = table.attributes.iter().filter(|it| it.number > self.width).count();
             // A column that came and went unseen may have had the same name.
@@ -149,7 +181,7 @@ impl Definition {
         let has_other_type = *type_id != new.type_id && !(TEXTS.contains(type_id) && TEXTS.contains(&new.type_id));
         if *name != new.name {
             Some("had another name")
-        } else if has_other_type || (is_rewritten && *version != new.version) {
+        } else if has_other_type || (is_rewritten && !are_rows_kept && *version != new.version) {
             Some("was converted")
         } else {
             (!self.spellings.get(name).is_none_or(is_spelled_alike)).then_some("has a type that was altered")

@@ -20,7 +20,9 @@ const DETAILS: &str = "SELECT c.oid, relnatts, indexrelid,
             WHERE relispartition AND a.attrelid = c.oid AND a.attnum > 0 AND s.attrelid = c.oid AND s.attnum = -1),
         (SELECT xmin FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND refclassid = 'pg_namespace'::regclass LIMIT 1),
         pg_stat_get_tuples_updated(c.oid) + pg_stat_get_tuples_deleted(c.oid),
-        (SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'), nullif(reltoastrelid, 0)
+        (SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'), nullif(reltoastrelid, 0),
+        (SELECT min(conname) FROM pg_constraint
+            WHERE conrelid = c.oid AND contype = 'n' AND NOT convalidated AND conkey[1] = ANY ((indkey::int2[])[:indnkeyatts - 1]))
     FROM pg_class c LEFT JOIN pg_index ON indrelid = c.oid AND indimmediate AND indisvalid
         AND CASE relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END
     WHERE c.oid = ANY ($1::oid[])";
@@ -64,6 +66,15 @@ pub struct Partition {
     pub was_attached: bool,
 }
 
+/// What the server's statistics say about a table.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    /// The number of updated and deleted rows.
+    pub edits: u64,
+    /// The [`crate::server::Server::statistics`] that have counted them.
+    pub statistics: u32,
+}
+
 #[derive(Debug, Default)]
 pub struct Table {
     pub oid: Oid,
@@ -79,22 +90,28 @@ pub struct Table {
     pub index: Option<Oid>,
     /// The primary key, unless the stream shows when it is missing, as it does for the default identity.
     pub constraint: Option<Oid>,
-    /// Its table of large values, which `SET UNLOGGED` replaces, unlike `TRUNCATE` and `VACUUM FULL`. It is left out if the publication
-    /// names the table, because the server then refuses `SET UNLOGGED`.
+    /// False if the publication names the table, because the server then refuses `SET UNLOGGED`.
+    pub can_be_unlogged: bool,
+    /// Its table of large values, if it can be unlogged. `SET UNLOGGED` replaces that, unlike `TRUNCATE` and `VACUUM FULL`.
     pub toast: Option<Oid>,
     /// A column of the index that is not published.
     pub hidden_key: Option<String>,
+    /// A `NOT NULL` constraint of the key that is `NOT VALID`, which PostgreSQL 18 accepts in the index of a replica identity.
+    pub unvalidated: Option<String>,
     pub is_partitioned: bool,
     pub partitions: BTreeMap<Oid, Partition>,
     /// Whether the log has the whole old row of each change.
     pub has_full_identity: bool,
     /// Why the server cannot publish its updates and deletions, if that is so.
     pub identity_flaw: Option<String>,
+    /// The table itself or those of its partitions that have such a flaw, which the identity FULL would mend.
+    pub flawed: Vec<TableName>,
     pub membership: Option<Membership>,
     /// The entry of the publication that has its row filter.
     pub filter: Option<Oid>,
-    /// The number of updated and deleted rows by the server's statistics, if only its inserts are published.
-    pub edits: Option<u64>,
+    /// Whether only its inserts are published.
+    pub is_partial: bool,
+    pub counts: Counts,
 }
 
 impl Table {
@@ -106,6 +123,19 @@ impl Table {
 
     pub fn is_key(&self, column: &str) -> bool {
         self.key.iter().any(|(name, _)| name == column)
+    }
+
+    /// PostgreSQL goes by the identity of the table that has the row. `tree` has this table and its partitions.
+    fn check_identity(&mut self, tree: &[(Oid, &Relation, &Details)], version: u32) {
+        let leaves = || tree.iter().filter(|(_, it, _)| !it.is_partitioned || tree.len() == 1);
+        self.has_full_identity = leaves().all(|(_, leaf, _)| leaf.identity == 'f');
+        for (_, leaf, details) in leaves() {
+            let Some(flaw) = self.flaw(leaf, &details.key, version) else { continue };
+            self.identity_flaw.get_or_insert(flaw);
+            if version < 18_00_00 || self.unsent.is_empty() {
+                self.flawed.push(leaf.name.clone());
+            }
+        }
     }
 
     /// Returns why the changes of a table with rows, which is this one or a partition, do not identify a row.
@@ -135,6 +165,7 @@ struct Details {
     index: Option<Oid>,
     constraint: Option<Oid>,
     toast: Option<Oid>,
+    unvalidated: Option<String>,
     key: Vec<String>,
     with_default: Vec<String>,
     was_attached: bool,
@@ -149,6 +180,7 @@ fn details(row: &Row) -> Result<(Oid, Details), PostgresError> {
         index: row.get(2).ok(),
         constraint: row.get(8).ok(),
         toast: row.get(9).ok(),
+        unvalidated: row.get(10).ok(),
         key: names(3)?,
         with_default: names(4)?,
         was_attached: !row.is_true(5),
@@ -164,6 +196,7 @@ pub fn read(
     oids: &[Oid],
     relations: &Relations,
     publications: &Publications,
+    statistics: u32,
 ) -> Result<BTreeMap<Oid, Table>, PostgresError> {
     let mut tables = BTreeMap::new();
     for batch in oids.chunks(BATCH) {
@@ -173,7 +206,8 @@ pub fn read(
         let types: BTreeSet<_> =
             rows.iter().filter_map(|row| row.get(3).ok().filter(|id| *id >= FIRST_USER_OID)).collect();
         let spellings = spellings(session, types)?;
-        let reader = Reader { relations, publications, details, spellings, version: session.server_version() };
+        let reader =
+            Reader { relations, publications, details, spellings, statistics, version: session.server_version() };
         for rows in rows.chunk_by(|first, second| first.text(0) == second.text(0)) {
             tables.extend(reader.table(rows)?.map(|table| (table.oid, table)));
         }
@@ -194,6 +228,7 @@ struct Reader<'a> {
     publications: &'a Publications,
     details: BTreeMap<Oid, Details>,
     spellings: BTreeMap<u32, Rc<str>>,
+    statistics: u32,
     version: u32,
 }
 
@@ -206,6 +241,7 @@ impl Reader<'_> {
         let Some(((_, relation, details), partitions)) = tree.split_first() else { return Ok(None) };
         let found = self.publications.of(oid, self.relations);
         let is_partial = found.is_some_and(|found| found.name != self.publications.main.name);
+        let can_be_unlogged = found.is_some_and(|found| !found.entries.contains_key(&oid));
         let entry = found.and_then(|found| found.limits(oid, relation));
         let partition = |(oid, it, details): &(Oid, &Relation, &Details)| {
             (*oid, Partition { link: it.link, file: it.file, was_attached: details.was_attached })
@@ -216,13 +252,16 @@ impl Reader<'_> {
             file: relation.file,
             width: details.width,
             index: details.index,
-            toast: details.toast.filter(|_| found.is_some_and(|found| !found.entries.contains_key(&oid))),
+            can_be_unlogged,
+            toast: details.toast.filter(|_| can_be_unlogged),
             constraint: details.constraint.filter(|_| matches!(relation.identity, 'f' | 'n')),
+            unvalidated: details.unvalidated.clone(),
             is_partitioned: relation.is_partitioned,
             partitions: partitions.iter().map(partition).collect(),
             membership: found.map(|found| found.membership(oid, details.schema_link, self.relations)),
             filter: entry.filter(|entry| entry.has_filter).map(|entry| entry.oid),
-            edits: is_partial.then(|| tree.iter().map(|(_, _, details)| details.edits).sum()),
+            is_partial,
+            counts: Counts { edits: tree.iter().map(|it| it.2.edits).sum(), statistics: self.statistics },
             ..Table::default()
         };
         let list = entry.and_then(|entry| entry.columns.as_ref());
@@ -247,10 +286,7 @@ impl Reader<'_> {
         let key = |name: &String| Some((name.clone(), table.attributes.iter().find(|it| it.name == *name)?.type_id));
         table.hidden_key = details.key.iter().find(|name| key(name).is_none()).cloned();
         table.key = details.key.iter().map(key).collect::<Option<_>>().unwrap_or_default();
-        // PostgreSQL goes by the identity of the table that has the row.
-        let leaves = || tree.iter().filter(|(_, it, _)| !it.is_partitioned || partitions.is_empty());
-        table.has_full_identity = leaves().all(|(_, leaf, _)| leaf.identity == 'f');
-        table.identity_flaw = leaves().find_map(|(_, leaf, details)| table.flaw(leaf, &details.key, self.version));
+        table.check_identity(&tree, self.version);
         Ok(Some(table))
     }
 }

@@ -1,13 +1,16 @@
 //! Compares the offsets of the tables with the catalog. A topic that no longer agrees with its table is mended by a round, or the task fails.
 
+use crate::Capture;
 use crate::catalog::{self, Catalog};
 use crate::config::SnapshotMode;
 use crate::definition::{Definition, Drift};
 use crate::description::Table;
 use crate::event::Operation;
+use crate::omission::{self, Omission};
 use crate::progress::{KeyRange, Lsn, TableOffset};
+use crate::rewrite::{self, Rewrite, Rows};
 use crate::table::{Oid, TableName};
-use crate::{Capture, omission};
+use crate::watch::Doubt;
 use millrace::Level;
 use millrace::connector::Error;
 use std::collections::BTreeSet;
@@ -22,7 +25,7 @@ pub fn compare(capture: &mut Capture, catalog: &Catalog) -> Result<bool, Error> 
     let mut is_complete = true;
     for table in catalog.published() {
         match capture.progress.table(&table.name).filter(|offset| offset.oid == table.oid).cloned() {
-            Some(offset) => is_complete &= compare_table(capture, table, offset)?,
+            Some(offset) => is_complete &= compare_table(capture, catalog, table, offset)?,
             None if capture.config.snapshot_mode == SnapshotMode::NoData => {
                 begin_without_rows(capture, catalog, table)?
             }
@@ -79,18 +82,22 @@ fn begin_without_rows(capture: &mut Capture, catalog: &Catalog, table: &Table) -
 }
 
 /// Returns false if the table has to wait for its round.
-fn compare_table(capture: &mut Capture, table: &Table, mut offset: TableOffset) -> Result<bool, Error> {
+fn compare_table(
+    capture: &mut Capture,
+    catalog: &Catalog,
+    table: &Table,
+    mut offset: TableOffset,
+) -> Result<bool, Error> {
     let mut definition = Definition::new(table, offset.definition.as_ref());
     let (mut drift, mut is_complete) = (key_drift(table, &offset)?, true);
     if let Some(old) = &offset.definition {
-        drift = drift.max(old.drift(table)).max(partition_drift(capture, table, old)?);
-        if has_missed_edits(capture, old.edits.zip(table.edits)) {
-            if drift.is_none() && Instant::now() < capture.watch.calm_until {
-                (definition.edits, is_complete) = (old.edits, false);
-            } else {
-                drift =
-                    drift.max(Some(Drift::Gap("rows were updated or deleted, and it has no replica identity".into())));
+        drift = drift.max(file_drift(capture, catalog, table, old)?);
+        match edit_drift(capture, table, old) {
+            // Only a higher count can wait, because it stays higher. `track_counts` may be on again by then.
+            Some(Drift::Gap(_)) if drift.is_none() && Instant::now() < capture.watch.calm_until => {
+                (definition.edits, definition.statistics, is_complete) = (old.edits, old.statistics, false);
             }
+            edited => drift = drift.max(edited),
         }
     }
     if offset.key != table.key && !offset.ranges.is_empty() {
@@ -102,12 +109,75 @@ fn compare_table(capture: &mut Capture, table: &Table, mut offset: TableOffset) 
     drift.map_or(Ok(()), |drift| mend(capture, &table.name, drift)).map(|()| is_complete)
 }
 
-/// A count that has fallen was reset, and may have risen before. That alone does not stop a task.
-fn has_missed_edits(capture: &Capture, counts: Option<(u64, u64)>) -> bool {
-    let config = &capture.config;
-    let are_wanted = !config.skips(Operation::Update) || !config.skips(Operation::Delete);
-    are_wanted
-        && counts.is_some_and(|(old, new)| new > old || (new < old && config.snapshot_mode != SnapshotMode::NoData))
+/// Returns the drift by the updates and deletions of a table of which only the inserts are published.
+fn edit_drift(capture: &mut Capture, table: &Table, old: &Definition) -> Option<Drift> {
+    let are_wanted = !capture.config.skips(Operation::Update) || !capture.config.skips(Operation::Delete);
+    let (before, now) = (old.edits.filter(|_| are_wanted && table.is_partial)?, table.counts);
+    if now.edits > before {
+        return Some(Drift::Gap("rows were updated or deleted, and it has no replica identity".into()));
+    }
+    if now.edits == before && old.statistics.is_none_or(|statistics| statistics == now.statistics) {
+        return None;
+    }
+    let cause = "the server's statistics were reset or turned off, and it has no replica identity";
+    if capture.config.skips(Operation::Truncate) {
+        doubt(capture, &table.name, cause, None);
+        return None;
+    }
+    suspect(capture, table, cause)
+}
+
+/// Returns the drift that a new file, the partitions and the rest of the definition show.
+fn file_drift(
+    capture: &mut Capture,
+    catalog: &Catalog,
+    table: &Table,
+    old: &Definition,
+) -> Result<Option<Drift>, Error> {
+    let (was_copied, can_be_unlogged) = (old.was_copied(table), table.can_be_unlogged || table.is_partitioned);
+    let matters = (can_be_unlogged && was_copied.is_none()) || old.has_altered_column(table);
+    let rewrite = match matters && !old.has_lost_partition(table) {
+        true => rewrite::examine(capture, catalog, table, &old.new_files(table))?,
+        false => Rewrite { rows: Rows::Logged, is_truncated: false },
+    };
+    let drift = old.drift(table, rewrite.rows == Rows::Kept);
+    let drift = drift.max(partition_drift(capture, table, old, rewrite.is_truncated)?);
+    Ok(match (was_copied, rewrite.rows) {
+        _ if drift.is_some() || !can_be_unlogged => drift,
+        (Some(true), _) | (None, Rows::Copied) => {
+            suspect(capture, table, "it was rewritten, perhaps after being unlogged")
+        }
+        (None, Rows::Unknown(xid)) if !rewrite.is_truncated => {
+            let cause = "it has a new file with none of its former rows, so the connector cannot tell if it was unlogged meanwhile";
+            doubt(capture, &table.name, cause, Some((table.oid, xid)));
+            None
+        }
+        _ => None,
+    })
+}
+
+/// Returns the drift for changes that are only perhaps missing. That is no reason to stop a task that may not read the table again.
+fn suspect(capture: &mut Capture, table: &Table, cause: &str) -> Option<Drift> {
+    let is_archive = capture.config.skips(Operation::Delete) && table.key.is_empty();
+    if capture.config.snapshot_mode != SnapshotMode::NoData && !is_archive {
+        return Some(Drift::Rows(cause.into()));
+    }
+    doubt(capture, &table.name, cause, None);
+    None
+}
+
+fn doubt(capture: &mut Capture, name: &TableName, cause: &str, unless_truncated: Option<(Oid, u32)>) {
+    let cause = format!("changes of the table {name} may be missing: {cause}");
+    let repair = match capture.config.snapshot_mode {
+        SnapshotMode::NoData => "compare the copies with the table".to_owned(),
+        _ => format!("to have the table read again, {RESET}"),
+    };
+    let next_step = format!("if rows have changed in that time, {repair}; a restart of the task ends this problem");
+    if !capture.watch.doubts.contains_key(&cause) {
+        let unless = if unless_truncated.is_some() { " (unless it was only truncated)" } else { "" };
+        millrace::log(Level::Warn, &format!("{cause}{unless}; {next_step}"));
+    }
+    capture.watch.doubts.insert(cause.clone(), Doubt { omission: Omission { cause, next_step }, unless_truncated });
 }
 
 /// Fails if the table has lost the key of its records. A copy with the old key would merge rows, however often the table is read.
@@ -130,9 +200,17 @@ fn key_drift(table: &Table, offset: &TableOffset) -> Result<Option<Drift>, Error
     )))
 }
 
-fn partition_drift(capture: &mut Capture, table: &Table, old: &Definition) -> Result<Option<Drift>, Error> {
-    if old.may_have_lost_partition(table) {
-        let cause = "a partition was detached, dropped, truncated or rewritten";
+fn partition_drift(
+    capture: &mut Capture,
+    table: &Table,
+    old: &Definition,
+    is_truncated: bool,
+) -> Result<Option<Drift>, Error> {
+    if is_truncated || old.has_lost_partition(table) {
+        let cause = match is_truncated {
+            true => "a partition was truncated, or rewritten in a way that cannot be told from that",
+            false => "a partition was detached or dropped",
+        };
         if !capture.config.skips(Operation::Truncate) {
             return Ok(Some(Drift::Rows(cause.into())));
         }

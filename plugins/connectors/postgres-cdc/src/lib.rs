@@ -27,7 +27,10 @@ mod progress;
 mod publication;
 mod relation;
 mod replication;
+mod retrofit;
+mod rewrite;
 mod scan;
+mod server;
 mod session;
 mod setup;
 mod snapshot;
@@ -42,6 +45,7 @@ use event::EventWriter;
 use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, Task};
 use postgres_client::Connection;
 use progress::{Lsn, Progress, StreamOffset};
+use retrofit::Retrofit;
 use session::Session;
 use snapshot::{Export, Snapshot};
 use std::rc::Rc;
@@ -57,12 +61,15 @@ struct Capture {
     config: Config,
     progress: Progress,
     writer: EventWriter,
-    /// The position that the broker has stored, or at which the slot was found.
+    /// The position up to which the server may discard its log, by the offset that the broker has stored.
     stored: Lsn,
+    /// The position of the last events, while the horizon holds its confirmation back. A synchronous commit may wait for that.
+    unconfirmed: Option<Lsn>,
     /// The time of the last offset. `None` makes the next poll return one.
     last_save: Option<Instant>,
     session: Session,
     watch: Watch,
+    retrofit: Retrofit,
     /// Counts the changes of the tables' offsets after which the stream must decide anew what it leaves out.
     revision: u64,
 }
@@ -87,7 +94,12 @@ impl Capture {
     /// Adds the offsets to a poll. Without events, the position is saved only as a heartbeat.
     fn save(&mut self, polled: &mut Polled) {
         let interval = Duration::from_millis(self.config.heartbeat_interval_ms);
+        if !polled.is_empty() {
+            self.unconfirmed = Some(self.progress.stream.position.lsn);
+        }
+        let can_confirm = self.unconfirmed.take_if(|lsn| *lsn <= self.progress.stream.confirmable()).is_some();
         if !polled.is_empty()
+            || can_confirm
             || self.progress.is_urgent()
             || self.last_save.is_none_or(|time| time.elapsed() >= interval)
         {
@@ -98,8 +110,8 @@ impl Capture {
 }
 
 enum Phase {
-    /// Waits until the broker has stored the offsets of the tables that have left the publication.
-    Invalidating,
+    /// Waits until the broker has stored the offsets that a change of the publications needs.
+    Storing,
     Planning,
     Exporting(Export),
     CatchingUp(Stream, Box<Snapshot>),
@@ -112,13 +124,13 @@ impl Phase {
     fn poll(self, capture: &mut Capture, deadline: Instant, polled: &mut Polled) -> Result<Self, Error> {
         if capture.watch.is_due() {
             match self {
-                Self::Invalidating | Self::Planning => {}
+                Self::Storing | Self::Planning => {}
                 Self::Streaming(_) => watch::check(capture)?,
                 Self::Exporting(_) | Self::CatchingUp(..) | Self::Reading(_) => watch::look(capture)?,
             }
         }
         Ok(match self {
-            Self::Invalidating => Self::Invalidating,
+            Self::Storing => Self::Storing,
             Self::Planning => {
                 watch::check(capture)?;
                 match capture.needs_round() {
@@ -138,6 +150,10 @@ impl Phase {
                 true => Self::Planning,
                 false => Self::Reading(snapshot),
             },
+            Self::Streaming(_) if retrofit::advance(capture)? => {
+                capture.last_save = None;
+                Self::Storing
+            }
             Self::Streaming(mut stream) => match stream.poll(capture, deadline, polled)? {
                 true => Self::Planning,
                 false => Self::Streaming(stream),
@@ -162,15 +178,26 @@ impl Source for PostgresCdc {
     fn open(config: Config, _: &Task, saved: &Offsets) -> Result<Self, Error> {
         let mut session = Session::default();
         let offset = setup::prepare(&config, session.get(&config)?, StreamOffset::load(&config.topic_prefix, saved)?)?;
-        let stored = offset.position.lsn;
+        let stored = offset.confirmable();
         let catalog = Catalog::read_present(&config, session.get(&config)?, offset.has_inserts)?;
         let mut progress = Progress::load(&config.topic_prefix, offset, saved)?;
         progress.invalidate(|name, _| !config.includes(name));
-        let (writer, watch) = (EventWriter::default(), Watch::new(catalog));
-        let mut capture = Capture { config, progress, writer, stored, last_save: None, session, watch, revision: 0 };
+        let (writer, watch, retrofit) = (EventWriter::default(), Watch::new(catalog), Retrofit::default());
+        let mut capture = Capture {
+            config,
+            progress,
+            writer,
+            stored,
+            unconfirmed: None,
+            last_save: None,
+            session,
+            watch,
+            retrofit,
+            revision: 0,
+        };
         let catalog = Rc::clone(&capture.watch.catalog);
         if drift::invalidate_departed(&mut capture, &catalog)? {
-            return Ok(Self { capture, phase: Phase::Invalidating });
+            return Ok(Self { capture, phase: Phase::Storing });
         }
         watch::check(&mut capture)?;
         Ok(Self { capture, phase: Phase::Planning })
@@ -186,13 +213,13 @@ impl Source for PostgresCdc {
     }
 
     fn commit(&mut self) -> Result<(), Error> {
-        let Some(position) = self.capture.progress.returned() else { return Ok(()) };
-        self.capture.stored = position.lsn;
-        if matches!(self.phase, Phase::Invalidating) {
+        let Some(lsn) = self.capture.progress.returned().map(StreamOffset::confirmable) else { return Ok(()) };
+        self.capture.stored = lsn;
+        if matches!(self.phase, Phase::Storing) {
             self.phase = Phase::Planning;
         }
         if let Phase::Streaming(stream) | Phase::CatchingUp(stream, _) = &mut self.phase {
-            stream.replication.confirm(position.lsn)?;
+            stream.replication.confirm(lsn)?;
         }
         Ok(())
     }

@@ -134,7 +134,7 @@ impl Publication {
 #[derive(Debug)]
 pub struct Publications {
     pub main: Publication,
-    /// The publication without updates and deletions. It exists only if the connector has created it before its slot.
+    /// The publication without updates and deletions. It counts only if the offset of the stream has it.
     pub inserts: Option<Publication>,
     /// Whether the connector chooses their tables.
     pub are_managed: bool,

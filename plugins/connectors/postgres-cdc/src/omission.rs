@@ -5,8 +5,9 @@ use crate::config::{Config, SnapshotMode};
 use crate::description::Table;
 use crate::event::Operation;
 use crate::progress::Progress;
-use crate::table::Oid;
+use crate::table::{Oid, TableName};
 use millrace::connector::Error;
+use postgres_client::sql;
 use std::collections::BTreeMap;
 
 const EXCLUDE: &str = "add it to `table.exclude.list`";
@@ -29,6 +30,14 @@ pub fn refuse(catalog: &Catalog) -> Result<(), Error> {
                  REPLICA IDENTITY FULL (before PostgreSQL 18) or the publication the option publish_generated_columns, or {EXCLUDE}"
             )));
         }
+        if let Some(constraint) = &table.unvalidated {
+            return Err(Error::fatal(format!(
+                "the key of the table {name} can have nulls, so that rows would share it; fill them and run ALTER TABLE {} VALIDATE \
+                 CONSTRAINT {}, or {EXCLUDE}",
+                name.quoted(),
+                sql::identifier(constraint)
+            )));
+        }
         if let Some((_, partition)) =
             catalog.relations.tree(table.oid).find(|(_, it)| !it.is_logged && !it.is_partitioned)
         {
@@ -49,7 +58,7 @@ pub fn tables(
     progress: &Progress,
     refusals: &BTreeMap<Oid, Error>,
 ) -> Vec<Omission> {
-    let (publications, mut all) = (&catalog.publications, Vec::new());
+    let (publications, mut all) = (&catalog.publications, Vec::from_iter(absent_standby(catalog)));
     all.extend(catalog.published().filter_map(|table| without_identity(config, catalog, table)));
     for (oid, relation) in &catalog.relations.0 {
         // Unless the publication goes by the root, the partitions stand for their table.
@@ -81,14 +90,44 @@ pub fn tables(
 
 const IDENTITY: &str = "give it a primary key as its replica identity, or REPLICA IDENTITY FULL (also its partitions)";
 
+/// The most statements of a next step.
+const MOST_STATEMENTS: usize = 3;
+
+fn identity_step(table: &Table) -> String {
+    let statement = |name: &TableName| format!("ALTER TABLE {} REPLICA IDENTITY FULL", name.quoted());
+    let statements = table.flawed.iter().take(MOST_STATEMENTS).map(statement).collect::<Vec<_>>().join("; ");
+    match table.flawed.len() {
+        0 => "give it a primary key of published columns as its replica identity".to_owned(),
+        1..=MOST_STATEMENTS => format!("give it a primary key as its replica identity, or run {statements}"),
+        _ => format!(
+            "give it a primary key as its replica identity, or run {statements} and the same for its other partitions"
+        ),
+    }
+}
+
+fn absent_standby(catalog: &Catalog) -> Option<Omission> {
+    let slot = catalog.server.absent_standby.as_ref()?;
+    Some(Omission {
+        cause: format!(
+            "the server holds all changes back until the standby of the slot {slot} has them, which is not connected"
+        ),
+        next_step: "start that standby, or take its slot out of synchronized_standby_slots".into(),
+    })
+}
+
 fn without_identity(config: &Config, catalog: &Catalog, table: &Table) -> Option<Omission> {
     let (name, flaw, main) = (&table.name, table.identity_flaw.as_ref()?, &catalog.publications.main);
-    let (consequence, other_step) = match (table.edits, config.snapshot_mode) {
-        (None, _) if !main.needs_identity() => return None,
-        (None, _) => {
+    let (consequence, other_step) = match (table.is_partial, config.snapshot_mode) {
+        (false, _) if !main.needs_identity() => return None,
+        (false, _) => {
             (format!("its UPDATE and DELETE can fail while it is in the publication {}", main.name), "take it out")
         }
         _ if config.skips(Operation::Update) && config.skips(Operation::Delete) => return None,
+        _ if !catalog.server.is_counting => {
+            let blind =
+                "its updates and deletions are not noticed, because track_counts is off or the server is a standby";
+            (blind.into(), "connect to a primary that has track_counts = on")
+        }
         (_, SnapshotMode::NoData) => {
             ("only its inserts are published, and an update or a deletion stops the task".into(), EXCLUDE)
         }
@@ -96,7 +135,7 @@ fn without_identity(config: &Config, catalog: &Catalog, table: &Table) -> Option
     };
     Some(Omission {
         cause: format!("the table {name}: {flaw}, so {consequence}"),
-        next_step: format!("{IDENTITY}, or {other_step}"),
+        next_step: format!("{}, or {other_step}", identity_step(table)),
     })
 }
 

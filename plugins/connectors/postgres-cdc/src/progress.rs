@@ -49,6 +49,16 @@ pub struct LogPosition {
     pub changes: u64,
 }
 
+/// The moment of the last comparison with the catalog. A table that has another file than its offset has got it later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Horizon {
+    /// All transactions before this one had ended.
+    pub xid: u32,
+    /// The position of the stream, if there are partitions. The log after it is kept for [`crate::rewrite`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lsn: Option<Lsn>,
+}
+
 /// The offset of the source partition `{"server": PREFIX}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamOffset {
@@ -66,9 +76,16 @@ pub struct StreamOffset {
     /// In the mode `no_data`, the highest number of a table. It tells new tables from newly included ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_table: Option<Oid>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub horizon: Option<Horizon>,
 }
 
 impl StreamOffset {
+    /// Returns the position before which the log is not needed any more, once this offset is stored.
+    pub fn confirmable(&self) -> Lsn {
+        self.horizon.and_then(|horizon| horizon.lsn).map_or(self.position.lsn, |lsn| lsn.min(self.position.lsn))
+    }
+
     pub fn load(prefix: &str, saved: &Offsets) -> Result<Option<Self>, Error> {
         let partition = json!({"server": prefix});
         saved.get(&partition).map(|offset| parse(&partition, offset)).transpose()
@@ -135,8 +152,8 @@ impl TableOffset {
 pub struct Progress {
     prefix: String,
     pub stream: StreamOffset,
-    /// The last position that a poll has returned.
-    returned: Option<LogPosition>,
+    /// The last offset of the stream that a poll has returned.
+    returned: Option<StreamOffset>,
     tables: BTreeMap<TableName, TableOffset>,
     changed: BTreeSet<TableName>,
 }
@@ -198,8 +215,8 @@ impl Progress {
         }
     }
 
-    pub fn returned(&self) -> Option<LogPosition> {
-        self.returned
+    pub fn returned(&self) -> Option<&StreamOffset> {
+        self.returned.as_ref()
     }
 
     /// Returns true if the broker lacks more than the movement of the position.
@@ -213,7 +230,8 @@ impl Progress {
             let partition = json!({"server": self.prefix, "schema": name.schema, "table": name.table});
             polled.offset(&partition, &json!(self.tables.get(&name)));
         }
-        if self.returned.replace(self.stream.position) != Some(self.stream.position) {
+        if self.returned() != Some(&self.stream) {
+            self.returned = Some(self.stream.clone());
             polled.offset(&json!({"server": self.prefix}), &json!(self.stream));
         }
     }

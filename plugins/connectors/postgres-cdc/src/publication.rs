@@ -21,12 +21,7 @@ pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Resu
     let (name, mode) = (config.publication(), config.publication_autocreate_mode);
     let found = Publication::read(session, &name)?;
     let default = (config.publish_via_partition_root, session.server_version() >= 18_00_00);
-    let (via_root, has_generated) = found.as_ref().map_or(default, |found| (found.via_root, found.has_generated));
-    let generated = if has_generated { ", publish_generated_columns = stored" } else { "" };
-    let statement = |name: &str, operations: &str| {
-        let options = format!("publish = '{operations}', publish_via_partition_root = {via_root}{generated}");
-        format!("CREATE PUBLICATION {} WITH ({options})", sql::identifier(name))
-    };
+    let options = found.as_ref().map_or(default, |found| (found.via_root, found.has_generated));
     if found.is_none() {
         check_creation(config, session)?;
         if has_slot {
@@ -36,17 +31,14 @@ pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Resu
             );
         }
         session
-            .execute(&statement(&name, "insert, update, delete, truncate"))
+            .execute(&creation(&name, "insert, update, delete, truncate", options))
             .map_err(|error| refusal(config, error))?;
     }
-    let mut has_inserts = Publication::read(session, &inserts_name(config))?.is_some();
     let may_add = mode == PublicationMode::Filtered && !has_slot;
-    if !has_inserts && found.is_none_or(|found| may_add && !found.is_for_all_tables) {
-        match session.execute(&format!("SAVEPOINT s; {}", statement(&inserts_name(config), "insert, truncate"))) {
-            Err(error) if error.has_code(&["42501", "25006"]) => drop(session.execute("ROLLBACK TO s")?),
-            response => has_inserts = response.map(|_| true).map_err(|error| refusal(config, error))?,
-        }
-    }
+    let has_inserts = match found.is_none_or(|found| may_add && !found.is_for_all_tables) {
+        true => create_inserts(config, session, options)?,
+        false => Publication::read(session, &inserts_name(config))?.is_some(),
+    };
     let catalog = Catalog::read(config, session, has_inserts)?;
     let unpublished = catalog.tables.values().filter(|table| table.membership.is_none());
     for statements in unpublished.filter_map(|table| placement(table, &catalog)) {
@@ -55,6 +47,24 @@ pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Resu
     omission::refuse(&Catalog::read(config, session, has_inserts)?)?;
     session.execute("COMMIT")?;
     Ok(has_inserts)
+}
+
+/// Creates the publication for inserts unless it exists, in the session's transaction. Returns false if the role may not.
+pub fn create_inserts(config: &Config, session: &mut Connection, options: (bool, bool)) -> Result<bool, Error> {
+    let name = inserts_name(config);
+    if Publication::read(session, &name)?.is_some() {
+        return Ok(true);
+    }
+    match session.execute(&format!("SAVEPOINT s; {}", creation(&name, "insert, truncate", options))) {
+        Err(error) if error.has_code(&["42501", "25006"]) => Ok(session.execute("ROLLBACK TO s").map(|_| false)?),
+        response => response.map(|_| true).map_err(|error| refusal(config, error)),
+    }
+}
+
+fn creation(name: &str, operations: &str, (via_root, has_generated): (bool, bool)) -> String {
+    let generated = if has_generated { ", publish_generated_columns = stored" } else { "" };
+    let options = format!("publish = '{operations}', publish_via_partition_root = {via_root}{generated}");
+    format!("CREATE PUBLICATION {} WITH ({options})", sql::identifier(name))
 }
 
 fn check_creation(config: &Config, session: &mut Connection) -> Result<(), Error> {

@@ -58,6 +58,7 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
         position: LogPosition { lsn, changes: 0 },
         has_inserts,
         newest_table: None,
+        horizon: None,
     })
 }
 
@@ -159,6 +160,7 @@ mod tests {
             position,
             has_inserts: false,
             newest_table: None,
+            horizon: None,
         };
         assert_eq!(check_history(&saved, "1\t0/64\tno recovery target specified\n\n2\t0/70\tthe same\n"), Ok(()));
         assert!(["1\t0/63\tpromoted\n", "2\t0/70\tpromoted\n"].iter().all(|it| check_history(&saved, it).is_err()));

@@ -44,7 +44,7 @@ impl Export {
             |table: &Table| self.earlier.tables.get(&table.oid).filter(|it| it.membership == table.membership);
         // The statistics have no snapshot, and must not count an update that the rows lack.
         for table in catalog.tables.values_mut() {
-            table.edits = earlier(table).map_or(table.edits, |earlier| earlier.edits);
+            table.counts = earlier(table).map_or(table.counts, |earlier| earlier.counts);
         }
         drift::compare(capture, &catalog)?;
         let is_due = |table: &Table| table.membership.is_some() && earlier(table).is_some() && capture.is_unread(table);
@@ -83,7 +83,11 @@ impl Export {
         let mut readers = Vec::new();
         for _ in 0..capture.config.snapshot_max_threads {
             let mut reader = session::connect(&capture.config, Protocol::Sql)?;
-            reader.execute(&begin)?;
+            // The snapshot ends with the connection that has exported it, as in a restart of the server.
+            reader.execute(&begin).map_err(|error| match error.has_code(&["22023", "42704", "55000"]) {
+                true => Error::retriable(error).about("the exported snapshot"),
+                false => error.into(),
+            })?;
             readers.push(reader);
         }
         let tables = readers.first_mut().map_or(Ok(Vec::new()), |reader| self.plan(capture, reader))?;

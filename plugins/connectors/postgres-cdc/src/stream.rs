@@ -39,6 +39,17 @@ pub struct Stream {
     awaited: Option<Vec<u32>>,
 }
 
+/// Before version 18, the server cannot get past a change that was made while the publication was missing.
+fn explain(error: PostgresError) -> Error {
+    if !error.has_code(&["42704"]) {
+        return error.into();
+    }
+    setup::gap(format!(
+        "the publication was dropped and created again, or is younger than the slot. The server cannot get past the changes from the \
+         time without it, of which it says: {error}"
+    ))
+}
+
 impl Stream {
     pub fn start(capture: &mut Capture, end: Option<Lsn>) -> Result<Self, Error> {
         let (slot, from) = (capture.config.slot(), capture.progress.stream.position.lsn);
@@ -65,8 +76,7 @@ impl Stream {
                 break;
             }
             let received = self.replication.receive(if polled.is_empty() { deadline } else { now });
-            // Before version 18, the server cannot get past a change that was made while the publication was missing.
-            match received.map_err(|error| if error.has_code(&["42704"]) { setup::gap(error) } else { error.into() })? {
+            match received.map_err(explain)? {
                 Some(Received::Output(output)) => self.handle(output, capture, polled)?,
                 Some(Received::Keepalive { end, wants_reply }) => {
                     if self.transaction.is_none() {
@@ -155,6 +165,9 @@ impl Stream {
                 // Before the first change of a partition, the server describes the partitioned table and then the partition.
                 let partition = self.described.filter(|other| *other != oid && operation != Operation::Truncate);
                 relation.decide(oid, partition, self.end.is_none().then_some(xid), capture)?;
+            }
+            if operation == Operation::Truncate {
+                capture.watch.doubts.retain(|_, doubt| doubt.unless_truncated != Some((oid, xid)));
             }
             let Some(table) = relation.streamed().filter(|_| !capture.config.skips(operation)) else { continue };
             let old = match output {

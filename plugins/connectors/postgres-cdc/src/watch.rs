@@ -2,7 +2,10 @@
 
 use crate::catalog::{self, Catalog, FIRST_USER_OID};
 use crate::change::wait_until_visible;
+use crate::config::Config;
 use crate::omission::{self, Omission};
+use crate::progress::{Horizon, Progress};
+use crate::server::Server;
 use crate::table::Oid;
 use crate::{Capture, drift, publication};
 use millrace::Level;
@@ -22,6 +25,7 @@ const VISIBILITY_PATIENCE: Duration = Duration::from_secs(1);
 /// The transactions that had ended at some moment, from the text of `pg_current_snapshot`.
 #[derive(Debug, Default)]
 pub struct Ended {
+    oldest: Option<u32>,
     before: Option<u32>,
     pub running: Vec<u32>,
 }
@@ -29,13 +33,24 @@ pub struct Ended {
 impl Ended {
     fn parse(snapshot: &str) -> Self {
         // The stream has only the low 32 bits of an id.
-        let mut ids = snapshot.split([':', ',']).skip(1).filter_map(|id| id.parse::<u64>().ok()).map(|id| id as u32);
-        Self { before: ids.next(), running: ids.collect() }
+        let mut ids = snapshot.split([':', ',']).filter_map(|id| id.parse::<u64>().ok()).map(|id| id as u32);
+        Self { oldest: ids.next(), before: ids.next(), running: ids.collect() }
+    }
+
+    pub fn contains_all_up_to(&self, xid: u32) -> bool {
+        self.oldest.is_some_and(|oldest| xid.wrapping_sub(oldest).cast_signed() < 0)
     }
 
     pub fn contains(&self, xid: u32) -> bool {
         self.before.is_some_and(|before| xid.wrapping_sub(before).cast_signed() < 0) && !self.running.contains(&xid)
     }
+}
+
+/// A table whose topic may lack changes, although that is not known.
+pub struct Doubt {
+    pub omission: Omission,
+    /// The table and the transaction whose truncation would explain its new file.
+    pub unless_truncated: Option<(Oid, u32)>,
 }
 
 pub struct Watch {
@@ -52,6 +67,8 @@ pub struct Watch {
     /// The time before which updates of tables without a replica identity cause no further round.
     pub calm_until: Instant,
     omissions: Vec<Omission>,
+    /// The doubts since the start of the task, by their causes.
+    pub doubts: BTreeMap<String, Doubt>,
     /// The warnings that still apply and are in the log already.
     logged: BTreeSet<String>,
 }
@@ -67,6 +84,7 @@ impl Watch {
             is_start: true,
             calm_until: Instant::now(),
             omissions: Vec::new(),
+            doubts: BTreeMap::new(),
             logged: BTreeSet::new(),
         }
     }
@@ -75,18 +93,25 @@ impl Watch {
         Instant::now() >= self.due
     }
 
+    /// Makes the next look read the catalog.
+    pub fn forget(&mut self) {
+        self.fingerprint = None;
+    }
+
     /// Notes that a round has stored the definitions of its own moment.
     pub fn end_round(&mut self, duration: Duration) {
         (self.is_compared, self.calm_until) = (false, Instant::now() + duration * PAUSE_FACTOR);
     }
 
-    /// Keeps the omissions in the broker's list of problems.
+    /// Keeps the doubts and the omissions in the broker's list of problems.
     pub fn report(&self, polled: &mut Polled) {
-        match self.omissions.as_slice() {
-            [] => {}
-            [only] => polled.report_waiting(&only.cause, &only.next_step),
-            [first, others @ ..] => {
-                let cause = format!("{}; the connector's log names {} more", first.cause, others.len());
+        let Some(first) = self.doubts.values().map(|doubt| &doubt.omission).chain(&self.omissions).next() else {
+            return;
+        };
+        match self.doubts.len() + self.omissions.len() - 1 {
+            0 => polled.report_waiting(&first.cause, &first.next_step),
+            others => {
+                let cause = format!("{}; the connector's log names {others} more", first.cause);
                 polled.report_waiting(&cause, &first.next_step);
             }
         }
@@ -113,7 +138,7 @@ pub fn report_wait(capture: &Capture, polled: &mut Polled) {
 }
 
 /// Returns a text that changes with everything that [`Catalog`] has, and the transactions that it reflects.
-fn fingerprint(session: &mut Connection, catalog: &Catalog) -> Result<(String, Ended), Error> {
+fn fingerprint(config: &Config, session: &mut Connection, catalog: &Catalog) -> Result<(String, Ended), Error> {
     let lasting = format!("SELECT oid FROM pg_class WHERE oid >= {FIRST_USER_OID} AND relpersistence <> 't'");
     let of_users = |(table, column)| format!("{table} WHERE {column} >= {FIRST_USER_OID} AND {column} IN ({lasting})");
     let mut tables =
@@ -123,9 +148,10 @@ fn fingerprint(session: &mut Connection, catalog: &Catalog) -> Result<(String, E
     let sums: String =
         tables.iter().map(|it| format!("(SELECT (count(*), sum(xmin::text::int8)) FROM {it}), ")).collect();
     let edits = "SELECT sum(pg_stat_get_tuples_updated(o) + pg_stat_get_tuples_deleted(o)) FROM unnest($1::oid[]) o";
-    let partial = catalog.published().filter(|table| table.edits.is_some());
+    let partial = catalog.published().filter(|table| table.is_partial);
     let partial = catalog::array(partial.flat_map(|table| table.partitions.keys().copied().chain([table.oid])));
-    let row = session.query(&format!("SELECT ({sums}({edits})), pg_current_snapshot()"), &[&partial])?.first();
+    let query = format!("SELECT ({sums}({edits}), {}), pg_current_snapshot()", Server::columns(config));
+    let row = session.query(&query, &[&partial])?.first();
     Ok((row.get(0)?, Ended::parse(row.text(1).unwrap_or_default())))
 }
 
@@ -133,7 +159,7 @@ fn fingerprint(session: &mut Connection, catalog: &Catalog) -> Result<(String, E
 pub fn look(capture: &mut Capture) -> Result<(), Error> {
     let (began, Capture { config, watch, session, progress, .. }) = (Instant::now(), capture);
     let (session, has_inserts) = (session.get(config)?, progress.stream.has_inserts);
-    let (fingerprint, ended) = fingerprint(session, &watch.catalog)?;
+    let (fingerprint, ended) = fingerprint(config, session, &watch.catalog)?;
     if watch.fingerprint.as_ref() != Some(&fingerprint) {
         let mut catalog = Catalog::read_present(config, session, has_inserts)?;
         let (alterations, mut refusals) = (publication::alterations(config, &catalog, watch.is_start), BTreeMap::new());
@@ -147,7 +173,8 @@ pub fn look(capture: &mut Capture) -> Result<(), Error> {
             }
         }
         if !alterations.is_empty() {
-            catalog = Catalog::read_present(config, session, has_inserts)?;
+            let before = std::mem::replace(&mut catalog, Catalog::read_present(config, session, has_inserts)?);
+            follow_moves(progress, &before, &catalog);
         }
         watch.fingerprint = Some(fingerprint).filter(|_| refusals.values().all(|error| !error.retriable));
         let omissions = omission::tables(config, &catalog, progress, &refusals);
@@ -158,6 +185,16 @@ pub fn look(capture: &mut Capture) -> Result<(), Error> {
     Ok(())
 }
 
+/// Spares a round for the tables that have gone to the publication for inserts. Their topics have no gap.
+fn follow_moves(progress: &mut Progress, before: &Catalog, after: &Catalog) {
+    for (old, new) in before.published().filter_map(|old| Some((old, after.tables.get(&old.oid)?))) {
+        if let Some(mut offset) = progress.table(&old.name).filter(|offset| offset.oid == old.oid).cloned() {
+            offset.definition.iter_mut().for_each(|definition| definition.follow_move(old, new));
+            progress.set_table(&old.name, offset);
+        }
+    }
+}
+
 /// Looks at the catalog, and compares the offsets with it. No round may be under way.
 pub fn check(capture: &mut Capture) -> Result<(), Error> {
     look(capture)?;
@@ -165,6 +202,9 @@ pub fn check(capture: &mut Capture) -> Result<(), Error> {
         let catalog = Rc::clone(&capture.watch.catalog);
         (capture.watch.is_compared, capture.watch.is_start) = (drift::compare(capture, &catalog)?, false);
     }
+    let Capture { watch, progress: Progress { stream, .. }, .. } = capture;
+    let lsn = watch.catalog.published().any(|table| table.is_partitioned).then_some(stream.position.lsn);
+    stream.horizon = watch.ended.oldest.map(|xid| Horizon { xid, lsn });
     Ok(())
 }
 
