@@ -1,5 +1,6 @@
-//! A mask whose field is in none of the records is in the list of problems.
+//! A mask whose field is in none of the records is in the list of problems, and one whose field is also in the key is reported.
 
+use crate::runtime::with;
 use crate::support::{command, committed, deploy, rest};
 use millrace_tests::broker::Broker;
 use millrace_tests::patience::until;
@@ -63,4 +64,49 @@ fn a_field_that_no_record_has_is_a_problem_until_one_has_it() {
     send(json!({"id": 2, "email": null}), 2);
     send(json!({"id": 3}), 3);
     assert_eq!(problems(), [] as [Value; 0]);
+}
+
+#[test]
+fn a_hidden_field_that_is_also_in_the_key_is_reported_unless_that_is_hashed_or_allowed() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let (http, root, rows) = (broker.http(), dir.path().to_str().unwrap(), dir.path().join("rows"));
+    fs::write(&rows, "{\"email\":\"ada@example.com\",\"n\":1}\n").unwrap();
+    let run = |name: &str, steps: &str, class: &str, settings: Value| {
+        let mut config = json!({
+            "connector.class": "file-source", "file": rows, "topic": name, "grants.read": root, "transforms": steps,
+            "transforms.key.type": "org.apache.kafka.connect.transforms.ValueToKey", "transforms.key.fields": "email",
+            "transforms.m.type": class,
+        });
+        if steps.contains("first") {
+            config["transforms.first.type"] = json!("hash-fields");
+            config["transforms.first.config"] = json!(r#"{"key-fields": ["email"], "algorithm": "sha256"}"#);
+        }
+        settings
+            .as_object()
+            .unwrap()
+            .iter()
+            .for_each(|(key, value)| config[format!("transforms.m.{key}")] = value.clone());
+        deploy(http, name, config);
+        let mut stored = until(|| committed(&broker.bootstrap(), name), |stored| stored.len() == 1);
+        String::from_utf8(stored.remove(0).record.key.unwrap()).unwrap()
+    };
+    let warned = || -> Vec<String> {
+        let is_warning = |line: &&str| line.contains("the field email is hidden in the value, but the key");
+        broker.log().lines().filter(is_warning).map(str::to_owned).collect()
+    };
+    let (fields, keys) = (r#"["email"]"#, json!([{"id": "1", "key": format!("{}=", "A".repeat(43))}]).to_string());
+    let plugins = [
+        ("mask-fields", json!({"fields": fields})),
+        ("hash-fields", json!({"fields": fields, "algorithm": "sha256"})),
+        ("encrypt-fields", json!({"fields": fields, "keys": keys})),
+        ("org.apache.kafka.connect.transforms.MaskField$Value", json!({"fields": "email"})),
+    ];
+    for (at, (class, settings)) in plugins.into_iter().enumerate() {
+        assert!(run(&format!("clear-{at}"), "key,m", class, settings.clone()).contains("ada@"));
+        let warning = until(warned, |lines| lines.len() > at).remove(at);
+        assert!(warning.contains(&format!("clear-{at}")) && warning.contains("`key-fields`"), "{warning}");
+        assert!(!run(&format!("hashed-{at}"), "key,first,m", class, settings.clone()).contains("ada@"));
+        run(&format!("allowed-{at}"), "key,m", class, with(settings, json!({"allow-in-key": "true"})));
+    }
+    assert_eq!(warned().len(), 4);
 }

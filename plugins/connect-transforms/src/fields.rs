@@ -5,6 +5,7 @@ use crate::cast::java_notation;
 use crate::data::{DECIMAL, Data, Object, TIMESTAMP, quoted, schema};
 use crate::keys::Keys;
 use json_scan::hiding::Sightings;
+use json_scan::in_key::KeyWatch;
 use millrace::Record;
 use toolkit::{Kind, Path};
 
@@ -15,22 +16,30 @@ pub struct Mask {
     fields: Vec<String>,
     replacement: Option<String>,
     sightings: Sightings,
+    key_watch: KeyWatch,
 }
 
 impl Mask {
     pub fn read(keys: &mut Keys) -> Result<Self, String> {
         let fields = keys.required_list("fields")?;
         let paths = Vec::from_iter(fields.iter().map(|name| Path { text: name.clone(), names: vec![name.clone()] }));
-        Ok(Self { fields, replacement: keys.text("replacement")?, sightings: Sightings::new(&paths) })
+        let key_watch =
+            if keys.flag("allow-in-key")? == Some(true) { KeyWatch::default() } else { KeyWatch::new(&paths) };
+        Ok(Self { fields, replacement: keys.text("replacement")?, sightings: Sightings::new(&paths), key_watch })
     }
 
-    pub fn apply(&self, data: &Data, format: Format) -> Result<Data, String> {
+    /// Masks a key, or the value of a record with the key `kept_key`.
+    pub fn apply(&self, data: &Data, kept_key: Option<&[u8]>, format: Format) -> Result<Data, String> {
         let names = Vec::from_iter(self.fields.iter().map(String::as_str));
         let masked = data.convert_fields(&names, format, &|name, field| {
-            names.iter().enumerate().filter(|(_, it)| **it == name).for_each(|(at, _)| self.sightings.note(at));
+            for (at, _) in names.iter().enumerate().filter(|(_, it)| **it == name) {
+                self.sightings.note(at);
+                self.key_watch.compare(at, field.json(), kept_key.filter(|_| !field.is_null()));
+            }
             self.masked(field).map(|json| field.with(json))
         })?;
         self.sightings.report(|line| millrace::log(millrace::Level::Trace, line));
+        self.key_watch.report(|line| millrace::log(millrace::Level::Warn, line));
         Ok(masked)
     }
 

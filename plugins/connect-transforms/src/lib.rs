@@ -102,13 +102,20 @@ impl Edit {
         }
     }
 
-    fn apply(&self, part: Option<&[u8]>, record: &Record, format: Format) -> Result<Option<Vec<u8>>, String> {
+    /// Changes a key, or the value of a record with the key `kept_key`.
+    fn apply(
+        &self,
+        part: Option<&[u8]>,
+        kept_key: Option<&[u8]>,
+        record: &Record,
+        format: Format,
+    ) -> Result<Option<Vec<u8>>, String> {
         let Some(data) = Data::read(part)? else { return Ok(None) };
         let changed = match self {
             Self::Cast(cast) => cast.apply(&data, format),
             Self::Extract(extract) => extract.apply(&data, format),
             Self::Insert(insert) => insert.apply(&data, record),
-            Self::Mask(mask) => mask.apply(&data, format),
+            Self::Mask(mask) => mask.apply(&data, kept_key, format),
             Self::Replace(replace) => replace.apply(&data),
             Self::Time(converter) => converter.apply(&data, format),
         };
@@ -120,9 +127,9 @@ impl Edit {
 fn transform(record: &Record, config: &Config) -> Change {
     let (new, format) = (NewRecord::new(), config.format);
     let change = match &config.transform {
-        Transform::Key(edit) => edit.apply(record.key(), record, format).map(|key| Change::Record(new.key(key))),
+        Transform::Key(edit) => edit.apply(record.key(), None, record, format).map(|key| Change::Record(new.key(key))),
         Transform::Value(edit) => {
-            edit.apply(record.value(), record, format).map(|value| Change::Record(new.value(value)))
+            edit.apply(record.value(), record.key(), record, format).map(|value| Change::Record(new.value(value)))
         }
         Transform::ValueToKey(transform) => transform.apply(record, format).map(|key| Change::Record(new.key(key))),
         Transform::Unwrap(unwrap) => unwrap.apply(record, format),

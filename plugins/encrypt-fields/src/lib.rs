@@ -25,7 +25,7 @@ impl TryFrom<Table> for Config {
     type Error = String;
 
     fn try_from(mut table: Table) -> Result<Self, String> {
-        table.allow(&["fields", "keys", "mode", "missing", "invalid", "tombstones"])?;
+        table.allow(&["fields", "keys", "mode", "allow-in-key", "missing", "invalid", "tombstones"])?;
         let mut keys: Vec<(String, _)> = Vec::new();
         for entry in table.require("keys")?.list()? {
             let mut entry = entry.table()?;
@@ -45,7 +45,7 @@ impl TryFrom<Table> for Config {
         let decrypts =
             table.take("mode").map_or(Ok(false), |mode| mode.one_of(&[("encrypt", false), ("decrypt", true)]))?;
         let fields = table.require("fields")?.paths()?.in_both_rows();
-        let fields = if decrypts { fields } else { fields.watched() };
+        let fields = if decrypts { fields } else { fields.watched(&mut table)? };
         Ok(Self { fields, keys, decrypts, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
@@ -59,6 +59,7 @@ fn process(record: &Record, config: &Config) -> Change {
                 out.extend_from_slice(value.text);
                 return Ok(());
             }
+            config.fields.compare_with_key(at, value, record.key());
             let path = config.fields.list[at].names.join(".");
             if config.decrypts { config.decrypt(&path, value, out) } else { config.encrypt(&path, value, out) }
         });

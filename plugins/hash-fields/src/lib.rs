@@ -3,7 +3,7 @@
 use hmac::{Hmac, Mac};
 use millrace::{Change, NewRecord, Record};
 use sha2::{Digest, Sha256};
-use toolkit::{Fallbacks, Paths, Table, push_string};
+use toolkit::{Fallbacks, Kind, Paths, Scanner, Table, ValueError, push_string};
 
 /// The headers in which a change event has the other key of a row whose key has changed.
 const KEY_HEADERS: [&str; 2] = ["__debezium.oldkey", "__debezium.newkey"];
@@ -12,23 +12,48 @@ const KEY_HEADERS: [&str; 2] = ["__debezium.oldkey", "__debezium.newkey"];
 #[serde(try_from = "Table")]
 struct Config {
     fields: Option<Paths>,
-    record_key: bool,
+    key: Key,
     /// `None` for SHA-256 without a secret.
     mac: Option<Hmac<Sha256>>,
     fallbacks: Fallbacks,
+}
+
+/// What is hashed of the key of a record.
+enum Key {
+    Kept,
+    Whole,
+    Fields(Box<Paths>),
 }
 
 impl TryFrom<Table> for Config {
     type Error = String;
 
     fn try_from(mut table: Table) -> Result<Self, String> {
-        table.allow(&["fields", "record-key", "algorithm", "secret", "missing", "invalid", "tombstones"])?;
+        table.allow(&[
+            "fields",
+            "record-key",
+            "key-fields",
+            "allow-in-key",
+            "algorithm",
+            "secret",
+            "missing",
+            "invalid",
+            "tombstones",
+        ])?;
         let fields = table.take("fields").map(|fields| fields.paths()).transpose()?;
-        let fields = fields.map(|fields| fields.in_both_rows().watched());
+        let fields = fields.map(|fields| fields.in_both_rows().watched(&mut table)).transpose()?;
         let record_key = table.take("record-key").map_or(Ok(false), |flag| flag.flag())?;
-        if fields.is_none() && !record_key {
-            return Err("give `fields`, or `record-key = true`".to_owned());
-        }
+        let key = match (record_key, table.take("key-fields")) {
+            (false, None) if fields.is_none() => {
+                return Err("give `fields`, `key-fields`, or `record-key = true`".to_owned());
+            }
+            (false, None) => Key::Kept,
+            (false, Some(paths)) => Key::Fields(paths.paths()?.into()),
+            (true, None) => Key::Whole,
+            (true, Some(paths)) => {
+                return Err(paths.error("`record-key = true` hashes the whole key; remove one of them"));
+            }
+        };
         let algorithms = [("hmac-sha256", true), ("sha256", false)];
         let needs_secret = table.take("algorithm").map_or(Ok(true), |name| name.one_of(&algorithms))?;
         let mac = match (needs_secret, table.take("secret")) {
@@ -39,39 +64,74 @@ impl TryFrom<Table> for Config {
             (false, Some(secret)) => return Err(secret.error("sha256 has no secret")),
             (false, None) => None,
         };
-        Ok(Self { fields, record_key, mac, fallbacks: Fallbacks::take(&mut table)? })
+        Ok(Self { fields, key, mac, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
 #[millrace::transform]
 fn hash(record: &Record, config: &Config) -> Change {
+    // A tombstone needs the new key, too, or it would delete nothing.
+    let new_key = match record.key().map_or(Ok(None), |key| config.hash_key(key)) {
+        Ok(key) => key,
+        Err(reason) => return Change::Reject(reason),
+    };
+    let visible_key = new_key.as_deref().or(record.key()).filter(|_| !matches!(config.key, Key::Whole));
     let change = match &config.fields {
         Some(fields) => config.fallbacks.with_fields(record, fields, &|scanner| {
-            let hashed = fields.replace(scanner, &|_, value, out| {
-                push_string(out, &config.hash(value.content().as_bytes()));
-                Ok(())
-            });
-            hashed.map(Change::Value)
+            config.hash_fields(fields, scanner, visible_key).map(Change::Value)
         }),
         None => config.fallbacks.with_value(record, &|_| Ok(Change::Keep)),
     };
-    let Some(key) = record.key().filter(|_| config.record_key) else { return change };
-    // A tombstone needs the new key, too, or it would delete nothing.
-    let mut new = NewRecord::new().key(Some(config.hash(key).into_bytes()));
-    if record.headers().any(|header| KEY_HEADERS.contains(&header.name)) {
-        new = record.headers().fold(new.without_headers(), |new, header| {
-            let hash = header.value.filter(|_| KEY_HEADERS.contains(&header.name)).map(|key| config.hash(key));
-            new.header(header.name, hash.as_deref().map(str::as_bytes).or(header.value))
-        });
-    }
-    match change {
-        Change::Keep => Change::Record(new),
-        Change::Value(value) => Change::Record(new.value(Some(value))),
-        change => change,
+    let Some(new_key) = new_key else { return change };
+    match (config.with_key_headers(record, NewRecord::new().key(Some(new_key))), change) {
+        (Ok(new), Change::Keep) => Change::Record(new),
+        (Ok(new), Change::Value(value)) => Change::Record(new.value(Some(value))),
+        (Ok(_), change) => change,
+        (Err(reason), _) => Change::Reject(reason),
     }
 }
 
 impl Config {
+    /// Reads a value and returns it with these fields hashed. `key` must not have them.
+    fn hash_fields(&self, fields: &Paths, scanner: &mut Scanner, key: Option<&[u8]>) -> Result<Vec<u8>, ValueError> {
+        fields.replace(scanner, &|at, value, out| {
+            fields.compare_with_key(at, value, key);
+            push_string(out, &self.hash(value.content().as_bytes()));
+            Ok(())
+        })
+    }
+
+    /// Returns the new key, unless keys are kept.
+    fn hash_key(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let fields = match &self.key {
+            Key::Kept => return Ok(None),
+            Key::Whole => return Ok(Some(self.hash(key).into_bytes())),
+            Key::Fields(fields) => fields,
+        };
+        let hashed = Scanner::new(key).and_then(|mut scanner| {
+            let is_object = scanner.kind()? == Kind::Object;
+            let hashed = self.hash_fields(fields, &mut scanner, None)?;
+            scanner.end().map(|()| is_object.then_some(hashed))
+        });
+        match hashed {
+            Ok(Some(key)) => Ok(Some(key)),
+            Err(ValueError::Rejected(reason)) => Err(format!("the key: {reason}")),
+            _ => Err("the key is not a JSON object, which key-fields needs; use record-key = true".to_owned()),
+        }
+    }
+
+    /// Hashes the keys in the headers of a change event like that of the record.
+    fn with_key_headers(&self, record: &Record, new: NewRecord) -> Result<NewRecord, String> {
+        if !record.headers().any(|header| KEY_HEADERS.contains(&header.name)) {
+            return Ok(new);
+        }
+        record.headers().try_fold(new.without_headers(), |new, header| {
+            let key = header.value.filter(|_| KEY_HEADERS.contains(&header.name));
+            let hashed = key.map_or(Ok(None), |key| self.hash_key(key))?;
+            Ok(new.header(header.name, hashed.as_deref().or(header.value)))
+        })
+    }
+
     fn hash(&self, bytes: &[u8]) -> String {
         let hash = match &self.mac {
             Some(mac) => mac.clone().chain_update(bytes).finalize().into_bytes(),
@@ -106,6 +166,26 @@ mod tests {
         let expected = NewRecord::new().key(Some(new)).without_headers().header("a", Some(b"b".as_slice()));
         let expected = expected.header(KEY_HEADERS[0], Some(old.as_slice()));
         assert_eq!(hash(&TestBatch::from([record]).record(0), &config), Change::Record(expected));
+    }
+
+    #[test]
+    fn a_field_of_a_key_gets_the_hash_that_it_has_in_the_value() {
+        let config = r#"{"fields":["after.a"],"key-fields":["a"],"algorithm":"sha256"}"#;
+        let config = millrace::serde_json::from_str(config).unwrap();
+        let run = |record: TestRecord| hash(&TestBatch::from([record]).record(0), &config);
+        let row = |a: &str| format!(r#"{{"a":"{a}","b":1}}"#);
+        let hashed = |a: &str| row(&format!("{:x}", Sha256::digest(a)));
+        let with_key = |key: String| NewRecord::new().key(Some(key.into_bytes()));
+
+        let event = TestRecord::new().key(row("new")).value(format!(r#"{{"after":{}}}"#, row("new")));
+        let expected = with_key(hashed("new")).value(Some(format!(r#"{{"after":{}}}"#, hashed("new")).into_bytes()));
+        let expected = expected.without_headers().header(KEY_HEADERS[0], Some(hashed("old").as_bytes()));
+        assert_eq!(run(event.header(KEY_HEADERS[0], Some(&row("old")))), Change::Record(expected));
+        assert_eq!(run(TestRecord::new().key(row("old"))), Change::Record(with_key(hashed("old"))));
+        assert_eq!(run(TestRecord::new().key("{}")), Change::Record(with_key("{}".to_owned())));
+        for key in [r#""a""#, r#"{"a":1} x"#, r#"{"a":1,"a":2}"#] {
+            assert!(matches!(run(TestRecord::new().key(key)), Change::Reject(_)), "{key}");
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@
 
 pub mod action;
 pub mod hiding;
+pub mod in_key;
 mod names;
 pub mod number;
 pub mod path;

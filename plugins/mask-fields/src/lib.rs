@@ -16,7 +16,9 @@ fn mask(batch: &Batch, changes: &mut Changes, masker: &Masker) {
     for record in batch.records() {
         match record.value() {
             Some(value) => changes.try_value_with(|out| {
-                let masked = masker.mask(value, out).map_err(|error| change(masker.invalid.on_error(error)));
+                let masked = masker
+                    .mask_record(record.key(), value, out)
+                    .map_err(|error| change(masker.invalid.on_error(error)));
                 let answer = masked.and_then(|masked| {
                     masker.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing.apply(reason))))
                 });
@@ -28,6 +30,7 @@ fn mask(batch: &Batch, changes: &mut Changes, masker: &Masker) {
             None => changes.push(change(masker.tombstones.apply(TOMBSTONE))),
         }
     }
+    masker.key_watch.report(|line| millrace::log(Level::Warn, line));
 }
 
 fn change(is_kept: Result<bool, String>) -> Change {

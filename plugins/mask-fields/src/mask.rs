@@ -3,6 +3,7 @@
 use crate::config::{Config, Mask};
 use crate::scan::action::Action;
 use crate::scan::hiding::{self, Sightings};
+use crate::scan::in_key::KeyWatch;
 use crate::scan::path::{Fields, Path};
 use crate::scan::{Json, Kind, Scanner, ValueError};
 use hmac::{Hmac, Mac};
@@ -25,6 +26,8 @@ pub struct Masker {
     of_events: Option<Masks>,
     /// The fields that records have had.
     pub sightings: Sightings,
+    /// The fields that the keys of records have had.
+    pub key_watch: KeyWatch,
     /// The answer for a value that is not JSON.
     pub invalid: Action,
     /// The answer for a record without a value.
@@ -77,6 +80,7 @@ impl TryFrom<Config> for Masker {
             fields: tree(&[]),
             of_events: (!implied.is_empty()).then(|| tree(&implied)),
             sightings: Sightings::new(&seen),
+            key_watch: if config.allow_in_key { KeyWatch::default() } else { KeyWatch::new(&seen) },
             invalid: config.invalid,
             tombstones: config.tombstones,
             missing: config.missing,
@@ -114,9 +118,15 @@ impl Masker {
     ///
     /// # Errors
     /// Fails if the text is not JSON, or has a repeated name.
+    #[allow(dead_code, reason = "the tests and the benchmark have no keys")]
     pub fn mask(&self, text: &[u8], out: &mut Vec<u8>) -> Result<bool, ValueError> {
+        self.mask_record(None, text, out)
+    }
+
+    /// Like [`Self::mask`], but also compares the masked values with the key of their record.
+    pub fn mask_record(&self, key: Option<&[u8]>, text: &[u8], out: &mut Vec<u8>) -> Result<bool, ValueError> {
         let begin = out.len();
-        let mut walk = Walk { scanner: Scanner::new(text)?, copied: 0, out, sightings: &self.sightings };
+        let mut walk = Walk { scanner: Scanner::new(text)?, copied: 0, out, masker: self, key };
         walk.value(self.of_events.as_ref().filter(|_| hiding::is_change_event(text)).unwrap_or(&self.fields))?;
         walk.scanner.end()?;
         let masked = walk.out.len() > begin;
@@ -137,7 +147,8 @@ struct Walk<'a> {
     /// The length of the prefix of the text that is in `out`, masked where necessary.
     copied: usize,
     out: &'a mut Vec<u8>,
-    sightings: &'a Sightings,
+    masker: &'a Masker,
+    key: Option<&'a [u8]>,
 }
 
 impl Walk<'_> {
@@ -161,12 +172,14 @@ impl Walk<'_> {
             }
             (_, None) => self.scanner.skip()?,
             (kind, Some((at, mask))) => {
-                self.sightings.note(*at);
+                self.masker.sightings.note(*at);
                 if kind == Kind::Null || self.scanner.is_at_unavailable() {
                     return self.scanner.skip();
                 }
                 self.out.extend_from_slice(&self.scanner.text()[self.copied..self.scanner.offset()]);
-                mask.write(self.scanner.value()?, self.out);
+                let value = self.scanner.value()?;
+                self.masker.key_watch.compare(*at, value, self.key);
+                mask.write(value, self.out);
                 self.copied = self.scanner.offset();
             }
         }

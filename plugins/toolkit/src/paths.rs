@@ -1,7 +1,8 @@
 //! Finds and replaces the values at the paths of a config.
 
-use crate::{Json, Kind, Path, Scanner, ValueError, check_growth};
+use crate::{Json, Kind, Path, Scanner, Table, ValueError, check_growth};
 use json_scan::hiding::{self, Sightings};
+use json_scan::in_key::KeyWatch;
 use json_scan::path::Fields;
 use millrace::Level;
 
@@ -23,6 +24,7 @@ pub struct Paths {
     /// The tree for change events, if there are implied paths.
     of_events: Option<Node>,
     sightings: Option<Sightings>,
+    key_watch: KeyWatch,
 }
 
 impl Paths {
@@ -34,7 +36,7 @@ impl Paths {
                 return Err(format!("{} is named twice", path.text));
             }
         }
-        Ok(Self { named: list.len(), list, root, of_events: None, sightings: None })
+        Ok(Self { named: list.len(), list, root, of_events: None, sightings: None, key_watch: KeyWatch::default() })
     }
 
     /// Also fails if a path leads into the field of another one.
@@ -55,9 +57,19 @@ impl Paths {
         Self { of_events: all.map(|all| all.root), ..self }
     }
 
-    /// Makes the broker list a problem while [`Self::replace`] has found the field of a path in no record.
-    pub fn watched(self) -> Self {
-        Self { sightings: Some(Sightings::new(&self.list[..self.named])), ..self }
+    /// Makes the broker list a problem while [`Self::replace`] has found the field of a path in no record. Makes [`Self::compare_with_key`]
+    /// work, unless the config has `allow-in-key = true`.
+    pub fn watched(self, config: &mut Table) -> Result<Self, String> {
+        let named = &self.list[..self.named];
+        let is_allowed = config.take("allow-in-key").map_or(Ok(false), |flag| flag.flag())?;
+        let key_watch = if is_allowed { KeyWatch::default() } else { KeyWatch::new(named) };
+        Ok(Self { sightings: Some(Sightings::new(named)), key_watch, ..self })
+    }
+
+    /// Warns if the key of a record has the value at the path with this position.
+    #[inline]
+    pub fn compare_with_key(&self, at: usize, value: Json, key: Option<&[u8]>) {
+        self.key_watch.compare(at, value, key);
     }
 
     /// Returns true if the path at this position is not in the config.
@@ -72,6 +84,7 @@ impl Paths {
 
     pub(crate) fn report_sightings(&self) {
         self.sightings.iter().for_each(|it| it.report(|line| millrace::log(Level::Trace, line)));
+        self.key_watch.report(|line| millrace::log(Level::Warn, line));
     }
 
     /// Reads a value and returns it with other values at these paths. Paths pass through arrays, also at their end. Nulls, placeholders for
