@@ -86,6 +86,9 @@ fn failed(code: ErrorCode) -> HttpError {
         ErrorCode::ConnectionTimeout => not_sent("the connection timed out"),
         ErrorCode::TlsCertificateError => not_sent("the certificate of the server is not valid, or not trusted"),
         ErrorCode::TlsProtocolError => not_sent("the TLS handshake failed"),
+        ErrorCode::TlsAlertReceived(alert) => {
+            not_sent(format!("the server has refused TLS ({})", alert.alert_message.unwrap_or_default()))
+        }
         other => interrupted(format!("the exchange was interrupted ({other:?})")),
     }
 }

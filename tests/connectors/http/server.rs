@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufRead as _, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Instant;
+
+use millrace_tls::rustls::{ServerConfig, ServerConnection, Stream};
 
 /// A request that the server has read.
 #[derive(Clone, Debug)]
@@ -53,6 +55,14 @@ pub struct Server {
 impl Server {
     /// Starts a server. `reply` gets each request and the number of earlier ones.
     pub fn start(reply: impl FnMut(&Request, usize) -> Reply + Send + 'static) -> Self {
+        Self::start_with(None, reply)
+    }
+
+    /// Like [`Self::start`], with TLS if there is a config.
+    pub fn start_with(
+        tls: Option<Arc<ServerConfig>>,
+        reply: impl FnMut(&Request, usize) -> Reply + Send + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("an address").to_string();
         let (requests, reply) = (Arc::new(Mutex::new(Vec::new())), Mutex::new(reply));
@@ -65,8 +75,14 @@ impl Server {
         };
         thread::spawn(move || {
             thread::scope(|scope| {
-                for stream in listener.incoming().flatten() {
-                    scope.spawn(|| serve(stream, &handle));
+                for mut stream in listener.incoming().flatten() {
+                    let (tls, handle) = (tls.clone(), &handle);
+                    scope.spawn(move || {
+                        let Some(tls) = tls else { return serve(stream, handle) };
+                        serve(Stream::new(&mut ServerConnection::new(tls).ok()?, &mut stream), handle);
+                        // With unread bytes, the connection would be reset, and the client might not get the alert.
+                        stream.read_to_end(&mut Vec::new()).ok().map(drop)
+                    });
                 }
             });
         });
@@ -84,7 +100,7 @@ impl Server {
     }
 }
 
-fn serve(stream: TcpStream, handle: &impl Fn(Request) -> Reply) -> Option<()> {
+fn serve(stream: impl Read + Write, handle: &impl Fn(Request) -> Reply) -> Option<()> {
     let mut reader = BufReader::new(stream);
     loop {
         match handle(read(&mut reader)?) {
@@ -95,7 +111,7 @@ fn serve(stream: TcpStream, handle: &impl Fn(Request) -> Reply) -> Option<()> {
     }
 }
 
-fn read(reader: &mut BufReader<TcpStream>) -> Option<Request> {
+fn read(reader: &mut BufReader<impl Read>) -> Option<Request> {
     let mut lines = reader.by_ref().lines();
     let target = lines.next()?.ok()?.split(' ').nth(1)?.to_owned();
     let mut headers = BTreeMap::new();

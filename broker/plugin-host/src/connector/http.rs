@@ -12,6 +12,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -35,6 +36,8 @@ static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
 });
 
 type Completion = Box<dyn Future<Output = Result<(), Error>> + Send>;
+/// A new connection, and its task.
+type Opened = (SendRequest<WasiBody>, JoinHandle<hyper::Result<()>>);
 /// An address, and whether it speaks TLS.
 type Origin = (Address, bool);
 /// A connection, and when it was used.
@@ -83,15 +86,18 @@ impl Client {
             return Err(Error::HttpRequestDenied);
         }
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        let mut connection = match self.reuse(&origin).await {
-            Some(connection) => connection,
-            None => timeout(options.connect_timeout.unwrap_or(CONNECT_TIMEOUT), self.connect(&origin))
-                .await
-                .map_err(|_| Error::ConnectionTimeout)??,
+        let (mut connection, task) = if let Some(connection) = self.reuse(&origin).await {
+            (connection, None)
+        } else {
+            let opened = timeout(options.connect_timeout.unwrap_or(CONNECT_TIMEOUT), self.connect(&origin));
+            let (connection, task) = opened.await.map_err(|_| Error::ConnectionTimeout)??;
+            (connection, is_tls.then_some(task))
         };
         let response = timeout(options.first_byte_timeout.unwrap_or(Duration::MAX), connection.send_request(request));
-        let response =
-            response.await.map_err(|_| Error::ConnectionReadTimeout)?.map_err(|_| Error::ConnectionTerminated)?;
+        let response = match response.await.map_err(|_| Error::ConnectionReadTimeout)? {
+            Ok(response) => response,
+            Err(error) => return Err(late_refusal(error, task).await.unwrap_or(Error::ConnectionTerminated)),
+        };
         lock(&self.idle).insert(origin, (connection, Instant::now()));
         Ok(response.map(|body| body.map_err(|_| Error::HttpResponseIncomplete).boxed_unsync()))
     }
@@ -102,7 +108,7 @@ impl Client {
         is_ready.then_some(connection)
     }
 
-    async fn connect(&self, (address, is_tls): &Origin) -> Result<SendRequest<WasiBody>, Error> {
+    async fn connect(&self, (address, is_tls): &Origin) -> Result<Opened, Error> {
         if !has_spare_descriptors() {
             return Err(Error::ConnectionRefused);
         }
@@ -123,15 +129,47 @@ impl Client {
             Ok(stream) => start(stream).await,
             Err(error) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
                 Some(rustls::Error::InvalidCertificate(_)) => Err(Error::TlsCertificateError),
-                _ => Err(Error::TlsProtocolError),
+                _ => Err(refusal(&error).unwrap_or(Error::TlsProtocolError)),
             },
         }
     }
 }
 
 /// Starts the task of a connection. It ends when the connection is closed, or when nobody can use it any more.
-async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<SendRequest<WasiBody>, Error> {
+async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Opened, Error> {
     let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|_| Error::ConnectionRefused)?;
-    tokio::spawn(connection);
-    Ok(sender)
+    Ok((sender, tokio::spawn(connection)))
+}
+
+/// Returns the alert in an error, if it can mean that the server wants a client certificate, or another one.
+fn refusal(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
+    use rustls::AlertDescription as Alert;
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    match causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref())? {
+        rustls::Error::AlertReceived(
+            alert @ (Alert::HandshakeFailure
+            | Alert::CertificateRequired
+            | Alert::UnknownCA
+            | Alert::DecryptError
+            | Alert::AccessDenied
+            | Alert::BadCertificate
+            | Alert::CertificateExpired
+            | Alert::CertificateUnknown
+            | Alert::CertificateRevoked
+            | Alert::UnsupportedCertificate),
+        ) => {
+            Some(Error::TlsAlertReceived { alert_id: Some((*alert).into()), alert_message: Some(format!("{alert:?}")) })
+        }
+        _ => None,
+    }
+}
+
+/// With TLS 1.3, a server refuses a certificate after the handshake. The first request gets that alert, or the task of the connection if it
+/// was faster.
+async fn late_refusal(error: hyper::Error, task: Option<JoinHandle<hyper::Result<()>>>) -> Option<Error> {
+    let task = task?;
+    match refusal(&error) {
+        None => refusal(&timeout(BUSY, task).await.ok()?.ok()?.err()?),
+        found => found,
+    }
 }

@@ -1,5 +1,6 @@
-//! What `http-source` and `http-sink` share: URLs, headers and credentials, and the meaning of statuses.
+//! What `http-source` and `http-sink` share: URLs, headers, credentials and certificates, and the meaning of statuses.
 
+pub mod tls;
 mod url;
 
 pub use url::{Url, percent_encoded};

@@ -1,6 +1,7 @@
 //! The settings.
 
 use http_client::ClientConfig;
+use http_client::tls::TlsConfig;
 use millrace::connector::Field;
 
 pub const FIELDS: &[Field] = &[
@@ -12,6 +13,10 @@ pub const FIELDS: &[Field] = &[
     http_client::USER,
     http_client::PASSWORD,
     http_client::TIMEOUT,
+    http_client::tls::CA,
+    http_client::tls::CERTIFICATE,
+    http_client::tls::KEY,
+    http_client::tls::KEY_PASSWORD,
     Field::text("request.body.format", "`value` for one record in each request, `json-array` or `json-lines`.")
         .default("value"),
     Field::integer("batch.max.size", "The most records of a request with `json-array` or `json-lines`.").default("100"),
@@ -49,6 +54,8 @@ pub struct Config {
     pub request_method: String,
     #[serde(flatten)]
     pub client: ClientConfig,
+    #[serde(flatten)]
+    pub tls: TlsConfig,
     pub request_body_format: Format,
     pub batch_max_size: i64,
     pub batch_max_bytes: i64,

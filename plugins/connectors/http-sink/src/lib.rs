@@ -10,7 +10,8 @@ mod tests;
 mod webhook;
 
 use config::{Config, Format, NullValues};
-use http_client::{Transport, within};
+use http_client::{Transport, tls, within};
+use millrace::connector::http::Request;
 use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -37,6 +38,8 @@ struct HttpSink {
     repeats: BTreeMap<String, (i64, usize)>,
     /// The end of the pause that the server has asked for, and its response.
     pause: Option<(Instant, String)>,
+    /// Whether the config has certificates.
+    has_certificates: bool,
 }
 
 /// The request at which a call ends early.
@@ -56,11 +59,19 @@ impl Sink for HttpSink {
     }
 
     fn open(config: Config, task: &Task, _: &[Position]) -> Result<Self, Error> {
-        Ok(Self::new(&config, &task.connector)?)
+        Ok(Self { has_certificates: config.tls.install()?, ..Self::new(&config, &task.connector)? })
     }
 
     fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
-        self.deliver(&mut |request| request.send(), records, unconfirmed, Instant::now() + TIME_PER_CALL)
+        let (has_certificates, mut refusal) = (self.has_certificates, None);
+        let mut transport = |request: &Request<'_>| {
+            tls::send(request).inspect_err(|error| {
+                refusal = (has_certificates && tls::concerns_certificates(error)).then(|| error.clone());
+            })
+        };
+        self.deliver(&mut transport, records, unconfirmed, Instant::now() + TIME_PER_CALL)?;
+        // Only a task that is opened again reads renewed certificates.
+        refusal.map_or(Ok(()), |error| Err(error.into()))
     }
 }
 
@@ -79,6 +90,7 @@ impl HttpSink {
             is_retried: config.errors_retry_timeout != Some(0),
             repeats: BTreeMap::new(),
             pause: None,
+            has_certificates: false,
         })
     }
 

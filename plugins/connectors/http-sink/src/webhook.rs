@@ -66,6 +66,7 @@ impl Webhook {
                 "this sink does not replace ${topic} and ${key}; write a fixed URL",
             ));
         }
+        config.tls.check(&url)?;
         let method = config.request_method.to_ascii_uppercase();
         if !matches!(method.as_str(), "POST" | "PUT" | "PATCH") {
             return Err(Problem::new("request.method", "write POST, PUT or PATCH"));

@@ -1,6 +1,7 @@
 //! The settings, and the URLs that follow from them.
 
 use crate::json::Pointer;
+use http_client::tls::TlsConfig;
 use http_client::{ClientConfig, Url, percent_encoded, within};
 use millrace::connector::{Field, Problem};
 
@@ -17,6 +18,10 @@ pub const FIELDS: &[Field] = &[
     http_client::USER,
     http_client::PASSWORD,
     http_client::TIMEOUT,
+    http_client::tls::CA,
+    http_client::tls::CERTIFICATE,
+    http_client::tls::KEY,
+    http_client::tls::KEY_PASSWORD,
     Field::text("http.response.format", "`json`, `json-lines`, or `bytes` for the whole body as one record.")
         .default("json"),
     Field::integer("http.response.max.bytes", "The most bytes of a response's body.").default("8388608"),
@@ -76,6 +81,8 @@ pub struct Config {
     pub request_interval_ms: u32,
     #[serde(flatten)]
     pub client: ClientConfig,
+    #[serde(flatten)]
+    pub tls: TlsConfig,
     pub http_response_format: Format,
     pub http_response_max_bytes: usize,
     pub http_response_data_json_pointer: Option<Pointer>,
@@ -127,7 +134,7 @@ impl Config {
     pub fn problems(&self) -> Vec<Problem> {
         let positive = |field, value: usize| within(field, value as i64, 1..=1 << 30).err();
         let problems = [
-            self.base_url().err(),
+            self.base_url().and_then(|url| self.tls.check(&url)).err(),
             self.client.headers().err(),
             self.client.timeout().err(),
             positive("request.interval.ms", self.request_interval_ms as usize),

@@ -51,6 +51,7 @@ impl Source for HttpSource {
 
     fn open(config: Config, _: &Task, saved: &Offsets) -> Result<Self, Error> {
         let (base_url, headers, timeout) = (config.base_url()?, config.client.headers()?, config.client.timeout()?);
+        config.tls.install()?;
         let partition = json!({"url": base_url.to_string()});
         let mut position = saved.get(&partition).map(Position::from_offset).unwrap_or_default();
         position.cursor.value = position.cursor.value.or_else(|| config.cursor_initial.clone());
@@ -61,7 +62,7 @@ impl Source for HttpSource {
     fn poll(&mut self, wait: Duration, polled: &mut Polled) -> Result<(), Error> {
         // Without time to wait, the last page is not stored yet. A slow or failing request must not hold it back.
         if !wait.is_zero() && Instant::now() >= self.next_request {
-            let pause = self.read_page(&mut |request| request.send(), polled)?;
+            let pause = self.read_page(&mut http_client::tls::send, polled)?;
             self.next_request = Instant::now() + pause;
         }
         polled.idle(self.next_request.saturating_duration_since(Instant::now()));
