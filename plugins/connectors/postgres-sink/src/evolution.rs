@@ -28,11 +28,18 @@ struct Need<'f> {
     wider: Option<&'static str>,
 }
 
+/// Returns true for the number that only a float has. `bigint` and `numeric` would drop its sign.
+fn is_negative_zero(number: &str) -> bool {
+    let is_zero = |digits: &str| digits.bytes().all(|byte| matches!(byte, b'0' | b'.'));
+    number.starts_with("-0") && number.split(['-', 'e', 'E']).nth(1).is_some_and(is_zero)
+}
+
 /// Returns the type for a column that is created for a value without a schema.
 fn inferred_type(value: Json<'_>) -> &'static str {
     match value {
         _ if value.is_boolean() => "boolean",
         _ if value.is_object() || value.is_array() => "jsonb",
+        _ if is_negative_zero(value.raw()) => "text",
         _ if value.is_number() && value.raw().parse::<i64>().is_ok() => "bigint",
         _ if value.is_number() => "numeric",
         _ => "text",
@@ -49,6 +56,7 @@ fn wider_type(kind: Kind, value: Json<'_>) -> Option<&'static str> {
     };
     let is_numeric = || value.is_number() || is_decimal() || matches!(text, "NaN" | "Infinity" | "-Infinity");
     match kind {
+        Kind::Integer | Kind::Decimal if is_negative_zero(text) => Some("text"),
         Kind::Integer if text.parse::<i64>().is_ok() && is_numeric() => None,
         Kind::Integer if is_numeric() => Some("numeric"),
         Kind::Decimal if is_numeric() => None,
@@ -200,11 +208,13 @@ mod tests {
 
     #[test]
     fn an_inferred_type_is_kept_only_if_it_prints_the_value_as_it_came() {
-        let cases: [(Kind, Option<&str>, &[&str]); 6] = [
+        let cases: [(Kind, Option<&str>, &[&str]); 8] = [
             (Kind::Integer, None, &["-7", r#""0""#, r#""9223372036854775807""#]),
             (Kind::Integer, Some("numeric"), &["10.0", "1e3", "9223372036854775808", r#""1.50""#, r#""NaN""#]),
             (Kind::Integer, Some("text"), &[r#""01234""#, r#""+1""#, r#"" 1""#, r#""-0""#, r#""""#, "true", "[1]"]),
             (Kind::Decimal, Some("text"), &[r#""1e3""#, r#""1.""#, r#"".5""#, r#""00.5""#, r#""1_000""#, r#""nan""#]),
+            (Kind::Decimal, Some("text"), &["-0", "-0.0", "-0e-5", r#""-0.00""#]),
+            (Kind::Decimal, None, &["0.0", "-0.01", "-1e-400"]),
             (Kind::Boolean, Some("text"), &["1", r#""yes""#]),
             (Kind::Json, None, &["1", r#""a""#]),
         ];
