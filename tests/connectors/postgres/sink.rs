@@ -108,6 +108,48 @@ fn a_change_waits_for_the_one_in_another_partition_that_frees_its_unique_value()
 }
 
 #[test]
+fn a_duplicate_that_no_other_partition_can_free_is_rejected() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let cases = [
+        ("keyless", "id int UNIQUE", None, json!({})),
+        ("from_keyless", "id int PRIMARY KEY", None, json!({"db": "a"})),
+        ("same_record_key", "id int UNIQUE", Some(r#"{"id":1}"#), json!({})),
+        ("same_key", "id int PRIMARY KEY, email text UNIQUE", None, json!({})),
+    ];
+    for (name, columns, key, source) in &cases {
+        server.sql("b", &format!("CREATE TABLE {name} ({columns}); INSERT INTO {name} VALUES (1)"));
+        assert!(command(broker.http(), &["topic", "create", name, "--partitions", "2"]).0);
+        let event = json!({"op": "c", "source": source, "after": {"id": 1}}).to_string();
+        produce(&broker.bootstrap(), name, &[record(*key, Some(&event))]);
+        deploy(broker.http(), name, sink_config(&server, &json!({"topics": name, "insert.mode": "insert"})));
+    }
+    for (name, ..) in cases {
+        let status =
+            status_when(broker.http(), name, |status| status["tasks"][0]["trace"].to_string().contains("duplicate"));
+        assert_eq!(status["tasks"][0]["state"], "FAILED", "{status}");
+    }
+}
+
+#[test]
+fn a_topic_that_is_read_again_is_not_taken_for_a_replay_of_its_source() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let event = |op, side: &str, lsn: u64| {
+        let source = json!({"version": "3.0.0.Final", "db": "a", "txId": 7, "lsn": lsn});
+        record(Some(r#"{"id":1}"#), Some(&json!({"op": op, "source": source, side: {"id": 1}}).to_string()))
+    };
+    server.sql("b", "CREATE TABLE t (id int PRIMARY KEY)");
+    produce(&broker.bootstrap(), "t", &[event("c", "after", 10), event("d", "before", 20)]);
+    deploy(broker.http(), "sink", sink_config(&server, &json!({"topics": "t"})));
+    server.wait_for("b", "SELECT sum(next_offset) FROM millrace_offsets", "2");
+    server.sql("b", "INSERT INTO t VALUES (1); UPDATE millrace_offsets SET next_offset = 0 WHERE topic = 't'");
+    crate::runtime::order(broker.http(), "sink", "restart?includeTasks=true");
+    let trace = task_in_state(broker.http(), "sink", "FAILED")["trace"].to_string();
+    assert!(trace.contains("deferrable key"), "{trace}");
+}
+
+#[test]
 fn a_table_without_a_key_is_not_truncated_if_its_rows_come_from_another_partition() {
     let Some(server) = Postgres::start() else { return };
     let broker = Broker::start();

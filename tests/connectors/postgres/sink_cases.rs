@@ -5,6 +5,7 @@
 //! sql STATEMENTS                           prepares the database; $t is the table
 //! config JSON                              further settings of the sink
 //! source JSON                              the field source of the following events
+//! at TRANSACTION COMMIT LSN TIME           the same for Debezium; COMMIT is that of the transaction before
 //! schema JSON                              the fields in the schema of the following rows, which get an envelope
 //! row | KEY | VALUE                        a record; what is empty is null
 //! OP | KEY | BEFORE | AFTER | HEADER       a change event
@@ -24,7 +25,7 @@ use serde_json::json;
 
 use super::server::{Options, Postgres, Version};
 use super::{sink_config, with};
-use crate::runtime::header;
+use crate::runtime::{header, order};
 use crate::support::{committed, deploy, produce, rest};
 
 #[derive(Default)]
@@ -50,6 +51,7 @@ impl Case {
             "sql" => self.sql += &(rest + ";"),
             "config" => self.config = Some(rest),
             "source" => self.source = Some(rest),
+            "at" => self.source = Some(debezium_source(&rest)),
             "schema" => self.schema = Some(rest),
             "select" => self.select = Some(rest),
             "!" => drop(self.rejected.insert(self.records.len() - 1, rest)),
@@ -94,6 +96,14 @@ impl Case {
     }
 }
 
+fn debezium_source(numbers: &str) -> String {
+    let numbers: Vec<u64> = numbers.split(' ').map(|number| number.parse().unwrap()).collect();
+    let [transaction, commit, lsn, time] = numbers[..] else { panic!("{numbers:?} are not four numbers") };
+    let sequence = json!([(commit > 0).then(|| commit.to_string()), lsn.to_string()]).to_string();
+    json!({"version": "3.0.0.Final", "ts_ms": time, "db": "a", "sequence": sequence, "txId": transaction, "lsn": lsn})
+        .to_string()
+}
+
 fn cases(files: &[&str]) -> Vec<Case> {
     let read =
         |file| fs::read_to_string(paths::root().join(format!("tests/connectors/postgres/sink_cases/{file}.txt")));
@@ -108,7 +118,37 @@ fn cases(files: &[&str]) -> Vec<Case> {
     cases
 }
 
-fn run(version: Version, files: &[&str]) {
+/// How the records of a case reach the sink.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pace {
+    Together,
+    /// Each is a batch.
+    Singly,
+    /// Each is a batch of a new task.
+    Restarting,
+}
+
+/// Produces the records from the second on, each when the one before it is written.
+fn produce_singly(broker: &Broker, server: &Postgres, cases: &[Case], restarted: &[&str]) {
+    let bootstrap = broker.bootstrap();
+    for step in 1..cases.iter().map(|case| case.records.len()).max().unwrap() {
+        let written: usize = cases.iter().map(|case| case.records.len().min(step)).sum();
+        server.wait_for("b", "SELECT sum(next_offset) FROM millrace_offsets", &written.to_string());
+        for connector in restarted {
+            let query = format!("SELECT epoch FROM millrace_offsets WHERE topic = '{connector}'");
+            let epoch = server.sql("b", &query);
+            order(broker.http(), connector, "restart?includeTasks=true");
+            until(|| server.sql("b", &query), |now| *now != epoch);
+        }
+        std::thread::scope(|scope| {
+            for case in cases.iter().filter(|case| step < case.records.len()) {
+                scope.spawn(|| produce(&bootstrap, &case.name, &case.records[step..=step]));
+            }
+        });
+    }
+}
+
+fn run(version: Version, files: &[&str], pace: Pace) {
     let Some(server) = Postgres::with(Options { version, ..Options::default() }) else { return };
     let (broker, cases) = (Broker::start(), cases(files));
     let offsets =
@@ -117,13 +157,21 @@ fn run(version: Version, files: &[&str]) {
     server.sql("b", &cases.iter().fold(offsets.to_owned(), |all, case| all + &case.sql));
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for case in &cases {
-        produce(&broker.bootstrap(), &case.name, &case.records);
+        produce(
+            &broker.bootstrap(),
+            &case.name,
+            if pace == Pace::Together { &case.records } else { &case.records[..1] },
+        );
         groups.entry(case.config.as_deref().unwrap_or("{}")).or_default().push(case.name.as_str());
     }
     for (config, topics) in &groups {
         let settings =
             json!({"topics": topics.join(","), "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"});
         deploy(broker.http(), topics[0], sink_config(&server, &with(settings, &config.parse().unwrap())));
+    }
+    if pace != Pace::Together {
+        let restarted: Vec<_> = groups.values().map(|topics| topics[0]).filter(|_| pace == Pace::Restarting).collect();
+        produce_singly(&broker, &server, &cases, &restarted);
     }
     // The broker saves a position after the dead letters before it.
     let is_done = |topics: &&Vec<&str>| {
@@ -151,15 +199,25 @@ fn run(version: Version, files: &[&str]) {
 
 #[test]
 fn a_record_changes_the_rows_that_it_describes_or_is_rejected() {
-    run(Version::Debian, &["rows", "keys"]);
+    run(Version::Debian, &["rows", "keys", "overlaps"], Pace::Together);
 }
 
 #[test]
 fn a_value_is_stored_as_it_is_meant_or_is_rejected() {
-    run(Version::Debian, &["types", "debezium"]);
+    run(Version::Debian, &["types", "debezium"], Pace::Together);
 }
 
 #[test]
 fn all_cases_have_the_same_results_with_postgresql_18() {
-    run(Version::V18, &["rows", "keys", "types", "debezium"]);
+    run(Version::V18, &["rows", "keys", "overlaps", "types", "debezium"], Pace::Together);
+}
+
+#[test]
+fn two_rows_with_one_key_are_noticed_across_batches() {
+    run(Version::Debian, &["overlaps"], Pace::Singly);
+}
+
+#[test]
+fn two_rows_with_one_key_are_noticed_across_restarts() {
+    run(Version::V18, &["overlaps"], Pace::Restarting);
 }

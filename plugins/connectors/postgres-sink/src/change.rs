@@ -1,5 +1,6 @@
 //! Turns records into changes of rows. It does not talk to the server.
 
+use crate::column::Column;
 use crate::config::Config;
 use crate::evolution::NO_KEY;
 use crate::json::{Fields, Json, field};
@@ -36,6 +37,8 @@ pub struct Change {
     pub action: Action,
     /// Whether one of its nulls may stand for a large value that the update has not changed.
     pub has_doubtful_null: bool,
+    /// Whether it deletes a row that the original has only updated, from a table whose foreign keys pass deletions on.
+    pub must_not_cascade: bool,
     cells: Range<usize>,
 }
 
@@ -71,11 +74,10 @@ pub struct Builder<'b, 'a> {
     pub table: &'b Table,
     pub config: &'b Config,
     pub reading: Reading,
+    /// Whether the record is an update, or the deletion that a changed key gives.
+    pub is_update: bool,
 }
 
-/// The reason why a key cannot change by a deletion and an insertion.
-pub const CASCADE: &str = "the key of a row has changed, and deleting the old row would make a foreign key change the rows that refer \
-                           to it; drop the foreign keys of the copy";
 const UNAVAILABLE: &str = "the record lacks the value of an unchanged large column, and does not tell which row has it; give the \
                            original table REPLICA IDENTITY FULL";
 
@@ -83,7 +85,7 @@ impl<'a> Builder<'_, 'a> {
     /// Adds all changes of the record, or none.
     pub fn add(mut self, operation: Operation) -> Result<(), String> {
         let length = self.changes.list.len();
-        let result = match (operation, self.table.key.is_empty()) {
+        let result = match (operation, self.table.key.is_empty() || self.lacks_generated_key()) {
             (Operation::Message, _) => Ok(()),
             (Operation::Truncate, _) => self.push(Action::Truncate, 0..0),
             (Operation::Create | Operation::Update, _) if self.config.only_appends() => self.insert(),
@@ -98,12 +100,22 @@ impl<'a> Builder<'_, 'a> {
         result.inspect_err(|_| self.changes.list.truncate(length))
     }
 
+    /// A server that does not send a generated column of the key sends the whole row `before`, by which the row is found instead.
+    fn lacks_generated_key(&self) -> bool {
+        let is_missing = |column: &Column| column.is_generated && field(&self.parsed.before, &column.name).is_null();
+        !self.parsed.before.is_empty()
+            && self.table.key_columns().any(is_missing)
+            && self.parsed.is_from_keyless_table()
+    }
+
     fn push(&mut self, action: Action, cells: Range<usize>) -> Result<(), String> {
         if cells.is_empty() && action != Action::Truncate {
             return Err("the record has no field that is a column".into());
         }
         let has_doubtful_null = self.reading.dialect.is_debezium() && self.has_doubtful_null(&cells);
-        self.changes.list.push(Change { record: self.record, action, has_doubtful_null, cells });
+        let is_deletion = matches!(action, Action::DeleteKey | Action::DeleteEqual);
+        let must_not_cascade = is_deletion && self.is_update && self.table.has_cascade && self.config.verify_row_counts;
+        self.changes.list.push(Change { record: self.record, action, has_doubtful_null, must_not_cascade, cells });
         Ok(())
     }
 
@@ -155,9 +167,8 @@ impl<'a> Builder<'_, 'a> {
         if !parsed.is_event && config.is_keyed_by_record() {
             self.compare_keys(&cells)?;
         }
-        if has_moved && self.table.has_cascade && config.verify_row_counts {
-            return Err(CASCADE.into());
-        } else if has_moved {
+        if has_moved {
+            self.is_update = true;
             self.delete_key()?;
         }
         self.push(action, cells)
@@ -177,9 +188,14 @@ impl<'a> Builder<'_, 'a> {
     }
 
     fn lack_of_key(&self) -> String {
-        let names: Vec<_> =
-            self.table.key.iter().filter_map(|index| Some(self.table.columns.get(*index)?.name.as_str())).collect();
-        format!("the record does not have all columns of the table's key ({}); correct `pk.fields`", names.join(", "))
+        let names: Vec<_> = self.table.key_columns().map(|column| column.name.as_str()).collect();
+        let advice = match self.table.key_columns().find(|column| column.is_generated) {
+            Some(column) => {
+                format!("have the source send the generated column {}, or name another key in", column.name)
+            }
+            None => "correct".into(),
+        };
+        format!("the record does not have all columns of the table's key ({}); {advice} `pk.fields`", names.join(", "))
     }
 
     fn delete_key(&mut self) -> Result<(), String> {

@@ -1,9 +1,9 @@
 //! Collects the changes of a batch, and adapts the table to them.
 
-use crate::change::{Builder, CASCADE, Changes};
+use crate::change::{Action, Builder, Changes};
 use crate::config::{Config, ValueEncoding};
 use crate::evolution::Evolution;
-use crate::overlap::{self, NEW_KEY};
+use crate::overlap::{KeyEvent, Movement, NEW_KEY, OLD_KEY};
 use crate::record::{Key, Operation, Parsed};
 use crate::table::Table;
 use crate::transaction::{Transaction, WriteError};
@@ -20,6 +20,8 @@ pub struct Decoded<'a> {
     pub changes: Changes<'a>,
     /// The indexes of the records that are change events, in ascending order.
     pub events: Vec<usize>,
+    /// The events that give a key a row or take it away, in order.
+    pub key_events: Vec<KeyEvent<'a>>,
     /// The key of the last record if that is the event of a deletion.
     pub deleted: Option<&'a [u8]>,
 }
@@ -31,8 +33,6 @@ pub struct Decoder<'d, 'a> {
     records: SinkRecords<'a>,
     parsed: Parsed<'a>,
     decoded: Decoded<'a>,
-    /// The indexes of the deletions that a table with a deferrable key could have given, in ascending order.
-    departures: Vec<usize>,
 }
 
 impl<'d, 'a> Decoder<'d, 'a> {
@@ -45,7 +45,7 @@ impl<'d, 'a> Decoder<'d, 'a> {
         deleted: Option<&'a [u8]>,
     ) -> Self {
         let decoded = Decoded { deleted, ..Decoded::default() };
-        Self { config, transaction, table, records, parsed: Parsed::default(), decoded, departures: Vec::new() }
+        Self { config, transaction, table, records, parsed: Parsed::default(), decoded }
     }
 
     /// Adds the index of each rejected record with the reason to `rejected`.
@@ -58,7 +58,9 @@ impl<'d, 'a> Decoder<'d, 'a> {
                 Err(WriteError::Failed(error)) => return Err(error),
             }
         }
-        overlap::forbid(&mut self.decoded.changes, &self.departures, &self.table.key, self.records.batch);
+        if self.table.has_cascade && self.decoded.changes.list.iter().any(|change| change.must_not_cascade) {
+            self.table.load_referrers(self.transaction)?;
+        }
         Ok(self.decoded)
     }
 
@@ -96,11 +98,57 @@ impl<'d, 'a> Decoder<'d, 'a> {
             }
             _ => Evolution { record: parsed, dialect: reading.dialect, config }.apply(table, transaction)?,
         }
-        if self.parsed.is_event && config.verify_row_counts && !self.table.key.is_empty() {
-            self.note_event(index, record, is_deletion)?;
+        self.build(index, record, operation, reading).map_err(WriteError::Rejected)
+    }
+
+    fn build(
+        &mut self,
+        index: usize,
+        record: Record<'a>,
+        operation: Operation,
+        reading: Reading,
+    ) -> Result<(), String> {
+        let (config, is_deletion) = (self.config, operation == Operation::Delete);
+        let is_verified = self.parsed.is_event && config.verify_row_counts && !self.table.key.is_empty();
+        if is_verified {
+            self.note_event(is_deletion)?;
         }
         let (changes, parsed, table) = (&mut self.decoded.changes, &self.parsed, &*self.table);
-        Builder { changes, record: index, parsed, table, config, reading }.add(operation).map_err(WriteError::Rejected)
+        let is_update = operation == Operation::Update || (is_deletion && record.header(NEW_KEY).is_some());
+        let start = changes.list.len();
+        Builder { changes, record: index, parsed, table, config, reading, is_update }.add(operation)?;
+        if is_verified && config.delete_enabled {
+            self.note_movements(start, record, operation);
+        }
+        Ok(())
+    }
+
+    /// Notes what the changes of an event, which begin at `start`, do to their keys.
+    fn note_movements(&mut self, start: usize, record: Record<'a>, operation: Operation) {
+        let Self { config, table, parsed, decoded: Decoded { changes, key_events, .. }, .. } = self;
+        let changes = changes.list.get(start..).unwrap_or_default();
+        for change in changes {
+            let (movement, side) = match change.action {
+                Action::DeleteKey => (Movement::Left { is_whole: is_whole(parsed, table) }, "before"),
+                Action::Insert | Action::DeleteEqual | Action::Truncate => continue,
+                _ if changes.len() > 1 => (Movement::MovedIn, "after"),
+                _ if operation != Operation::Create => continue,
+                _ if parsed.is_read => (Movement::Read, "after"),
+                _ if record.header(OLD_KEY).is_some() => (Movement::MovedIn, "after"),
+                _ if config.pk_fields.is_empty() && parsed.is_from_postgres_cdc() => {
+                    (Movement::InsertedUniquely, "after")
+                }
+                _ => (Movement::Inserted, "after"),
+            };
+            // One row tells the position of a snapshot.
+            key_events.pop_if(|last| (last.movement, movement) == (Movement::Read, Movement::Read));
+            key_events.push(KeyEvent {
+                record: change.record,
+                movement,
+                source: parsed.part("source"),
+                row: parsed.part(side),
+            });
+        }
     }
 
     fn reading(&mut self, is_tombstone: bool) -> Reading {
@@ -123,8 +171,8 @@ impl<'d, 'a> Decoder<'d, 'a> {
     }
 
     /// Notes what an event tells about the key of the original table.
-    fn note_event(&mut self, index: usize, record: Record<'a>, is_deletion: bool) -> Result<(), WriteError> {
-        let Self { config, table, parsed, decoded, departures, .. } = self;
+    fn note_event(&mut self, is_deletion: bool) -> Result<(), String> {
+        let Self { config, table, parsed, decoded, .. } = self;
         // With `pk.fields`, the user has chosen which rows are the same.
         if decoded.changes.list.is_empty()
             && config.pk_fields.is_empty()
@@ -136,14 +184,8 @@ impl<'d, 'a> Decoder<'d, 'a> {
         if is_deletion && table.dialect.is_debezium() && has_invented_key(parsed, table) {
             let reason = "the table's key has a column that the record's key lacks, and Debezium may have made up its value; \
                           give the table the key of the original";
-            return Err(WriteError::Rejected(reason.into()));
+            return Err(reason.into());
         }
-        let has_moved = is_deletion && record.header(NEW_KEY).is_some();
-        if has_moved && table.has_cascade {
-            return Err(WriteError::Rejected(CASCADE.into()));
-        }
-        // A deferrable key cannot be the replica identity, so `before` is the whole row.
-        departures.extend((has_moved || (is_deletion && parsed.before.len() > table.key.len())).then_some(index));
         Ok(())
     }
 }
@@ -162,10 +204,18 @@ fn is_spread(
     }
 }
 
-/// Without the replica identity FULL, Debezium fills the required columns of `before` that are outside its key with empty values.
+/// Without the replica identity FULL, Debezium fills the required columns of `before` that are outside its key with such values.
+fn is_empty(raw: &str) -> bool {
+    matches!(raw, "0" | "0.0" | "false" | "\"\"" | "\"AA==\"") || raw.starts_with("\"1970-01-01")
+}
+
+/// Returns true if `before` has a real value outside the key.
+fn is_whole(parsed: &Parsed<'_>, table: &Table) -> bool {
+    let is_key = |name: &str| table.key_columns().any(|column| column.name == name);
+    parsed.before.iter().any(|(name, value)| !is_key(name) && !value.is_null() && !is_empty(value.raw()))
+}
+
 fn has_invented_key(parsed: &Parsed<'_>, table: &Table) -> bool {
-    let is_empty =
-        |raw: &str| matches!(raw, "0" | "0.0" | "false" | "\"\"" | "\"AA==\"") || raw.starts_with("\"1970-01-01");
     let is_outside =
         |name: &str| matches!(parsed.key(), Ok(Key::Object(fields, _)) if fields.iter().all(|field| field.0 != name));
     let is_key = |name: &str| table.find(name, 0).is_some_and(|column| table.key.contains(&column));

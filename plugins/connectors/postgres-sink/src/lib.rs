@@ -9,6 +9,8 @@ mod config;
 mod decoder;
 mod encoding;
 mod evolution;
+mod guard;
+mod history;
 mod json;
 mod mapping;
 mod overlap;
@@ -25,9 +27,12 @@ mod writer;
 
 use config::Config;
 use decoder::Decoder;
+use history::{Journal, digest};
 use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
+use overlap::Watch;
 use postgres_client::{Connection, Protocol};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use table::Table;
 use transaction::Transaction;
 use writer::Writer;
@@ -39,6 +44,7 @@ struct PostgresSink {
     tables: BTreeMap<String, Table>,
     /// For each partition whose last record was the event of a deletion, its key.
     deleted: BTreeMap<(String, i32), Vec<u8>>,
+    journals: BTreeMap<(String, i32), Journal>,
     /// The buffer for the data of `COPY`.
     data: Vec<u8>,
 }
@@ -59,7 +65,14 @@ impl Sink for PostgresSink {
         let subject = format!("the table {offsets} (`offsets.table`)");
         let transaction = Transaction::claim(connection, &task.connector, offsets, search_path, assigned);
         let transaction = transaction.map_err(|error| Error::from(error).about(subject))?;
-        Ok(Self { config, transaction, tables: BTreeMap::new(), deleted: BTreeMap::new(), data: Vec::new() })
+        Ok(Self {
+            config,
+            transaction,
+            tables: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            journals: BTreeMap::new(),
+            data: Vec::new(),
+        })
     }
 
     fn positions(&self) -> Vec<Position> {
@@ -80,8 +93,7 @@ impl Sink for PostgresSink {
             let reason = format!("the table {name}: {reason}; a change in another partition may free the value");
             unconfirmed.retry(end..records.offsets.len(), reason);
         }
-        let next = records.offsets.get(end).copied().or(records.offsets.last().map(|last| last + 1));
-        next.map_or(Ok(()), |next| self.transaction.advance(records.topic, records.partition, next))
+        self.transaction.advance(records.topic, records.partition, position(records, end))
     }
 
     fn flush(&mut self, _force: bool) -> Result<Vec<Position>, Error> {
@@ -97,20 +109,48 @@ impl PostgresSink {
         records: SinkRecords<'_>,
         rejected: &mut Vec<(usize, String)>,
     ) -> Result<Option<(usize, String)>, Error> {
-        let Self { config, transaction, tables, deleted, data } = self;
+        let Self { config, transaction, tables, deleted, journals, data } = self;
         transaction.begin()?;
         let table = tables.entry(name.to_owned()).or_insert_with(|| Table::new(name.to_owned()));
         // After `ALTER TABLE`, a cast to the former type could round a value, and a new column would get its default instead of a null.
         table.load(config, transaction)?;
         let partition = (records.topic.to_owned(), records.partition);
-        let earlier = deleted.remove(&partition);
-        let batch = Decoder::new(config, transaction, table, records, earlier.as_deref()).decode(rejected)?;
-        let (all, events) = (&batch.changes, &batch.events);
+        let journal = match journals.entry(partition.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(Journal::open(transaction, records)?),
+        };
+        let (earlier, mut history) = (deleted.remove(&partition), journal.history);
+        let first = records.batch.records().next().and_then(|record| record.key());
+        let earlier = earlier.as_deref().or(first.filter(|key| history.deleted == Some(digest(key.iter().copied()))));
+        let batch = Decoder::new(config, transaction, table, records, earlier).decode(rejected)?;
+        let (all, events, watch) = (&batch.changes, &batch.events, &Watch::new(&batch.key_events, &mut history));
         let waiting =
-            Writer { transaction, config, table, all, data, rejected, records, events, waiting: None }.write_all()?;
-        deleted.extend(batch.deleted.filter(|_| waiting.is_none()).map(|key| (partition, key.to_vec())));
+            Writer { transaction, config, table, all, data, rejected, records, events, watch, journal, waiting: None }
+                .write_all()?;
+        let end = waiting.as_ref().map_or(records.offsets.len(), |(index, _)| *index);
+        if waiting.is_some() {
+            // The records that wait come again, and are no replay then.
+            history = journal.history;
+            Watch::new(
+                batch.key_events.split_at(batch.key_events.partition_point(|it| it.record < end)).0,
+                &mut history,
+            );
+        }
+        history.has_overlapped |= rejected.iter().any(|(_, reason)| reason == script::OVERLAP);
+        // Other tombstones only delete a key that has no row.
+        let is_harmful =
+            table.key.is_empty() || table.has_policies || rejected.iter().any(|(index, _)| index + 1 == end);
+        let last = batch.deleted.filter(|_| waiting.is_none());
+        history.deleted = last.filter(|_| is_harmful).map(|key| digest(key.iter().copied()));
+        deleted.extend(last.map(|key| (partition, key.to_vec())));
+        journal.save(transaction, history, position(records, end))?;
         Ok(waiting)
     }
+}
+
+/// Returns the position after the records before the index `end`.
+fn position(records: SinkRecords<'_>, end: usize) -> i64 {
+    records.offsets.get(end).copied().unwrap_or_else(|| records.offsets.last().map_or(0, |last| last + 1))
 }
 
 millrace::sink!(PostgresSink);

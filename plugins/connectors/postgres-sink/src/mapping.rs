@@ -68,7 +68,7 @@ impl Config {
     }
 
     fn is_key(&self, field: &str, table: &Table) -> bool {
-        let of_table = table.key.iter().filter_map(|at| table.columns.get(*at)).map(|column| &column.name);
+        let of_table = table.key_columns().map(|column| &column.name);
         of_table
             .chain(&self.pk_fields)
             .any(|it| it == field || !self.quote_identifiers && it.eq_ignore_ascii_case(field))

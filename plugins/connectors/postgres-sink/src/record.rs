@@ -127,6 +127,11 @@ impl<'a> Parsed<'a> {
         if self.is_event { schema.field(row, 0) } else { Some(schema) }
     }
 
+    /// Returns a field of the event, or null.
+    pub fn part(&self, name: &str) -> Json<'a> {
+        field(&self.event, name)
+    }
+
     /// Returns a field of the event's `source`, or null.
     pub fn source(&self, name: &str) -> Json<'a> {
         field(&field(&self.event, "source").fields().unwrap_or_default(), name)

@@ -46,6 +46,7 @@ impl<'r> Run<'r> {
         let mut model = changes.first()?;
         let columns = |change| all.cells(change).iter().map(|cell| cell.column);
         let mut joins = |next: &'r Change| match (model.action, next.action) {
+            _ if model.must_not_cascade || next.must_not_cascade => false,
             // One key with two rows could make up for another with none.
             (_, Action::DeleteKey | Action::Patch) | (Action::DeleteKey, _)
                 if table.uniqueness == Uniqueness::Unknown =>
@@ -95,6 +96,10 @@ impl<'r> Run<'r> {
         wanted.map(move |wanted| cells.next_if(|cell| cell.column == wanted.column)?.text.as_deref())
     }
 
+    pub fn key(&self, change: &Change) -> impl Iterator<Item = Option<&'r str>> + use<'r> {
+        self.all.texts(change, &self.table.key)
+    }
+
     /// Returns one outcome for each key as it is written. Keys that are equal only for the server make the run fail there.
     pub fn outcomes(&self) -> Vec<Outcome<'r>> {
         if self.model.action == Action::Insert {
@@ -139,7 +144,7 @@ mod tests {
         for (record, value) in values.into_iter().enumerate() {
             let operation = parsed.parse(Some(b"1"), value.map(str::as_bytes), config.value_format).unwrap();
             let (changes, reading) = (&mut all, Reading::default());
-            Builder { changes, record, parsed: &parsed, table: &table, config: &config, reading }
+            Builder { changes, record, parsed: &parsed, table: &table, config: &config, reading, is_update: false }
                 .add(operation)
                 .unwrap();
         }

@@ -9,13 +9,21 @@ pub enum Mismatch {
     NotWritten,
     /// Like `NotWritten`, but the cause may also be a different row with an equal key.
     OtherRow,
+    /// The row from which an unchanged large value would come is missing.
+    NoRowToComplete,
     NoRowToUpdate,
     NoEqualRow,
     NotDeleted,
     Hidden,
     Cut,
     Erased,
+    Cascade,
+    Overlap,
 }
+
+pub const OVERLAP: &str = "a new row of the same transaction has replaced another row with this key, so the deletion could remove the \
+    wrong one; if the original can have two rows with one key, as with a deferrable key, give the copy no key, and in any case copy the \
+    table again";
 
 const TRIGGERS: &str = "remove the trigger or rule that interferes, or unset `verify.row.counts`";
 
@@ -30,6 +38,10 @@ impl Mismatch {
                 ));
             }
             Self::NoRowToUpdate => format!(
+                "no row with the record's key was updated, and none is added because `insert.mode` is update; add the row, set \
+                 `insert.mode` to upsert, or {TRIGGERS}"
+            ),
+            Self::NoRowToComplete => format!(
                 "the record lacks the value of an unchanged large column, and no row with its key was updated; copy that row, give \
                  the original table REPLICA IDENTITY FULL, or {TRIGGERS}"
             ),
@@ -43,6 +55,9 @@ impl Mismatch {
             Self::Hidden => "no row was deleted, and row security may hide it; give the role BYPASSRLS, or unset `verify.row.counts`".into(),
             Self::Erased => "a null would replace an array in a large row, and Debezium also writes null if such an array is unchanged; \
                 give the original table REPLICA IDENTITY FULL, or unset `verify.row.counts`".into(),
+            Self::Cascade => "the row has a new key or is found without one, so it is deleted and inserted, and a foreign key would pass \
+                that deletion on to rows that refer to it or that the role cannot read; drop the foreign keys of the copy".into(),
+            Self::Overlap => OVERLAP.into(),
             Self::Cut => "the declared type of an interval or an array would lose a part of the value; change the type, or set \
                           `rounding.enabled`"
                 .into(),

@@ -4,6 +4,8 @@
 //! they are few, in a `VALUES` list. The deletions are applied first. The table has the alias `t`.
 
 use crate::change::Action;
+use crate::column::Column;
+use crate::config::Config;
 use crate::run::{LARGE_ROW, Outcome, Run, RunColumn};
 use crate::script::{Expected, Mismatch, Script};
 use crate::table::Uniqueness;
@@ -27,7 +29,7 @@ pub enum Proof {
 pub struct Statements<'s, 'r> {
     pub run: &'s Run<'r>,
     pub proof: Proof,
-    pub may_round: bool,
+    pub config: &'s Config,
     pub script: &'s mut Script,
 }
 
@@ -50,7 +52,7 @@ fn all_of(conditions: impl Iterator<Item = String>) -> String {
     conditions.reduce(|all, next| format!("{all} AND {next}")).unwrap_or_else(|| "true".into())
 }
 
-fn constant(text: Option<&str>) -> String {
+pub fn constant(text: Option<&str>) -> String {
     text.map_or_else(|| "NULL".to_owned(), literal)
 }
 
@@ -79,7 +81,9 @@ impl<'r> Statements<'_, 'r> {
     fn exactly(&self, rows: usize, mismatch: Mismatch) -> Expected {
         match (self.proof, mismatch) {
             (Proof::None, _) => Expected::Any,
-            (Proof::CountIfPresent, Mismatch::NoRowToUpdate | Mismatch::NoEqualRow) => Expected::AtMost(rows),
+            (Proof::CountIfPresent, Mismatch::NoRowToComplete | Mismatch::NoRowToUpdate | Mismatch::NoEqualRow) => {
+                Expected::AtMost(rows)
+            }
             _ => Expected::Exactly(rows, mismatch),
         }
     }
@@ -87,7 +91,7 @@ impl<'r> Statements<'_, 'r> {
     /// Looks for values that the declared types would cut.
     fn try_types(&mut self) {
         let run = self.run;
-        for it in run.columns().filter(|it| it.column.needs_trial() && (it.is_key || !self.may_round)) {
+        for it in run.columns().filter(|it| it.column.needs_trial() && (it.is_key || !self.config.rounding_enabled)) {
             let values = list(
                 run.changes.iter().map(|change| format!("({})", constant(run.texts(change).nth(it.place).flatten()))),
             );
@@ -132,7 +136,7 @@ impl<'r> Statements<'_, 'r> {
         self.script.other(format!("TRUNCATE {stage}"), Expected::Any);
     }
 
-    fn key(&self) -> impl Iterator<Item = RunColumn<'r>> + use<'r> {
+    pub fn key(&self) -> impl Iterator<Item = RunColumn<'r>> + use<'r> {
         self.run.columns().filter(|it| it.is_key)
     }
 
@@ -142,9 +146,23 @@ impl<'r> Statements<'_, 'r> {
     }
 
     /// Returns the condition that `t` has the key of `s`, and the same texts in some columns.
-    fn matches(&self, identical: impl Iterator<Item = RunColumn<'r>>) -> String {
+    pub fn matches(&self, identical: impl Iterator<Item = RunColumn<'r>>) -> String {
         let equal = self.key().map(|it| format!("t.{} {} {}", it.name(), it.column.equality, it.value()));
         all_of(equal.chain(identical.map(|it| it.is_identical_to(&it.value()))))
+    }
+
+    /// Returns the condition that `t` has the texts of the run's model in some columns. Those of the key can use its index.
+    pub fn is_model(&self, columns: impl Iterator<Item = RunColumn<'r>>) -> String {
+        let texts: Vec<_> = self.run.texts(self.run.model).collect();
+        all_of(columns.map(|it| {
+            let text = texts.get(it.place).copied().flatten();
+            let (value, Column { equality, base_type, .. }) = (constant(text), it.column);
+            let is_identical = it.is_identical_to(&value);
+            match it.is_key && text.is_some() {
+                true => format!("t.{} {equality} {value}::{base_type} AND {is_identical}", it.name()),
+                false => is_identical,
+            }
+        }))
     }
 
     fn apply(&mut self, source: &str, outcomes: &[Outcome<'_>]) {
@@ -206,7 +224,8 @@ impl<'r> Statements<'_, 'r> {
         let update =
             format!("UPDATE {only} t SET {} FROM {source} WHERE s.is_written AND {matches}", set(|it| it.value()));
         let expected = match run.model.action {
-            Action::Patch => self.exactly(rows, Mismatch::NoRowToUpdate),
+            Action::Patch if self.config.only_updates() => self.exactly(rows, Mismatch::NoRowToUpdate),
+            Action::Patch => self.exactly(rows, Mismatch::NoRowToComplete),
             Action::Upsert if self.identifying().next().is_some() => self.exactly(rows, Mismatch::OtherRow),
             _ => self.exactly(rows, Mismatch::NotWritten),
         };
@@ -241,9 +260,7 @@ impl<'r> Statements<'_, 'r> {
     }
 
     fn delete_equal(&mut self) {
-        let (run, only) = (self.run, self.run.table.only());
-        let equal =
-            all_of(run.columns().zip(run.texts(run.model)).map(|(it, text)| it.is_identical_to(&constant(text))));
+        let (only, equal) = (self.run.table.only(), self.is_model(self.run.columns()));
         let statement = format!(
             "DELETE FROM {only} WHERE (tableoid, ctid) = (SELECT tableoid, ctid FROM {only} t WHERE {equal} LIMIT 1)"
         );

@@ -41,6 +41,8 @@ pub struct Table {
     pub has_policies: bool,
     /// True if a foreign key changes other rows when a row is deleted.
     pub has_cascade: bool,
+    /// The condition that such a foreign key may refer to the row `t`. [`Self::load_referrers`] sets it.
+    pub is_referred_to: String,
     /// The dialect of the last record with a value. A tombstone has no sign of its own.
     pub dialect: Dialect,
 }
@@ -51,8 +53,8 @@ const RELATION: &str = "
     SELECT oid, relkind = 'p' OR is_hypertable, relkind IN ('r', 'p') AND NOT is_hypertable AND current_setting('track_counts')::bool,
         relkind NOT IN ('r', 'p') OR relhasrules OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (tree) AND NOT tgisinternal),
         row_security_active(oid),
-        relhastriggers AND current_setting('session_replication_role') <> 'replica'
-            AND EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')),
+        (relhastriggers OR relkind = 'p') AND current_setting('session_replication_role') <> 'replica'
+            AND EXISTS (SELECT FROM pg_constraint WHERE confrelid = ANY (tree) AND confdeltype IN ('c', 'n', 'd')),
         (SELECT bool_and(indimmediate AND NOT indisexclusion) FROM pg_index, LATERAL (
                 SELECT array_agg(attname::text) AS names FROM pg_attribute
                 WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])) a
@@ -63,6 +65,22 @@ const RELATION: &str = "
             SELECT FROM pg_inherits JOIN pg_class chunk ON chunk.oid = inhrelid
             WHERE inhparent = c.oid AND chunk.relnamespace = to_regnamespace('_timescaledb_internal')) AS is_hypertable) t
     WHERE oid = to_regclass($1)";
+
+/// Gives [`Table::is_referred_to`] for the table `$1`. A table that the role cannot read completely may refer to any row.
+const REFERRERS: &str = "
+    WITH keys AS (
+        SELECT * FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd')
+            AND confrelid IN (SELECT to_regclass($1) UNION SELECT relid FROM pg_partition_tree(to_regclass($1))))
+    SELECT string_agg(CASE WHEN is_readable AND has_schema_privilege(relnamespace, 'USAGE') AND NOT row_security_active(conrelid)
+        THEN format('EXISTS (SELECT FROM %s %s r WHERE %s)', CASE WHEN relkind <> 'p' THEN 'ONLY' END, conrelid::regclass, refers)
+        ELSE 'true' END, ' OR ')
+    FROM keys JOIN pg_class c ON c.oid = conrelid, LATERAL (
+        SELECT bool_and(has_column_privilege(conrelid, r.attnum, 'SELECT')) AS is_readable,
+            string_agg(format('t.%I OPERATOR(%s.%s) r.%I %s', t.attname, oprnamespace::regnamespace, oprname, r.attname,
+                'COLLATE ' || nullif(t.attcollation, 0)::regcollation::text), ' AND ') AS refers
+        FROM unnest(confkey, conkey, conpfeqop) pair (referred, referring, equality), pg_attribute t, pg_attribute r, pg_operator o
+        WHERE (t.attrelid, t.attnum, r.attrelid, r.attnum, o.oid) = (confrelid, referred, conrelid, referring, equality)) pairs
+    WHERE conparentid NOT IN (SELECT oid FROM keys)";
 
 impl Table {
     pub fn new(name: String) -> Self {
@@ -78,6 +96,17 @@ impl Table {
     pub fn find(&self, name: &str, hint: usize) -> Option<usize> {
         let is_hinted = self.columns.get(hint).is_some_and(|column| column.name == name);
         if is_hinted { Some(hint) } else { self.columns.iter().position(|column| column.name == name) }
+    }
+
+    pub fn key_columns(&self) -> impl Iterator<Item = &Column> {
+        self.key.iter().filter_map(|index| self.columns.get(*index))
+    }
+
+    /// Reads the foreign keys that pass deletions on. Few batches need them.
+    pub fn load_referrers(&mut self, transaction: &mut Transaction) -> Result<(), Error> {
+        let row = transaction.connection.query(REFERRERS, &[&self.name])?.first();
+        row.text(0).unwrap_or("false").clone_into(&mut self.is_referred_to);
+        Ok(())
     }
 
     /// Reads the catalog. New columns are appended.

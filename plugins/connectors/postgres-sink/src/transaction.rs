@@ -49,9 +49,9 @@ struct Claim {
 #[derive(Debug)]
 pub struct Transaction {
     pub connection: Connection,
-    connector: String,
+    pub connector: String,
     /// The quoted name of the table of the positions.
-    offsets: String,
+    pub offsets: String,
     /// The statement that sets the search path of a transaction, or nothing.
     search_path: String,
     claims: BTreeMap<(String, i32), Claim>,

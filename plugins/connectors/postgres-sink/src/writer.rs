@@ -5,6 +5,9 @@
 
 use crate::change::{Action, Change, Changes};
 use crate::config::Config;
+use crate::history::Journal;
+use crate::overlap::Watch;
+use crate::record::{Key, Parsed};
 use crate::run::Run;
 use crate::script::Script;
 use crate::statement::{Proof, Statements};
@@ -27,6 +30,8 @@ pub struct Writer<'w> {
     pub records: SinkRecords<'w>,
     /// The indexes of the records that are change events, in ascending order.
     pub events: &'w [usize],
+    pub watch: &'w Watch,
+    pub journal: &'w Journal,
     /// The record that waits for another partition, with the reason. No later one is written.
     pub waiting: Option<(usize, String)>,
 }
@@ -38,9 +43,35 @@ impl<'w> Writer<'w> {
         Ok(self.waiting)
     }
 
-    /// The original table has accepted a change event. So the change that frees its unique value may be in a partition that is behind.
-    fn may_wait(&mut self, record: usize) -> Result<bool, Error> {
-        Ok(self.is_event(record) && self.transaction.has_several_partitions(self.records.topic)?)
+    /// The original table has accepted a change event. So the change that frees its unique value may be in a partition that is behind,
+    /// unless the value belongs to a row with the same key, whose changes are all in this partition.
+    fn may_wait(&mut self, record: usize, changes: &'w [Change]) -> Result<bool, Error> {
+        let Some(key) = self.partition_key(record).filter(|_| self.is_event(record)) else { return Ok(false) };
+        if !self.transaction.has_several_partitions(self.records.topic)? {
+            return Ok(false);
+        }
+        let is_insertion = |run: &Run<'_>| changes.len() == 1 && run.model.action == Action::Insert;
+        let Some(run) = Run::first(self.table, self.all, changes).filter(is_insertion) else { return Ok(true) };
+        let columns = run.columns().filter(|it| key.contains(&it.column.name));
+        if key.is_empty() || columns.clone().count() < key.len() {
+            return Ok(true);
+        }
+        let statements =
+            Statements { run: &run, proof: Proof::None, config: self.config, script: &mut Script::default() };
+        let query = format!("SELECT FROM {} t WHERE {} LIMIT 1", self.table.only(), statements.is_model(columns));
+        Ok(self.transaction.connection.execute(&query)?.rows.is_empty())
+    }
+
+    /// Returns the names of the columns that choose the partition of a record, as far as they are known, or nothing if none do.
+    fn partition_key(&self, record: usize) -> Option<Vec<String>> {
+        let (record, mut parsed) = (self.records.batch.records().nth(record)?, Parsed::default());
+        parsed.parse(record.key(), record.value(), self.config.value_format).ok()?;
+        parsed.has_folded_names = !self.config.quote_identifiers;
+        match parsed.key().ok()? {
+            Key::Object(fields, _) => Some(fields.into_iter().map(|(name, _)| name.into_owned()).collect()),
+            Key::Absent if self.table.key.is_empty() || parsed.is_from_keyless_table() => None,
+            _ => Some(self.table.key_columns().map(|column| column.name.clone()).collect()),
+        }
     }
 
     fn write(&mut self, mut changes: &'w [Change]) -> Result<(), Error> {
@@ -53,7 +84,7 @@ impl<'w> Writer<'w> {
             match (self.prove(head, single), single) {
                 (Ok(()), _) => {}
                 (Err(WriteError::Failed(error)), _) => return Err(error),
-                (Err(WriteError::Duplicate(reason)), Some(record)) if self.may_wait(record)? => {
+                (Err(WriteError::Duplicate(reason)), Some(record)) if self.may_wait(record, head)? => {
                     self.waiting = Some((record, reason));
                 }
                 (Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason)), Some(record)) => {
@@ -121,8 +152,10 @@ impl<'w> Writer<'w> {
         let is_counted = proof != Proof::None && changes.first().is_some_and(|first| first.action != Action::Truncate);
         let (mut script, counter) = (Script::default(), self.table.counter.as_deref().filter(|_| is_counted));
         while let Some(run) = Run::first(self.table, self.all, changes) {
-            Statements { run: &run, proof, may_round: self.config.rounding_enabled, script: &mut script }
-                .write(self.data);
+            let mut statements = Statements { run: &run, proof, config: self.config, script: &mut script };
+            statements.try_referrers();
+            statements.try_overlaps(self.watch, self.journal);
+            statements.write(self.data);
             changes = changes.split_at(run.changes.len()).1;
         }
         let data = Some(self.data.as_slice()).filter(|data| !data.is_empty());
