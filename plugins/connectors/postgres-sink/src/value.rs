@@ -39,6 +39,9 @@ pub struct Reading {
     pub has_empty_nulls: bool,
 }
 
+const NEGATIVE: &str = "without a schema, a decimal in Base64 is not decoded for a column with a negative scale; set \
+                        `value.converter.schemas.enable` to true at the source";
+
 fn ambiguous(what: &str) -> String {
     format!(
         "without a schema, {what}; set `value.converter.schemas.enable` to true at the source, or set `value.encoding` to debezium \
@@ -186,7 +189,8 @@ impl Reading {
             _ if has_schema || !is_debezium => return Ok(None),
             Kind::Bits | Kind::VaryingBits => Encoding::Bits(column.limit.and_then(|bits| bits.try_into().ok())),
             Kind::Other if is_base64() => Encoding::Bytes,
-            Kind::Decimal if is_certain && column.limit >= Some(0) && is_base64() => Encoding::Decimal(column.limit),
+            Kind::Decimal if column.limit.is_some_and(i32::is_negative) && is_base64() => return Err(NEGATIVE.into()),
+            Kind::Decimal if is_certain && column.limit.is_some() && is_base64() => Encoding::Decimal(column.limit),
             Kind::Decimal | Kind::Integer | Kind::Real | Kind::Double if is_base64() && !is_infinite(json) => {
                 return Err(ambiguous("a string for a number may be Base64, and its scale is unknown"));
             }

@@ -87,6 +87,11 @@ fn replay_without_schemas(trial: &mut Trial<'_>, prefix: &str) -> Result<(), Hal
             records.map(|it| Record { key: it.key.map(payload), value: it.value.map(payload), ..it }).collect();
         produce(&stage.bootstrap, &format!("{bare}.{}.{table}", plan.name), &records);
     }
+    let versions = plan.steps.iter().flat_map(|step| if let Step::Compare(all) = step { &all[..] } else { &[] });
+    for relation in versions.filter(|it| it.columns.iter().any(|column| column.of.base == "numeric(5,-2)")) {
+        let cause = "a decimal with a negative scale and without a schema";
+        trial.excuses.push(Excuse { cause, subject: relation.name.clone(), words: &["negative scale"] });
+    }
     deploy_sink(trial, &bare, &json!({"value.encoding": "debezium"}));
     trial.await_copy(&plan.relations)
 }

@@ -114,6 +114,9 @@ fn known_difference(path: &str, ours: &Fields, theirs: &Fields) -> Option<&'stat
         (Some(_), Some(text)) if text == PLACEHOLDER && is(ours, "c") => {
             Some("large values of a new key were a placeholder only in Debezium's event")
         }
+        (Some(_), None) if path == "header.__millrace.provisional" && ours.values().any(|text| text == PLACEHOLDER) => {
+            Some("events with a placeholder were marked as provisional only by postgres-cdc")
+        }
         (None, Some(_)) if path.starts_with("before.") && has_only_key => {
             Some("fields of `before` that the server does not send were filled in only by Debezium")
         }
