@@ -1,5 +1,6 @@
 //! The handle to the metadata group on this node.
 
+use super::age::Age;
 use super::error::{ClusterError, ProposeError};
 use super::frame;
 use super::machine::NewestSnapshot;
@@ -51,8 +52,8 @@ pub(super) struct ClusterNode {
     pub(super) quorum: Option<Arc<Quorum>>,
     /// The registration of this process.
     pub(super) broker: OnceLock<BrokerEpoch>,
-    /// The last index of the metadata that was on the disk at the start, or 0 if an operator has marked the disk as an old copy.
-    pub(super) stored_index: u64,
+    /// `None` unless this is a broker with other nodes.
+    pub(super) age: Option<Age>,
     pub(super) tasks: Tasks,
 }
 
@@ -165,7 +166,8 @@ impl ClusterHandle {
     /// Returns true if an earlier process of this broker had newer metadata than this one found: the data directory was restored from an old copy.
     /// Must be called before [`Self::unfence`].
     pub fn has_outdated_disk(&self) -> bool {
-        self.image().broker(self.node_id()).is_some_and(|broker| broker.served_at > Some(self.inner.stored_index))
+        let served_at = self.image().broker(self.node_id()).and_then(|broker| broker.served_at);
+        self.inner.age.as_ref().is_some_and(|age| served_at > Some(age.index))
     }
 
     /// Returns the connections to other nodes. [`Self::address_of`] returns their addresses.
@@ -337,6 +339,7 @@ impl ClusterHandle {
     /// others it does nothing, because that one is never fenced.
     pub async fn unfence(&self) {
         let (Some(quorum), Some(broker)) = (&self.inner.quorum, self.inner.broker.get()) else { return };
+        self.inner.age.iter().for_each(Age::forget);
         quorum.known().broker = Some(*broker);
         let mut reported = None;
         let is_unfenced = |image: &Arc<Image>| {

@@ -22,6 +22,7 @@
 //! - Only this module uses openraft. Its randomness comes from [`Random`](millrace_model::Random) and its timers from tokio, so a
 //!   simulation is deterministic.
 
+mod age;
 mod components;
 mod contact;
 mod controller;

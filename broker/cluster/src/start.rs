@@ -1,5 +1,6 @@
 //! Starts the metadata group on this node: comes back with its journal, or finds or forms its cluster.
 
+use super::age::Age;
 use super::contact::Contact;
 use super::elections::{self, LEASE};
 use super::error::{ClusterError, ProposeError};
@@ -104,6 +105,8 @@ impl Cluster {
             let stored_index = last.map_or(0, |last| last.index).max(published.current.load().index());
             let marker = options.dir.join(RESTORED);
             let is_restored = options.others.is_some() && seams.disk.stat(&marker).is_ok();
+            let age = (options.others.is_some() && options.broker.is_some())
+                .then(|| Age::note(Arc::clone(&seams.disk), &options.dir, if is_restored { 0 } else { stored_index }));
             let links = Arc::<Links>::default();
             let network = Network(options.others.as_ref().map(|others| {
                 others.peers.join(&cluster);
@@ -119,7 +122,7 @@ impl Cluster {
             let (queue, waiting) = mpsc::channel(QUEUE);
             let quorum = options.others.as_ref().map(|others| {
                 let (group, queue, random) = (group.clone(), queue.clone(), Arc::clone(&seams.random));
-                let stored = Some(stored_index).filter(|_| !is_restored);
+                let stored = age.as_ref().map(|age| age.index).filter(|_| !is_restored);
                 Arc::new(Quorum::new(options.node_id, others, stored, cluster, group, queue, random))
             });
             let handle = ClusterHandle::new(ClusterNode {
@@ -130,8 +133,7 @@ impl Cluster {
                 newest_snapshot,
                 peers: options.others.as_ref().map_or_else(|| no_peers(options.node_id), |others| others.peers.clone()),
                 broker: OnceLock::new(),
-                // A start that was refused may have received newer metadata, but not the records.
-                stored_index: if is_restored { 0 } else { stored_index },
+                age,
                 admission: tokio::sync::Semaphore::new(QUEUE / 4),
                 tasks: Tasks::start(&group, quorum.as_ref(), options.others.as_ref(), waiting),
                 group,

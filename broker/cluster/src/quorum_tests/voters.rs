@@ -180,9 +180,16 @@ async fn the_controller_continues_when_a_follower_is_restored_from_an_old_copy()
     let file = machine.disk.open(journal, millrace_storage::io::Open::Truncate).unwrap();
     file.write_all_at(0, &mut [std::io::IoSlice::new(&copy)]).unwrap();
     let term = nodes[0].cluster.term();
-    let restored = machine.start().await.unwrap();
-    assert!(restored.cluster.image().topic("later").is_some());
+    // It remains an old copy, although a start that is killed gets the newer metadata.
+    for _ in 0..2 {
+        let restored = machine.register().await.unwrap();
+        assert!(restored.cluster.image().topic("later").is_some() && restored.cluster.has_outdated_disk());
+        machine.kill(restored).await;
+    }
     assert_eq!(nodes[0].cluster.term(), term);
+    let served = machine.start().await.unwrap();
+    machine.kill(served).await;
+    assert!(!machine.register().await.unwrap().cluster.has_outdated_disk());
 }
 
 #[tokio::test(start_paused = true)]
