@@ -2,7 +2,7 @@
 
 use millrace_api::{ApplyRequest, Upload};
 use millrace_config::access::{Password, credential, parse_access};
-use millrace_config::connector::{ConnectorSettings, parse_connectors};
+use millrace_config::connector::{CLASS, ConnectorPolicy, ConnectorSettings, has_password_in_url, parse_connectors};
 use millrace_config::follow::StateLimits;
 use millrace_config::topic::{SourceFile, parse_all};
 use millrace_config::{NodeOptions, Overrides, Problems, TopicFile};
@@ -171,4 +171,22 @@ pub(crate) fn apply_seeds() -> Vec<Vec<u8>> {
     let two = texts.iter().zip(["a.toml", "own.toml"]).map(|(text, name)| request(name, text).files.remove(0));
     all.push(ApplyRequest { files: two.collect(), components: vec![upload.clone()] });
     all.iter().map(|request| serde_json::to_vec(request).unwrap()).collect()
+}
+
+/// The URL of a JDBC sink. A password that is read from it must count as a secret.
+pub(crate) fn database_urls(data: &[u8]) {
+    // A reference would read a file or a variable of this machine.
+    let Some(url) = std::str::from_utf8(data).ok().filter(|url| !url.contains('$')) else { return };
+    let pairs = [(CLASS, "io.confluent.connect.jdbc.JdbcSinkConnector"), ("connection.url", url)];
+    let resolved = ConnectorPolicy::default().resolve(&pairs.map(|(key, text)| (key.into(), text.into())).into());
+    assert!(resolved.translation.refused.iter().all(|refusal| !refusal.reason.is_empty()));
+    if resolved.settings.get("connection.password").is_some_and(|password| !password.is_empty()) {
+        assert!(has_password_in_url("connection.url", url), "the password of {url:?} would be shown");
+    }
+}
+
+pub(crate) fn database_url_seeds() -> Vec<Vec<u8>> {
+    ["jdbc:postgresql://db:5432/shop?user=a&password=b%26c&ssl=true&currentSchema=s", "postgres://a:b+c@[::1]:1/shop"]
+        .map(Vec::from)
+        .into()
 }

@@ -18,6 +18,7 @@
 //! certificates             key stores, and the certificates that the other side of a TLS handshake presents
 //! topic-files node-files   the files of operators
 //! connector-files          likewise, with the settings that the broker reads from them
+//! database-urls            the URLs of JDBC sinks
 //! access-files             users, roles, ACLs and quotas
 //! client-files             a client.properties
 //! text                     the encodings and line ends of posted records and of secrets
@@ -118,6 +119,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "topic-files", run: files::topics, seeds: files::topic_seeds },
     Target { name: "node-files", run: files::nodes, seeds: files::node_seeds },
     Target { name: "connector-files", run: files::connectors, seeds: files::connector_seeds },
+    Target { name: "database-urls", run: files::database_urls, seeds: files::database_url_seeds },
     Target { name: "client-files", run: clients::files, seeds: clients::file_seeds },
     Target { name: "text", run: text::lines, seeds: text::seeds },
     Target { name: "scram-challenges", run: clients::challenges, seeds: clients::challenge_seeds },
