@@ -64,6 +64,6 @@ pub fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
     })
 }
 
-fn numbers(version: &str) -> Option<Vec<u64>> {
+pub(crate) fn numbers(version: &str) -> Option<Vec<u64>> {
     version.split('.').map(|part| part.parse().ok()).collect()
 }

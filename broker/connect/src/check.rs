@@ -83,16 +83,19 @@ impl Connectors {
         self.io.authorizer.require(image, caller, &rights::of_settings(&stored))?;
         let mut resolvable = stored.clone();
         let misplaced = take_misplaced_secrets(&mut resolvable);
-        let config = resolve(&self.io, &self.plugins, &resolvable).await?;
+        let mut config = resolve(&self.io, &self.plugins, &resolvable).await?;
         let plugin = find_plugin(image, stored.get(CLASS).map_or("", String::as_str)).map_err(ConnectError::Request)?;
         let class = class::of(&plugin);
+        let ignored = config.fit_to(&plugin);
         let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
         let usable = is_resolved.then_some((&stored, &config.settings));
         let (Described { plugin, kind, fields }, of_plugin) =
             class.describe(&self.plugins, plugin, config.secrets.clone(), usable).await?;
         self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
         let Resolved { settings, mut secrets, problems: of_node, translation, .. } = config;
-        let Translation { mut refused, origins } = translation;
+        let Translation { mut refused, origins, .. } = translation;
+        let too_old = format!("{plugin} would ignore this key; remove it, or use the newest version of the plugin");
+        refused.extend(ignored.iter().map(|key| problem(key, &too_old)));
         refused.retain(|refusal| of_node.iter().all(|it| it.field != refusal.field));
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
         let name = stored.get("name").map_or("", String::as_str);

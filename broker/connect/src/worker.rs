@@ -88,6 +88,8 @@ pub(crate) struct Worker {
     pub skipped: LogLimiter,
     /// The problem of records that were deleted before a sink got them.
     pub missed: Slot,
+    /// The problem of keys without effect.
+    ignored: Slot,
     latest: watch::Receiver<Arc<Connector>>,
     closing: watch::Receiver<bool>,
     /// The last report, and its time.
@@ -113,6 +115,7 @@ impl Worker {
         let metrics = connectors.metrics.connectors.of(&connector, connector_subject(&connector.name), id.task);
         Self {
             missed: io.cluster.problems().slot(Code::RecordsSkipped, task_subject(&connector, id)),
+            ignored: io.cluster.problems().slot(Code::KeyIgnored, format!("connector {}", connector.name)),
             owner: Arc::new(Owner::new(&io, &connector.spec)),
             io,
             plugins: connectors.plugins.clone(),
@@ -319,7 +322,14 @@ impl Worker {
     /// Returns the config with its grants and secrets, and the settings that the broker uses.
     pub async fn config(&self) -> Result<(Resolved, ConnectorSettings), Failure> {
         let spec = &self.connector.spec;
-        let resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
+        let mut resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
+        let ignored = Vec::from_iter(resolved.fit_to(&spec.plugin)).join(", ");
+        if !ignored.is_empty() && self.id.task.is_none() {
+            self.ignored.report(
+                format!("its plugin {} is that of an earlier release, and ignores {ignored:.1000}", spec.plugin),
+                "remove the keys that you do not want, and apply the config again; the newest plugin honours or refuses them",
+            );
+        }
         let (common, invalid) = ConnectorSettings::read(spec.kind, &resolved.settings);
         match resolved.problems.iter().chain(&invalid).next() {
             Some(it) => Err(Failure::retriable(without(&resolved.secrets, &format!("{}: {}", it.field, it.reason)))),

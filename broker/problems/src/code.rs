@@ -71,6 +71,8 @@ codes! {
     BytesWaiting = "bytes-waiting",
     /// A plugin is to hide a field that none of its records has.
     FieldNotFound = "field-not-found",
+    /// A connector of an earlier release has keys that its plugin ignores.
+    KeyIgnored = "key-ignored",
     /// The event time of a plugin does not advance, because that of an upstream partition does not.
     TimeHeld = "time-held",
     /// Records have arrived after their windows had closed.

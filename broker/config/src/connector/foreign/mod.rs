@@ -4,7 +4,8 @@
 //! - A key that changes where data goes or what it contains becomes a key of the plugin, or is refused with the way out. The keys that
 //!   no table here names only tune the Java connectors; they remain unknown keys.
 //! - A Java class also brings its defaults. The name of a plugin does not.
-//! - Only a config that is about to be stored is refused. One that an earlier release has stored keeps running.
+//! - Only a config that is about to be stored is refused. One that an earlier release has stored keeps running as it did,
+//!   because it keeps the plugin of that release.
 
 mod debezium;
 mod driver;
@@ -16,8 +17,9 @@ pub(super) use driver::hide_passwords;
 
 use super::classes::{JavaConnector, POSTGRES_SINK, POSTGRES_SOURCE, plugin_of};
 use super::{CLASS, Resolved, URL};
+use crate::component::numbers;
 use crate::secrets::has_references;
-use millrace_metadata::{MIRROR, Settings};
+use millrace_metadata::{MIRROR, PluginReference, Settings};
 use millrace_plugin_host::connector::FieldProblem;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +31,26 @@ pub struct Translation {
     pub refused: Vec<FieldProblem>,
     /// The keys that were made from others, each with the key that the config has.
     pub origins: BTreeMap<String, String>,
+    /// The settings before.
+    original: Settings,
+}
+
+/// The first version of the built-in plugins whose configs are translated.
+const FIRST_VERSION: [u64; 3] = [1, 0, 4];
+
+impl Resolved {
+    /// Undoes the translation for a plugin of an earlier release, which ignored foreign keys. Otherwise an upgrade would
+    /// send the rows of a running connector elsewhere. Returns the keys that a newer plugin would honour or refuse.
+    pub fn fit_to(&mut self, plugin: &PluginReference) -> BTreeSet<String> {
+        let is_older = numbers(&plugin.version).is_some_and(|version| version[..] < FIRST_VERSION[..]);
+        if !is_older || ![POSTGRES_SOURCE, POSTGRES_SINK].contains(&plugin.name.as_str()) {
+            return BTreeSet::new();
+        }
+        let Translation { refused, origins, original } = std::mem::take(&mut self.translation);
+        let translated = std::mem::replace(&mut self.settings, original);
+        let keys = origins.into_values().chain(refused.into_iter().map(|refusal| refusal.field));
+        keys.filter(|key| self.settings.contains_key(key) && !translated.contains_key(key)).collect()
+    }
 }
 
 /// A key, the values with which it asks for what happens here anyway, and the way out for the others. A key that ends with a dot stands
@@ -60,6 +82,7 @@ struct Translator<'a> {
 /// Translates the settings, whose references to secrets are resolved.
 pub(super) fn translate(stored: &Settings, Resolved { settings, secrets, translation, .. }: &mut Resolved) {
     let class = settings.get(CLASS).cloned().unwrap_or_default();
+    translation.original = settings.clone();
     let mut translator = Translator { stored, settings, secrets, done: translation };
     match plugin_of(&class).0 {
         MIRROR => return,

@@ -1,5 +1,6 @@
 use super::hide_passwords;
 use crate::connector::{ConnectorPolicy, Resolved};
+use millrace_metadata::PluginReference;
 
 const SOURCE: &str = "io.debezium.connector.postgresql.PostgresConnector";
 const DEBEZIUM: &str = "io.debezium.connector.jdbc.JdbcSinkConnector";
@@ -103,4 +104,16 @@ fn missing_grants_are_spelled_out() {
     assert!(problems[0].ends_with(r#"add "grants.network": "db:5432""#), "{problems:?}");
     assert!(problems[1].ends_with(r#"add "grants.read": "/etc/db""#), "{problems:?}");
     assert!(refused(CONFLUENT, "connection.url=jdbc:postgresql://[::1]:1/d")[0].ends_with(r#""[::1]:1""#));
+}
+
+#[test]
+fn the_plugin_of_an_earlier_release_gets_its_config_as_it_did() {
+    let fitted = |version: &str| {
+        let mut resolved = translated("postgres-sink", "collection.name.format=t db.timezone=CET use.time.zone=UTC");
+        let plugin =
+            PluginReference { name: "postgres-sink".into(), version: version.into(), ..PluginReference::mirror() };
+        (Vec::from_iter(resolved.fit_to(&plugin)).join(" "), resolved.settings.remove("table.name.format"))
+    };
+    assert_eq!(fitted("1.0.3"), ("collection.name.format db.timezone".to_owned(), None));
+    assert_eq!(fitted("1.0.4"), (String::new(), Some("t".to_owned())));
 }
