@@ -276,3 +276,18 @@ fn bytes_that_are_no_record_yet_are_in_the_list_of_problems_until_they_are_one()
     expect(&broker, "lines", &["one", "two"]);
     until(problems, |all| *all == json!([]));
 }
+
+#[test]
+fn a_row_of_totals_is_in_the_list_of_problems_until_its_file_is_replaced() {
+    let (broker, directory) = (Broker::start(), tempfile::tempdir().unwrap());
+    let (file, mut config) = (directory.path().join("app.log"), source(directory.path()));
+    config["format"] = json!("csv");
+    append(&file, "id;n\n1;2\nTotal;2\n");
+    deploy(broker.http(), "log", config);
+    let problems = || rest(broker.http(), "GET", "/v1/problems", None).1["problems"].take();
+    let problem = until(problems, |all| *all != json!([]))[0].take();
+    let cause = format!("at byte 9, {} has a row that looks like totals", file.display());
+    assert!(problem["cause"].as_str().unwrap().contains(&cause), "{problem}");
+    fs::write(&file, "id;n\n3;4\n").unwrap();
+    until(problems, |all| *all == json!([]));
+}

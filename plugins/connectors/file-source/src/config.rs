@@ -18,6 +18,8 @@ pub const FIELDS: &[Field] = &[
         "csv.header.line",
         "The number of the line with the header row. By default it is found in each file.",
     ),
+    Field::boolean("csv.header.check", "Whether a later row that looks like another header row stops the task.")
+        .default("true"),
     Field::texts("csv.columns", "The names of the columns. Without `csv.header.line`, the files have no header row."),
     Field::boolean(
         "csv.escape.text",
@@ -51,6 +53,7 @@ pub struct Config {
     csv_separator: Option<String>,
     csv_quote: String,
     csv_header_line: Option<u64>,
+    csv_header_check: bool,
     csv_columns: Option<Vec<String>>,
     csv_escape_text: Option<bool>,
     pub max_line_bytes: usize,
@@ -104,6 +107,7 @@ impl Config {
             separator: separator.transpose()?,
             quote,
             header_line: self.csv_header_line,
+            checks_headers: self.csv_header_check,
             columns: self.csv_columns.clone().filter(|names| !names.is_empty()),
             escapes_text: self.csv_escape_text,
             most_bytes: self.max_line_bytes,

@@ -5,7 +5,7 @@
 
 use crate::config::{Config, Format, Selection};
 use crate::directory::{Directory, if_found};
-use crate::format::Decoder;
+use crate::format::{Decoder, TOTALS};
 use crate::rotation::Search;
 use crate::tail::Tail;
 use millrace::connector::{Error, Offsets, Polled};
@@ -30,6 +30,8 @@ const BLOCK: u64 = 4096;
 const MISSING: &str = "a line feed or a closing quote is missing";
 const COMPLETE: &str =
     "complete the record in the file, or set last.line.wait.ms so that the end of a file also ends a line";
+const WITHOUT_TOTALS: &str = "export the table without that row, and have consumers skip its record; this entry ends when the file is \
+    replaced or removed, or the task restarts";
 
 pub struct Files {
     selection: Selection,
@@ -220,8 +222,25 @@ impl Files {
         Ok(has_advanced)
     }
 
-    /// Reports the files whose last bytes have not become a record for a long time.
-    pub fn report_waiting(&mut self, polled: &mut Polled) {
+    /// Reports what an operator should look at although the task runs. A task has one entry in the list of problems.
+    pub fn report_problem(&mut self, polled: &mut Polled) {
+        if let Some(cause) = self.waiting() {
+            polled.report_waiting(&cause, COMPLETE);
+        } else if let Some(cause) = self.totals() {
+            polled.report_waiting(&cause, WITHOUT_TOTALS);
+        }
+    }
+
+    /// Describes the files in which this task has read a row of totals.
+    fn totals(&self) -> Option<String> {
+        let mut all = self.tails.iter().filter_map(|tail| Some((&tail.name, tail.syntax.totals?)));
+        let ((name, position), more) = (all.next()?, all.count());
+        let others = if more > 0 { format!("; {more} more files have one") } else { String::new() };
+        Some(format!("at byte {position}, {} has {TOTALS}{others}", self.selection.path(name)))
+    }
+
+    /// Describes the files whose last bytes have not become a record for a long time.
+    fn waiting(&mut self) -> Option<String> {
         let waits = |tail: &&mut Tail| {
             tail.incomplete_since.is_some_and(|since| since.elapsed() >= LONGEST_WAIT)
                 && tail.position < tail.stat.size
@@ -238,9 +257,9 @@ impl Files {
             }
             count += 1;
         }
-        let Some(cause) = first else { return };
+        let cause = first?;
         let others = if count > 1 { format!("; {} more files end like this", count - 1) } else { String::new() };
-        polled.report_waiting(&(cause + &others), COMPLETE);
+        Some(cause + &others)
     }
 
     /// Pretends that the files have not changed for a longer time.

@@ -2,17 +2,21 @@
 
 use crate::config::{Config, Format};
 use crate::csv::{Cell, Row};
-use crate::syntax::{Rules, Saved, State, Syntax};
+use crate::syntax::{Rules, Saved, State, Syntax, invalid};
 use crate::table::{Table, is_total};
 use crate::text::Text;
 use millrace::connector::{Polled, Problem, SourceRecord};
 use millrace::{Level, log};
+use std::io;
 use text_lines::spreadsheet::unescape;
 
 /// The bytes of a line that is too long that its dead letter gets.
 const EXCERPT: usize = 1024;
 const CONTINUED: &str =
     "continues a row that was read before its end was written; correct that record, and raise `last.line.wait.ms`";
+pub const TOTALS: &str = "a row that looks like totals, which has become a record";
+const JOINED: &str = "looks like another header row, with other columns or another order; move it and the rows below it to a file of \
+    their own, or if it is a record, set `csv.header.check` to false";
 
 /// Bytes of a file.
 #[derive(Clone, Copy)]
@@ -50,8 +54,6 @@ pub struct Decoder {
     checks_json: bool,
     row: Row,
     object: Vec<u8>,
-    /// The last file about whose row of totals the log has a warning.
-    warned_of: String,
     /// True if the log has a warning about removed apostrophes.
     has_unescaped: bool,
 }
@@ -81,6 +83,32 @@ fn skip_line<'a>(bytes: &'a [u8], text: &mut Text, is_csv: bool, saved: &mut Sav
     bytes.split_at(used.unwrap_or(bytes.len() - bytes.len() % text.form.width())).1
 }
 
+/// Returns the number of bytes before the first line of a chunk, and true if that line has begun earlier. The first record is at `start`.
+fn beginning(chunk: &Chunk<'_>, text: &Text, start: u64, saved: &Saved) -> (usize, bool) {
+    let width = text.form.width();
+    match chunk.position.checked_sub(start) {
+        None | Some(0) => (usize::try_from(start - chunk.position).unwrap_or(usize::MAX), false),
+        // The first releases split UTF-16 within its line feeds.
+        Some(read) if read % width as u64 != 0 => (1, false),
+        _ if text.ends_with(chunk.before, b'\r') => (width * usize::from(text.is(chunk.bytes, 0, b'\n')), false),
+        _ => (0, !text.ends_with(chunk.before, b'\n') && !saved.skipping),
+    }
+}
+
+/// Returns the error for the header of another table at the beginning of a chunk.
+fn joined(chunk: &Chunk<'_>, saved: &Saved) -> io::Error {
+    invalid(match saved.lines {
+        Some(lines) => format!("line {} {JOINED}", lines + 1),
+        None => format!("the line at byte {} {JOINED}", chunk.position),
+    })
+}
+
+/// Logs that the row at a byte of the chunk looks like totals. Returns its position.
+fn warn_of_totals(chunk: &Chunk<'_>, at: usize) -> u64 {
+    log(Level::Warn, &format!("{} has {TOTALS}; export the table without it", chunk.name));
+    chunk.position + at as u64
+}
+
 impl Decoder {
     pub fn new(config: Config) -> Result<Self, Problem> {
         Ok(Self {
@@ -90,30 +118,23 @@ impl Decoder {
             topic: config.topic,
             row: Row::default(),
             object: Vec::new(),
-            warned_of: String::new(),
             has_unescaped: false,
         })
     }
 
-    /// Adds records until the poll is full. Returns the number of bytes that it has used.
-    pub fn decode(&mut self, chunk: Chunk<'_>, Syntax { saved, state }: &mut Syntax, polled: &mut Polled) -> usize {
+    /// Adds records until the poll is full. Returns the number of bytes that it has used. Fails if they begin with the header of another table.
+    pub fn decode(&mut self, chunk: Chunk<'_>, syntax: &mut Syntax, polled: &mut Polled) -> io::Result<usize> {
+        let Syntax { saved, state, totals } = syntax;
         let (text, start, table) = match state {
             State::Known { text, start, table } => (text, *start, table.as_deref()),
-            State::Unknown { .. } => return if chunk.is_last { chunk.bytes.len() } else { 0 },
+            State::Unknown { .. } => return Ok(if chunk.is_last { chunk.bytes.len() } else { 0 }),
             State::Hole => {
                 let zeros = chunk.bytes.iter().take_while(|byte| **byte == 0).count();
                 saved.hole = Some(chunk.position + zeros as u64);
-                return zeros;
+                return Ok(zeros);
             }
         };
-        let width = text.form.width();
-        let (skipped, is_within_line) = match chunk.position.checked_sub(start) {
-            None | Some(0) => (usize::try_from(start - chunk.position).unwrap_or(usize::MAX), false),
-            // The first releases split UTF-16 within its line feeds.
-            Some(read) if read % width as u64 != 0 => (1, false),
-            _ if text.ends_with(chunk.before, b'\r') => (width * usize::from(text.is(chunk.bytes, 0, b'\n')), false),
-            _ => (0, !text.ends_with(chunk.before, b'\n') && !saved.skipping),
-        };
+        let (skipped, is_within_line) = beginning(&chunk, text, start, saved);
         let mut rest = chunk.bytes.get(skipped..).unwrap_or_default();
         if saved.skipping {
             rest = skip_line(rest, text, table.is_some(), saved);
@@ -121,6 +142,10 @@ impl Decoder {
         while !rest.is_empty() && !polled.is_full() {
             let at = chunk.bytes.len() - rest.len();
             match self.next(rest, text, table, &chunk) {
+                Next::Complete { .. } if table.is_some_and(|table| table.ends_at(&self.row)) => {
+                    // The records before it are stored first.
+                    return if at == 0 { Err(joined(&chunk, saved)) } else { Ok(at) };
+                }
                 Next::Complete { bytes, used, lines } => {
                     let added = match is_within_line && at == 0 {
                         true if bytes.is_empty() => Ok(()),
@@ -129,6 +154,8 @@ impl Decoder {
                     };
                     if let Err(reason) = added {
                         self.reject(bytes, &chunk, at, saved, &reason, polled);
+                    } else if table.is_some_and(|table| is_total(&self.row) && !table.skips(&self.row)) {
+                        totals.get_or_insert_with(|| warn_of_totals(&chunk, at));
                     }
                     rest = rest.split_at(used).1;
                     saved.lines = saved.lines.map(|before| before + lines);
@@ -148,7 +175,7 @@ impl Decoder {
                 break;
             }
         }
-        chunk.bytes.len() - rest.len()
+        Ok(chunk.bytes.len() - rest.len())
     }
 
     fn next<'a>(&mut self, rest: &'a [u8], text: &mut Text, table: Option<&Table>, chunk: &Chunk<'_>) -> Next<'a> {
@@ -198,12 +225,6 @@ impl Decoder {
                         Level::Warn,
                         &format!("{} {what}; set `csv.escape.text` to confirm or prevent this", chunk.name),
                     );
-                }
-                if is_total(&self.row) && self.warned_of != chunk.name {
-                    chunk.name.clone_into(&mut self.warned_of);
-                    let what =
-                        "has a row that looks like totals, which has become a record; export the table without it";
-                    log(Level::Warn, &format!("{} {what}", chunk.name));
                 }
             }
             None if self.checks_json => {

@@ -4,6 +4,7 @@
 //! if its first rows allow one reading. Otherwise the reason names the setting that decides.
 
 use crate::csv::Dialect;
+use crate::joined::Names;
 use crate::sample::{Head, Sample, Sampled, is_address, is_numeric};
 use crate::table::{Table, columns, name};
 use std::collections::BTreeMap;
@@ -12,6 +13,10 @@ use text_lines::MARK;
 pub const SEPARATORS: [u8; 4] = *b",;\t|";
 /// What people write for a missing number.
 const MISSING: [&str; 7] = ["na", "n/a", "#n/a", "null", "none", "-", "?"];
+/// The most titles as wide as the table that are noticed.
+const WIDE_TITLES: usize = 3;
+/// The most columns whose values are searched for a header. The time grows with the square of this number.
+const MOST_COMPARED: usize = 256;
 
 /// The settings for CSV.
 #[derive(Clone)]
@@ -19,9 +24,16 @@ pub struct Options {
     pub separator: Option<u8>,
     pub quote: Option<u8>,
     pub header_line: Option<u64>,
+    pub checks_headers: bool,
     pub columns: Option<Vec<String>>,
     pub escapes_text: Option<bool>,
     pub most_bytes: usize,
+}
+
+impl Options {
+    fn has_header(&self) -> bool {
+        self.columns.is_none() || self.header_line.is_some()
+    }
 }
 
 pub enum Found {
@@ -37,7 +49,7 @@ fn shown(separator: u8) -> String {
 
 /// Finds the table in a file that has been read up to `position`. Fails with the reason.
 pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Found, String> {
-    let (whole, has_mark) = (head, head.text.form.mark() == MARK.len());
+    let whole = head;
     let separator = match (take_separator_line(&mut head), options.separator) {
         (Some(named), Some(set)) if named != set => {
             return Err(format!("line 1 names the separator {}; correct or remove `csv.separator`", shown(named)));
@@ -59,7 +71,7 @@ pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Foun
     let Some(((index, sample), rival)) = choose(&samples, options) else {
         return Ok(Found::Nothing { is_waiting: true });
     };
-    let has_header = options.columns.is_none() || options.header_line.is_some();
+    let has_header = options.has_header();
     let has_rows = sample.rows.len() > index + usize::from(has_header);
     let Some((first, (_, header, below))) = sample.rows.first().zip(sample.around(*index)) else {
         return Ok(Found::Nothing { is_waiting: sample.has_rest });
@@ -75,12 +87,12 @@ pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Foun
         }
         None if !searches => None,
         None if !is_certain && (has_rows || head.is_last) => {
-            let lines = format!("line {} or line {}", first.line, header.line);
-            Some(format!("its header row could be {lines}; set `csv.header.line`, and for one column `csv.separator`"))
+            Some(two_headers(first, header) + ", and for one column `csv.separator`")
         }
         None => doubt_separator(header, below, separator)
             .or_else(|| doubt_names(header, below))
-            .or_else(|| doubt_units(below)),
+            .or_else(|| doubt_units(below))
+            .or_else(|| doubt_title(header, below)),
     };
     // The first releases took the first row for the header. A file that they have begun goes on as before.
     match doubt {
@@ -97,22 +109,36 @@ pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Foun
         _ => {}
     }
     let is_begun = searches && position > first.end.0;
+    let lacks_separator = separator.is_none() && options.columns.is_none() && header.row.width() == 1 && !is_begun;
+    Ok(Found::Table(Table { lacks_separator, ..table(head, sample.dialect, header, options) }, doubt))
+}
+
+/// Returns the table with this header row, or with this first row if the files have no header.
+fn table(head: Head<'_>, dialect: Dialect, header: &Sampled, options: &Options) -> Table {
+    let (has_header, has_mark) = (options.has_header(), head.text.form.mark() == MARK.len());
     let is_of_sink = has_mark && has_header && header.line == 1 && header.row.cells().all(|cell| cell.is_quoted);
     let unescapes = options.escapes_text.unwrap_or(is_of_sink);
-    let table = Table {
-        dialect: sample.dialect,
+    let of_file = has_header.then(|| Names::new(header.row.cells().map(name)));
+    let of_config = options.columns.as_ref().map(|names| Names::new(names.iter().map(String::as_str)));
+    Table {
+        dialect,
         header_line: has_header.then_some(header.line),
         start: if has_header { header.end } else { head.start },
         trims: header.row.is_padded(),
         unescapes,
         guesses_escapes: is_of_sink && options.escapes_text.is_none(),
-        lacks_separator: separator.is_none() && options.columns.is_none() && header.row.width() == 1 && !is_begun,
+        lacks_separator: false,
+        headers: of_file.into_iter().chain(of_config).collect(),
+        checks_headers: options.checks_headers,
         columns: match &options.columns {
             Some(names) => columns(names.iter().map(String::as_str), false),
             None => columns(header.row.cells().map(name), unescapes),
         },
-    };
-    Ok(Found::Table(table, doubt))
+    }
+}
+
+fn two_headers(one: &Sampled, other: &Sampled) -> String {
+    format!("its header row could be line {} or line {}; set `csv.header.line`", one.line, other.line)
 }
 
 /// Skips a first line such as `sep=;`, and returns the separator that it tells a spreadsheet.
@@ -183,6 +209,41 @@ fn doubt_names(header: &Sampled, below: &[Sampled]) -> Option<String> {
     })
 }
 
+/// Returns true if a text is neither a number nor stands for a missing one.
+fn is_word(text: &str) -> bool {
+    !MISSING.iter().any(|word| text.eq_ignore_ascii_case(word)) && text.parse::<f64>().is_err() && !is_numeric(text)
+}
+
+/// Doubts a header that may be a title as wide as the table. That shows only if a row below it has no values, but a new word above a
+/// column of numbers, dates or mail addresses.
+fn doubt_title(title: &Sampled, below: &[Sampled]) -> Option<String> {
+    fn cell(sampled: &Sampled, column: usize) -> &str {
+        sampled.row.cells().nth(column).map_or("", name)
+    }
+    let is_value = |text: &str| is_numeric(text) || is_address(text) || text.parse::<u16>().is_ok();
+    (0..WIDE_TITLES).find_map(|index| {
+        let (above, rest) = below.split_at_checked(index)?;
+        let (header, rows) = rest.split_first().filter(|(header, _)| header.has_only_names())?;
+        let names_values = |(column, word): (usize, &str)| {
+            let mut earlier = above.iter().chain([title]).map(|row| cell(row, column));
+            let values = rows.iter().take(5).map(|row| cell(row, column)).filter(|text| !text.is_empty());
+            word.starts_with(char::is_alphabetic)
+                && is_word(word)
+                && values.clone().all(is_value)
+                && (values.clone().count() > 1 || values.clone().any(is_address))
+                && earlier.all(|text| text != word && !is_value(text))
+        };
+        header
+            .row
+            .cells()
+            .map(name)
+            .enumerate()
+            .take(MOST_COMPARED)
+            .any(names_values)
+            .then(|| two_headers(title, header))
+    })
+}
+
 /// Doubts a first row that has only words, and only in columns whose next values are numbers, as a row of units has.
 fn doubt_units(below: &[Sampled]) -> Option<String> {
     let (first, others) = below.split_first().filter(|(first, _)| first.row.width() > 1)?;
@@ -192,13 +253,7 @@ fn doubt_units(below: &[Sampled]) -> Option<String> {
         values.peek().is_some() && values.all(is_numeric)
     };
     let mut filled = first.row.cells().map(name).enumerate().filter(|(_, cell)| !cell.is_empty()).peekable();
-    let is_units = filled.peek().is_some()
-        && filled.all(|(column, cell)| {
-            !MISSING.iter().any(|word| cell.eq_ignore_ascii_case(word))
-                && cell.parse::<f64>().is_err()
-                && !is_numeric(cell)
-                && has_numbers(column)
-        });
+    let is_units = filled.peek().is_some() && filled.all(|(column, cell)| is_word(cell) && has_numbers(column));
     let remedy = "to skip it, set `csv.header.line` to it and name the columns in `csv.columns`; to read it, set only `csv.header.line`";
     is_units.then(|| format!("line {} looks like a second header row, such as one of units; {remedy}", first.line))
 }

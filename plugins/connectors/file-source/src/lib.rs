@@ -11,6 +11,7 @@ mod files;
 mod fingerprint;
 mod format;
 mod header;
+mod joined;
 mod rotation;
 mod sample;
 mod syntax;
@@ -53,7 +54,7 @@ impl Source for FileSource {
         let is_certain = self.files.has_unread() || self.files.check()?;
         let has_advanced = is_certain && self.files.read(&mut self.decoder, polled)?;
         self.files.save(polled);
-        self.files.report_waiting(polled);
+        self.files.report_problem(polled);
         let pause = if has_advanced || !is_certain || self.files.has_work() { SHORTEST_PAUSE } else { 2 * self.pause };
         self.pause = pause.min(self.longest_pause);
         if !is_certain || !self.files.has_unread() {

@@ -68,6 +68,11 @@ impl Sampled {
         Self { row, line, end, follows_blank, filled, extent, has_data }
     }
 
+    /// Returns true if it has a word for each of several columns, and no value.
+    pub fn has_only_names(&self) -> bool {
+        self.filled > 1 && self.named() == self.extent && !self.has_data
+    }
+
     /// Returns true if a row has the right number of cells for this header.
     fn fits(&self, other: &Self) -> bool {
         (self.extent.max(1)..=self.row.width()).contains(&other.row.width())

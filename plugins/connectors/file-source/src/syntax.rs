@@ -43,6 +43,8 @@ pub struct Saved {
 pub struct Syntax {
     pub saved: Saved,
     pub state: State,
+    /// The position of the first row of totals that this task has read.
+    pub totals: Option<u64>,
 }
 
 pub enum State {
@@ -73,7 +75,7 @@ pub struct Place<'a> {
     pub is_finished: bool,
 }
 
-fn invalid(reason: impl Into<String>) -> io::Error {
+pub fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 
@@ -90,7 +92,7 @@ impl Rules {
 
 impl Syntax {
     pub fn new(saved: Saved) -> Self {
-        Self { saved, state: State::Unknown { is_waiting: false } }
+        Self { saved, state: State::Unknown { is_waiting: false }, totals: None }
     }
 
     /// Returns true if the bytes that are not read yet should have become a record.

@@ -2,6 +2,7 @@
 
 use crate::csv::{Cell, Dialect, Row};
 use crate::header::SEPARATORS;
+use crate::joined::Names;
 use std::collections::BTreeSet;
 use text_lines::spreadsheet::unescape;
 
@@ -28,11 +29,14 @@ pub struct Table {
     /// True if the table has one column only because its first rows have no separator. They may have been titles.
     pub lacks_separator: bool,
     pub columns: Vec<Column>,
+    /// The names of the header row, and those of `csv.columns`.
+    pub headers: Vec<Names>,
+    /// True if another header row stops the task.
+    pub checks_headers: bool,
 }
 
 pub struct Column {
-    /// The name as the header row has it.
-    name: String,
+    has_name: bool,
     /// The name of the field as JSON text, followed by a colon.
     key: String,
 }
@@ -45,7 +49,7 @@ pub fn columns<'a>(names: impl Iterator<Item = &'a str>, unescapes: bool) -> Vec
         while !seen.insert(field.clone()) {
             field = format!("{field}_{number}");
         }
-        Column { name: name.to_owned(), key: format!("{}:", serde_json::Value::from(field)) }
+        Column { has_name: !name.is_empty(), key: format!("{}:", serde_json::Value::from(field)) }
     };
     (1..).zip(names).map(column).collect()
 }
@@ -59,16 +63,32 @@ pub fn is_total(row: &Row) -> bool {
 impl Table {
     /// Returns true if a row is blank, or the header row again, as in files that were joined.
     pub fn skips(&self, row: &Row) -> bool {
-        let is_name = |(cell, column): (Cell<'_>, &Column)| name(cell) == column.name;
         // `file-sink` writes a mark with each header, so a row without one is a record.
-        let could_repeat = row.width() == self.columns.len() && (row.has_mark || (row.width() > 1 && !self.unescapes));
-        row.is_blank() || (could_repeat && row.cells().zip(&self.columns).all(is_name))
+        let could_repeat = row.has_mark || (row.width() > 1 && !self.unescapes);
+        row.is_blank() || (could_repeat && self.is_header(row))
+    }
+
+    /// Returns true if a row looks like the header of a table with other columns.
+    pub fn ends_at(&self, row: &Row) -> bool {
+        // A file that has a header row begins with it, or with its title.
+        let begins_file = row.has_mark && self.header_line.is_some();
+        let is_similar = |names: &Names| {
+            names.are_mostly_in(row, 0)
+                // The last row of a file may have had no line end.
+                || names.are_mostly_in(row, self.columns.len())
+                || (begins_file && names.could_be_names(row.cells()))
+        };
+        self.checks_headers && self.headers.iter().any(is_similar) && !row.is_blank() && !self.is_header(row)
+    }
+
+    fn is_header(&self, row: &Row) -> bool {
+        self.headers.iter().any(|names| names.are_in(row))
     }
 
     /// Replaces `out` with a row as an object of strings. Fails with the reason if the row is not valid.
     pub fn write(&self, row: &Row, out: &mut Vec<u8>) -> Result<(), String> {
         row.fault.map_or(Ok(()), Err)?;
-        if self.columns.get(row.width()..).is_none_or(|missing| missing.iter().any(|column| !column.name.is_empty())) {
+        if self.columns.get(row.width()..).is_none_or(|missing| missing.iter().any(|column| column.has_name)) {
             return Err(format!("has {} fields, but the table has {} columns", row.width(), self.columns.len()));
         }
         if self.lacks_separator && SEPARATORS.iter().any(|separator| row.has_bare(*separator)) {
@@ -85,7 +105,7 @@ impl Table {
                 _ => cell.text,
             };
             // Spreadsheets write empty columns beside a table.
-            if column.name.is_empty() && text.is_empty() {
+            if !column.has_name && text.is_empty() {
                 continue;
             } else if out.len() > 1 {
                 out.push(b',');

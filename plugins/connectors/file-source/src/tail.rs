@@ -243,7 +243,7 @@ impl Tail {
             let (is_end, name, origin) = (length == rest, &*self.name, &*self.origin);
             let is_last = is_end && is_finished;
             let chunk = Chunk { bytes: &bytes, position, before: &window, is_end, is_last, name, origin };
-            let used = decoder.decode(chunk, &mut self.syntax, polled);
+            let used = decoder.decode(chunk, &mut self.syntax, polled)?;
             if used == 0 && length < rest {
                 length = rest.min(length.saturating_mul(4));
                 continue;

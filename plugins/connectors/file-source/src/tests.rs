@@ -1,6 +1,7 @@
 //! Tests of a whole task on real files. Most run twice: with a task that keeps running, and with one that is opened for each poll.
 
 mod changed;
+mod headers;
 mod saved;
 
 use super::*;
