@@ -18,7 +18,7 @@ const FILES: [&str; 4] = [
 ];
 
 #[test]
-fn a_field_that_no_record_has_is_a_problem_until_one_has_it() {
+fn a_field_that_no_record_has_is_a_problem_until_one_has_it_and_so_is_one_in_another_spelling() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let (http, root, rows) = (broker.http(), dir.path().to_str().unwrap(), dir.path().join("rows"));
     for (at, file) in FILES.iter().enumerate() {
@@ -47,7 +47,7 @@ fn a_field_that_no_record_has_is_a_problem_until_one_has_it() {
     };
     assert!(problems().is_empty());
 
-    send(json!({"id": 1, "E-Mail": "ada@example.com"}), 1);
+    send(json!({"id": 1, "address": "ada@example.com"}), 1);
     let listed = problems();
     let subjects = [
         "connector rows",
@@ -64,6 +64,13 @@ fn a_field_that_no_record_has_is_a_problem_until_one_has_it() {
     send(json!({"id": 2, "email": null}), 2);
     send(json!({"id": 3}), 3);
     assert_eq!(problems(), [] as [Value; 0]);
+
+    send(json!({"id": 4, "E-Mail": "ada@example.com"}), 4);
+    send(json!({"id": 5, "email": "bo@example.com"}), 5);
+    let causes = Vec::from_iter(problems().iter().map(|it| it["cause"].as_str().unwrap().to_owned()));
+    let is_named = |cause: &String| cause.contains(r#"the field email (where it is spelt "E-Mail")"#);
+    assert!(causes.len() == subjects.len() && causes.iter().all(is_named), "{causes:?}");
+    until(|| broker.log(), |log| log.matches("a record lacks the field email, but has").count() >= subjects.len());
 }
 
 #[test]

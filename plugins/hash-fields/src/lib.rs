@@ -48,7 +48,7 @@ impl TryFrom<Table> for Config {
                 return Err("give `fields`, `key-fields`, or `record-key = true`".to_owned());
             }
             (false, None) => Key::Kept,
-            (false, Some(paths)) => Key::Fields(paths.paths()?.into()),
+            (false, Some(paths)) => Key::Fields(paths.paths()?.with_lookalikes().into()),
             (true, None) => Key::Whole,
             (true, Some(paths)) => {
                 return Err(paths.error("`record-key = true` hashes the whole key; remove one of them"));
@@ -113,6 +113,7 @@ impl Config {
             let hashed = self.hash_fields(fields, &mut scanner, None)?;
             scanner.end().map(|()| is_object.then_some(hashed))
         });
+        fields.report_lookalikes(matches!(hashed, Ok(Some(_))).then_some(key));
         match hashed {
             Ok(Some(key)) => Ok(Some(key)),
             Err(ValueError::Rejected(reason)) => Err(format!("the key: {reason}")),

@@ -10,9 +10,25 @@ use json_scan as scan;
 use mask::Masker;
 use millrace::{Batch, Change, Changes, Level};
 use scan::action::TOMBSTONE;
+use toolkit::Lookalikes;
+
+/// The config of an instance.
+#[derive(serde::Deserialize)]
+#[serde(from = "Masker")]
+struct Instance {
+    masker: Masker,
+    lookalikes: Lookalikes,
+}
+
+impl From<Masker> for Instance {
+    fn from(masker: Masker) -> Self {
+        Self { lookalikes: Lookalikes::new(&masker.paths), masker }
+    }
+}
 
 #[millrace::transform(batch)]
-fn mask(batch: &Batch, changes: &mut Changes, masker: &Masker) {
+fn mask(batch: &Batch, changes: &mut Changes, instance: &Instance) {
+    let Instance { masker, lookalikes } = instance;
     for record in batch.records() {
         match record.value() {
             Some(value) => changes.try_value_with(|out| {
@@ -25,7 +41,11 @@ fn mask(batch: &Batch, changes: &mut Changes, masker: &Masker) {
                 if !matches!(answer, Err(Change::Reject(_))) {
                     masker.sightings.report(|line| millrace::log(Level::Trace, line));
                 }
-                answer
+                let outcome = answer?;
+                if outcome.lacks_field {
+                    lookalikes.report(value);
+                }
+                Ok(outcome.is_masked)
             }),
             None => changes.push(change(masker.tombstones.apply(TOMBSTONE))),
         }
@@ -45,7 +65,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn answers(config: &str) -> Vec<Change> {
-        let masker: Masker = serde_json::from_str(config).unwrap();
+        let masker: Instance = serde_json::from_str(config).unwrap();
         let values = [r#"{"a":1}"#, "no JSON", r#"{"b":1}"#];
         let records = values.iter().map(|value| TestRecord::new().value(value));
         let batch: TestBatch = records.chain([TestRecord::new().key("deleted")]).collect();
@@ -65,9 +85,23 @@ mod tests {
     }
 
     #[test]
+    fn only_a_value_that_lacks_a_field_is_read_again() {
+        let masker: Masker = serde_json::from_str(r#"{"fields":["after.a","after.b.c"]}"#).unwrap();
+        for (value, lacks_field) in [
+            (r#"{"after":{"a":1,"b":[{"c":1},{"c":null}]}}"#, false),
+            (r#"{"before":null,"after":{"a":1,"b":null},"op":"c"}"#, false),
+            (r#"{"after":{"a":1,"b":[{"c":1},{"C":1}]}}"#, true),
+            (r#"{"before":{"A":1,"b":null},"after":{"a":1,"b":null},"op":"u"}"#, true),
+        ] {
+            let outcome = masker.mask_record(None, value.as_bytes(), &mut Vec::new()).unwrap();
+            assert_eq!(outcome.lacks_field, lacks_field, "{value}");
+        }
+    }
+
+    #[test]
     fn the_examples_of_the_readme_are_true() {
         readme::check(include_str!("../README.md"), |config, value| {
-            let masker: Masker = serde_json::from_value(config).unwrap();
+            let masker: Instance = serde_json::from_value(config).unwrap();
             let batch = TestBatch::from([TestRecord::new().value(value)]);
             match batch.transform(|batch, changes| mask(batch, changes, &masker)).remove(0) {
                 Change::Keep => value.to_owned(),

@@ -10,12 +10,29 @@ use hmac::{Hmac, Mac};
 use serde::Deserialize;
 use sha2::Sha256;
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 /// The shortest key for a hash, in bytes. A guessed key gives away every value that can be guessed.
 const MIN_KEY: usize = 16;
 
-/// The fields to mask, each with the position of its path in the config.
-type Masks = Fields<Option<(usize, Replacement)>>;
+/// The fields to mask, and those on the way to them.
+type Masks = Fields<Entry>;
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// The position of the path in the config and its mask, if a path ends at this field.
+    mask: Option<(usize, Replacement)>,
+    /// The number of fields right below this one.
+    fields: usize,
+}
+
+/// What a walk has done.
+pub struct Outcome {
+    /// False if no field was masked. Then the appended bytes have no meaning.
+    pub is_masked: bool,
+    /// True if an object on a path lacks the next field.
+    pub lacks_field: bool,
+}
 
 /// The validated config.
 #[derive(Debug, Deserialize)]
@@ -24,6 +41,8 @@ pub struct Masker {
     fields: Masks,
     /// The fields of change events, if the config implies further ones for these.
     of_events: Option<Masks>,
+    /// The paths of the config, and the implied ones.
+    pub paths: Vec<Path>,
     /// The fields that records have had.
     pub sightings: Sightings,
     /// The fields that the keys of records have had.
@@ -69,9 +88,13 @@ impl TryFrom<Config> for Masker {
             seen.push(path);
         }
         let tree = |implied: &[(usize, Path)]| {
-            let mut tree = Masks::default();
+            let (mut tree, mut fields) = (Masks::default(), BTreeSet::new());
             for (at, path) in seen.iter().enumerate().chain(implied.iter().map(|(at, path)| (*at, path))) {
-                *tree.entry_at(&path.names) = Some((at, masks[at].clone()));
+                tree.entry_at(&path.names).mask = Some((at, masks[at].clone()));
+                for depth in 0..path.names.len() {
+                    let is_new = fields.insert(path.names[..=depth].to_vec());
+                    tree.entry_at(&path.names[..depth]).fields += usize::from(is_new);
+                }
             }
             tree
         };
@@ -81,6 +104,7 @@ impl TryFrom<Config> for Masker {
             of_events: (!implied.is_empty()).then(|| tree(&implied)),
             sightings: Sightings::new(&seen),
             key_watch: if config.allow_in_key { KeyWatch::default() } else { KeyWatch::new(&seen) },
+            paths: seen.into_iter().chain(implied.into_iter().map(|(_, path)| path)).collect(),
             invalid: config.invalid,
             tombstones: config.tombstones,
             missing: config.missing,
@@ -120,20 +144,20 @@ impl Masker {
     /// Fails if the text is not JSON, or has a repeated name.
     #[allow(dead_code, reason = "the tests and the benchmark have no keys")]
     pub fn mask(&self, text: &[u8], out: &mut Vec<u8>) -> Result<bool, ValueError> {
-        self.mask_record(None, text, out)
+        self.mask_record(None, text, out).map(|outcome| outcome.is_masked)
     }
 
     /// Like [`Self::mask`], but also compares the masked values with the key of their record.
-    pub fn mask_record(&self, key: Option<&[u8]>, text: &[u8], out: &mut Vec<u8>) -> Result<bool, ValueError> {
+    pub fn mask_record(&self, key: Option<&[u8]>, text: &[u8], out: &mut Vec<u8>) -> Result<Outcome, ValueError> {
         let begin = out.len();
-        let mut walk = Walk { scanner: Scanner::new(text)?, copied: 0, out, masker: self, key };
+        let mut walk = Walk { scanner: Scanner::new(text)?, copied: 0, out, masker: self, key, lacks_field: false };
         walk.value(self.of_events.as_ref().filter(|_| hiding::is_change_event(text)).unwrap_or(&self.fields))?;
         walk.scanner.end()?;
-        let masked = walk.out.len() > begin;
-        if masked {
+        let is_masked = walk.out.len() > begin;
+        if is_masked {
             walk.out.extend_from_slice(&text[walk.copied..]);
         }
-        Ok(masked)
+        Ok(Outcome { is_masked, lacks_field: walk.lacks_field })
     }
 
     /// Returns the reason for a rejection if the config needs all fields, and a JSON text lacks one.
@@ -149,20 +173,26 @@ struct Walk<'a> {
     out: &'a mut Vec<u8>,
     masker: &'a Masker,
     key: Option<&'a [u8]>,
+    lacks_field: bool,
 }
 
 impl Walk<'_> {
     /// Walks over a value that is on the way to a masked field, or is one.
     fn value(&mut self, field: &Masks) -> Result<(), ValueError> {
-        match (self.scanner.kind()?, &field.entry) {
+        match (self.scanner.kind()?, &field.entry.mask) {
             (Kind::Object, None) => {
+                let mut found = 0;
                 self.scanner.enter()?;
                 while let Some(name) = self.scanner.next_field()? {
                     match field.child(&name.plain) {
-                        Some(child) => self.value(child)?,
+                        Some(child) => {
+                            found += 1;
+                            self.value(child)?;
+                        }
                         None => self.scanner.skip()?,
                     }
                 }
+                self.lacks_field |= found < field.entry.fields;
             }
             (Kind::Array, None) => {
                 self.scanner.enter()?;

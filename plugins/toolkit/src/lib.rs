@@ -5,6 +5,7 @@
 
 mod config;
 mod json;
+mod lookalikes;
 mod paths;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -14,6 +15,7 @@ pub use json::{add_fields, push_name, push_plain_name, push_string, separate};
 pub use json_scan::path::Path;
 pub use json_scan::tree::parse as parse_tree;
 pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, unavailable};
+pub use lookalikes::Lookalikes;
 pub use paths::{Node, Paths};
 
 use json_scan::action::{Action, TOMBSTONE};
@@ -92,6 +94,7 @@ impl Fallbacks {
         if record.value().is_some() && !matches!(change, Change::Reject(_)) {
             fields.report_sightings();
         }
+        fields.report_lookalikes(record.value().filter(|_| !matches!(change, Change::Reject(_) | Change::Drop)));
         change
     }
 }

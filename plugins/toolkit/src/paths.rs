@@ -1,10 +1,12 @@
 //! Finds and replaces the values at the paths of a config.
 
-use crate::{Json, Kind, Path, Scanner, Table, ValueError, check_growth};
+use crate::{Json, Kind, Lookalikes, Path, Scanner, Table, ValueError, check_growth};
 use json_scan::hiding::{self, Sightings};
 use json_scan::in_key::KeyWatch;
 use json_scan::path::Fields;
 use millrace::Level;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A field in a tree of paths. Its entry is the position of the path that ends there.
 pub type Node = Fields<Option<usize>>;
@@ -25,6 +27,16 @@ pub struct Paths {
     of_events: Option<Node>,
     sightings: Option<Sightings>,
     key_watch: KeyWatch,
+    lookalikes: Option<Lookalikes>,
+    /// True if an object of the last text has lacked a field.
+    has_lacked: AtomicBool,
+}
+
+/// Returns the number of paths that end at a field or below it.
+fn count(node: &Node) -> usize {
+    let mut count = usize::from(node.entry.is_some());
+    node.each_below(&mut |entry| count += usize::from(entry.is_some()));
+    count
 }
 
 impl Paths {
@@ -36,7 +48,8 @@ impl Paths {
                 return Err(format!("{} is named twice", path.text));
             }
         }
-        Ok(Self { named: list.len(), list, root, of_events: None, sightings: None, key_watch: KeyWatch::default() })
+        let (named, key_watch, has_lacked) = (list.len(), KeyWatch::default(), false.into());
+        Ok(Self { named, list, root, of_events: None, sightings: None, key_watch, lookalikes: None, has_lacked })
     }
 
     /// Also fails if a path leads into the field of another one.
@@ -63,7 +76,22 @@ impl Paths {
         let named = &self.list[..self.named];
         let is_allowed = config.take("allow-in-key").map_or(Ok(false), |flag| flag.flag())?;
         let key_watch = if is_allowed { KeyWatch::default() } else { KeyWatch::new(named) };
-        Ok(Self { sightings: Some(Sightings::new(named)), key_watch, ..self })
+        Ok(Self { sightings: Some(Sightings::new(named)), key_watch, ..self }.with_lookalikes())
+    }
+
+    /// Makes [`Self::report_lookalikes`] work. [`Self::watched`] includes this.
+    pub fn with_lookalikes(self) -> Self {
+        Self { lookalikes: Some(Lookalikes::new(&self.list)), ..self }
+    }
+
+    /// Reports the fields that the text of the last [`Self::replace`] has only in another spelling. `stored` is that text, unless its record
+    /// is not stored.
+    #[inline]
+    pub fn report_lookalikes(&self, stored: Option<&[u8]>) {
+        if self.has_lacked.load(Relaxed) {
+            self.has_lacked.store(false, Relaxed);
+            self.lookalikes.iter().zip(stored).for_each(|(lookalikes, text)| lookalikes.report(text));
+        }
     }
 
     /// Warns if the key of a record has the value at the path with this position.
@@ -121,12 +149,19 @@ impl Paths {
                 }
             }
             (Kind::Object, None) => {
+                let (is_watched, mut paths) = (self.lookalikes.is_some(), 0);
                 scanner.enter()?;
                 while let Some(name) = scanner.next_field()? {
                     match node.child(&name.plain) {
-                        Some(child) => self.visit(scanner, child, found)?,
+                        Some(child) => {
+                            paths += if is_watched { count(child) } else { 0 };
+                            self.visit(scanner, child, found)?;
+                        }
                         None => scanner.skip()?,
                     }
+                }
+                if is_watched && paths < count(node) {
+                    self.has_lacked.store(true, Relaxed);
                 }
             }
             (Kind::Null, _) | (_, None) => scanner.skip()?,
