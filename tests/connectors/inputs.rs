@@ -81,6 +81,9 @@ fn posted_and_produced_lines_are_the_same_however_the_file_was_saved() {
     assert_eq!(produce(&broker, &["t", "--raw"], &[b"\xef\xbb\xbfa\rb\r\n"]).1, None);
     assert_eq!(produce(&broker, &["t"], &[b"\x08\r\x10\r\nStra\xdfe\n"]).1, None);
     expected.extend([&b"\xef\xbb\xbfa\r\n"[..], b"\xef\xbb\xbfa\rb\r", b"\x08\r\x10\r", b"Stra\xdfe"]);
+    // Plain lines are no JSON Lines.
+    assert_eq!(produce(&broker, &["t"], &[b"1\n\n\xff\n"]).1, None);
+    expected.extend([&b"1"[..], b"", b"\xff"]);
     assert_eq!(values(&broker, "t"), expected);
 }
 
@@ -166,4 +169,38 @@ fn a_secret_is_the_same_however_its_file_was_saved() {
         let (is_applied, printed) = apply(&broker, &topic(&[format!("${{file:{}}}", file.display())]));
         assert!(!is_applied && printed.contains(cause) && !printed.contains("abcdef"), "{printed}");
     }
+}
+
+#[test]
+fn a_comment_or_quotes_stay_in_a_secret_and_the_log_says_so_without_showing_it() {
+    const SECRET: &str = "0123456789abcdef#x";
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let (noted, quoted) = (format!("{SECRET}  # checked"), format!("\"{SECRET}\""));
+    let keys = format!("\nclean={SECRET}\nnoted={noted}\nquoted = {quoted}\n");
+    for (name, text) in [("keys", &keys), ("keys.properties", &keys), ("whole", &quoted)] {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    let file = |place: &str| format!("${{file:{}/{place}}}", dir.path().display());
+    let places = ["keys:noted", "keys.properties:noted", "keys:quoted", "whole", "keys:clean"];
+    let secrets = places.map(file).into_iter().chain([noted, quoted]);
+    let fields = secrets.enumerate().map(|(at, secret)| format!("{{ path = 'f{at}', with.hash = '{secret}' }}"));
+    let plugin =
+        format!("use = 'mask-fields'\nstage = 'produce'\nconfig.fields = [{}]", Vec::from_iter(fields).join(","));
+    let (is_applied, printed) = apply(&broker, &format!("[topic]\nname = 't'\n[[plugin]]\n{plugin}"));
+    assert!(is_applied, "{printed}");
+    let record: Value = (0..7).map(|at| (format!("f{at}"), "x")).collect();
+    assert_eq!(post(&broker, "t", "json", record.to_string().as_bytes()).0, 200);
+    let hashes: Value = serde_json::from_slice(&values(&broker, "t")[0]).unwrap();
+    assert_eq!(["f0", "f1", "f2", "f3"].map(|it| &hashes[it]), ["f5", "f5", "f6", "f6"].map(|it| &hashes[it]));
+
+    let log = broker.log().replace('"', "");
+    for warning in [
+        "/keys line=3 key=noted cause=what looks like a comment",
+        "/keys.properties line=3 key=noted cause=what looks like a comment",
+        "/keys line=4 key=quoted cause=the quotes",
+        "/whole line=1 cause=the quotes",
+    ] {
+        assert!(log.contains(warning), "{warning}: {log}");
+    }
+    assert!(!log.contains("key=clean") && !log.contains(SECRET) && !log.contains("# checked"), "{log}");
 }

@@ -1,4 +1,4 @@
-//! Reads files with passwords, tokens and keys, however an editor has saved them. No error has a part of the content.
+//! Reads files with passwords, tokens and keys, however an editor has saved them. No error or warning has a part of a secret.
 
 use crate::properties::Properties;
 use std::fs::File;
@@ -30,27 +30,57 @@ pub fn text(source: impl Read) -> Result<String, String> {
 
 /// Returns a whole file, without the white space around it.
 pub(crate) fn whole(path: &Path) -> Result<String, String> {
-    Ok(text(open(path)?)?.trim().to_owned())
+    let text = text(open(path)?)?;
+    if let [(line, secret)] =
+        numbered(&text).filter(|(_, line)| !line.trim().is_empty()).take(2).collect::<Vec<_>>()[..]
+    {
+        warn_of_syntax(&path.to_string_lossy(), line, None, secret.trim());
+    }
+    Ok(text.trim().to_owned())
 }
 
 /// Returns the first line of a file, without the white space around it.
 pub(crate) fn first_line(path: &Path) -> Result<String, String> {
-    Ok(lines(&text(open(path)?)?).next().unwrap_or_default().trim().to_owned())
+    let secret = lines(&text(open(path)?)?).next().unwrap_or_default().trim().to_owned();
+    warn_of_syntax(&path.to_string_lossy(), 1, None, &secret);
+    Ok(secret)
 }
 
 /// Returns the value of a key. If the file is called `*.properties`, Java's rules apply. Any other one has lines `KEY=VALUE`, in which a
 /// backslash is an ordinary character. Blanks at the end of a line do not count, as in the configs of Kafka Connect.
 pub(crate) fn value(path: &Path, name: &str, key: &str) -> Result<Option<String>, String> {
     let named = |reason: String| format!("{name}: {reason}");
+    let checked = |line, secret: &str| {
+        warn_of_syntax(name, line, Some(key), secret);
+        secret.to_owned()
+    };
     let file = open(path).map_err(named)?;
     // A link, as Kubernetes makes them, may have another name than its target.
     if name.to_ascii_lowercase().ends_with(".properties") {
         let properties = Properties::parse(name, &bytes(file).map_err(named)?).map_err(|it| it.to_string())?;
-        return Ok(properties.trimmed(key).map(str::to_owned));
+        return Ok(properties.trimmed(key).map(|secret| checked(properties.place(key).line, secret)));
     }
     let text = text(file).map_err(named)?;
-    let entries = lines(&text).filter_map(|line| line.split_once('='));
-    Ok(entries.filter(|(name, _)| name.trim() == key).last().map(|(_, value)| value.trim().to_owned()))
+    let entries = numbered(&text).filter_map(|(number, line)| Some((number, line.split_once('=')?)));
+    Ok(entries.filter(|(_, (name, _))| name.trim() == key).last().map(|(line, (_, value))| checked(line, value.trim())))
+}
+
+/// Warns of a secret with a comment or quotes that a shell would remove. They stay, because hashes and passwords depend on them.
+fn warn_of_syntax(file: &str, line: usize, key: Option<&str>, secret: &str) {
+    let is_in = |quote: char| secret.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote));
+    let (cause, next_step) = if [" #", "\t#"].iter().any(|start| secret.contains(start)) || secret.starts_with("# ") {
+        ("what looks like a comment is a part of the secret", "if it is a comment, move it to another line or file")
+    } else if is_in('"') || is_in('\'') {
+        ("the quotes around the secret are a part of it", "if they should not be, remove them")
+    } else {
+        return;
+    };
+    let next_step = format!("{next_step}; that changes the secret, and the hashes that are made with it");
+    tracing::warn!(file, line, key, cause, next_step, "a secret may not be what its file means");
+}
+
+fn numbered(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    (1..).zip(lines(text))
 }
 
 fn lines(text: &str) -> impl Iterator<Item = &str> {
