@@ -100,3 +100,37 @@ fn a_publication_that_was_dropped_and_created_again_is_named_as_the_cause() {
     let trace = task_in_state(http, "source", "FAILED")["trace"].to_string();
     assert!(trace.contains("was dropped and created again") && trace.contains("drop its slot"), "{trace}");
 }
+
+#[test]
+fn a_source_takes_no_table_from_a_publication_that_another_slot_may_use() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let (http, topic) = (broker.http(), |name| operations(&events(&broker.bootstrap(), name)));
+    server.sql("a", &format!("{TABLES}; INSERT INTO first VALUES (1); INSERT INTO second VALUES (1)"));
+    let config = |prefix, publication, table| {
+        let further = json!({"topic.prefix": prefix, "publication.name": publication, "table.include.list": table});
+        source_config(&server, &further)
+    };
+    let published = |name| {
+        let query = format!("SELECT tablename FROM pg_publication_tables WHERE pubname = '{name}' ORDER BY 1");
+        server.sql("a", &query)
+    };
+    deploy(http, "source", config("a", "shared", "public.first"));
+    wait_until_read(http, "first");
+    deploy(http, "other", config("b", "shared", "public.second"));
+    until(|| topic("b.public.second"), |found| found == "r");
+    assert!(rest(http, "PUT", "/connectors/other/stop", None).0 < 300);
+    stop(http, &server);
+    resume(http);
+    server.sql("a", "INSERT INTO first VALUES (2)");
+    assert_eq!(until(|| topic("a.public.first"), |found| found.len() > 1), "rc");
+    assert_eq!(published("shared"), "first\nsecond");
+    until(|| broker.log().contains("keeps public.first"), |is_logged| *is_logged);
+
+    // This table would move to the publication for inserts, which another program does not read.
+    server.sql("a", "CREATE TABLE log (n int); CREATE PUBLICATION theirs FOR TABLE log");
+    deploy(http, "third", config("c", "theirs", "public.log"));
+    let trace = task_in_state(http, "third", "FAILED")["trace"].to_string();
+    assert!(trace.contains("public.log") && trace.contains("`publication.name`"), "{trace}");
+    assert_eq!(published("theirs"), "log");
+}

@@ -3,8 +3,10 @@
 //! PostgreSQL refuses the application's `UPDATE` and `DELETE` on a table without a replica identity if a publication has these operations.
 //! So such a table is in a second publication, which has only inserts and truncations. For the same reason the connector never creates a
 //! publication `FOR ALL TABLES`, from which no table can be left out.
+//!
+//! The server does not tell which publications a slot reads. So every other slot of the database counts as a possible reader.
 
-use crate::catalog::{Catalog, Relations};
+use crate::catalog::{Catalog, Relation, Relations};
 use crate::config::{Config, PublicationMode};
 use crate::description::Table;
 use crate::membership::{Publication, inserts_name};
@@ -22,7 +24,8 @@ pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Resu
     let found = Publication::read(session, &name)?;
     let default = (config.publish_via_partition_root, session.server_version() >= 18_00_00);
     let options = found.as_ref().map_or(default, |found| (found.via_root, found.has_generated));
-    if found.is_none() {
+    let exists = found.is_some();
+    if !exists {
         check_creation(config, session)?;
         if has_slot {
             millrace::log(
@@ -40,6 +43,9 @@ pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Resu
         false => Publication::read(session, &inserts_name(config))?.is_some(),
     };
     let catalog = Catalog::read(config, session, has_inserts)?;
+    if !has_slot && exists {
+        check_sharing(config, session, &catalog)?;
+    }
     let unpublished = catalog.tables.values().filter(|table| table.membership.is_none());
     for statements in unpublished.filter_map(|table| placement(table, &catalog)) {
         session.execute(&statements).map_err(|error| refusal(config, error))?;
@@ -47,6 +53,26 @@ pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Resu
     omission::refuse(&Catalog::read(config, session, has_inserts)?)?;
     session.execute("COMMIT")?;
     Ok(has_inserts)
+}
+
+/// Returns another slot that may read the publication.
+fn other_slot(config: &Config, session: &mut Connection) -> Result<Option<String>, PostgresError> {
+    let query = "SELECT min(slot_name::text) FROM pg_replication_slots
+        WHERE slot_name <> $1 AND plugin = 'pgoutput' AND database = current_database() AND NOT temporary";
+    Ok(session.query(query, &[&config.slot()])?.first().text(0).map(str::to_owned))
+}
+
+/// Fails if a new connector would move a table to the publication for inserts, which another reader may not know.
+fn check_sharing(config: &Config, session: &mut Connection, catalog: &Catalog) -> Result<(), Error> {
+    let main = &catalog.publications.main;
+    let would_move = |table: &&Table| main.entries.contains_key(&table.oid) && placement(table, catalog).is_some();
+    let moved = catalog.published().find(would_move).filter(|_| catalog.publications.are_managed);
+    let Some((table, slot)) = moved.zip(other_slot(config, session)?) else { return Ok(()) };
+    Err(Error::fatal(format!(
+        "the publication {}: the table {} has no replica identity, so the connector would take it out, but the slot {slot} may \
+         read it there; choose another `publication.name`, or set `publication.autocreate.mode` to disabled",
+        main.name, table.name
+    )))
 }
 
 /// Creates the publication for inserts unless it exists, in the session's transaction. Returns false if the role may not.
@@ -93,29 +119,56 @@ pub fn refusal(config: &Config, error: PostgresError) -> Error {
     error.about(format!("the publication {}", config.publication()))
 }
 
-/// Returns the statements for each table that is not in the publication to which it belongs. Tables that the config does not include
-/// are dropped only at the start of a task, so that two connectors cannot undo each other's work for ever.
-///
-/// A column list or a row filter is never removed, not even with its table: the table would be without it when it is included again.
-pub fn alterations(config: &Config, catalog: &Catalog, is_start: bool) -> Vec<(Oid, String)> {
+/// Returns the statements for each table that is not in the publication to which it belongs.
+pub fn alterations(catalog: &Catalog) -> Vec<(Oid, String)> {
     if !catalog.publications.are_managed {
         return Vec::new();
     }
-    let mut all: Vec<_> = catalog.tables.values().filter_map(|it| Some((it.oid, placement(it, catalog)?))).collect();
-    let may_exclude =
-        is_start && config.publication_autocreate_mode == PublicationMode::Filtered && !catalog.tables.is_empty();
-    for publication in catalog.publications.all() {
-        let listed = publication.entries.keys().filter(|oid| is_plain(publication, **oid));
-        for (oid, relation) in listed.filter_map(|oid| catalog.relations.get(*oid)) {
-            // An entry for a partitioned table may stand for partitions that are wanted.
-            let is_excluded = !config.includes(&relation.name) && (publication.via_root || !relation.is_partitioned);
-            let is_in_root = publication.via_root && relation.parent.is_some_and(|parent| catalog.captures(parent));
-            if (may_exclude && is_excluded) || is_in_root {
-                all.push((oid, alter(publication, "DROP", &relation.name)));
-            }
-        }
+    let placements = catalog.tables.values().filter_map(|it| Some((it.oid, placement(it, catalog)?)));
+    let in_roots =
+        plain_entries(catalog).filter(|(publication, _, relation)| is_in_root(publication, relation, catalog));
+    placements.chain(in_roots.map(|(publication, oid, it)| (oid, alter(publication, "DROP", &it.name)))).collect()
+}
+
+/// Returns the statements that drop the tables which the config does not include, unless another slot may read them.
+pub fn exclusions(config: &Config, session: &mut Connection, catalog: &Catalog) -> Result<Vec<(Oid, String)>, Error> {
+    let is_filtered = config.publication_autocreate_mode == PublicationMode::Filtered;
+    if !is_filtered || !catalog.publications.are_managed || catalog.tables.is_empty() {
+        return Ok(Vec::new());
     }
-    all
+    // An entry for a partitioned table may stand for partitions that are wanted.
+    let excluded = Vec::from_iter(plain_entries(catalog).filter(|(publication, _, it)| {
+        !config.includes(&it.name)
+            && (publication.via_root || !it.is_partitioned)
+            && !is_in_root(publication, it, catalog)
+    }));
+    if let Some((publication, _, first)) = excluded.first()
+        && let Some(slot) = other_slot(config, session)?
+    {
+        let others = if excluded.len() > 1 { format!(" and {} more", excluded.len() - 1) } else { String::new() };
+        let warning = format!(
+            "the publication {} keeps {}{others}, which the config does not include, because the slot {slot} may read it; drop \
+             the tables that nobody reads with ALTER PUBLICATION",
+            publication.name, first.name
+        );
+        millrace::log(Level::Warn, &warning);
+        return Ok(Vec::new());
+    }
+    Ok(excluded.into_iter().map(|(publication, oid, it)| (oid, alter(publication, "DROP", &it.name))).collect())
+}
+
+/// Returns the entries that may be dropped. A column list or a row filter is never removed, not even with its table: the table would be
+/// without it when it is included again.
+fn plain_entries(catalog: &Catalog) -> impl Iterator<Item = (&Publication, Oid, &Relation)> {
+    catalog.publications.all().flat_map(move |publication| {
+        let listed = publication.entries.keys().filter(move |oid| is_plain(publication, **oid));
+        listed.filter_map(|oid| catalog.relations.get(*oid)).map(move |(oid, relation)| (publication, oid, relation))
+    })
+}
+
+/// Returns true for a partition whose changes are published under the name of its table.
+fn is_in_root(publication: &Publication, relation: &Relation, catalog: &Catalog) -> bool {
+    publication.via_root && relation.parent.is_some_and(|parent| catalog.captures(parent))
 }
 
 fn placement(table: &Table, catalog: &Catalog) -> Option<String> {

@@ -162,7 +162,11 @@ pub fn look(capture: &mut Capture) -> Result<(), Error> {
     let (fingerprint, ended) = fingerprint(config, session, &watch.catalog)?;
     if watch.fingerprint.as_ref() != Some(&fingerprint) {
         let mut catalog = Catalog::read_present(config, session, has_inserts)?;
-        let (alterations, mut refusals) = (publication::alterations(config, &catalog, watch.is_start), BTreeMap::new());
+        let (mut alterations, mut refusals) = (publication::alterations(&catalog), BTreeMap::new());
+        // Only the start drops tables, so that two connectors cannot undo each other's work for ever.
+        if watch.is_start {
+            alterations.extend(publication::exclusions(config, session, &catalog)?);
+        }
         for (oid, statements) in &alterations {
             // Within this time, autovacuum gives its lock up.
             let limit = if watch.is_start { "" } else { "SET LOCAL lock_timeout = '1500ms';" };
