@@ -152,7 +152,7 @@ impl<'a> Builder<'_, 'a> {
         let has_moved = parsed.before.iter().any(|old| self.is_key(&old.0) && !parsed.after.contains(old));
         let is_new = operation == Operation::Create || has_moved;
         let action = match self.has_key(&cells) {
-            true if is_partial => Action::Patch,
+            true if is_partial || self.only_marks_deletion(&cells) => Action::Patch,
             true if operation == Operation::Create && !config.upserts() => Action::Insert,
             // An original table without a key, or with a deferrable one, can have two rows with the key of this table.
             true if is_new && config.verify_row_counts && parsed.is_from_keyless_table() => Action::Insert,
@@ -172,6 +172,18 @@ impl<'a> Builder<'_, 'a> {
             self.delete_key()?;
         }
         self.push(action, cells)
+    }
+
+    /// Returns true for a deletion that was rewritten as a row and cannot be inserted. Without the replica identity FULL it has only the key.
+    fn only_marks_deletion(&self, cells: &Range<usize>) -> bool {
+        let is_missing = |(index, column): (usize, &Column)| {
+            let cells = self.changes.cells.get(cells.clone()).unwrap_or_default();
+            column.is_required && !column.has_default && cells.iter().all(|cell| cell.column != index)
+        };
+        cells.len() < self.table.columns.len()
+            && self.config.upserts()
+            && self.parsed.is_rewritten_deletion()
+            && self.table.columns.iter().enumerate().any(is_missing)
     }
 
     /// Fails if the record's key differs from the key in its value, because records with one key would then give several rows.

@@ -53,6 +53,7 @@ pub struct Column {
     pub is_always_identity: bool,
     pub is_primary: bool,
     pub is_required: bool,
+    pub has_default: bool,
     /// True if the sink has chosen its type by a value.
     pub is_inferred: bool,
     /// True if values are equal only if they are written alike.
@@ -75,7 +76,7 @@ pub const COLUMNS: &str = "
         attnum = ANY (SELECT unnest(conkey) FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p'), attnotnull,
         col_description(attrelid, attnum), (SELECT collisdeterministic FROM pg_collation WHERE oid = attcollation),
         (SELECT oprnamespace::regnamespace FROM pg_operator WHERE (oprname, oprleft, oprright) = ('=', base, base) ORDER BY oid LIMIT 1),
-        scale(0::money::numeric)
+        scale(0::money::numeric), atthasdef OR attidentity <> '' OR (SELECT typdefault IS NOT NULL FROM pg_type WHERE oid = atttypid)
     FROM pg_attribute, LATERAL (
         WITH RECURSIVE chain AS (
             SELECT 0 AS depth, oid, typname, typtype, typcategory, typbasetype, typelem, typtypmod FROM pg_type WHERE oid = atttypid
@@ -145,6 +146,7 @@ impl Column {
             is_always_identity: row.is_true(8),
             is_primary: row.is_true(9),
             is_required: row.is_true(10),
+            has_default: row.is_true(15),
             is_inferred: row.text(11).is_some_and(|comment| comment == inference_mark(&full_type)),
             is_literal: !is_array
                 && (kind == Kind::Integer || (matches!(element, "text" | "varchar") && row.is_true(12))),

@@ -57,11 +57,23 @@ impl<'d, 'a> Decoder<'d, 'a> {
                 Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason)) => rejected.push((index, reason)),
                 Err(WriteError::Failed(error)) => return Err(error),
             }
+            if index == 0 && !self.table.has_warned {
+                self.warn_of_foreign_field();
+            }
         }
         if self.table.has_cascade && self.decoded.changes.list.iter().any(|change| change.must_not_cascade) {
             self.table.load_referrers(self.transaction)?;
         }
         Ok(self.decoded)
+    }
+
+    /// A transform before the topic may have added a field to the event that was meant for its row.
+    fn warn_of_foreign_field(&mut self) {
+        let Some(name) = self.parsed.foreign_fields().next() else { return };
+        let cause = format!("the field {name:.100} is beside the row of a change event, so it is not written");
+        let advice = "to write it, unwrap the events with ExtractNewRecordState, and name it in add.fields";
+        millrace::log(millrace::Level::Warn, &format!("the table {}: {cause}; {advice}", self.table.name));
+        self.table.has_warned = true;
     }
 
     fn add(&mut self, index: usize, record: Record<'a>) -> Result<(), WriteError> {

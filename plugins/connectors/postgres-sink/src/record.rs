@@ -150,6 +150,18 @@ impl<'a> Parsed<'a> {
             && !self.is_from_debezium()
     }
 
+    /// Returns true for a row that `ExtractNewRecordState` or unwrap-debezium has made of a deletion.
+    pub fn is_rewritten_deletion(&self) -> bool {
+        !self.is_event && matches!(field(&self.after, "__deleted").raw(), "\"true\"" | "true")
+    }
+
+    /// Returns the fields of a change event that are no part of Debezium's envelope.
+    pub fn foreign_fields(&self) -> impl Iterator<Item = &str> {
+        const ENVELOPE: &[&str] =
+            &["before", "after", "source", "op", "ts_ms", "ts_us", "ts_ns", "transaction", "message"];
+        self.event.iter().map(|(name, _)| &**name).filter(|name| self.is_event && !ENVELOPE.contains(name))
+    }
+
     /// Returns true for an event that names the database from which it was captured, and has no key.
     pub fn is_from_keyless_table(&self) -> bool {
         self.is_event && !self.has_key() && field(&self.event, "source").raw().contains("\"db\":")

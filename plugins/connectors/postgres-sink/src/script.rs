@@ -9,7 +9,7 @@ pub enum Mismatch {
     NotWritten,
     /// Like `NotWritten`, but the cause may also be a different row with an equal key.
     OtherRow,
-    /// The row from which an unchanged large value would come is missing.
+    /// The row from which an unchanged large value, or the values of a deleted row, would come is missing.
     NoRowToComplete,
     NoRowToUpdate,
     NoEqualRow,
@@ -42,8 +42,8 @@ impl Mismatch {
                  `insert.mode` to upsert, or {TRIGGERS}"
             ),
             Self::NoRowToComplete => format!(
-                "the record lacks the value of an unchanged large column, and no row with its key was updated; copy that row, give \
-                 the original table REPLICA IDENTITY FULL, or {TRIGGERS}"
+                "the record lacks the value of an unchanged large column or of a deleted row, and no row with its key was updated; \
+                 copy that row, give the original table REPLICA IDENTITY FULL, or {TRIGGERS}"
             ),
             Self::NoEqualRow => format!(
                 "no row that equals `before` was deleted; if the copy differs from the original, copy the table again, or else {TRIGGERS}"

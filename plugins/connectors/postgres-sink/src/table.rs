@@ -45,6 +45,8 @@ pub struct Table {
     pub is_referred_to: String,
     /// The dialect of the last record with a value. A tombstone has no sign of its own.
     pub dialect: Dialect,
+    /// Whether the log has named the fields beside the row of a change event.
+    pub has_warned: bool,
 }
 
 /// The facts about the table `$1`, whose key has the columns `$2`. The chunks of a hypertable of TimescaleDB inherit from it,

@@ -37,6 +37,9 @@ impl From<PostgresError> for WriteError {
 /// twice or has the name of a system column.
 const DATA_ERRORS: &[&str] = &["21", "22", "23", "44", "54", "P0", "42701"];
 
+const NOT_NULL: &str = "let the column accept null, or have the records give it a value; a deletion that is rewritten as a row has \
+                        all values only if the original table has REPLICA IDENTITY FULL";
+
 #[derive(Debug)]
 struct Claim {
     epoch: i64,
@@ -183,6 +186,7 @@ impl Transaction {
                 verify(&response)
             }
             Err(error) if error.has_code(&["23505"]) => Err(WriteError::Duplicate(error.to_string())),
+            Err(error) if error.has_code(&["23502"]) => Err(WriteError::Rejected(format!("{error}; {NOT_NULL}"))),
             Err(error) if error.has_code(DATA_ERRORS) => Err(WriteError::Rejected(error.to_string())),
             Err(error) => return Err(error.into()),
         };

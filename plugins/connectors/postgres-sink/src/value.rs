@@ -6,6 +6,7 @@ use crate::json::Json;
 use crate::rounding;
 use crate::schema::Schema;
 use std::borrow::Cow;
+use std::ops::Range;
 
 /// What is known about the values for which there is no schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,11 +43,28 @@ pub struct Reading {
 const NEGATIVE: &str = "without a schema, a decimal in Base64 is not decoded for a column with a negative scale; set \
                         `value.converter.schemas.enable` to true at the source";
 
+const SCHEMAS: &str = "if Debezium writes it, set `value.converter.schemas.enable` to true there";
+const UNIX_TIME: &str = "if it is a Unix time, give the sink the transform TimestampConverter$Value for this field, with \
+                         target.type=Timestamp and its unit in unix.precision";
+
 fn ambiguous(what: &str) -> String {
     format!(
-        "without a schema, {what}; set `value.converter.schemas.enable` to true at the source, or set `value.encoding` to debezium \
-         (its default encodings, from columns of the same types) or to text (PostgreSQL's format)"
+        "without a schema, {what}; {SCHEMAS}, or else set `value.encoding`: to debezium only if Debezium has written all fields \
+         in its default modes from columns of the same types, or to text only if all are in PostgreSQL's format"
     )
+}
+
+/// Fails if a timestamp is of this century in another of Debezium's units, as the milliseconds of `ts_ms` are for a column with
+/// microseconds. In the unit of its column, it is then in early 1970 or after the year 30,000.
+fn check_unit(json: Json<'_>, unit: Unit) -> Result<(), String> {
+    const CENTURY: Range<i64> = 946_684_800_000..4_102_444_800_000;
+    let count = json.raw().parse::<i64>().unwrap_or_default();
+    let units = [(Unit::Milli, 1), (Unit::Micro, 1000), (Unit::Nano, 1_000_000)];
+    if units.iter().all(|(other, per_milli)| *other == unit || !CENTURY.contains(&(count / per_milli))) {
+        return Ok(());
+    }
+    let time = Encoding::Timestamp(unit).decode(json)?;
+    Err(format!("the number would be {time}, so it probably has another unit than its column; {UNIX_TIME}; {SCHEMAS}"))
 }
 
 impl Reading {
@@ -174,11 +192,13 @@ impl Reading {
             Kind::Date if json.is_number() && is_debezium => Encoding::Days,
             Kind::Interval if json.is_number() && is_debezium => Encoding::Duration(Unit::Micro),
             Kind::Time if json.is_number() && is_certain => Encoding::Duration(unit),
-            Kind::Timestamp if json.is_number() && is_certain => Encoding::Timestamp(unit),
+            Kind::Timestamp if json.is_number() && is_certain => {
+                check_unit(json, unit).map(|()| Encoding::Timestamp(unit))?
+            }
             Kind::Date | Kind::Interval | Kind::Time | Kind::ZonedTime | Kind::Timestamp | Kind::ZonedTimestamp
                 if json.is_number() =>
             {
-                return Err(ambiguous("the unit of a number for a date or a time is unknown"));
+                return Err(self.unknown_unit(column.kind));
             }
             _ if !json.is_string() => return Ok(None),
             Kind::Date | Kind::Timestamp | Kind::ZonedTimestamp if is_debezium => Encoding::Iso,
@@ -196,6 +216,20 @@ impl Reading {
             }
             _ => return Ok(None),
         }))
+    }
+
+    /// Most numbers for timestamps are milliseconds. So `value.encoding` is advised for them only in an event of Debezium.
+    fn unknown_unit(self, kind: Kind) -> String {
+        let what = "the unit of a number for a date or a time is unknown";
+        match (kind, self.dialect) {
+            (Kind::Interval, _) | (Kind::Time | Kind::Timestamp, Dialect::Debezium) => ambiguous(what),
+            (Kind::Time | Kind::ZonedTime, _) => format!(
+                "without a schema, {what}; {SCHEMAS}; otherwise give the sink the transform TimestampConverter$Value for this \
+                 field, with target.type=Time and its unit in unix.precision"
+            ),
+            (Kind::Date, _) => format!("without a schema, {what}; {SCHEMAS}; {UNIX_TIME}, but not if it counts days"),
+            _ => format!("without a schema, {what}; {UNIX_TIME}; {SCHEMAS}"),
+        }
     }
 
     /// Debezium writes the number that the bits form, so their count is known only if they fill the type.
