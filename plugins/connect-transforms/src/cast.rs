@@ -3,6 +3,7 @@
 use crate::Format;
 use crate::data::{DECIMAL, Data, PLACEHOLDER, quoted};
 use crate::keys::{Keys, choose};
+use crate::pattern::Pattern;
 use crate::time;
 use base64::Engine as _;
 use std::fmt::{Debug, LowerExp};
@@ -58,15 +59,19 @@ impl Cast {
         }
     }
 
+    pub fn fields(&self) -> Vec<&str> {
+        match self {
+            Self::Whole(_) => Vec::new(),
+            Self::Fields(fields) => fields.iter().map(|(name, _)| name.as_str()).collect(),
+        }
+    }
+
     pub fn apply(&self, data: &Data, format: Format) -> Result<Data, String> {
         match self {
             Self::Whole(target) => target.cast(data),
-            Self::Fields(fields) => {
-                let names = Vec::from_iter(fields.iter().map(|(name, _)| name.as_str()));
-                data.convert_fields(&names, format, &|name, field| {
-                    fields.iter().rfind(|it| it.0 == name).map_or_else(|| Ok(field.clone()), |it| it.1.cast(field))
-                })
-            }
+            Self::Fields(fields) => data.convert_fields(&self.fields(), format, &|name, field| {
+                fields.iter().rfind(|it| it.0 == name).map_or_else(|| Ok(field.clone()), |it| it.1.cast(field))
+            }),
         }
     }
 }
@@ -138,7 +143,10 @@ impl Input {
             Self::Float32(_) | Self::Float64(_) => (self.float()? as i32).into(),
             Self::Text(text) => {
                 let number = text.parse().ok().filter(|number| wrapped(*number) == *number);
-                number.ok_or_else(|| format!("the text is no integer of {bits} bits"))?
+                number.ok_or_else(|| match Pattern::parse_iso(text) {
+                    Some(_) => "the text is a time; convert it with TimestampConverter and target.type=unix".to_owned(),
+                    None => format!("the text is no integer of {bits} bits"),
+                })?
             }
         }))
     }

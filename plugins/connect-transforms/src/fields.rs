@@ -4,6 +4,8 @@ use crate::Format;
 use crate::cast::java_notation;
 use crate::data::{DECIMAL, Data, Object, TIMESTAMP, quoted, schema};
 use crate::keys::Keys;
+use crate::time;
+use crate::unwrap::{self, UNWRAP_FIRST};
 use json_scan::hiding::Sightings;
 use json_scan::in_key::KeyWatch;
 use millrace::Record;
@@ -11,6 +13,10 @@ use toolkit::{Kind, Path};
 
 /// The header in which a connector passes the topic of a record, and in a sink its partition and offset, separated by spaces.
 const PLACE: &str = "__connect.place";
+
+fn paths(names: &[String]) -> Vec<Path> {
+    names.iter().map(|name| Path { text: name.clone(), names: vec![name.clone()] }).collect()
+}
 
 pub struct Mask {
     fields: Vec<String>,
@@ -22,15 +28,19 @@ pub struct Mask {
 impl Mask {
     pub fn read(keys: &mut Keys) -> Result<Self, String> {
         let fields = keys.required_list("fields")?;
-        let paths = Vec::from_iter(fields.iter().map(|name| Path { text: name.clone(), names: vec![name.clone()] }));
+        let paths = paths(&fields);
         let key_watch =
             if keys.flag("allow-in-key")? == Some(true) { KeyWatch::default() } else { KeyWatch::new(&paths) };
         Ok(Self { fields, replacement: keys.text("replacement")?, sightings: Sightings::new(&paths), key_watch })
     }
 
+    pub fn fields(&self) -> Vec<&str> {
+        self.fields.iter().map(String::as_str).collect()
+    }
+
     /// Masks a key, or the value of a record with the key `kept_key`.
     pub fn apply(&self, data: &Data, kept_key: Option<&[u8]>, format: Format) -> Result<Data, String> {
-        let names = Vec::from_iter(self.fields.iter().map(String::as_str));
+        let names = self.fields();
         let masked = data.convert_fields(&names, format, &|name, field| {
             for (at, _) in names.iter().enumerate().filter(|(_, it)| **it == name) {
                 self.sightings.note(at);
@@ -79,6 +89,8 @@ pub struct Replace {
     included: Vec<String>,
     excluded: Vec<String>,
     renames: Vec<(String, String)>,
+    /// Of the excluded fields.
+    sightings: Sightings,
 }
 
 impl Replace {
@@ -87,15 +99,26 @@ impl Replace {
             [old, new] if !new.is_empty() => Ok((old.to_owned(), new.to_owned())),
             _ => Err("`renames`: expected pairs such as old:new".to_owned()),
         };
+        let excluded = [keys.list("exclude")?, keys.list("blacklist")?].concat();
         Ok(Self {
             included: [keys.list("include")?, keys.list("whitelist")?].concat(),
-            excluded: [keys.list("exclude")?, keys.list("blacklist")?].concat(),
+            sightings: Sightings::new(&paths(&excluded)),
+            excluded,
             renames: keys.list("renames")?.into_iter().map(rename).collect::<Result<_, _>>()?,
         })
     }
 
+    pub fn fields(&self) -> Vec<&str> {
+        let renamed = self.renames.iter().map(|(old, _)| old);
+        self.included.iter().chain(&self.excluded).chain(renamed).map(String::as_str).collect()
+    }
+
     pub fn apply(&self, data: &Data) -> Result<Data, String> {
         let mut object = data.object()?;
+        for (at, _) in self.excluded.iter().enumerate().filter(|(_, name)| object.get(name).is_some()) {
+            self.sightings.note(at);
+        }
+        self.sightings.report(|line| millrace::log(millrace::Level::Trace, line));
         let is_included = |name: &String| self.included.is_empty() || self.included.contains(name);
         object.fields.retain(|(name, _)| is_included(name) && !self.excluded.contains(name));
         for (name, _) in &mut object.fields {
@@ -141,8 +164,16 @@ impl Insert {
         Ok(Self { place, timestamp, constant, text: text.unwrap_or_default() })
     }
 
-    pub fn apply(&self, data: &Data, record: &Record) -> Result<Data, String> {
+    pub fn apply(&self, data: &Data, record: &Record, format: Format) -> Result<Data, String> {
         let mut object = data.object()?;
+        if format.writes_only_rows
+            && unwrap::is_event(data, &object)
+            && let Some((name, _)) = self.place.iter().chain([&self.timestamp, &self.constant]).flatten().next()
+        {
+            return Err(format!(
+                "the field {name} would be beside the row of a change event, and the sink writes only the row; {UNWRAP_FIRST}"
+            ));
+        }
         let mut insert = |field: &Inserted, json: Vec<u8>, primitive, logical| {
             if let Some((name, is_optional)) = field {
                 object.set(name, Data::new(json, schema(primitive, logical, *is_optional)));
@@ -159,7 +190,10 @@ impl Insert {
             }
         }
         if record.timestamp() >= 0 {
-            insert(&self.timestamp, record.timestamp().to_string().into(), "int64", Some(TIMESTAMP));
+            let as_text = self.timestamp.is_some() && format.writes_iso_time_in(data);
+            let json =
+                if as_text { time::iso_timestamp(record.timestamp())? } else { record.timestamp().to_string().into() };
+            insert(&self.timestamp, json, "int64", Some(TIMESTAMP));
         }
         insert(&self.constant, quoted(&self.text), "string", None);
         object.into_data()

@@ -17,6 +17,7 @@ mod unwrap;
 use data::Data;
 use keys::Keys;
 use millrace::{Change, NewRecord, Record};
+use std::sync::atomic::{AtomicBool, Ordering};
 use toolkit::Table;
 
 #[derive(serde::Deserialize)]
@@ -26,10 +27,13 @@ struct Config {
     /// The name of the class, for the reasons of rejections.
     name: String,
     format: Format,
+    /// Whether a value has been compared with the fields of the config.
+    is_checked: AtomicBool,
 }
 
 /// What Kafka Connect would know from the connector and its converters.
 #[derive(Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent keys of the config")]
 struct Format {
     /// Whether an object without a schema counts as a struct, to which no missing field is added.
     has_structs: bool,
@@ -37,6 +41,14 @@ struct Format {
     quotes_strings: bool,
     /// Whether a date or a time without a schema is written as text, and not as a number.
     writes_iso_times: bool,
+    /// Whether only the row of a change event reaches the target.
+    writes_only_rows: bool,
+}
+
+impl Format {
+    fn writes_iso_time_in(self, data: &Data) -> bool {
+        self.writes_iso_times && data.schema().is_none()
+    }
 }
 
 enum Transform {
@@ -83,9 +95,25 @@ impl TryFrom<Table> for Config {
             has_structs: flag("structs")?,
             quotes_strings: flag("quoted.strings")?,
             writes_iso_times: flag("iso.times")?,
+            writes_only_rows: flag("rows.only")?,
         };
         keys.finish()?;
-        Ok(Self { transform, name: name.to_owned(), format })
+        Ok(Self { transform, name: name.to_owned(), format, is_checked: false.into() })
+    }
+}
+
+impl Config {
+    /// Warns if the first value shows that the config is meant for rows and gets change events.
+    fn check(&self, edit: &Edit, value: Option<&[u8]>) {
+        if value.is_some()
+            && !self.is_checked.swap(true, Ordering::Relaxed)
+            && let Ok(Some(data)) = Data::read(value)
+            && let Some(field) = unwrap::only_in_row(&data, &edit.fields())
+        {
+            let cause =
+                format!("the field {field} is in the row of a change event, where the transform does not see it");
+            millrace::log(millrace::Level::Warn, &format!("{}: {cause}; {}", self.name, unwrap::UNWRAP_FIRST));
+        }
     }
 }
 
@@ -102,6 +130,17 @@ impl Edit {
         }
     }
 
+    /// Returns the fields that it changes or selects if a record has them.
+    fn fields(&self) -> Vec<&str> {
+        match self {
+            Self::Cast(cast) => cast.fields(),
+            Self::Mask(mask) => mask.fields(),
+            Self::Replace(replace) => replace.fields(),
+            Self::Time(converter) => converter.fields(),
+            Self::Extract(_) | Self::Insert(_) => Vec::new(),
+        }
+    }
+
     /// Changes a key, or the value of a record with the key `kept_key`.
     fn apply(
         &self,
@@ -114,7 +153,7 @@ impl Edit {
         let changed = match self {
             Self::Cast(cast) => cast.apply(&data, format),
             Self::Extract(extract) => extract.apply(&data, format),
-            Self::Insert(insert) => insert.apply(&data, record),
+            Self::Insert(insert) => insert.apply(&data, record, format),
             Self::Mask(mask) => mask.apply(&data, kept_key, format),
             Self::Replace(replace) => replace.apply(&data),
             Self::Time(converter) => converter.apply(&data, format),
@@ -129,6 +168,7 @@ fn transform(record: &Record, config: &Config) -> Change {
     let change = match &config.transform {
         Transform::Key(edit) => edit.apply(record.key(), None, record, format).map(|key| Change::Record(new.key(key))),
         Transform::Value(edit) => {
+            config.check(edit, record.value());
             edit.apply(record.value(), record.key(), record, format).map(|value| Change::Record(new.value(value)))
         }
         Transform::ValueToKey(transform) => transform.apply(record, format).map(|key| Change::Record(new.key(key))),

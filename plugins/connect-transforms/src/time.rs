@@ -49,6 +49,10 @@ impl Converter {
         Ok(Self { field: keys.text("field")?, target, pattern, per_second })
     }
 
+    pub fn fields(&self) -> Vec<&str> {
+        self.field.as_deref().into_iter().collect()
+    }
+
     pub fn apply(&self, data: &Data, format: Format) -> Result<Data, String> {
         match &self.field {
             Some(name) => data.convert_fields(&[name], format, &|_, field| self.convert(field, format)),
@@ -60,7 +64,7 @@ impl Converter {
         let json = match data {
             _ if data.is_null() => b"null".into(),
             _ if data.is_placeholder() => quoted(PLACEHOLDER),
-            _ => self.write(self.milliseconds(data)?, format.writes_iso_times && data.schema().is_none())?,
+            _ => self.write(self.milliseconds(data)?, format.writes_iso_time_in(data))?,
         };
         let (primitive, logical) = match self.target {
             Target::String => ("string", None),
@@ -96,6 +100,11 @@ impl Converter {
         };
         Ok(if as_text { quoted(&Pattern::new(iso)?.format(time)?) } else { number.to_string().into() })
     }
+}
+
+/// Returns milliseconds since the Unix epoch as a JSON string of ISO 8601.
+pub fn iso_timestamp(time: i64) -> Result<Vec<u8>, String> {
+    Ok(quoted(&Pattern::new(ISO_TIMESTAMP)?.format(time)?))
 }
 
 /// Converts between units, of which a second has `from` and `to`.

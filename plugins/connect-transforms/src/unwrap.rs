@@ -6,6 +6,8 @@ use crate::keys::Keys;
 use millrace::{Change, NewRecord, Record};
 use toolkit::Kind;
 
+pub const UNWRAP_FIRST: &str = "put ExtractNewRecordState before this transform";
+
 /// What a deletion becomes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Deletes {
@@ -131,13 +133,23 @@ impl Unwrap {
 
 /// Returns the fields of a change event. Other values, such as heartbeats, pass unchanged.
 fn event(value: &Data) -> Option<Object> {
-    let object = value.object().ok()?;
+    value.object().ok().filter(|object| is_event(value, object))
+}
+
+/// Returns true if a value, whose fields are `object`, is a change event.
+pub fn is_event(value: &Data, object: &Object) -> bool {
     let has = |name, kind| object.get(name).is_some_and(|field| field.json().kind == kind);
-    let is_event = match value.schema() {
+    match value.schema() {
         Some(_) => value.described("name").is_some_and(|name| name.ends_with(".Envelope")),
         None => has("op", Kind::String) && has("source", Kind::Object) && object.get("message").is_none(),
-    };
-    is_event.then_some(object)
+    }
+}
+
+/// Returns the first of these fields that the row of a change event has, and the event itself has not.
+pub fn only_in_row<'a>(value: &Data, names: &[&'a str]) -> Option<&'a str> {
+    let event = event(value)?;
+    let row = ["after", "before"].iter().find_map(|name| event.get(name)?.object().ok())?;
+    names.iter().copied().find(|name| row.get(name).is_some() && event.get(name).is_none())
 }
 
 fn find_all<'a>(wanted: &'a [Added], event: &Object) -> Result<Vec<(&'a Added, Data)>, String> {

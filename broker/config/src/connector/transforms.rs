@@ -214,6 +214,20 @@ impl<'a> Reader<'a> {
         Step { key, config: Value::Object(config).to_string(), reads_place: false }
     }
 
+    /// Returns true if nothing reads the fields that the transform with this prefix inserts beside the row of a change event.
+    fn ignores_fields_beside_rows(&self, prefix: &str) -> bool {
+        let own = self.below(prefix);
+        let is_inserted = |added: &str| {
+            let mut names = own.iter().filter(|(key, _)| key.ends_with(".field"));
+            names.any(|(_, name)| added.split(':').next() == Some(name.trim().trim_end_matches(['!', '?'])))
+        };
+        let added = self.settings.iter().filter(|(key, _)| key.ends_with(".add.fields"));
+        plugin_of(self.text(CLASS).unwrap_or_default()).0 == POSTGRES_SINK
+            && self.text("value.format") != Some("plain")
+            && self.transforms_read_schemas()
+            && !added.flat_map(|(_, list)| items(list)).any(is_inserted)
+    }
+
     /// Reads a class that `connect-transforms` runs. The README of that plugin describes the keys that are added.
     fn java_step(&mut self, prefix: &str, class: &str, kind: ConnectorKind, later: [Converter; 2]) -> Step {
         let connector = self.text(CLASS).unwrap_or_default();
@@ -225,6 +239,7 @@ impl<'a> Reader<'a> {
             ("structs", matches!(plugin_of(connector).0, POSTGRES_SOURCE | POSTGRES_SINK)),
             ("quoted.strings", is_json || converter != Converter::Bytes),
             ("iso.times", kind == ConnectorKind::Sink),
+            ("rows.only", self.ignores_fields_beside_rows(prefix)),
         ];
         let mut config = Settings::from_iter(context.map(|(key, flag)| (key.to_owned(), flag.to_string())));
         config.extend(self.below(prefix));
