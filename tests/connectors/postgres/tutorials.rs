@@ -4,7 +4,7 @@ use super::server::{PASSWORD, Postgres};
 use super::{events, with};
 use crate::connect_classes::chain;
 use crate::runtime::write;
-use crate::support::{deploy, refusal, rest, task_in_state};
+use crate::support::{committed, deploy, refusal, rest, task_in_state};
 use millrace_tests::broker::Broker;
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 const DEBEZIUM_SINK: &str = "io.debezium.connector.jdbc.JdbcSinkConnector";
 const CONFLUENT_SINK: &str = "io.confluent.connect.jdbc.JdbcSinkConnector";
 const UNWRAP: &str = "unwrap io.debezium.transforms.ExtractNewRecordState";
+const CUSTOMERS: &str = "dbserver1.inventory.customers";
 
 fn source(server: &Postgres, further: &Value) -> Value {
     let config = json!({
@@ -191,4 +192,106 @@ fn the_keys_that_choose_columns_keys_and_tables_are_honoured() {
     let other_key = json!({"slot.name": "other", "topic.prefix": "other", "message.key.columns": "inventory.us:code"});
     register(http, "other", source(&server, &other_key));
     assert!(task_in_state(http, "other", "FAILED")["trace"].to_string().contains("REPLICA IDENTITY FULL"));
+}
+
+/// Starts a source for a table with two customers, of which the second is then deleted.
+fn capture_customers(server: &Postgres, broker: &Broker, further: &Value) {
+    server.sql(
+        "a",
+        "CREATE SCHEMA inventory; CREATE TABLE inventory.customers (id int PRIMARY KEY, email text NOT NULL, seen timestamp);
+        INSERT INTO inventory.customers VALUES (1, 'a@x', '2026-01-02 03:04:05.678901'), (2, 'b@x', NULL)",
+    );
+    server.sql("b", "CREATE SCHEMA copy");
+    register(broker.http(), "source", source(server, further));
+    until(|| events(&broker.bootstrap(), CUSTOMERS).len(), |count| *count == 2);
+    server.sql("a", "DELETE FROM inventory.customers WHERE id = 2");
+}
+
+/// Starts a sink that upserts the customers into the table of its name.
+fn copy_customers(server: &Postgres, http: u16, name: &str, steps: &[&str]) {
+    let config = json!({
+        "topics": CUSTOMERS, "table.name.format": name, "insert.mode": "upsert", "pk.mode": "record_key", "auto.create": "true",
+    });
+    register(http, name, confluent_sink(server, &with(config, &chain(steps))));
+}
+
+#[test]
+fn an_inserted_timestamp_is_the_time_of_the_record() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    capture_customers(&server, &broker, &json!({}));
+    let stored = committed(&broker.bootstrap(), CUSTOMERS);
+    let time = stored.iter().find(|it| it.record.key.as_deref() == Some(br#"{"id":1}"#)).unwrap().record.timestamp;
+    for (name, kind) in [("plain", "timestamp"), ("zoned", "timestamptz")] {
+        server
+            .sql("b", &format!("CREATE TABLE copy.{name} (id int PRIMARY KEY, email text, seen timestamp, ts {kind})"));
+        copy_customers(&server, broker.http(), name, &[UNWRAP, "ts InsertField$Value timestamp.field=ts"]);
+        let query = format!("SELECT (extract(epoch FROM ts) * 1000)::int8 FROM copy.{name} WHERE id = 1");
+        wait_for(&server, (broker.http(), name), &query, &time.to_string());
+    }
+}
+
+#[test]
+fn a_transform_that_misses_the_row_of_an_event_is_named() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let http = broker.http();
+    capture_customers(&server, &broker, &chain(&["origin InsertField$Value static.field=origin static.value=shop"]));
+    let site = "site InsertField$Value static.field=site static.value=eu";
+    copy_customers(&server, http, "lost", &[site]);
+    let trace = task_in_state(http, "lost", "FAILED")["trace"].to_string();
+    assert!(trace.contains("the field site") && trace.contains("ExtractNewRecordState"), "{trace}");
+    copy_customers(&server, http, "taken", &[site, &format!("{UNWRAP} add.fields=site")]);
+    wait_for(&server, (http, "taken"), "SELECT DISTINCT __site FROM copy.taken", "eu");
+
+    copy_customers(&server, http, "hidden", &[UNWRAP, "less ReplaceField$Value exclude=email"]);
+    wait_for(&server, (http, "hidden"), "SELECT count(*) FROM copy.hidden", "2");
+    copy_customers(&server, http, "shown", &["less ReplaceField$Value exclude=email", "to Cast$Value spec=id:string"]);
+    let subjects = || {
+        let all = rest(http, "GET", "/v1/problems", None).1;
+        let found = all["problems"].as_array().unwrap().iter().filter(|it| it["code"] == "field-not-found");
+        Vec::from_iter(found.map(|it| it["subject"].clone()))
+    };
+    until(subjects, |found| *found == ["connector shown"]);
+    for words in ["Cast$Value: the field id is in the row of a change event", "the field origin is beside the row"] {
+        until(|| broker.log().contains(words), |is_logged| *is_logged);
+    }
+}
+
+#[test]
+fn a_rewritten_deletion_marks_its_row_and_keeps_the_required_columns() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    capture_customers(&server, &broker, &json!({}));
+    server.sql("b", "CREATE TABLE copy.soft (id int PRIMARY KEY, email text NOT NULL, seen timestamp, __deleted bool)");
+    copy_customers(&server, broker.http(), "soft", &[&format!("{UNWRAP} delete.handling.mode=rewrite")]);
+    let query = "SELECT id, email, __deleted FROM copy.soft ORDER BY 1";
+    wait_for(&server, (broker.http(), "soft"), query, "1|a@x|f\n2|b@x|t");
+}
+
+#[test]
+fn the_default_modes_are_accepted_and_the_advice_for_another_one_works() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let http = broker.http();
+    let refused = json!({"name": "x", "time.precision.mode": "connect", "grants.network": server.address()});
+    let path = "/connector-plugins/io.debezium.connector.postgresql.PostgresConnector/config/validate";
+    let answer = rest(http, "PUT", path, Some(source(&server, &refused))).1;
+    let errors = answer["configs"].as_array().unwrap().iter().flat_map(|it| it["value"]["errors"].as_array().unwrap());
+    let errors = String::from_iter(errors.map(|it| it.as_str().unwrap()));
+    assert!(errors.starts_with("time.precision.mode: ") && errors.contains("TimestampConverter$Value"), "{errors}");
+
+    let defaults = json!({"time.precision.mode": "adaptive_time_microseconds", "decimal.handling.mode": "precise"});
+    let steps = chain(&[UNWRAP, "ms TimestampConverter$Value field=seen target.type=Timestamp"]);
+    capture_customers(&server, &broker, &with(defaults, &steps));
+    assert!(events(&broker.bootstrap(), CUSTOMERS).iter().any(|(_, row)| row["seen"] == 1_767_323_045_678_i64));
+
+    // A sink that gets these milliseconds names the transform that reads them.
+    server.sql("b", "CREATE TABLE copy.times (id int PRIMARY KEY, email text, seen timestamp)");
+    copy_customers(&server, http, "times", &[UNWRAP]);
+    let trace = task_in_state(http, "times", "FAILED")["trace"].to_string();
+    assert!(trace.contains("TimestampConverter$Value") && !trace.contains("value.encoding"), "{trace}");
+    server.sql("b", "CREATE TABLE copy.read (LIKE copy.times INCLUDING ALL)");
+    copy_customers(&server, http, "read", &["ms TimestampConverter$Value field=seen target.type=Timestamp"]);
+    wait_for(&server, (http, "read"), "SELECT id FROM copy.read WHERE seen = '2026-01-02 03:04:05.678'", "1");
 }

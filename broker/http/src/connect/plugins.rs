@@ -74,11 +74,15 @@ pub(super) async fn validate(call: Call) -> Answer {
     let Validation { described: Described { plugin, kind, fields }, values, problems } =
         call.control().validate_connector(&call.caller, class, settings).await?;
     let all = definitions(kind, &plugin.name, fields);
-    // A problem that belongs to no setting is shown with the class.
+    // A problem that belongs to no setting is shown with the class. One that is shown under another name begins with its key.
     let owner = |key: &str| all.iter().find(|it| it.field.defines(key)).map_or(CLASS, |it| &it.field.name);
     let configs = all.iter().map(|definition| {
         let Field { name, default, .. } = &definition.field;
-        let errors: Vec<_> = problems.iter().filter(|it| owner(&it.field) == name).map(|it| &it.reason).collect();
+        let errors = problems.iter().filter(|it| owner(&it.field) == name).map(|it| match it.field.as_str() {
+            key if key == name || key.is_empty() => it.reason.clone(),
+            key => format!("{key}: {}", it.reason),
+        });
+        let errors = Vec::from_iter(errors);
         let value = values.get(name).or(default.as_ref());
         let value = json!({"name": name, "value": value, "recommended_values": [], "errors": errors, "visible": true});
         json!({"definition": definition.json(), "value": value})

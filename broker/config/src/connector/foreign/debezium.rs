@@ -21,8 +21,10 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("database.sslmode", "prefer"),
 ];
 
-const AS_TEXT: &str =
-    "such values are PostgreSQL's text; remove the key, and convert them with Cast or TimestampConverter";
+const AS_TEXT: &str = "such values are PostgreSQL's text; remove the key: the JDBC sinks here read that text, and other consumers must parse it";
+const TIMES: &str = "dates and times are PostgreSQL's text; remove the key: the JDBC sinks here store that text exactly, and for a \
+    consumer that needs numbers, add ExtractNewRecordState and then for each field TimestampConverter$Value with the target.type \
+    Timestamp, Date or Time";
 const PLACEHOLDER: &str = "the placeholder is __debezium_unavailable_value; remove the key";
 const AS_THEY_ARE: &str = "names stay as they are; remove the key, and rename fields with ReplaceField";
 const NO_SCHEMAS: &str = "events have no schema that could say this; remove the key";
@@ -34,10 +36,11 @@ const NO_SIGNALS: &str = "remove the key; to read a table again, set the oid in 
 const ROW_FILTER: &str = "give the table a column list or a row filter in the publication, and remove the key";
 
 const LIMITS: &[Limit] = &[
-    ("time.precision.mode", &[], AS_TEXT),
-    ("interval.handling.mode", &[], AS_TEXT),
-    ("binary.handling.mode", &[], AS_TEXT),
-    ("hstore.handling.mode", &[], AS_TEXT),
+    // Debezium's default modes mean the same as a config without the key. Intervals are in ISO 8601, which `string` asks for.
+    ("time.precision.mode", &["adaptive", "adaptive_time_microseconds"], TIMES),
+    ("interval.handling.mode", &["numeric", "string"], AS_TEXT),
+    ("binary.handling.mode", &["bytes"], AS_TEXT),
+    ("hstore.handling.mode", &["json"], AS_TEXT),
     ("money.fraction.digits", &["2"], AS_TEXT),
     (
         "include.unknown.datatypes",
@@ -111,8 +114,7 @@ impl Translator<'_> {
             Some(_) => self.refuse("snapshot.mode", "not supported: write initial or no_data"),
         }
         if !matches!(self.get("decimal.handling.mode"), None | Some("string" | "double")) {
-            self.take("decimal.handling.mode");
-            self.refuse("decimal.handling.mode", "not supported: write string, which keeps all digits, or double");
+            self.limit(&[("decimal.handling.mode", &["precise"], "write string, which keeps all digits, or double")]);
         }
         if is_java_class {
             self.default(DEFAULTS);

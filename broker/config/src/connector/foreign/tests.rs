@@ -79,7 +79,7 @@ fn a_url_is_shown_only_if_its_passwords_can_be_told_apart() {
 fn what_cannot_be_honoured_is_refused_under_the_key_that_the_config_has() {
     let cases = [
         ("postgres-cdc", "time.precision.mode=connect"),
-        ("postgres-cdc", "decimal.handling.mode=precise"),
+        ("postgres-cdc", "decimal.handling.mode=exact"),
         ("postgres-cdc", "column.mask.hash.SHA-256.with.salt.x=a.b.c"),
         ("postgres-cdc", "table.whitelist=a table.include.list=b"),
         (SOURCE, "snapshot.mode=always"),
