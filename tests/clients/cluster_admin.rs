@@ -5,7 +5,7 @@ use crate::cluster::{create_with, metadata};
 use crate::guests::guest;
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
-use millrace_protocol::messages::{MetadataRequest, TopicName};
+use millrace_protocol::messages::{MetadataRequest, TopicName, UnregisterControllerRequest};
 use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_tests::broker::{millrace, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library};
@@ -310,7 +310,13 @@ fn a_broker_is_drained_and_loses_its_vote_and_gets_both_back() {
     until(|| probe("/ready"), |answer| *answer == (503, "drained\n".to_owned()));
     assert_eq!([probe("/readyz").0, probe("/healthz").0], [503, 200]);
     assert_eq!(probe("/in-sync").0, 200, "it has no replica that could be behind");
+    let unregister = |id: usize| {
+        let request = UnregisterControllerRequest { controller_id: id.try_into().unwrap() };
+        ErrorCode::from_code(ask(cluster.address(node), &request).unwrap().error_code).unwrap()
+    };
+    assert_eq!([node, 77].map(unregister), [ErrorCode::InvalidRequest, ErrorCode::ControllerIdNotRegistered]);
     run(&cluster, node, &["cluster", "remove-voter", &id]);
+    until(|| unregister(node), |error| error.is_none());
     assert_eq!(state_of(&cluster, controller, node), ("observer".to_owned(), 0));
     if let Some(status) = tool(&cluster, "MetadataQuorumCommand", &["describe", "--replication"]) {
         let line = status.lines().find(|line| line.trim_start().starts_with(&id)).expect("a line for each node");

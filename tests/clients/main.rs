@@ -33,6 +33,7 @@ mod console;
 mod consume;
 mod crash;
 mod dead_letters;
+mod definitions;
 mod directories;
 mod events;
 mod exactly_once;

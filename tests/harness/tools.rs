@@ -29,6 +29,12 @@ impl Java {
         command
     }
 
+    /// Returns the path of the jar of this artifact.
+    pub fn jar(&self, artifact: &str) -> PathBuf {
+        let mut jars = fs::read_dir(&self.libs).expect("the jars are there").flatten();
+        jars.find(|jar| jar.file_name().to_string_lossy().starts_with(artifact)).expect("the jar is there").path()
+    }
+
     /// Returns the command for one of Kafka's tools. They run only for a short time, so the optimizing compiler is
     /// disabled.
     pub fn tool(&self, class: &str) -> Command {

@@ -154,7 +154,6 @@ impl Producer {
             .with_group_id(group_id(group))
             .with_producer_id(self.id.get().into())
             .with_producer_epoch(self.epoch.get())
-            .with_generation_id(-1)
             .with_topics(topics.collect());
         let attempt = || async {
             let coordinator = self.client.coordinator(CoordinatorKind::Group, group).await?;

@@ -203,6 +203,12 @@ impl ClusterHandle {
         self.inner.quorum.as_ref().map_or_else(|| vec![self.inner.node_id], |quorum| quorum.voters())
     }
 
+    /// Returns true if a node with this id is a member of the cluster, or was one.
+    pub fn has_had_node(&self, node: NodeId) -> bool {
+        let is_known = |quorum: &Arc<Quorum>| quorum.all_nodes().into_keys().any(|id| node_id(id) == Some(node));
+        node == self.inner.node_id || self.inner.quorum.as_ref().is_some_and(is_known)
+    }
+
     /// Returns the controller (the Raft leader), if it is known.
     pub fn controller(&self) -> Option<NodeId> {
         self.inner.group.raft.metrics().borrow().current_leader.and_then(node_id)

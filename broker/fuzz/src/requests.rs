@@ -1,7 +1,7 @@
 //! The frames of requests: a header, and the body for any API key and version.
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::protocol::{Decodable, Message};
+use kafka_protocol::protocol::Decodable;
 use millrace_protocol::messages::*;
 use millrace_protocol::shape::decoded_limit;
 use millrace_protocol::shapes::shape_of;
@@ -16,28 +16,14 @@ fn body<T: Served + PartialEq + std::fmt::Debug>(body: &Bytes, version: i16) {
     let (read, peak) = peak_of(|| decode::<T>(body.clone(), version));
     assert!(peak <= decoded_limit(body.len()) + SPARE, "{peak} bytes for a body of {}", body.len());
     let Ok(request) = read else { return };
-    let layout = T::API.layout_version(version);
-    // kafka-protocol cannot encode the versions that it does not know, nor those that are decoded by hand.
-    if !T::API.understood().contains(version) || layout > <T as Message>::VERSIONS.max || read_by_hand(T::API, version)
-    {
-        return;
-    }
     let mut written = BytesMut::new();
-    request.encode(&mut written, layout).expect("what was read can be written");
+    request.encode(&mut written, version).expect("what was read can be written");
     let mut again = written.freeze();
     // For unknown tags of 2³¹ and above, kafka-protocol writes the number of fields, but not the fields.
-    let Ok(reread) = <T as Decodable>::decode(&mut again, layout) else { return };
+    let Ok(reread) = <T as Decodable>::decode(&mut again, version) else { return };
     let shown = || format!("{request:?}");
     let same = again.is_empty() && reread == request;
     assert!(same || shown().contains("unknown_tagged_fields: {-"), "{} reads back as {reread:?}", shown());
-}
-
-fn read_by_hand(key: ApiKey, version: i16) -> bool {
-    match key {
-        ApiKey::OffsetCommit | ApiKey::OffsetFetch => version >= 10,
-        ApiKey::WriteTxnMarkers => version >= 2,
-        _ => false,
-    }
 }
 
 macro_rules! served {
@@ -103,6 +89,7 @@ served!(
     DescribeQuorumRequest,
     ElectLeadersRequest,
     UnregisterBrokerRequest,
+    UnregisterControllerRequest,
     UpdateFeaturesRequest,
     AlterPartitionReassignmentsRequest,
     ListPartitionReassignmentsRequest,

@@ -1,6 +1,6 @@
-//! The API keys that a Kafka 4.3 broker serves, and their versions.
+//! The API keys that a Kafka 4.4 broker serves, and their versions.
 //!
-//! The version ranges are those in the ApiVersions response of Kafka 4.3.1. The server's table of handlers determines which
+//! The version ranges are those in the ApiVersions response of Kafka 4.4.0. The server's table of handlers determines which
 //! keys are served here; it always serves the whole range of a key.
 //!
 //! [`ApiKey::Node`] is not Kafka's: the nodes of a cluster use it among themselves, and no client gets it served or announced. The same holds
@@ -37,7 +37,7 @@ macro_rules! api_keys {
                 }
             }
 
-            /// Returns the versions that Kafka 4.3.1 announces.
+            /// Returns the versions that Kafka 4.4.0 announces.
             pub const fn versions(self) -> Versions {
                 match self {
                     $(Self::$variant => Versions { min: $min, max: $max },)*
@@ -69,7 +69,7 @@ api_keys! {
     DescribeGroups = 15, 0..=6, flexible from 5;
     ListGroups = 16, 0..=5, flexible from 3;
     SaslHandshake = 17, 0..=1, flexible from i16::MAX;
-    ApiVersions = 18, 0..=4, flexible from 3;
+    ApiVersions = 18, 0..=5, flexible from 3;
     CreateTopics = 19, 2..=7, flexible from 5;
     DeleteTopics = 20, 1..=6, flexible from 4;
     DeleteRecords = 21, 0..=2, flexible from 2;
@@ -79,7 +79,7 @@ api_keys! {
     AddOffsetsToTxn = 25, 0..=4, flexible from 3;
     EndTxn = 26, 0..=5, flexible from 3;
     WriteTxnMarkers = 27, 1..=2, flexible from 1;
-    TxnOffsetCommit = 28, 0..=5, flexible from 3;
+    TxnOffsetCommit = 28, 0..=6, flexible from 3;
     DescribeAcls = 29, 1..=3, flexible from 2;
     CreateAcls = 30, 1..=3, flexible from 2;
     DeleteAcls = 31, 1..=3, flexible from 2;
@@ -93,7 +93,7 @@ api_keys! {
     RenewDelegationToken = 39, 1..=2, flexible from 2;
     ExpireDelegationToken = 40, 1..=2, flexible from 2;
     DescribeDelegationToken = 41, 1..=3, flexible from 2;
-    DeleteGroups = 42, 0..=2, flexible from 2;
+    DeleteGroups = 42, 0..=3, flexible from 2;
     ElectLeaders = 43, 0..=2, flexible from 2;
     IncrementalAlterConfigs = 44, 0..=1, flexible from 1;
     AlterPartitionReassignments = 45, 0..=1, flexible from 0;
@@ -126,11 +126,13 @@ api_keys! {
     WriteShareGroupState = 85, 0..=1, flexible from 0;
     DeleteShareGroupState = 86, 0..=0, flexible from 0;
     ReadShareGroupStateSummary = 87, 0..=1, flexible from 0;
-    StreamsGroupHeartbeat = 88, 0..=0, flexible from 0;
-    StreamsGroupDescribe = 89, 0..=0, flexible from 0;
+    StreamsGroupHeartbeat = 88, 0..=1, flexible from 0;
+    StreamsGroupDescribe = 89, 0..=1, flexible from 0;
     DescribeShareGroupOffsets = 90, 0..=1, flexible from 0;
     AlterShareGroupOffsets = 91, 0..=0, flexible from 0;
     DeleteShareGroupOffsets = 92, 0..=0, flexible from 0;
+    StreamsGroupTopologyDescriptionUpdate = 93, 0..=0, flexible from 0;
+    UnregisterController = 94, 0..=0, flexible from 0;
     Node = 31_000, 0..=0, flexible from i16::MAX;
 }
 
@@ -154,22 +156,6 @@ impl ApiKey {
     /// The number on the wire.
     pub const fn code(self) -> i16 {
         self as i16
-    }
-
-    /// Returns the version of kafka-protocol that has the same layout as this one. kafka-protocol knows the versions of Kafka
-    /// 4.1; some later versions add a meaning but no field.
-    pub fn layout_version(self, version: i16) -> i16 {
-        match self {
-            // Version 11 adds the timestamp −6 (KIP-1023), no field.
-            Self::ListOffsets => version.min(10),
-            // The request of version 5 has the layout of 4. Its response is encoded in `log_dirs`.
-            Self::DescribeLogDirs => version.min(4),
-            // The response of version 2 has the layout of 1. Its request is decoded in `served`.
-            Self::WriteTxnMarkers => version.min(1),
-            // The same holds for version 1 of this one.
-            Self::AddRaftVoter => 0,
-            _ => version,
-        }
     }
 
     /// Returns true if this version has compact lengths and tagged fields.

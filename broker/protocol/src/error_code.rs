@@ -2,7 +2,7 @@
 //!
 //! Only request handlers use them. All other modules have error types of their own, which the handlers convert.
 //!
-//! Source: Kafka 4.3's protocol documentation, "Error codes".
+//! Source: Kafka 4.4's protocol documentation, "Error codes".
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Returns the code with this number, if Kafka 4.3 has one.
+            /// Returns the code with this number, if Kafka 4.4 has one.
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)*
@@ -183,6 +183,9 @@ error_codes! {
     StreamsInvalidTopologyEpoch = 131, STREAMS_INVALID_TOPOLOGY_EPOCH;
     StreamsTopologyFenced = 132, STREAMS_TOPOLOGY_FENCED;
     ShareSessionLimitReached = 133, SHARE_SESSION_LIMIT_REACHED, retriable;
+    GroupDeletionFailed = 134, GROUP_DELETION_FAILED;
+    StreamsTopologyDescriptionUpdateFailed = 135, STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED;
+    ControllerIdNotRegistered = 136, CONTROLLER_ID_NOT_REGISTERED;
 }
 
 impl ErrorCode {
@@ -213,12 +216,12 @@ mod tests {
             assert_eq!(ErrorCode::from_code(code.code()), Some(*code));
         }
         assert_eq!(ErrorCode::from_code(-2), None);
-        assert_eq!(ErrorCode::from_code(134), None);
+        assert_eq!(ErrorCode::from_code(137), None);
     }
 
     #[test]
-    fn codes_run_without_gaps_up_to_the_last_of_kafka_4_3() {
+    fn codes_run_without_gaps_up_to_the_last_of_kafka_4_4() {
         let numbers: Vec<i16> = ErrorCode::ALL.iter().map(|code| code.code()).collect();
-        assert_eq!(numbers, (-1..=133).collect::<Vec<i16>>());
+        assert_eq!(numbers, (-1..=136).collect::<Vec<i16>>());
     }
 }

@@ -18,7 +18,7 @@ pub const SIZE_LEN: usize = 4;
 /// Why the header of a request cannot be decoded. The connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum HeaderError {
-    /// A Kafka 4.3 broker does not serve this API key.
+    /// A Kafka 4.4 broker does not serve this API key.
     #[error("api key {0} is not known")]
     Key(i16),
     /// The header is truncated or malformed.

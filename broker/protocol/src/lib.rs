@@ -1,5 +1,5 @@
-//! Kafka's wire protocol: frames, headers, versions, error codes, and a facade over the message structs of
-//! kafka-protocol.
+//! Kafka's wire protocol: frames, headers, versions, error codes, and the structs of messages. Those are
+//! kafka-protocol's, or generated from Kafka's definitions where it lacks a version.
 //!
 //! This crate knows neither sockets nor partitions.
 //!
@@ -7,13 +7,15 @@
 //! reserve memory for announced lengths. A decoded request takes at most a fixed multiple of its size. No input causes a panic.
 
 pub mod api_key;
+mod codec;
+mod declare;
 pub mod endpoints;
 pub mod error;
 pub mod error_code;
 pub mod fetch_response;
 pub mod header;
-mod log_dirs;
 pub mod message;
+pub mod messages;
 pub mod node;
 pub mod produce_response;
 pub mod response_shapes;
@@ -21,14 +23,11 @@ pub mod served;
 pub mod shape;
 pub mod shapes;
 pub mod throttle;
-pub mod txn_markers;
 
 pub use api_key::{ApiKey, Versions};
 pub use error::{DecodeError, EncodeError};
 pub use error_code::ErrorCode;
 pub use header::{HeaderError, RequestHeader};
-/// The message structs of kafka-protocol.
-pub use kafka_protocol::messages;
 pub use kafka_protocol::protocol::StrBytes;
 pub use kafka_protocol::protocol::{Encodable, Request};
 pub use message::{decode, decode_response, encode_request};

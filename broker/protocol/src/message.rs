@@ -35,7 +35,7 @@ pub(crate) fn encode_response<T: Encodable>(
     response: &T,
 ) -> Result<(), EncodeError> {
     let start = begin_response(out, key, version, correlation_id);
-    if let Err(error) = response.encode(out, key.layout_version(version)) {
+    if let Err(error) = response.encode(out, version) {
         out.truncate(start);
         return Err(encode_error::<T>(version, &error));
     }
@@ -69,7 +69,7 @@ pub fn encode_request<T: Request>(
     if key.is_flexible(version) {
         out.put_u8(0); // no tags
     }
-    if let Err(e) = request.encode(out, key.layout_version(version)) {
+    if let Err(e) = request.encode(out, version) {
         return fail(out, e.to_string());
     }
     end_response(out, start, 0);
@@ -102,17 +102,22 @@ pub fn decode_response<T: Request>(
     }
     // Response headers have no tags.
     frame.advance(header - SIZE_LEN);
-    let layout = key.layout_version(version);
     if let Some(shape) = response_shape_of(key) {
-        shape.check(layout, &frame)?;
+        shape.check(version, &frame)?;
     }
-    T::Response::decode(&mut frame, layout).map_err(|e| DecodeError::Decoder(e.to_string()))
+    T::Response::decode(&mut frame, version).map_err(|e| DecodeError::Decoder(e.to_string()))
 }
 
-/// Returns the versions that both kafka-protocol and Kafka 4.3 support.
+/// Returns the versions in which nodes and commands send a request.
 pub fn common_versions<T: Request>() -> Option<Versions> {
-    let served = ApiKey::from_code(T::KEY)?.understood();
-    let theirs = <T as Message>::VERSIONS;
-    let versions = Versions { min: served.min.max(theirs.min), max: served.max.min(theirs.max) };
+    let key = ApiKey::from_code(T::KEY)?;
+    let (served, known) = (key.understood(), <T as Message>::VERSIONS);
+    // Later versions have the ids of topics instead of their names.
+    let newest = match key {
+        ApiKey::OffsetCommit | ApiKey::OffsetFetch => 9,
+        ApiKey::TxnOffsetCommit => 5,
+        _ => served.max,
+    };
+    let versions = Versions { min: served.min.max(known.min), max: newest.min(known.max) };
     (versions.min <= versions.max).then_some(versions)
 }

@@ -1,28 +1,29 @@
 //! The layouts of the responses that nodes read from each other and from other clusters, in all versions. Responses without arrays need none.
 //!
-//! Source: Kafka 4.3's message definitions.
+//! Source: Kafka 4.4's message definitions.
 
-use crate::ApiKey;
+use crate::codec::Struct as _;
 use crate::shape::Kind::{self, Blob, Fixed, List, One, Structs, Text};
 use crate::shape::{Field, Fields, Shape, all, between, fields, from, tagged, upto};
 use crate::shapes::{I16, I32, I64, TEXT, shape_of};
+use crate::{ApiKey, messages};
 
 /// Returns the layout of a response's bodies, if it has one.
 pub fn response_shape_of(key: ApiKey) -> Option<Shape> {
     let body = match key {
         ApiKey::Produce => PRODUCE,
         ApiKey::Fetch => FETCH,
-        ApiKey::ListOffsets => LIST_OFFSETS,
-        ApiKey::OffsetFetch => OFFSET_FETCH,
+        ApiKey::ListOffsets => messages::ListOffsetsResponse::FIELDS,
+        ApiKey::OffsetFetch => messages::OffsetFetchResponse::FIELDS,
         ApiKey::AddPartitionsToTxn => ADD_PARTITIONS_TO_TXN,
-        ApiKey::WriteTxnMarkers => WRITE_TXN_MARKERS,
-        ApiKey::TxnOffsetCommit => TXN_OFFSET_COMMIT,
+        ApiKey::WriteTxnMarkers => messages::WriteTxnMarkersResponse::FIELDS,
+        ApiKey::TxnOffsetCommit => messages::TxnOffsetCommitResponse::FIELDS,
         ApiKey::DescribeQuorum => DESCRIBE_QUORUM,
-        ApiKey::ApiVersions => API_VERSIONS,
+        ApiKey::ApiVersions => messages::ApiVersionsResponse::FIELDS,
         ApiKey::Metadata => METADATA,
         ApiKey::FindCoordinator => FIND_COORDINATOR,
         ApiKey::ListGroups => LIST_GROUPS,
-        ApiKey::OffsetCommit => OFFSET_COMMIT,
+        ApiKey::OffsetCommit => messages::OffsetCommitResponse::FIELDS,
         ApiKey::DescribeConfigs => DESCRIBE_CONFIGS,
         ApiKey::IncrementalAlterConfigs => INCREMENTAL_ALTER_CONFIGS,
         ApiKey::DescribeAcls => DESCRIBE_ACLS,
@@ -61,36 +62,14 @@ const FETCH: Fields = tagged(
     &[(0, from(16, ENDPOINTS))],
 );
 
-const LISTED: Fields = fields(&[I32, I16, I64, I64, from(4, Fixed(4))]);
-const LIST_OFFSETS: Fields = fields(&[from(2, Fixed(4)), all(Structs(&fields(&[TEXT, all(Structs(&LISTED))])))]);
-
-const COMMITTED: Fields = fields(&[I32, I64, from(5, Fixed(4)), TEXT, I16]);
-const OFFSETS: Kind = Structs(&fields(&[upto(9, Text), from(10, Fixed(16)), all(Structs(&COMMITTED))]));
-const OFFSET_FETCH: Fields = fields(&[
-    from(3, Fixed(4)),
-    upto(7, OFFSETS),
-    between(2, 7, Fixed(2)),
-    from(8, Structs(&fields(&[TEXT, all(OFFSETS), I16]))),
-]);
-
 const ADD_PARTITIONS_TO_TXN: Fields =
     fields(&[I32, from(4, Fixed(2)), from(4, Structs(&fields(&[TEXT, all(RESULTS)]))), upto(3, RESULTS)]);
-
-const WRITE_TXN_MARKERS: Fields = fields(&[all(Structs(&fields(&[I64, all(RESULTS)])))]);
-
-const TXN_OFFSET_COMMIT: Fields = fields(&[I32, all(RESULTS)]);
 
 const REPLICAS: Field = all(Structs(&fields(&[I32, from(2, Fixed(16)), I64, from(1, Fixed(16))])));
 const QUORUM: Fields = fields(&[I32, I16, from(2, Text), I32, I32, I64, REPLICAS, REPLICAS]);
 const NODE: Fields = fields(&[I32, all(Structs(&fields(&[TEXT, TEXT, I16])))]);
 const DESCRIBE_QUORUM: Fields =
     fields(&[I16, from(2, Text), all(Structs(&fields(&[TEXT, all(Structs(&QUORUM))]))), from(2, Structs(&NODE))]);
-
-const FEATURES: Field = all(Structs(&fields(&[TEXT, I16, I16])));
-const API_VERSIONS: Fields = tagged(
-    &[I16, all(Structs(&fields(&[I16, I16, I16]))), from(1, Fixed(4))],
-    &[(0, FEATURES), (1, I64), (2, FEATURES), (3, all(Fixed(1)))],
-);
 
 const NODES: Kind = List(&Fixed(4));
 const PARTITION: Fields = fields(&[I16, I32, I32, from(7, Fixed(4)), all(NODES), all(NODES), from(5, NODES)]);
@@ -118,9 +97,6 @@ const FIND_COORDINATOR: Fields = fields(&[
 
 const LIST_GROUPS: Fields =
     fields(&[from(1, Fixed(4)), I16, all(Structs(&fields(&[TEXT, TEXT, from(4, Text), from(5, Text)])))]);
-
-const COMMITS: Fields = fields(&[upto(9, Text), from(10, Fixed(16)), all(Structs(&fields(&[I32, I16])))]);
-const OFFSET_COMMIT: Fields = fields(&[from(3, Fixed(4)), all(Structs(&COMMITS))]);
 
 const SYNONYMS: Field = all(Structs(&fields(&[TEXT, TEXT, all(Fixed(1))])));
 const CONFIG: Fields = fields(&[TEXT, TEXT, all(Fixed(3)), SYNONYMS, from(3, Fixed(1)), from(3, Text)]);

@@ -1,10 +1,11 @@
 //! The layouts of the requests that are served, in all versions.
 //!
-//! Source: Kafka 4.3's message definitions, as its protocol documentation prints them.
+//! Source: Kafka 4.4's message definitions, as its protocol documentation prints them.
 
-use crate::ApiKey;
+use crate::codec::Struct as _;
 use crate::shape::Kind::{Blob, Fixed, List, Maybe, One, Structs, Text};
 use crate::shape::{Field, Fields, Shape, all, between, fields, from, tagged, upto};
+use crate::{ApiKey, messages};
 
 const I8: Field = all(Fixed(1));
 pub(crate) const I16: Field = all(Fixed(2));
@@ -21,10 +22,10 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
     let body = match key {
         ApiKey::Produce => PRODUCE,
         ApiKey::Fetch => FETCH,
-        ApiKey::ListOffsets => LIST_OFFSETS,
+        ApiKey::ListOffsets => messages::ListOffsetsRequest::FIELDS,
         ApiKey::Metadata => METADATA,
-        ApiKey::OffsetCommit => OFFSET_COMMIT,
-        ApiKey::OffsetFetch => OFFSET_FETCH,
+        ApiKey::OffsetCommit => messages::OffsetCommitRequest::FIELDS,
+        ApiKey::OffsetFetch => messages::OffsetFetchRequest::FIELDS,
         ApiKey::FindCoordinator => FIND_COORDINATOR,
         ApiKey::JoinGroup => JOIN_GROUP,
         ApiKey::Heartbeat => HEARTBEAT,
@@ -32,7 +33,7 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::SyncGroup => SYNC_GROUP,
         ApiKey::DescribeGroups => DESCRIBE_GROUPS,
         ApiKey::ListGroups => LIST_GROUPS,
-        ApiKey::ApiVersions => API_VERSIONS,
+        ApiKey::ApiVersions => messages::ApiVersionsRequest::FIELDS,
         ApiKey::CreateTopics => CREATE_TOPICS,
         ApiKey::DeleteTopics => DELETE_TOPICS,
         ApiKey::DeleteRecords => DELETE_RECORDS,
@@ -40,8 +41,8 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::AddPartitionsToTxn => ADD_PARTITIONS_TO_TXN,
         ApiKey::AddOffsetsToTxn => ADD_OFFSETS_TO_TXN,
         ApiKey::EndTxn => END_TXN,
-        ApiKey::WriteTxnMarkers => WRITE_TXN_MARKERS,
-        ApiKey::TxnOffsetCommit => TXN_OFFSET_COMMIT,
+        ApiKey::WriteTxnMarkers => messages::WriteTxnMarkersRequest::FIELDS,
+        ApiKey::TxnOffsetCommit => messages::TxnOffsetCommitRequest::FIELDS,
         ApiKey::DescribeProducers => DESCRIBE_PRODUCERS,
         ApiKey::DescribeTransactions => DESCRIBE_TRANSACTIONS,
         ApiKey::ListTransactions => LIST_TRANSACTIONS,
@@ -52,11 +53,11 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::DescribeConfigs => DESCRIBE_CONFIGS,
         ApiKey::AlterConfigs => ALTER_CONFIGS,
         ApiKey::AlterReplicaLogDirs => ALTER_REPLICA_LOG_DIRS,
-        ApiKey::DescribeLogDirs => DESCRIBE_LOG_DIRS,
+        ApiKey::DescribeLogDirs => messages::DescribeLogDirsRequest::FIELDS,
         ApiKey::ListConfigResources => LIST_CONFIG_RESOURCES,
         ApiKey::IncrementalAlterConfigs => INCREMENTAL_ALTER_CONFIGS,
         ApiKey::CreatePartitions => CREATE_PARTITIONS,
-        ApiKey::DeleteGroups => DELETE_GROUPS,
+        ApiKey::DeleteGroups => messages::DeleteGroupsRequest::FIELDS,
         ApiKey::OffsetDelete => OFFSET_DELETE,
         ApiKey::DescribeClientQuotas => DESCRIBE_CLIENT_QUOTAS,
         ApiKey::AlterClientQuotas => ALTER_CLIENT_QUOTAS,
@@ -77,9 +78,10 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::ConsumerGroupHeartbeat => CONSUMER_GROUP_HEARTBEAT,
         ApiKey::ConsumerGroupDescribe => CONSUMER_GROUP_DESCRIBE,
         ApiKey::DescribeTopicPartitions => DESCRIBE_TOPIC_PARTITIONS,
-        ApiKey::AddRaftVoter => ADD_RAFT_VOTER,
+        ApiKey::AddRaftVoter => messages::AddRaftVoterRequest::FIELDS,
         ApiKey::RemoveRaftVoter => REMOVE_RAFT_VOTER,
         ApiKey::UpdateRaftVoter => UPDATE_RAFT_VOTER,
+        ApiKey::UnregisterController => messages::UnregisterControllerRequest::FIELDS,
         _ => return None,
     };
     Some(Shape { flexible_from: key.flexible_from(), body })
@@ -90,8 +92,6 @@ const HEARTBEAT: Fields = fields(&[TEXT, I32, TEXT, from(3, Text)]);
 const DESCRIBE_GROUPS: Fields = fields(&[TEXTS, from(3, Fixed(1))]);
 
 const LIST_GROUPS: Fields = fields(&[from(4, List(&Text)), from(5, List(&Text))]);
-
-const API_VERSIONS: Fields = fields(&[from(3, Text), from(3, Text)]);
 
 const INIT_PRODUCER_ID: Fields = fields(&[TEXT, I32, from(3, Fixed(8)), from(3, Fixed(2))]);
 
@@ -114,27 +114,11 @@ const ADD_OFFSETS_TO_TXN: Fields = fields(&[TEXT, I64, I16, TEXT]);
 
 const END_TXN: Fields = fields(&[TEXT, I64, I16, BOOL]);
 
-const WRITE_TXN_MARKERS: Fields =
-    fields(&[all(Structs(&fields(&[I64, I16, BOOL, NAMED_PARTITIONS, I32, from(2, Fixed(1))])))]);
-
-const TXN_OFFSET_COMMIT: Fields = fields(&[
-    TEXT,
-    TEXT,
-    I64,
-    I16,
-    from(3, Fixed(4)),
-    from(3, Text),
-    from(3, Text),
-    all(Structs(&fields(&[TEXT, all(Structs(&fields(&[I32, I64, from(2, Fixed(4)), TEXT])))]))),
-]);
-
 const DESCRIBE_PRODUCERS: Fields = fields(&[NAMED_PARTITIONS]);
 
 const DESCRIBE_TRANSACTIONS: Fields = fields(&[TEXTS]);
 
 const LIST_TRANSACTIONS: Fields = fields(&[TEXTS, all(List(&Fixed(8))), from(1, Fixed(8)), from(2, Text)]);
-
-const DELETE_GROUPS: Fields = fields(&[TEXTS]);
 
 const DESCRIBE_CLUSTER: Fields = fields(&[BOOL, from(1, Fixed(1)), from(2, Fixed(1))]);
 
@@ -148,9 +132,6 @@ const ALTER_PARTITION_REASSIGNMENTS: Fields =
 const UPDATE_FEATURES: Fields = fields(&[I32, all(Structs(&fields(&[TEXT, I16, I8]))), from(1, Fixed(1))]);
 
 const UNREGISTER_BROKER: Fields = fields(&[I32]);
-
-const ADD_RAFT_VOTER: Fields =
-    fields(&[TEXT, I32, I32, UUID, all(Structs(&fields(&[TEXT, TEXT, I16]))), from(1, Fixed(1))]);
 
 const REMOVE_RAFT_VOTER: Fields = fields(&[TEXT, I32, UUID]);
 
@@ -187,46 +168,11 @@ const FETCH_PARTITION: Fields = tagged(
     &[(0, from(17, Fixed(16))), (1, from(18, Fixed(8)))],
 );
 
-const LIST_OFFSETS: Fields = fields(&[
-    I32,
-    from(2, Fixed(1)),
-    all(Structs(&fields(&[TEXT, all(Structs(&fields(&[I32, from(4, Fixed(4)), I64])))]))),
-    from(10, Fixed(4)),
-]);
-
 const METADATA: Fields = fields(&[
     all(Structs(&fields(&[from(10, Fixed(16)), TEXT]))),
     from(4, Fixed(1)),
     between(8, 10, Fixed(1)),
     from(8, Fixed(1)),
-]);
-
-const OFFSET_COMMIT: Fields = fields(&[
-    TEXT,
-    I32,
-    TEXT,
-    from(7, Text),
-    between(2, 4, Fixed(8)),
-    all(Structs(&fields(&[
-        upto(9, Text),
-        from(10, Fixed(16)),
-        all(Structs(&fields(&[I32, I64, from(6, Fixed(4)), TEXT]))),
-    ]))),
-]);
-
-const OFFSET_FETCH: Fields = fields(&[
-    upto(7, Text),
-    upto(7, Structs(&fields(&[TEXT, I32S]))),
-    from(
-        8,
-        Structs(&fields(&[
-            TEXT,
-            from(9, Text),
-            from(9, Fixed(4)),
-            all(Structs(&fields(&[upto(9, Text), from(10, Fixed(16)), I32S]))),
-        ])),
-    ),
-    from(7, Fixed(1)),
 ]);
 
 const FIND_COORDINATOR: Fields = fields(&[upto(3, Text), from(1, Fixed(1)), from(4, List(&Text))]);
@@ -283,8 +229,6 @@ const OFFSET_FOR_LEADER_EPOCH: Fields =
 const DESCRIBE_CONFIGS: Fields = fields(&[all(Structs(&fields(&[I8, TEXT, TEXTS]))), BOOL, from(3, Fixed(1))]);
 
 const ALTER_REPLICA_LOG_DIRS: Fields = fields(&[all(Structs(&fields(&[TEXT, all(Structs(&fields(&[TEXT, I32S])))])))]);
-
-const DESCRIBE_LOG_DIRS: Fields = fields(&[all(Structs(&fields(&[TEXT, I32S])))]);
 
 const ACL_FILTER: Fields = fields(&[I8, TEXT, I8, TEXT, TEXT, I8, I8]);
 

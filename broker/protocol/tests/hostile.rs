@@ -4,9 +4,10 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
-use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Message, Request};
-use millrace_protocol::shape::decoded_limit;
+use kafka_protocol::protocol::{Decodable, Encodable, Message, Request};
+use millrace_protocol::messages::*;
+use millrace_protocol::response_shapes::response_shape_of;
+use millrace_protocol::shape::{Shape, decoded_limit};
 use millrace_protocol::shapes::shape_of;
 use millrace_protocol::{ApiKey as Key, decode};
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -95,6 +96,11 @@ macro_rules! requests {
         $each!(ConsumerGroupHeartbeatRequest);
         $each!(ConsumerGroupDescribeRequest);
         $each!(DescribeTopicPartitionsRequest);
+        $each!(AddRaftVoterRequest);
+        $each!(DescribeLogDirsRequest);
+        $each!(TxnOffsetCommitRequest);
+        $each!(UnregisterControllerRequest);
+        $each!(WriteTxnMarkersRequest);
     };
 }
 
@@ -110,7 +116,7 @@ fn valid<T: Request>(dice: &mut Dice, version: i16) -> Vec<u8> {
 }
 
 #[test]
-fn every_shape_is_the_layout_that_kafka_protocol_reads() {
+fn every_shape_is_the_layout_that_its_decoder_reads() {
     let mut dice = Dice(seed());
     macro_rules! check {
         ($request:ty) => {
@@ -118,12 +124,10 @@ fn every_shape_is_the_layout_that_kafka_protocol_reads() {
             for version in key.understood().min..=key.understood().max {
                 for _ in 0..50 {
                     let body = valid::<$request>(&mut dice, version);
-                    if key.layout_version(version) <= <$request as Message>::VERSIONS.max {
-                        let mut left = Bytes::from(body.clone());
-                        let read = <$request>::decode(&mut left, key.layout_version(version));
-                        assert!(read.is_ok(), "{key} v{version}: {read:?} of {body:?}");
-                        assert!(left.is_empty(), "{key} v{version}: {} bytes were not read of {body:?}", left.len());
-                    }
+                    let mut left = Bytes::from(body.clone());
+                    let read = <$request>::decode(&mut left, version);
+                    assert!(read.is_ok(), "{key} v{version}: {read:?} of {body:?}");
+                    assert!(left.is_empty(), "{key} v{version}: {} bytes were not read of {body:?}", left.len());
                     let ours = decode::<$request>(body.clone().into(), version);
                     assert!(ours.is_ok(), "{key} v{version}: {ours:?} of {body:?}");
                 }
@@ -131,6 +135,48 @@ fn every_shape_is_the_layout_that_kafka_protocol_reads() {
         };
     }
     requests!(check);
+}
+
+/// Checks that a generated message writes what kafka-protocol reads from the same bytes, in the versions that both have.
+fn same_as<Ours, Theirs>(shape: Option<Shape>, dice: &mut Dice)
+where
+    Ours: Decodable + Encodable,
+    Theirs: Decodable + Message + std::fmt::Debug,
+{
+    // The generated decoders skip unknown tags.
+    let shown = |mut bytes: Bytes, version| {
+        let text = format!("{:?}", Theirs::decode(&mut bytes, version).unwrap());
+        (text.replace(r#"99: b"\xab\xcd""#, ""), bytes)
+    };
+    for version in (Theirs::VERSIONS.min..=Theirs::VERSIONS.max).cycle().take(300) {
+        let body = Bytes::from(shape.unwrap().example(version, &mut |n| dice.below(n)));
+        let mut written = Vec::new();
+        Ours::decode(&mut body.clone(), version).unwrap().encode(&mut written, version).unwrap();
+        assert_eq!(shown(written.into(), version), shown(body, version), "version {version}");
+    }
+}
+
+#[test]
+fn generated_messages_agree_with_kafka_protocol() {
+    use kafka_protocol::messages as theirs;
+    let mut dice = Dice(seed());
+    macro_rules! check {
+        ($($key:ident: $request:ident $($response:ident)?),*) => {$(
+            same_as::<$request, theirs::$request>(shape_of(Key::$key), &mut dice);
+            $(same_as::<$response, theirs::$response>(response_shape_of(Key::$key), &mut dice);)?
+        )*};
+    }
+    check! {
+        AddRaftVoter: AddRaftVoterRequest,
+        ApiVersions: ApiVersionsRequest ApiVersionsResponse,
+        DeleteGroups: DeleteGroupsRequest,
+        DescribeLogDirs: DescribeLogDirsRequest,
+        ListOffsets: ListOffsetsRequest ListOffsetsResponse,
+        OffsetCommit: OffsetCommitRequest OffsetCommitResponse,
+        OffsetFetch: OffsetFetchRequest OffsetFetchResponse,
+        TxnOffsetCommit: TxnOffsetCommitRequest TxnOffsetCommitResponse,
+        WriteTxnMarkers: WriteTxnMarkersRequest WriteTxnMarkersResponse
+    }
 }
 
 #[test]

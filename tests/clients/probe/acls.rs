@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::Request;
 use millrace_metadata::security::Permission::{Allow, Deny};
 use millrace_metadata::security::{Operation, ResourceType};
 use millrace_protocol::ApiKey;
+use millrace_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use millrace_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use millrace_tests::rights::{ADMIN, Ask, CONFIG, Guarded, NAMES, TYPES, acl, each_request, is_refusal};
 
 use super::{Comparison, Pair, text};

@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::alter_configs_request::{
+use millrace_protocol::messages::alter_configs_request::{
     AlterConfigsResource as Replaced, AlterableConfig as ReplacedConfig,
 };
-use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::{
+use millrace_protocol::messages::create_acls_request::AclCreation;
+use millrace_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
+use millrace_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use millrace_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use millrace_protocol::messages::{
     AlterConfigsRequest, BrokerId, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
     DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeConfigsRequest, DescribeLogDirsRequest,
     IncrementalAlterConfigsRequest, ListConfigResourcesRequest, ProduceRequest,
@@ -429,7 +429,7 @@ fn timeouts(pair: &mut Pair) {
             if version < 6 {
                 return request.with_topic_names(vec![name("nowhere")]);
             }
-            let state = kafka_protocol::messages::delete_topics_request::DeleteTopicState::default();
+            let state = millrace_protocol::messages::delete_topics_request::DeleteTopicState::default();
             request.with_topics(vec![state.with_name(Some(name("nowhere")))])
         });
     }

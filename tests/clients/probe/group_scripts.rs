@@ -1,16 +1,16 @@
 //! Scripts with groups: valid and invalid requests of members of both protocols, and migration between the protocols.
 
 use bytes::{BufMut as _, Bytes};
-use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::describe_groups_response::DescribedGroupMember;
-use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use kafka_protocol::messages::leave_group_request::MemberIdentity;
-use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use kafka_protocol::messages::{
+use millrace_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
+use millrace_protocol::messages::describe_groups_response::DescribedGroupMember;
+use millrace_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use millrace_protocol::messages::leave_group_request::MemberIdentity;
+use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use millrace_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use millrace_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use millrace_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use millrace_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateTopicsRequest, DeleteGroupsRequest,
     DeleteTopicsRequest, DescribeGroupsRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
     ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
@@ -746,7 +746,7 @@ fn joins(side: &Side, group: &str, join: Join) -> JoinGroupRequest {
         .with_protocols(join.protocols.iter().map(one).collect())
 }
 
-fn joined(who: &str) -> impl Fn(&mut Side, &mut kafka_protocol::messages::JoinGroupResponse) {
+fn joined(who: &str) -> impl Fn(&mut Side, &mut millrace_protocol::messages::JoinGroupResponse) {
     move |side, answer| {
         const MEMBER_ID_REQUIRED: i16 = 79;
         if answer.error_code == 0 || answer.error_code == MEMBER_ID_REQUIRED {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use kafka_protocol::messages::leave_group_request::MemberIdentity;
-use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
-use kafka_protocol::messages::offset_fetch_request::{
+use millrace_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use millrace_protocol::messages::leave_group_request::MemberIdentity;
+use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use millrace_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use millrace_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use kafka_protocol::messages::{
+use millrace_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest,
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
@@ -249,7 +249,9 @@ pub fn deletions(pair: &mut Pair) {
 fn offset_fetch(version: i16, id: &str, topics: Option<&[(&str, Vec<i32>)]>) -> OffsetFetchRequest {
     if version >= 8 {
         let one = |(topic, partitions): &(&str, Vec<i32>)| {
-            OffsetFetchRequestTopics::default().with_name(name(topic)).with_partition_indexes(partitions.clone())
+            // No topic has this id. The scripts use those that exist.
+            let topic_id = uuid::Uuid::from_u128(topic.len() as u128);
+            OffsetFetchRequestTopics { name: name(topic), topic_id, partition_indexes: partitions.clone() }
         };
         let asked = OffsetFetchRequestGroup::default()
             .with_group_id(group(id))

@@ -1,6 +1,6 @@
 //! Sends the same requests to Millrace and to Kafka, and compares the responses field by field.
 //!
-//! The requests cover every supported API key in every version that kafka-protocol can encode, with common values and
+//! The requests cover every supported API key in every version, with common values and
 //! edge cases. Values that always differ (ids, ports, times) are replaced before the comparison. A difference is a
 //! failure unless `known.md` lists it with a reason. An entry of `known.md` without a difference is also a failure.
 //! `MILLRACE_REFEREE=kafka` compares two Kafka brokers, which checks the replacements.
@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion as _, Request, StrBytes};
+use millrace_protocol::messages::{RequestHeader, ResponseHeader};
 pub use millrace_tests::batch;
 use millrace_tests::broker::{Broker, Kind, Options};
 use millrace_tests::tools;

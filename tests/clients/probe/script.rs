@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{MetadataRequest, TopicName};
 use kafka_protocol::protocol::Request;
+use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
+use millrace_protocol::messages::{MetadataRequest, TopicName};
 use millrace_tests::wire::Wire;
 use uuid::Uuid;
 
@@ -88,7 +88,7 @@ impl Script<'_> {
         self.pair.comparison.compare(&format!("{}: {step}", self.name), version, &ours, &kafkas);
     }
 
-    /// Does the same for a request that kafka-protocol cannot encode. `show` formats the body of the response.
+    /// Does the same for a request that is encoded by hand. `show` formats the body of the response.
     pub fn raw(
         &mut self,
         step: &str,

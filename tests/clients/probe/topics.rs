@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::create_topics_request::{
+use millrace_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{
-    ApiVersionsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest, DescribeClusterRequest,
-    DescribeConfigsRequest, DescribeTopicPartitionsRequest, MetadataRequest, TopicName,
+use millrace_protocol::messages::delete_topics_request::DeleteTopicState;
+use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use millrace_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
+use millrace_protocol::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeClusterRequest, DescribeConfigsRequest, DescribeTopicPartitionsRequest, MetadataRequest, TopicName,
+    UnregisterControllerRequest,
 };
 use uuid::Uuid;
 
@@ -52,6 +53,35 @@ pub fn versions(pair: &mut Pair) {
             answer.finalized_features.sort_by(|a, b| a.name.cmp(&b.name));
             answer.finalized_features_epoch = -1;
         });
+    }
+    expected_nodes(pair);
+}
+
+/// A client names the cluster and the node that it expects (KIP-1242).
+fn expected_nodes(pair: &mut Pair) {
+    let own = |port| {
+        let request = super::frame(&MetadataRequest::default(), 12).expect("version 12 can say it");
+        super::answer::<MetadataRequest>(port, &request, 12).unwrap().cluster_id
+    };
+    let mut script = pair.script("Expected nodes");
+    for cluster in [None, Some("own"), Some("other"), Some("")] {
+        for node in [-2, -1, 1, 2] {
+            let request = |side: &super::script::Side| {
+                ApiVersionsRequest::default()
+                    .with_client_software_name(text("probe"))
+                    .with_client_software_version(text("1"))
+                    .with_cluster_id(if cluster == Some("own") { own(side.port) } else { cluster.map(text) })
+                    .with_node_id(node)
+            };
+            script.step(&format!("{cluster:?} {node}"), 5, request, |_, answer: &mut ApiVersionsResponse| {
+                if answer.error_code == 0 {
+                    *answer = ApiVersionsResponse::default();
+                }
+            });
+        }
+    }
+    for id in [-1, 1, 77] {
+        pair.ask(&format!("UnregisterController, {id}"), |_| UnregisterControllerRequest { controller_id: id });
     }
 }
 
@@ -195,7 +225,7 @@ pub fn metadata(pair: &mut Pair) {
     });
 }
 
-fn sort_topics(answer: &mut kafka_protocol::messages::MetadataResponse) {
+fn sort_topics(answer: &mut millrace_protocol::messages::MetadataResponse) {
     answer.topics.sort_by(|a, b| a.name.cmp(&b.name));
     for topic in &mut answer.topics {
         topic.partitions.sort_by_key(|partition| partition.partition_index);

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::describe_producers_request::TopicRequest;
-use kafka_protocol::messages::txn_offset_commit_request::{
+use millrace_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use millrace_protocol::messages::describe_producers_request::TopicRequest;
+use millrace_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use kafka_protocol::messages::{
+use millrace_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use millrace_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, CreateTopicsRequest, DescribeProducersRequest,
     DescribeTransactionsRequest, EndTxnRequest, FindCoordinatorRequest, GroupId, InitProducerIdRequest,
     ListTransactionsRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest, WriteTxnMarkersRequest,
@@ -231,7 +233,7 @@ fn partitions(pair: &mut Pair) {
     }
 }
 
-pub fn sort_added(answer: &mut kafka_protocol::messages::AddPartitionsToTxnResponse) {
+pub fn sort_added(answer: &mut millrace_protocol::messages::AddPartitionsToTxnResponse) {
     answer.results_by_transaction.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
     let mut topics: Vec<_> = answer.results_by_topic_v3_and_below.iter_mut().collect();
     for transaction in &mut answer.results_by_transaction {
@@ -263,7 +265,7 @@ fn groups(pair: &mut Pair) {
     }
     pair.ask::<TxnOffsetCommitRequest>("TxnOffsetCommit, as a member", |version| {
         let request = commit("nobody", (987_654, 0), "probe", &here, 5);
-        if version < 3 { request } else { request.with_generation_id(3).with_member_id(text("m")) }
+        if version < 3 { request } else { request.with_generation_id_or_member_epoch(3).with_member_id(text("m")) }
     });
 }
 
@@ -361,7 +363,7 @@ fn descriptions(pair: &mut Pair) {
     }
 }
 
-pub fn sort_producers(answer: &mut kafka_protocol::messages::DescribeProducersResponse) {
+pub fn sort_producers(answer: &mut millrace_protocol::messages::DescribeProducersResponse) {
     answer.topics.sort_by(|a, b| a.name.cmp(&b.name));
     for partition in answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         partition.active_producers.sort_by_key(|producer| producer.producer_id);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use kafka_protocol::messages::{
+use millrace_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
+use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use millrace_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use millrace_protocol::messages::{
     AddOffsetsToTxnRequest, BrokerId, DescribeProducersRequest, DescribeTransactionsRequest, EndTxnRequest,
     FetchRequest, GroupId, InitProducerIdRequest, ListOffsetsRequest, ListTransactionsRequest, OffsetFetchRequest,
     ProduceRequest, TxnOffsetCommitRequest, WriteTxnMarkersRequest,
@@ -35,7 +35,7 @@ const CLIENTS: [Client; 4] = [
     Client { what: "0.11", init: 0, add: 0, produce: 3, offsets: 0, commit: 0, end: 0 },
     Client { what: "3.x", init: 4, add: 3, produce: 11, offsets: 3, commit: 3, end: 3 },
     Client { what: "4.x", init: 5, add: 4, produce: 12, offsets: 4, commit: 5, end: 5 },
-    Client { what: "4.x by ids", init: 5, add: 4, produce: 13, offsets: 4, commit: 5, end: 5 },
+    Client { what: "4.x by ids", init: 5, add: 4, produce: 13, offsets: 4, commit: 6, end: 5 },
 ];
 
 /// The producer id and epoch in a request.
@@ -636,16 +636,17 @@ impl Walk {
             what,
             version,
             |side| {
-                let request =
+                let mut request =
                     wire::commit(&self.id, identity(side, who), &self.id, &[(TOPIC, 0), ("nowhere", 0)], offset);
+                request.topics.iter_mut().for_each(|topic| topic.topic_id = side.topic_id(&topic.name));
                 match member {
                     Some((member, generation)) if version >= 3 => {
-                        request.with_member_id(text(member)).with_generation_id(generation)
+                        request.with_member_id(text(member)).with_generation_id_or_member_epoch(generation)
                     }
                     _ => request,
                 }
             },
-            |_, answer| answer.topics.sort_by(|a, b| a.name.cmp(&b.name)),
+            |_, answer| answer.topics.sort_by_key(|topic| (topic.name.clone(), topic.topic_id)),
         );
     }
 

@@ -9,9 +9,9 @@ pub use requests::{Ask, each_request};
 use std::fmt::Debug;
 use std::time::Duration;
 
-use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable as _, Encodable as _, HeaderVersion as _, Request, StrBytes};
 use millrace_metadata::security::{Operation, Permission, ResourceType};
+use millrace_protocol::messages::*;
 use uuid::Uuid;
 
 use crate::patience;

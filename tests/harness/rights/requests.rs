@@ -2,8 +2,8 @@
 
 use std::fmt::Debug;
 
-use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
+use millrace_protocol::messages::*;
 use uuid::Uuid;
 
 use super::Guarded;
@@ -308,12 +308,12 @@ fn transactions(to: &mut impl Ask) {
         name: topic("guarded"),
         partitions: vec![Default::default()]
     });
-    to.ask("stranger", |_, _| {
+    to.ask("stranger", |it, _| {
         new!(TxnOffsetCommitRequest {
             transactional_id: txn(),
             producer_id: STRANGER,
             group_id: group("group-a"),
-            topics: vec![wanted.clone()]
+            topics: vec![wanted.clone().with_topic_id(it.topic)]
         })
     });
     let wanted =
@@ -348,6 +348,7 @@ fn cluster(to: &mut impl Ask) {
     let update = new!(update_features_request::FeatureUpdateKey { feature: "missing".into(), max_version_level: 1 });
     to.ask("missing", |_, _| new!(UpdateFeaturesRequest { feature_updates: vec![update.clone()] }));
     to.ask("missing", |_, _| new!(UnregisterBrokerRequest { broker_id: BrokerId(77) }));
+    to.ask("missing", |_, _| new!(UnregisterControllerRequest { controller_id: 77 }));
     to.ask("elsewhere", |_, _| {
         new!(AddRaftVoterRequest { cluster_id: Some("other".into()), voter_id: 77, timeout_ms: 30_000 })
     });

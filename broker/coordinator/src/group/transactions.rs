@@ -22,17 +22,20 @@ impl GroupMachine {
         step
     }
 
-    /// Checks the member for which the producer commits, if the request names one. The error for a stale member epoch is
-    /// ILLEGAL_GENERATION, because producers do not know STALE_MEMBER_EPOCH.
+    /// Checks the member for which the producer commits, if the request names one. Older producers get
+    /// ILLEGAL_GENERATION instead of the errors that they do not know.
     fn validate_transactional(&self, commit: &OffsetCommit) -> Result<(), GroupError> {
         let (member, instance) = (commit.member_id.as_str(), commit.instance_id.as_deref());
         match self.groups.get(&commit.group).map(|group| &group.kind) {
             Some(Kind::Classic(group)) => group.validate_commit(member, instance, commit.generation, true),
             Some(Kind::Consumer(group)) => match group.validate_commit(commit, true, false) {
-                Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
+                Err(GroupError::StaleMemberEpoch) if !commit.knows_group_id_not_found => {
+                    Err(GroupError::IllegalGeneration)
+                }
                 outcome => outcome,
             },
             None if commit.generation < 0 => Ok(()),
+            None if commit.knows_group_id_not_found => Err(GroupError::GroupIdNotFound),
             None => Err(GroupError::IllegalGeneration),
         }
     }

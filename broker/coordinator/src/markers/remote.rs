@@ -13,7 +13,6 @@ use millrace_cluster::ClusterHandle;
 use millrace_model::{NodeId, lock};
 use millrace_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use millrace_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use millrace_protocol::txn_markers::{VersionedTxnMarkers, with_transaction_version};
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,7 +29,7 @@ pub(super) trait SendMarkers: Send + Sync + fmt::Debug {
     fn send(
         &self,
         node: NodeId,
-        request: VersionedTxnMarkers,
+        request: WriteTxnMarkersRequest,
     ) -> BoxFuture<'static, Result<WriteTxnMarkersResponse, String>>;
 }
 
@@ -38,7 +37,7 @@ impl SendMarkers for ClusterHandle {
     fn send(
         &self,
         node: NodeId,
-        request: VersionedTxnMarkers,
+        request: WriteTxnMarkersRequest,
     ) -> BoxFuture<'static, Result<WriteTxnMarkersResponse, String>> {
         let cluster = self.clone();
         async move {
@@ -123,7 +122,7 @@ impl RemoteMarkers {
 }
 
 /// Returns the request with one marker for each transaction.
-fn request(entries: &[Entry]) -> VersionedTxnMarkers {
+fn request(entries: &[Entry]) -> WriteTxnMarkersRequest {
     let mut transactions = BTreeMap::<_, (EndOfTransaction, BTreeMap<&str, Vec<i32>>)>::new();
     for Entry { partition: (topic, index), end, .. } in entries {
         let marker = &end.marker;
@@ -137,15 +136,15 @@ fn request(entries: &[Entry]) -> VersionedTxnMarkers {
             WritableTxnMarkerTopic::default().with_name(name).with_partition_indexes(partitions)
         });
         let version = if strict { TxnVersion::V2 } else { TxnVersion::V0 };
-        let marker = WritableTxnMarker::default()
+        WritableTxnMarker::default()
             .with_producer_id(ProducerId(marker.producer_id.get()))
             .with_producer_epoch(marker.producer_epoch.get())
             .with_transaction_result(marker.committed)
             .with_topics(topics.collect())
-            .with_coordinator_epoch(marker.coordinator_epoch);
-        with_transaction_version(marker, i8::try_from(version.level()).unwrap_or(0))
+            .with_coordinator_epoch(marker.coordinator_epoch)
+            .with_transaction_version(i8::try_from(version.level()).unwrap_or(0))
     });
-    VersionedTxnMarkers(WriteTxnMarkersRequest::default().with_markers(markers.collect()))
+    WriteTxnMarkersRequest::default().with_markers(markers.collect())
 }
 
 /// Returns the error codes of a response by producer id, topic and partition.

@@ -7,7 +7,6 @@ use millrace_model::{ProducerEpoch, ProducerId as Producer};
 use millrace_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use millrace_protocol::served::transaction_version;
 use tokio::sync::Semaphore;
 
 /// Another node. Each response takes a permit. Partition 7 has a newer coordinator epoch, and partition 8 is missing in responses.
@@ -21,9 +20,8 @@ impl SendMarkers for OtherNode {
     fn send(
         &self,
         _: NodeId,
-        request: VersionedTxnMarkers,
+        request: WriteTxnMarkersRequest,
     ) -> BoxFuture<'static, Result<WriteTxnMarkersResponse, String>> {
-        let VersionedTxnMarkers(request) = request;
         lock(&self.requests).push(request.clone());
         let permits = Arc::clone(&self.permits);
         async move {
@@ -80,7 +78,7 @@ async fn markers_for_a_node_share_a_request() {
     let partitions = |marker: &WritableTxnMarker| marker.topics[0].partition_indexes.clone();
     let sent: Vec<Vec<_>> = requests.iter().map(|request| request.markers.iter().map(partitions).collect()).collect();
     assert_eq!(sent, [vec![vec![0, 1], vec![0]], vec![vec![0, 1]]]);
-    assert_eq!(requests[0].markers.iter().map(transaction_version).collect::<Vec<_>>(), [2, 0]);
+    assert_eq!(requests[0].markers.iter().map(|it| it.transaction_version).collect::<Vec<_>>(), [2, 0]);
     assert_eq!((requests[0].markers[0].coordinator_epoch, requests[0].markers[0].producer_epoch), (5, 3));
 }
 

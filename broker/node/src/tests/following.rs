@@ -365,7 +365,8 @@ async fn no_client_fences_a_plugin_or_moves_its_position_in_a_transaction() {
         let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(7)];
         let topic =
             TxnOffsetCommitRequestTopic::default().with_name(TopicName(text("orders"))).with_partitions(partitions);
-        let request = TxnOffsetCommitRequest::default().with_transactional_id(id.clone()).with_generation_id(-1);
+        let request =
+            TxnOffsetCommitRequest::default().with_transactional_id(id.clone()).with_generation_id_or_member_epoch(-1);
         request.with_group_id(GroupId(text(group))).with_topics(vec![topic])
     };
     for id in ["millrace-follow/orders/filter-fields/0", "millrace-connect/shop/0"].map(|id| TransactionalId(text(id)))

@@ -1,9 +1,10 @@
-//! ApiVersions (18), versions 0 to 4: lists the API keys and versions that the broker serves.
+//! ApiVersions (18), versions 0 to 5: lists the API keys and versions that the broker serves.
 //!
 //! A request in an unsupported version gets a response in version 0 with UNSUPPORTED_VERSION and the supported versions of
 //! ApiVersions, so that the client can send it again (KIP-511). From version 3 on the client sends its name and version, and
 //! the response lists features. Version 3 leaves out features that can have level 0, because Java clients 3.3 to 3.7 fail
-//! on them (KAFKA-17492).
+//! on them (KAFKA-17492). In version 5 the client can name the cluster and the node that it expects, and is told to start
+//! again from its bootstrap servers if the address now belongs to another (KIP-1242).
 
 use super::{Context, RequestContext, TABLE, encode};
 use crate::service::{Answer, Call};
@@ -14,11 +15,11 @@ use millrace_protocol::messages::api_versions_response::{
 use millrace_protocol::{ApiKey, ErrorCode, StrBytes};
 use std::sync::Arc;
 
-/// The features with their lowest and highest levels, as Kafka 4.3 has them. The highest level is in force: 1 for groups of
+/// The features with their lowest and highest levels, as Kafka 4.4 has them. The highest level is in force: 1 for groups of
 /// the new protocol (KIP-848), 2 for transactions with an epoch each (KIP-890). Features of requests that are not served yet
 /// are left out.
 pub(super) const FEATURES: &[(&str, i16, i16)] =
-    &[("group.version", 0, 1), ("metadata.version", 7, 30), ("transaction.version", 0, 2)];
+    &[("group.version", 0, 1), ("metadata.version", 7, 33), ("transaction.version", 0, 2)];
 
 /// The feature whose level is the version of Millrace's metadata. The levels of `metadata.version` stand for releases of Kafka.
 pub(super) const METADATA_VERSION: &str = "millrace.metadata.version";
@@ -30,6 +31,9 @@ pub(super) fn handle(cx: RequestContext, request: ApiVersionsRequest) -> ApiVers
             return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
         }
         tracing::debug!(id = cx.connection.id, ?name, ?version, "the client named its software");
+    }
+    if let Some(error) = misdirected(&cx, &request) {
+        return ApiVersionsResponse::default().with_error_code(error.code());
     }
     let mut keys: Vec<ApiVersion> = TABLE.iter().map(|api| line(api.key)).collect();
     keys.sort_by_key(|key| key.api_key);
@@ -57,6 +61,17 @@ pub(super) fn handle(cx: RequestContext, request: ApiVersionsRequest) -> ApiVers
         .with_supported_features(FEATURES.iter().chain([&known]).filter(may_be_told).map(supported).collect())
         .with_finalized_features_epoch(epoch)
         .with_finalized_features(FEATURES.iter().chain([&in_force]).map(finalized).collect())
+}
+
+/// Returns the error if the client expects another node. It must name both the cluster and the node, or neither.
+fn misdirected(cx: &RequestContext, request: &ApiVersionsRequest) -> Option<ErrorCode> {
+    let cluster = &cx.server.cluster;
+    match (request.cluster_id.as_deref(), request.node_id) {
+        (None, -1) => None,
+        (None, _) | (_, -1) => Some(ErrorCode::InvalidRequest),
+        (Some(id), node) if id == cluster.cluster_id() && node == cluster.node_id().get() => None,
+        _ => Some(ErrorCode::RebootstrapRequired),
+    }
 }
 
 /// Responds to a request in an unsupported version.

@@ -1,4 +1,6 @@
-//! DeleteGroups (42), versions 0 to 2: deletes groups without members, and their offsets.
+//! DeleteGroups (42), versions 0 to 3: deletes groups without members, and their offsets.
+//!
+//! Version 3 has room for a message. As in Kafka, the errors of these groups have none.
 
 use super::group_wire::number;
 use super::once::once;

@@ -4,7 +4,7 @@
 //! - From version 3 on the producer sends its current id and epoch (KIP-360). From version 4 on a fenced producer gets
 //!   PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH.
 //! - Each node allocates ids from blocks that the cluster assigns to it, so that ids are unique.
-//! - Version 6 adds two-phase commit (KIP-939); Kafka 4.3 does not serve it.
+//! - Version 6 adds two-phase commit (KIP-939); Kafka 4.4 does not serve it.
 
 use super::{RequestContext, errors, txn_wire};
 use millrace_access::{Operation, Resource, ResourceType};

@@ -81,6 +81,7 @@ mod table;
 mod txn_offset_commit;
 mod txn_wire;
 mod unregister_broker;
+mod unregister_controller;
 mod update_features;
 mod update_raft_voter;
 mod write_txn_markers;

@@ -10,12 +10,15 @@ use super::once::merge_topics;
 use super::{RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::{CommitPartition, CommitTopic, GroupError, OffsetCommit, TopicOutcome};
-use millrace_metadata::{Image, Topic};
+use millrace_metadata::Image;
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use millrace_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use millrace_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
 use std::sync::Arc;
+
+/// From this version on topics are identified by id.
+const BY_ID: i16 = 10;
 
 pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let version = cx.version;
@@ -24,7 +27,7 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> 
     let mut topics = Vec::with_capacity(request.topics.len());
     let refusal = cx.check_group(Operation::Read, &request.group_id).err();
     for topic in &request.topics {
-        let (refused, known) = sort_out(&cx, &image, topic, refusal);
+        let (refused, known) = sort_out(&cx, &image, offered(topic), version >= BY_ID, refusal);
         if !refused.partitions.is_empty() {
             outcomes.push(refused);
         }
@@ -49,44 +52,40 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> 
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// Returns the refused partitions of a topic, and those to store. `refusal` is that of the group.
-fn sort_out(
+fn offered(topic: &OffsetCommitRequestTopic) -> CommitTopic {
+    let partitions = topic.partitions.iter().map(|partition| CommitPartition {
+        partition: partition.partition_index,
+        offset: Offset::new(partition.committed_offset),
+        leader_epoch: LeaderEpoch::new(partition.committed_leader_epoch),
+        metadata: optional(partition.committed_metadata.as_ref()),
+    });
+    CommitTopic { name: topic.name.as_str().into(), id: TopicId::new(topic.topic_id), partitions: partitions.collect() }
+}
+
+/// Returns the refused partitions of a topic, and those to store, both with its name and its id. `refusal` is that of the
+/// group.
+pub(super) fn sort_out(
     cx: &RequestContext,
     image: &Image,
-    requested: &OffsetCommitRequestTopic,
+    mut offered: CommitTopic,
+    is_by_id: bool,
     refusal: Option<GroupError>,
 ) -> (TopicOutcome, Option<CommitTopic>) {
-    let (topic, missing) = if cx.version >= 10 {
-        (image.topic_by_id(TopicId::new(requested.topic_id)), GroupError::UnknownTopicId)
-    } else {
-        (image.topic(requested.name.as_str()), GroupError::UnknownTopic)
-    };
-    let name: Arc<str> = topic.map_or_else(|| requested.name.as_str().into(), |topic| topic.name.as_str().into());
-    let id = topic.map_or(TopicId::new(requested.topic_id), |topic| topic.id);
-    let has_name = cx.version < 10 || topic.is_some();
-    let refusal = refusal.or_else(|| {
-        (has_name && !cx.allows(Operation::Read, Resource::topic(&name))).then_some(GroupError::TopicNotAuthorized)
-    });
-    let exists =
-        |topic: &Arc<Topic>, partition: i32| image.source(topic).partition(PartitionId::new(partition)).is_some();
-    let mut refused = Vec::new();
-    let mut known = Vec::with_capacity(requested.partitions.len());
-    for partition in &requested.partitions {
-        let index = partition.partition_index;
-        match topic {
-            _ if refusal.is_some() => refused.push((index, refusal)),
-            None => refused.push((index, Some(missing))),
-            Some(topic) if !exists(topic, index) => refused.push((index, Some(GroupError::UnknownTopic))),
-            Some(_) => known.push(CommitPartition {
-                partition: index,
-                offset: Offset::new(partition.committed_offset),
-                leader_epoch: LeaderEpoch::new(partition.committed_leader_epoch),
-                metadata: optional(partition.committed_metadata.as_ref()),
-            }),
-        }
+    let topic = if is_by_id { image.topic_by_id(offered.id) } else { image.topic(&offered.name) };
+    match topic {
+        Some(topic) if is_by_id => offered.name = topic.name.as_str().into(),
+        Some(topic) => offered.id = topic.id,
+        None => {}
     }
-    let outcome = TopicOutcome { name: Arc::clone(&name), id, partitions: refused };
-    (outcome, (!known.is_empty()).then_some(CommitTopic { name, id, partitions: known }))
+    let refusal = refusal.or_else(|| match topic {
+        None if is_by_id => Some(GroupError::UnknownTopicId),
+        _ => (!cx.allows(Operation::Read, Resource::topic(&offered.name))).then_some(GroupError::TopicNotAuthorized),
+    });
+    let exists = |index| topic.is_some_and(|topic| image.source(topic).partition(PartitionId::new(index)).is_some());
+    let refused = offered.partitions.extract_if(.., |it| refusal.is_some() || !exists(it.partition));
+    let partitions = refused.map(|it| (it.partition, refusal.or(Some(GroupError::UnknownTopic)))).collect();
+    let outcome = TopicOutcome { name: Arc::clone(&offered.name), id: offered.id, partitions };
+    (outcome, Some(offered).filter(|topic| !topic.partitions.is_empty()))
 }
 
 fn refuse_all(topics: Vec<CommitTopic>, error: GroupError) -> Vec<TopicOutcome> {
@@ -103,7 +102,7 @@ fn wire(topic: TopicOutcome, version: i16) -> OffsetCommitResponseTopic {
         OffsetCommitResponsePartition::default().with_partition_index(partition).with_error_code(number(error))
     };
     let response = OffsetCommitResponseTopic::default();
-    let response = if version >= 10 {
+    let response = if version >= BY_ID {
         response.with_topic_id(topic.id.get())
     } else {
         response.with_name(TopicName(text(&topic.name)))

@@ -9,7 +9,8 @@ use super::{
     elect_leaders, end_txn, fetch, find_coordinator, heartbeat, incremental_alter_configs, init_producer_id,
     join_group, leave_group, list_config_resources, list_groups, list_offsets, list_partition_reassignments,
     list_transactions, metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
-    remove_raft_voter, sync_group, txn_offset_commit, unregister_broker, update_features, write_txn_markers,
+    remove_raft_voter, sync_group, txn_offset_commit, unregister_broker, unregister_controller, update_features,
+    write_txn_markers,
 };
 use super::{alter_client_quotas, describe_client_quotas};
 use super::{alter_user_scram_credentials, describe_user_scram_credentials, sasl_authenticate, sasl_handshake};
@@ -34,7 +35,7 @@ pub type Right = (Operation, ResourceType);
 /// A row of the table.
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
-    /// The key. Its versions are [`ApiKey::versions`]: those of Kafka 4.3.
+    /// The key. Its versions are [`ApiKey::versions`]: those of Kafka 4.4.
     pub key: ApiKey,
     /// The rights for which the handler asks, each for the resources of its type that the request concerns. Empty if every client that has got
     /// in is served.
@@ -146,4 +147,5 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::DescribeTopicPartitions, needs![Describe Topic], typed!(describe_topic_partitions)),
     api(ApiKey::AddRaftVoter, needs![Alter Cluster], typed!(add_raft_voter)),
     api(ApiKey::RemoveRaftVoter, needs![Alter Cluster], typed!(remove_raft_voter)),
+    api(ApiKey::UnregisterController, needs![Alter Cluster], prompt!(unregister_controller)),
 ];

@@ -1,20 +1,21 @@
-//! TxnOffsetCommit (28), versions 0 to 5: stores offsets that become visible when the producer's transaction
+//! TxnOffsetCommit (28), versions 0 to 6: stores offsets that become visible when the producer's transaction
 //! commits.
 //!
 //! - Version 2 adds leader epochs, 3 the member of the group (KIP-447), 4 TRANSACTION_ABORTABLE. From version 5 on the request
 //!   adds the offsets partition of the group to the transaction (KIP-890). In older versions the transaction coordinator is
 //!   asked whether the partition was added.
+//! - Version 6 identifies topics by id, and has the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 
 use super::group_wire::{number, optional};
+use super::offset_commit::sort_out;
 use super::once::merge_topics;
 use super::txn_wire::{Retries, admit, code, producer};
 use super::{RequestContext, group_wire, text};
-use millrace_access::{Operation, Resource};
+use millrace_access::Operation;
 use millrace_coordinator::group::TxnOffsetCommit;
-use millrace_coordinator::group::{CommitPartition, CommitTopic, OffsetCommit};
+use millrace_coordinator::group::{CommitPartition, CommitTopic, OffsetCommit, TopicOutcome};
 use millrace_coordinator::txn::TxnError;
-use millrace_metadata::Image;
-use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_model::{LeaderEpoch, Offset, TopicId};
 use millrace_partition::{Admission, Guard, PartitionHandle};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
@@ -27,26 +28,29 @@ use std::sync::Arc;
 /// From this version on the request adds the offsets partition of the group to the transaction (KIP-890).
 const ADDS_PARTITION: i16 = 5;
 
-/// The partitions of a topic with their error codes.
-type TopicCodes = (Arc<str>, Vec<(i32, i16)>);
+/// From this version on topics are identified by id.
+const BY_ID: i16 = 6;
+
+/// The name and the id of a topic, and its partitions with their error codes.
+type TopicCodes = ((Arc<str>, TopicId), Vec<(i32, i16)>);
 
 pub(super) async fn handle(cx: RequestContext, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     let image = cx.server.cluster.image();
-    let mut codes = Vec::<TopicCodes>::new();
+    let mut codes = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     let refusal = match cx.may_transact(&request.transactional_id) {
         true => cx.check_group(Operation::Read, &request.group_id).err().map(group_wire::code),
         false => Some(ErrorCode::TransactionalIdAuthorizationFailed),
     };
-    for topic in &request.topics {
-        let may_read = || cx.allows(Operation::Read, Resource::topic(&topic.name));
-        let (refused, known) = match refusal.or_else(|| (!may_read()).then_some(ErrorCode::TopicAuthorizationFailed)) {
-            Some(error) => (topic.partitions.iter().map(|it| (it.partition_index, error.code())).collect(), None),
-            None => sort_out(&image, topic),
+    for topic in request.topics.iter().map(offered) {
+        let (refused, known) = match refusal {
+            Some(error) => (all_refused(&topic, error), None),
+            None => {
+                let (refused, known) = sort_out(&cx, &image, topic, cx.version >= BY_ID, None);
+                (numbered(refused), known)
+            }
         };
-        if !refused.is_empty() {
-            codes.push((topic.name.as_str().into(), refused));
-        }
+        codes.extend(Some(refused).filter(|(_, partitions)| !partitions.is_empty()));
         topics.extend(known);
     }
     if !topics.is_empty() {
@@ -55,61 +59,51 @@ pub(super) async fn handle(cx: RequestContext, request: TxnOffsetCommitRequest) 
     let partition =
         |(index, code)| TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code);
     // A topic that the request names several times gets one result, in which the missing partitions come first.
-    let topics = merge_topics(codes).into_iter().map(|(name, partitions)| {
-        let response = TxnOffsetCommitResponseTopic::default().with_name(TopicName(text(&name)));
-        response.with_partitions(partitions.into_iter().map(partition).collect())
+    let topics = merge_topics(codes).into_iter().map(|((name, id), partitions)| TxnOffsetCommitResponseTopic {
+        name: TopicName(text(&name)),
+        topic_id: id.get(),
+        partitions: partitions.into_iter().map(partition).collect(),
     });
     TxnOffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// Returns the partitions of a topic that do not exist, and those to store.
-fn sort_out(image: &Image, topic: &TxnOffsetCommitRequestTopic) -> (Vec<(i32, i16)>, Option<CommitTopic>) {
-    let topic_image = image.topic(topic.name.as_str());
-    let mut refused = Vec::new();
-    let mut known = Vec::with_capacity(topic.partitions.len());
-    for partition in &topic.partitions {
-        let index = partition.partition_index;
-        if topic_image.and_then(|topic| image.source(topic).partition(PartitionId::new(index))).is_none() {
-            refused.push((index, ErrorCode::UnknownTopicOrPartition.code()));
-            continue;
-        }
-        known.push(CommitPartition {
-            partition: index,
-            offset: Offset::new(partition.committed_offset),
-            leader_epoch: LeaderEpoch::new(partition.committed_leader_epoch),
-            metadata: optional(partition.committed_metadata.as_ref()),
-        });
-    }
-    let id = topic_image.map_or(TopicId::NIL, |topic| topic.id);
-    let known = (!known.is_empty()).then(|| CommitTopic { name: topic.name.as_str().into(), id, partitions: known });
-    (refused, known)
+fn offered(topic: &TxnOffsetCommitRequestTopic) -> CommitTopic {
+    let partitions = topic.partitions.iter().map(|partition| CommitPartition {
+        partition: partition.partition_index,
+        offset: Offset::new(partition.committed_offset),
+        leader_epoch: LeaderEpoch::new(partition.committed_leader_epoch),
+        metadata: optional(partition.committed_metadata.as_ref()),
+    });
+    CommitTopic { name: topic.name.as_str().into(), id: TopicId::new(topic.topic_id), partitions: partitions.collect() }
+}
+
+fn all_refused(topic: &CommitTopic, error: ErrorCode) -> TopicCodes {
+    ((Arc::clone(&topic.name), topic.id), topic.partitions.iter().map(|it| (it.partition, error.code())).collect())
+}
+
+fn numbered(topic: TopicOutcome) -> TopicCodes {
+    ((topic.name, topic.id), topic.partitions.into_iter().map(|(index, error)| (index, number(error))).collect())
 }
 
 async fn store(cx: &RequestContext, request: &TxnOffsetCommitRequest, topics: Vec<CommitTopic>) -> Vec<TopicCodes> {
-    let refuse = |error: ErrorCode| {
-        let codes = |topic: &CommitTopic| topic.partitions.iter().map(|it| (it.partition, error.code())).collect();
-        topics.iter().map(|topic| (Arc::clone(&topic.name), codes(topic))).collect()
-    };
+    let refuse = |error: ErrorCode| topics.iter().map(|topic| all_refused(topic, error)).collect();
     let guard = match admission(cx, request).await {
         Ok(guard) => guard,
         Err(error) => return refuse(error),
     };
     let commit = OffsetCommit {
         group: request.group_id.as_str().into(),
-        generation: request.generation_id,
+        generation: request.generation_id_or_member_epoch,
         member_id: request.member_id.as_str().to_owned(),
         instance_id: optional(request.group_instance_id.as_ref()),
         retention_time_ms: -1,
-        knows_group_id_not_found: false,
+        knows_group_id_not_found: cx.version >= BY_ID,
         topics: topics.clone(),
     };
     let producer = producer(request.producer_id.0, request.producer_epoch);
     let commit = TxnOffsetCommit { commit, producer_id: producer.id, producer_epoch: producer.epoch, guard };
     match cx.server.groups.commit_in_transaction(commit).await {
-        Ok(stored) => {
-            let code = |(index, error)| (index, number(error));
-            stored.into_iter().map(|topic| (topic.name, topic.partitions.into_iter().map(code).collect())).collect()
-        }
+        Ok(stored) => stored.into_iter().map(numbered).collect(),
         Err(error) => match group_wire::code(error) {
             ErrorCode::InvalidTxnState if is_former(cx, request, guard).await => {
                 refuse(ErrorCode::CoordinatorLoadInProgress)

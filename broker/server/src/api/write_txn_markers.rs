@@ -23,7 +23,6 @@ use millrace_protocol::messages::write_txn_markers_response::{
 use millrace_protocol::messages::{
     ProducerId as WireProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use millrace_protocol::served::transaction_version;
 use std::collections::BTreeMap;
 
 /// The results by producer, topic and partition.
@@ -69,7 +68,7 @@ pub(super) async fn handle(cx: RequestContext, request: WriteTxnMarkersRequest) 
 
 async fn write(cx: &RequestContext, wanted: &WritableTxnMarker, topic: &str, index: PartitionId) -> ErrorCode {
     let identity = producer(wanted.producer_id.0, wanted.producer_epoch);
-    let version = transaction_version(wanted);
+    let version = wanted.transaction_version;
     if wanted.producer_id.0 < 0 || wanted.producer_epoch < 0 || version < 0 {
         // No batch can have these values.
         return ErrorCode::UnknownServerError;

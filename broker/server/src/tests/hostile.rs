@@ -143,7 +143,7 @@ async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     stream.write_all(&frame(18, 99, false, &[1, 2, 3])).await.unwrap();
     let mut answer = [0; 20];
     stream.read_exact(&mut answer).await.unwrap();
-    assert_eq!(answer, [0, 0, 0, 16, 0, 0, 0, 77, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
+    assert_eq!(answer, [0, 0, 0, 16, 0, 0, 0, 77, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -614,7 +614,7 @@ async fn configs_and_the_cluster_are_described_in_every_version() {
 async fn api_versions_lists_the_table_and_answers_unknown_versions_in_version_0() {
     let node = Node::start().await;
     let mut client = node.client().await;
-    for version in 0..=4 {
+    for version in 0..=5 {
         let mut request = ApiVersionsRequest::default();
         if version >= 3 {
             request.client_software_name = StrBytes::from_static_str("test");
@@ -627,6 +627,25 @@ async fn api_versions_lists_the_table_and_answers_unknown_versions_in_version_0(
             let api = TABLE.iter().find(|api| api.key.code() == line.api_key).unwrap();
             assert_eq!((line.min_version, line.max_version), (api.key.versions().min, api.key.versions().max));
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_expects_another_node_is_sent_to_its_bootstrap_servers() {
+    let node = Node::start().await;
+    let mut client = node.client().await;
+    let metadata = client.ask(&MetadataRequest::default()).await.unwrap();
+    let (cluster, id) = (metadata.cluster_id, metadata.brokers[0].node_id.0);
+    for (cluster_id, node_id, expected) in [
+        (cluster.clone(), id, ErrorCode::None),
+        (cluster.clone(), id + 1, ErrorCode::RebootstrapRequired),
+        (Some("other".into()), id, ErrorCode::RebootstrapRequired),
+        (cluster, -1, ErrorCode::InvalidRequest),
+        (None, id, ErrorCode::InvalidRequest),
+    ] {
+        let (client_software_name, client_software_version) = ("test".into(), "1".into());
+        let request = ApiVersionsRequest { client_software_name, client_software_version, cluster_id, node_id };
+        assert_eq!(client.ask(&request).await.unwrap().error_code, expected.code(), "{request:?}");
     }
 }
 

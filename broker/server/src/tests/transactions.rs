@@ -339,18 +339,20 @@ async fn offsets_committed_in_a_transaction_count_once_it_commits() {
     let mut reader = node.client().await;
     let id = topic(&mut reader).await;
     let mut writer = Writer::start(&node, "w", id).await;
-    for (commit, expected) in [(false, -1), (true, 7)] {
-        let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(7);
-        let topic = TxnOffsetCommitRequestTopic::default().with_name(name("t")).with_partitions(vec![partition]);
+    for (version, commit, offset, expected) in [(5, false, 7, -1), (5, true, 7, 7), (6, true, 8, 8)] {
+        let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let topic = TxnOffsetCommitRequestTopic { name: name("t"), topic_id: id, partitions: vec![partition] };
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(transactional("w"))
             .with_group_id(GroupId(StrBytes::from_static_str("g")))
             .with_producer_id(ProducerId(writer.producer))
             .with_producer_epoch(writer.epoch)
-            .with_generation_id(-1)
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
         loop {
-            let answer = writer.client.ask(&request).await.unwrap();
+            let sent = writer.client.send_version(version, &request).await.unwrap();
+            let answer = writer.client.receive(sent).await.unwrap();
+            assert_eq!(answer.topics[0].topic_id == id, version == 6);
             match answer.topics[0].partitions[0].error_code {
                 0 => break,
                 code => assert_eq!(code, ErrorCode::ConcurrentTransactions.code()),

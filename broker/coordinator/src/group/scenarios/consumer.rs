@@ -181,6 +181,10 @@ impl Stage {
         partition: i32,
     ) -> Option<GroupError> {
         let commit = of_topic(commit(&consumer.id, epoch, partition, 5, ""), topic);
+        self.in_transaction(OffsetCommit { knows_group_id_not_found: false, ..commit })
+    }
+
+    fn in_transaction(&mut self, commit: OffsetCommit) -> Option<GroupError> {
         let (producer_id, producer_epoch) = (ProducerId::new(7), ProducerEpoch::new(0));
         let commit = TxnOffsetCommit { commit, producer_id, producer_epoch, guard: None };
         self.outcome_of(Request::CommitInTransaction(commit))
@@ -326,6 +330,17 @@ fn commits_need_the_member_epoch_or_the_epoch_in_which_the_partition_was_assigne
     assert_eq!(stage.commit_of(&a, 2, topic, 0), None, "the member has owned this partition since epoch 2");
     assert_eq!(stage.commit_of(&a, 2, topic, 2), Some(GroupError::StaleMemberEpoch));
     assert_eq!(stage.commit_of(&Consumer::new("b", &[]), 1, topic, 0), Some(GroupError::UnknownMemberId));
+}
+
+#[test]
+fn newer_producers_learn_that_the_group_is_missing_or_the_epoch_stale() {
+    let mut stage = Stage::new();
+    let topic = stage.metadata.create("t", 2);
+    let mut a = Consumer::new("a", &["t"]);
+    let request = of_topic(commit(&a.id, 3, 0, 5, ""), topic);
+    assert_eq!(stage.in_transaction(request.clone()), Some(GroupError::GroupIdNotFound));
+    stage.go(&mut a).unwrap();
+    assert_eq!(stage.in_transaction(request), Some(GroupError::StaleMemberEpoch));
 }
 
 #[test]

@@ -43,7 +43,8 @@ pub struct OffsetCommit {
     pub instance_id: Option<String>,
     /// The retention of the offsets (versions 2 to 4); −1 for `offsets.retention.minutes`.
     pub retention_time_ms: i64,
-    /// True if the client knows [`GroupError::GroupIdNotFound`] and the consumer protocol (version 9 and later).
+    /// True if the client knows [`GroupError::GroupIdNotFound`] and the consumer protocol (OffsetCommit 9,
+    /// TxnOffsetCommit 6).
     pub knows_group_id_not_found: bool,
     /// The offsets.
     pub topics: Vec<CommitTopic>,
