@@ -52,6 +52,19 @@ pub fn references(mut text: &str) -> impl Iterator<Item = &str> {
     all.filter(|reference| matches!(reference.split_once(':'), Some(("env" | "file", _))))
 }
 
+/// The reason why a new config cannot have what [`has_unknown_provider`] finds.
+pub const UNKNOWN_PROVIDER: &str = "refers to a config provider that Millrace does not have, so the reference itself would be used; \
+    put the value in a file or a variable on every broker, and write ${file:PATH:KEY} or ${env:NAME}";
+
+/// Returns true if a text has `${PROVIDER:…}` with another config provider of Kafka than `file` and `env`.
+pub fn has_unknown_provider(text: &str) -> bool {
+    let is_name = |name: &str| {
+        name.starts_with(char::is_alphabetic) && name.chars().all(|it| it.is_alphanumeric() || "._-".contains(it))
+    };
+    let mut providers = text.split("${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.split_once(':')?.0));
+    providers.any(|name| is_name(name) && !matches!(name, "env" | "file"))
+}
+
 /// Returns true if a text is one reference, and nothing else.
 pub(crate) fn is_reference(text: &str) -> bool {
     REFERENCES.iter().any(|start| text.starts_with(start)) && text.find('}') == Some(text.len() - 1)
@@ -289,6 +302,16 @@ mod tests {
             json!({"key": "${file:/a:b}", "token": "${env:A}abc}", "salts": ["${env:A}", "abc"], "hash": "${abc}"});
         let expected = json!({"key": "${file:/a:b}", "token": HIDDEN, "salts": HIDDEN, "hash": HIDDEN});
         assert_eq!(hide(&config.to_string(), None), expected);
+    }
+
+    #[test]
+    fn a_provider_is_told_from_a_template_and_from_a_reference() {
+        for text in ["${secrets:kafka/db:password}", "u:${env:A}${vault:a}@h", "${FILE:/a:b}"] {
+            assert!(has_unknown_provider(text), "{text}");
+        }
+        for text in ["${topic}:${source.table}", "${file:/a:b}${env:A}", "${a:b", r#"{"a":"${","b":1}"#] {
+            assert!(!has_unknown_provider(text), "{text}");
+        }
     }
 
     #[test]

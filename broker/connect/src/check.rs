@@ -9,7 +9,7 @@ use millrace_config::connector::{
     has_password_in_url, is_of_creation_group, key_of_java_class, may_have_password, take_misplaced_secrets,
     unlisted_transforms,
 };
-use millrace_config::secrets::without;
+use millrace_config::secrets::{UNKNOWN_PROVIDER, has_unknown_provider, without};
 use millrace_config::units::show_bytes;
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, MetadataVersion, PluginReference, Settings};
 use millrace_plugin_host::connector::{Field, FieldProblem, FieldType};
@@ -47,6 +47,13 @@ pub struct Checked {
 
 pub(crate) fn problem(field: &str, reason: impl ToString) -> FieldProblem {
     FieldProblem { field: field.to_owned(), reason: reason.to_string() }
+}
+
+/// Refuses the references to config providers that no node has. One that is stored stays, because earlier releases took it for a text.
+fn unknown_providers(settings: &Settings, before: Option<&ConnectorSpec>) -> Vec<FieldProblem> {
+    let is_stored = |key: &String, text: &String| before.is_some_and(|spec| spec.settings.get(key) == Some(text));
+    let new = settings.iter().filter(|(key, text)| has_unknown_provider(text) && !is_stored(key, text));
+    new.map(|(key, _)| problem(key, UNKNOWN_PROVIDER)).collect()
 }
 
 impl Connectors {
@@ -124,6 +131,7 @@ impl Connectors {
         problems.iter_mut().for_each(|it| it.field = origins.get(&it.field).unwrap_or(&it.field).clone());
         problems.retain(|problem| refused.iter().all(|it| it.field != problem.field));
         let before = image.connector(name).map(|connector| &connector.spec);
+        refused.extend(unknown_providers(&stored, before));
         // An unknown key may be a misspelt password, and another plugin may not know the key of one.
         let is_password = |key: &&String| {
             let renamed = origins.iter().find(|(_, origin)| origin == key && !is_known(key));

@@ -35,6 +35,12 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
                 let reason = "references to secrets need metadata version 7; raise it when all nodes are upgraded";
                 problems.push(plugin.config.place.problem(reason));
             }
+            // Earlier releases took such a reference for a text, so a stored one stays.
+            let (config, topic) = (&plugin.config.value, image.topic(&desired.file.name.value));
+            let is_stored = topic.is_some_and(|topic| topic.attachments.iter().any(|it| it.config == *config));
+            if secrets::has_unknown_provider(config) && !is_stored {
+                problems.push(plugin.config.place.problem(secrets::UNKNOWN_PROVIDER));
+            }
             match component(&plugin.component, image, uploads) {
                 Ok((reference, register)) => {
                     desired.attachments.push(attachment(&desired.file.name.value, plugin, reference, image.version()));
