@@ -301,7 +301,11 @@ impl Author {
             // The server sends no deletions, so a key that returns is a duplicate until the table is read again.
             self.excuse("a deferrable key that is no replica identity", &table.name, &["duplicate key"]);
         }
-        if key == Key::Deferrable || (table.has_generated() && self.is_risky) {
+        // A virtual column cannot be published, so the server refuses it in a full replica identity.
+        let is_virtual =
+            |column: &Column| matches!(column.role, Role::Generated(clause) if clause.ends_with("VIRTUAL"));
+        let lacks_identity = is_full && table.columns.iter().any(is_virtual);
+        if key == Key::Deferrable || lacks_identity || (table.has_generated() && self.is_risky) {
             self.excuse_truncation(&table.name);
         }
         table
