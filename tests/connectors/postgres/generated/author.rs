@@ -31,6 +31,8 @@ pub struct Author {
     pub is_risky: bool,
     /// Whether statements may truncate tables.
     pub may_truncate: bool,
+    /// Whether statements may drop columns.
+    pub may_drop_column: bool,
     types: Vec<Type>,
     /// The number of the names that are given out.
     names: usize,
@@ -60,8 +62,19 @@ pub fn plan(seed: u64, kind: Kind) -> Plan {
     let (is_risky, types) = (dice.one_in(2) && is_ours, Type::all(kind));
     let (missing, halted) = (vec![End::Sink, End::Source], Vec::new());
     let may_truncate = is_risky || plan.partitions == 1;
-    let mut author =
-        Author { dice, plan, kind, tables: Vec::new(), is_risky, may_truncate, types, names: 0, missing, halted };
+    let mut author = Author {
+        dice,
+        plan,
+        kind,
+        tables: Vec::new(),
+        is_risky,
+        may_truncate,
+        may_drop_column: true,
+        types,
+        names: 0,
+        missing,
+        halted,
+    };
     author.begin();
     for _ in 0..12 + author.dice.below(16) {
         author.draw_step();

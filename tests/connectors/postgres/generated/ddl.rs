@@ -45,6 +45,8 @@ impl Author {
         // A new column and a new file look like a rewrite with a default. Our source then reads the table again, and
         // Debezium does not.
         self.may_truncate &= self.kind == Kind::Ours;
+        // So it does if a column has come and gone unseen, because another new one may have its name.
+        self.may_drop_column &= self.kind == Kind::Ours;
         let mut table = self.tables[index].clone();
         let mut column = Column { is_external: false, ..self.draw_column(None, &table.columns) };
         self.alter_copy(&table, &format!("ADD {}", column.definition()));
@@ -65,7 +67,7 @@ impl Author {
         let droppable =
             self.dice.find(&table.columns, |column| column.role == Role::Nullable && column.default.is_none());
         match (self.dice.below(10), droppable) {
-            (0..=1, Some(place)) => {
+            (0..=1, Some(place)) if self.may_drop_column => {
                 let action = format!("DROP {}", table.columns.remove(place).quoted());
                 self.alter_table(index, table, &action);
             }
