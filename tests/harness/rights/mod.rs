@@ -133,6 +133,6 @@ impl Guarded {
     /// Repeats a request until its response has no error.
     fn until_done<R: Request<Response: Debug>>(&mut self, version: i16, request: &R) {
         let is_done = |text: &String| text.matches("error_code: ").count() == text.matches("error_code: 0,").count();
-        patience::until(|| format!("{:?}", self.administer(version, request)), is_done);
+        patience::until(|| format!("{:#?}", self.administer(version, request)), is_done);
     }
 }
