@@ -21,6 +21,8 @@ impl Clock for SetClock {
 async fn the_log_names_a_node_whose_clock_is_hours_off() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_env_filter("error").with_ansi(false);
+    // With one subscriber, tracing lets the thread of another test turn a log line off for all threads.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _guard = tracing::subscriber::set_default(subscriber.with_writer(Arc::new(file.reopen().unwrap())).finish());
     let network = MemoryNetwork::default();
     let machines = [(1, 1000), (2, 1005), (3, 1000 - 180)].map(|(node, minutes)| Machine {

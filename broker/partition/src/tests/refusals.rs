@@ -42,6 +42,8 @@ async fn each_refused_batch_is_counted_by_reason_and_the_log_names_one_a_second_
     let output = Output::default();
     let writer = output.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+    // With one subscriber, tracing lets the thread of another test turn a log line off for all threads.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _guard = tracing::subscriber::set_default(subscriber);
 
     let limits = [("cleanup.policy", "compact"), ("max.message.bytes", "2000000"), ("segment.bytes", "1048576")];

@@ -23,6 +23,8 @@ fn refused(name: &str, attachment: Attachment, batch: &Batch) -> String {
     let output = Output::default();
     let writer = output.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+    // With one subscriber, tracing lets the thread of another test turn a log line off for all threads.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _guard = tracing::subscriber::set_default(subscriber);
     let mut topic = topic(vec![attachment]);
     topic.name = name.to_owned();
