@@ -15,6 +15,9 @@ use millrace_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse}
 /// The `upgrade_type` of an upgrade. The others are downgrades.
 const UPGRADE: i8 = 1;
 
+/// The level that earlier releases announced. Scripts that ask for it keep working.
+const FORMER: (&str, i16) = ("metadata.version", 30);
+
 pub(super) async fn handle(cx: RequestContext, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let response = UpdateFeaturesResponse::default().with_error_message(None);
     if let Err((error, reason)) = update(&cx, &request).await {
@@ -51,7 +54,7 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
 fn updated(current: MetadataVersion, update: &FeatureUpdateKey) -> Result<MetadataVersion, String> {
     let (name, level) = (update.feature.as_str(), update.max_version_level);
     match FEATURES.iter().find(|(known, ..)| *known == name) {
-        Some((_, _, only)) if level == *only => Ok(current),
+        Some((_, _, only)) if level == *only || (name, level) == FORMER => Ok(current),
         Some((_, _, only)) => Err(format!("{name} always has level {only}; only {METADATA_VERSION} can change")),
         None if name != METADATA_VERSION => {
             Err(format!("there is no feature {name:.100}; only {METADATA_VERSION} can change"))
@@ -60,5 +63,19 @@ fn updated(current: MetadataVersion, update: &FeatureUpdateKey) -> Result<Metada
             Err(format!("the cluster has metadata version {current}, which cannot be downgraded"))
         }
         None => MetadataVersion::try_from(level),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_level_that_earlier_releases_announced_is_still_accepted() {
+        let is_accepted = |level| {
+            let update = FeatureUpdateKey::default().with_feature("metadata.version".into());
+            updated(MetadataVersion::V8, &update.with_max_version_level(level)) == Ok(MetadataVersion::V8)
+        };
+        assert_eq!([29, 30, 33, 34].map(is_accepted), [false, true, true, false]);
     }
 }
