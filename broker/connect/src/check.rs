@@ -130,7 +130,7 @@ impl Connectors {
         refused.extend(unsupported.map(|(key, origin)| problem(origin, format!("{plugin} has no setting {key}"))));
         problems.iter_mut().for_each(|it| it.field = origins.get(&it.field).unwrap_or(&it.field).clone());
         problems.retain(|problem| refused.iter().all(|it| it.field != problem.field));
-        let before = image.connector(name).map(|connector| &connector.spec);
+        let before = image.connector(name).map(|connector| &*connector.spec);
         refused.extend(unknown_providers(&stored, before));
         // An unknown key may be a misspelt password, and another plugin may not know the key of one.
         let is_password = |key: &&String| {

@@ -106,7 +106,7 @@ impl Connectors {
         sender.send_replace(Arc::clone(connector));
         let start = |id| {
             let mut set = JoinSet::new();
-            set.spawn(Worker::new(self, id, sender.subscribe()).run());
+            set.spawn(Box::new(Worker::new(self, id, sender.subscribe())).run());
             set
         };
         let running: BTreeMap<_, _> =

@@ -79,8 +79,8 @@ struct SinkTask<'a> {
 /// Runs a task until it must stop, or must be opened again because it has other partitions.
 pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
     let Attempt { instance, mut setup, settings, transforms, takes_aliases } = attempt;
-    let producer = worker.claim().await?;
-    let mut feed = Feed::open(worker, &settings, &setup).await?;
+    let producer = Box::pin(worker.claim()).await?;
+    let mut feed = Box::pin(Feed::open(worker, &settings, &setup)).await?;
     match takes_aliases {
         true => setup
             .config
@@ -89,7 +89,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
     }
     let mut task =
         SinkTask { worker, instance, settings, transforms, producer, feed, waiting: BTreeMap::new(), buffers: false };
-    task.open(setup).await?;
+    Box::pin(task.open(setup)).await?;
     let (mut flushed, mut due) = (Instant::now(), Instant::now() + IDLE_INTERVAL);
     while !task.worker.must_stop() && task.feed.check_rights().is_ok() {
         let again = task.waiting.iter().map(|(at, delivery)| (delivery.due, *at)).min();
@@ -101,18 +101,18 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
                     break;
                 }
                 flushed = Instant::now();
-                task.flush(false).await?;
+                Box::pin(task.flush(false)).await?;
                 due = flushed + IDLE_INTERVAL;
                 continue;
             }
             fetched = task.feed.next(|at| task.waiting.contains_key(at)), if task.waiting.len() < MOST_WAITING => {
                 for fetched in fetched? {
-                    task.receive(fetched).await?;
+                    Box::pin(task.receive(fetched)).await?;
                 }
             }
             () = sleep_until(again.map_or(due, |(due, _)| due)), if again.is_some() => {
                 if let Some((at, delivery)) = again.and_then(|(_, at)| task.waiting.remove_entry(&at)) {
-                    task.deliver(at, delivery).await?;
+                    Box::pin(task.deliver(at, delivery)).await?;
                 }
             }
         }
@@ -120,7 +120,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
             due = due.min(flushed + FLUSH_INTERVAL);
         }
     }
-    task.flush(true).await?;
+    Box::pin(task.flush(true)).await?;
     task.instance.close_sink().await
 }
 

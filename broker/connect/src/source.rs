@@ -190,8 +190,8 @@ impl WaitingInput {
 /// Runs a task until it must stop, or must be opened again.
 pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
     let Attempt { mut instance, setup, settings, transforms, .. } = attempt;
-    let producer = worker.claim().await?;
-    let saved = SavedOffsets::read(&worker.io, &worker.connector.name).await?;
+    let producer = Box::pin(worker.claim()).await?;
+    let saved = Box::pin(SavedOffsets::read(&worker.io, &worker.connector.name)).await?;
     let is_saved = |(partition, offset): (&String, &Option<String>)| saved.entries.get(partition) == offset.as_ref();
     worker.ledger.settle_round(|changes| !changes.is_empty() && changes.iter().all(is_saved));
     let offset = |(partition, offset): (&String, &String)| SourceOffset {
@@ -209,7 +209,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
         round.now = task.worker.io.clock.now();
         let (records, idle) = (round.records, round.idle);
         let has_changes = records > 0 || !round.offsets.is_empty();
-        if has_changes && let Err(error) = task.store(Arc::new(round)).await {
+        if has_changes && let Err(error) = Box::pin(task.store(Arc::new(round))).await {
             drop(instance.close_source(false).await);
             return if let StoreError::Failed(failure) = error { Err(failure) } else { Ok(()) };
         }

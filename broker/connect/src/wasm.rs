@@ -90,7 +90,8 @@ impl ConnectorClass for WasmConnector {
 
     fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let (instance, mut config, settings, takes_aliases) = start_with_grants(worker).await?;
+            // What only runs at the start is boxed, so that an idle task does not keep the memory of its future.
+            let (instance, mut config, settings, takes_aliases) = Box::pin(start_with_grants(worker)).await?;
             let Connector { name, spec, tasks, .. } = &*worker.connector;
             config.extend(tasks.get(index as usize).into_iter().flat_map(|task| task.settings.clone()));
             let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);

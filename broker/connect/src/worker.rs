@@ -72,6 +72,21 @@ pub(crate) async fn fence(io: &Arc<TopicIo>, connector: &Connector) -> Result<()
     Ok(())
 }
 
+/// Proposes a change of a connector until the controller has decided. It must not matter whether it is applied twice.
+async fn propose(io: &TopicIo, name: String, change: ConnectorChange) -> Result<(), Failure> {
+    let command = Command::Connector { name, change };
+    loop {
+        match io.cluster.propose(command.clone()).await {
+            Ok(_) => return Ok(()),
+            Err(ProposeError::Refused(error)) => return Err(Failure::fatal(error)),
+            Err(error @ (ProposeError::TooLarge { .. } | ProposeError::MetadataFull { .. })) => {
+                return Err(Failure::fatal(error));
+            }
+            Err(_) => sleep(FIRST_PAUSE).await,
+        }
+    }
+}
+
 /// One run on this node.
 #[derive(Debug)]
 pub(crate) struct Worker {
@@ -133,24 +148,33 @@ impl Worker {
         }
     }
 
-    /// Works until the run is replaced, and then reports its end.
-    pub async fn run(mut self) {
+    /// Works until the run is replaced, and then reports its end. The own run of a connector has nothing to do for most of its
+    /// life, so the worker is freed as soon as its work is done.
+    pub async fn run(mut self: Box<Self>) {
         let stop = self.stop();
         let deadline = async {
             stop.await;
             sleep(GRACE).await;
         };
-        tokio::select! {
-            biased;
-            () = deadline => {}
-            () = Box::pin(self.work()) => {}
+        Box::pin(async {
+            tokio::select! {
+                biased;
+                () = deadline => {}
+                () = self.work() => {}
+            }
+        })
+        .await;
+        let (io, id, mut latest) = (Arc::clone(&self.io), self.id, self.latest.clone());
+        let _problems = self.into_problems();
+        let replaced = latest.wait_for(|connector| is_replaced(connector, id)).await.map(|it| it.name.clone());
+        if let Ok(name) = replaced {
+            drop(Box::pin(propose(&io, name, ConnectorChange::Ended(id))).await);
         }
-        self.closing = watch::Sender::new(true).subscribe();
-        let id = self.id;
-        let is_replaced = self.latest.wait_for(|connector| is_replaced(connector, id)).await.is_ok();
-        if is_replaced {
-            drop(self.propose(ConnectorChange::Ended(id)).await);
-        }
+    }
+
+    /// Returns the entries in the list of problems, which last as long as the run.
+    fn into_problems(self: Box<Self>) -> [Slot; 2] {
+        [self.missed, self.ignored]
     }
 
     /// Returns true if the run must end.
@@ -179,19 +203,9 @@ impl Worker {
         }
     }
 
-    /// Proposes a change of the connector until the controller has decided. It must not matter whether it is applied twice.
+    /// Proposes a change of the connector of this run; see [`propose`].
     pub async fn propose(&self, change: ConnectorChange) -> Result<(), Failure> {
-        let command = Command::Connector { name: self.connector.name.clone(), change };
-        loop {
-            match self.io.cluster.propose(command.clone()).await {
-                Ok(_) => return Ok(()),
-                Err(ProposeError::Refused(error)) => return Err(Failure::fatal(error)),
-                Err(error @ (ProposeError::TooLarge { .. } | ProposeError::MetadataFull { .. })) => {
-                    return Err(Failure::fatal(error));
-                }
-                Err(_) => sleep(FIRST_PAUSE).await,
-            }
-        }
+        Box::pin(propose(&self.io, self.connector.name.clone(), change)).await
     }
 
     fn is_news(&self, state: RunState, trace: Option<&String>) -> bool {
@@ -260,7 +274,7 @@ impl Worker {
                 continue;
             }
             let outcome = match self.id.task {
-                None => self.divide(class).await.map(|()| true),
+                None => Box::pin(self.divide(class)).await.map(|()| true),
                 // A task returns without a failure if it must stop, or if it must be opened again.
                 Some(task) => class.run_task(self, task).await.map(|()| false),
             };

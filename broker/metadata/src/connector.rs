@@ -132,8 +132,8 @@ pub struct ConnectorTask {
 pub struct Connector {
     /// Its name.
     pub name: String,
-    /// Its config.
-    pub spec: ConnectorSpec,
+    /// Its config, which the copies with other states share.
+    pub spec: Arc<ConnectorSpec>,
     /// What it should do.
     pub target: TargetState,
     /// Its own run.
@@ -265,8 +265,8 @@ impl Connector {
 
     fn change(&mut self, change: &ConnectorChange, epoch: u64) -> Result<(), ApplyError> {
         match change {
-            ConnectorChange::Put(spec) if self.spec != **spec => {
-                self.spec = ConnectorSpec::clone(spec);
+            ConnectorChange::Put(spec) if *self.spec != **spec => {
+                self.spec = Arc::new(ConnectorSpec::clone(spec));
                 self.set_tasks(&[], epoch);
                 self.renew(None, epoch, RunState::Unassigned);
             }
@@ -351,7 +351,7 @@ impl Image {
         }
         let new = |spec: &ConnectorSpec, target| Connector {
             name: name.to_owned(),
-            spec: spec.clone(),
+            spec: Arc::new(spec.clone()),
             target,
             run: Run { epoch: self.index, ..Run::default() },
             tasks: Vec::new(),

@@ -65,7 +65,7 @@ async fn plan_file(
         register.iter().try_for_each(|it| control.authorize(caller, Operation::Write, Resource::plugin(&it.name)))?;
         commands.extend(register.map(Command::RegisterPlugin));
     }
-    let before = image.connector(name).map(|connector| &connector.spec);
+    let before = image.connector(name).map(|connector| &*connector.spec);
     // A config that is in force was checked when it was stored.
     if before.is_some_and(|before| before.settings == settings) {
         return Ok(());
