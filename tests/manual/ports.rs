@@ -27,7 +27,7 @@ fn requests(response: &ApiVersionsResponse) -> String {
         let versions = if min == max { min.to_string() } else { format!("{min} to {max}") };
         Some([key.name().to_owned(), key.code().to_string(), versions])
     };
-    let others = ApiKey::ALL.iter().filter(|key| announced(**key).is_none() && **key != ApiKey::Node);
+    let others = ApiKey::ALL.iter().filter(|key| announced(**key).is_none() && key.is_kafkas());
     let others: Vec<_> = others.map(|key| format!("{key} ({})", key.code())).collect();
     let served = table(["request", "API key", "versions"], ApiKey::ALL.iter().filter_map(row));
     format!("## Served\n\n{served}## Not served\n\n{}", paragraph(&(others.join(", ") + ".")))

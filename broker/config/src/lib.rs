@@ -18,6 +18,7 @@ pub mod node;
 pub mod paths;
 mod problem;
 pub mod properties;
+pub mod queue;
 mod repartition;
 pub mod secret_file;
 pub mod secrets;

@@ -74,5 +74,6 @@ fn output(file: &TopicFile, plugin: &mut PluginUse) -> Result<Option<TopicFile>,
         view_of: None,
         config,
         plugins: Vec::new(),
+        queues: Vec::new(),
     }))
 }

@@ -15,6 +15,8 @@
 //! random = false                       # or clock; by default, it gets what its component needs
 //! ```
 //!
+//! It can also describe [queues](crate::queue).
+//!
 //! A view is a topic whose consumers get the records of another one after its plugins have processed them:
 //!
 //! ```toml
@@ -37,6 +39,7 @@ use super::document::{Document, Located, Section};
 use super::follow::{self, FollowOptions};
 use super::kafka_keys::{self, Effect, KeyError};
 use super::problem::{Place, Problem, Problems};
+use super::queue::{self, Queue};
 use super::repartition;
 use super::suggest::did_you_mean;
 use super::units;
@@ -126,6 +129,8 @@ pub struct TopicFile {
     pub config: BTreeMap<String, Located<String>>,
     /// The plugins in the order in which they run.
     pub plugins: Vec<PluginUse>,
+    /// The share groups whose settings the file has.
+    pub queues: Vec<Queue>,
 }
 
 impl TopicFile {
@@ -215,6 +220,7 @@ pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
 fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     let topic = root.table("topic");
     let plugins = plugins(root, topic.as_ref().is_some_and(|topic| topic.has("kind")));
+    let queues = queue::read(root);
     let reason = "missing: a topic file begins with [topic] and name = \"...\", a connector file with [connector], \
                   and an access file with one [user], [role] or [quota]";
     root.require("topic", reason);
@@ -230,7 +236,16 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     let config = topic.table("config").map(|section| configs(&section)).unwrap_or_default();
     let view_of = view_of(root, &topic);
     topic.finish();
-    Some(TopicFile { name: name?, partitions, replication_factor, replica_assignment, view_of, config, plugins })
+    Some(TopicFile {
+        name: name?,
+        partitions,
+        replication_factor,
+        replica_assignment,
+        view_of,
+        config,
+        plugins,
+        queues,
+    })
 }
 
 /// Reads the source of a view. A view has only a name, a source and plugins.

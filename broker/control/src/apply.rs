@@ -6,6 +6,7 @@
 
 mod connectors;
 mod grants;
+mod queues;
 mod rights;
 
 use crate::plan::{self, Desired, Plan};
@@ -155,6 +156,7 @@ impl Control {
             let mut plan = Plan::new(&desired, image, self.defaults, self.state_limits, &*self.random)?;
             plan.warnings.extend(implied);
             plan.unnamed.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
+            self.plan_queues(caller, &desired, image, &mut plan)?;
             self.plan_connectors(caller, request, image, &mut plan).await?;
             self.plan_access(caller, &request.files, image, &mut plan).await?;
             Ok((desired, plan))

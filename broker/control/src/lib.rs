@@ -58,6 +58,8 @@ pub struct Services {
     pub follow: FollowStage,
     /// The sources and sinks.
     pub connectors: Connectors,
+    /// The share groups.
+    pub queues: millrace_share::Queues,
     /// Limits the records that clients post.
     pub quotas: Arc<millrace_access::quotas::Quotas>,
 }

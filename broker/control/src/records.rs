@@ -74,15 +74,15 @@ impl Control {
         }
         let topic = self.image().topic(name).filter(|topic| topic.view_of.is_none()).cloned();
         let topic = topic.ok_or_else(|| ControlError::UnknownTopic(format!("{name:.250}")))?;
-        let (Services { io, connectors, .. }, turn) = (self.services()?.clone(), Arc::clone(&self.redriving));
+        let (services, turn) = (self.services()?.clone(), Arc::clone(&self.redriving));
         let sender = caller.clone();
         // The task continues if this future is dropped, so no transaction stays open.
         let task = tokio::spawn(async move {
             if request.dry_run {
-                return redrive::forecast(&io, &topic, (&sender, &request)).await;
+                return redrive::forecast(&services, &topic, (&sender, &request)).await;
             }
             let _turn = turn.lock().await;
-            redrive::run(&io, &connectors, &topic, (&sender, &request)).await
+            redrive::run(&services, &topic, (&sender, &request)).await
         });
         let report = task.await.map_err(ControlError::unavailable)?.map_err(ControlError::unavailable)?;
         if is_change {

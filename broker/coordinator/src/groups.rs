@@ -1,19 +1,26 @@
 //! The group coordinator of a node. It sends each request to the shard of its group. The state is stored in
 //! `__consumer_offsets`.
 
+mod share;
+
+pub use share::state_keys;
+
 use super::group::machine::{GroupMachine, GroupSetup, Images, Reply, Request};
 use super::group::{
-    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, EndOfTransaction,
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatReply, EndOfTransaction, ExplainedError,
     FetchedTopic, GroupDescription, GroupError, GroupOptions, GroupOverview, Heartbeat, JoinGroup, JoinRefused, Joined,
     LeaveGroup, LeaveOutcome, OffsetCommit, OffsetDelete, OffsetFetch, SyncGroup, Synced, TopicOutcome,
     TxnOffsetCommit,
 };
+use super::group::{StreamsHeartbeat, StreamsHeartbeatReply};
 use super::runtime::shards::{NodeContext, Setup, Shards, StateTopic};
+use super::share_state::ShareStates;
 use futures::StreamExt;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
 use millrace_model::{NodeId, TopicPartition};
 use millrace_partition::PartitionHandle;
+use millrace_protocol::messages::streams_group_describe_response::DescribedGroup;
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
@@ -23,7 +30,10 @@ const TOGETHER: usize = 64;
 
 /// A handle to the group coordinator. Clones refer to the same coordinator.
 #[derive(Clone, Debug)]
-pub struct GroupCoordinator(Arc<Shards<GroupMachine>>);
+pub struct GroupCoordinator {
+    shards: Arc<Shards<GroupMachine>>,
+    share_states: ShareStates,
+}
 
 impl GroupCoordinator {
     /// Starts the coordinator. Must be called within tokio.
@@ -35,23 +45,26 @@ impl GroupCoordinator {
             min_insync: None,
             compression: "producer",
             segment_bytes: options.offsets_topic_segment_bytes,
+            is_compacted: true,
         };
+        let share_states = ShareStates::start(options.share, node.clone());
         let setup = Setup {
             append_timeout: Duration::from_millis(options.offsets_commit_timeout_ms),
             options: GroupSetup { options, images: Arc::new(node.cluster.clone()) },
             work: None,
         };
-        Self(Shards::start(node, topic, setup))
+        Self { shards: Shards::start(node, topic, setup), share_states }
     }
 
     /// Stops the shards and refuses waiting requests.
     pub async fn shutdown(&self) {
-        self.0.shutdown().await;
+        self.shards.shutdown().await;
+        self.share_states.shutdown().await;
     }
 
     /// Returns a UUID for a new member id.
     pub fn fresh(&self) -> Uuid {
-        self.0.node_context().random.uuid()
+        self.shards.node_context().random.uuid()
     }
 
     /// Returns the broker that coordinates a group. Creates the offsets topic if it does not exist.
@@ -59,7 +72,7 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails with [`GroupError::NotAvailable`] if the topic cannot be created or its partition has no leader.
     pub async fn coordinator_of(&self, group: &str) -> Result<NodeId, GroupError> {
-        Ok(self.0.leader_of(group).await?)
+        Ok(self.shards.leader_of(group).await?)
     }
 
     /// Handles a JoinGroup request. Returns when the next generation begins.
@@ -67,7 +80,7 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails with the error and the member id for the response.
     pub async fn join(&self, join: JoinGroup) -> Result<Joined, JoinRefused> {
-        match self.0.ask(&join.group.clone(), Request::Join(Box::new(join)), true).await {
+        match self.shards.ask(&join.group.clone(), Request::Join(Box::new(join)), true).await {
             Reply::Join(outcome) => outcome,
             _ => Err(JoinRefused { error: GroupError::NotAvailable, member_id: String::new() }),
         }
@@ -78,7 +91,7 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails with the error for the client.
     pub async fn sync(&self, sync: SyncGroup) -> Result<Synced, GroupError> {
-        match self.0.ask(&sync.group.clone(), Request::Sync(sync), true).await {
+        match self.shards.ask(&sync.group.clone(), Request::Sync(sync), true).await {
             Reply::Sync(outcome) => outcome,
             _ => Err(GroupError::NotAvailable),
         }
@@ -90,7 +103,7 @@ impl GroupCoordinator {
     /// Fails with the error for the client, for example [`GroupError::RebalanceInProgress`] if the member must join
     /// again.
     pub async fn heartbeat(&self, beat: Heartbeat) -> Result<(), GroupError> {
-        match self.0.ask(&beat.group.clone(), Request::Heartbeat(beat), true).await {
+        match self.shards.ask(&beat.group.clone(), Request::Heartbeat(beat), true).await {
             Reply::Heartbeat(outcome) => outcome,
             _ => Err(GroupError::NotAvailable),
         }
@@ -100,12 +113,9 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// Fails with the error for the client and, for some errors, a message.
-    pub async fn consumer_heartbeat(
-        &self,
-        beat: ConsumerHeartbeat,
-    ) -> Result<ConsumerHeartbeatReply, ConsumerHeartbeatError> {
+    pub async fn consumer_heartbeat(&self, beat: ConsumerHeartbeat) -> Result<ConsumerHeartbeatReply, ExplainedError> {
         let group = Arc::clone(&beat.group);
-        match self.0.ask(&group, Request::ConsumerHeartbeat(Box::new(beat)), true).await {
+        match self.shards.ask(&group, Request::ConsumerHeartbeat(Box::new(beat)), true).await {
             Reply::ConsumerHeartbeat(outcome) => outcome,
             _ => Err(GroupError::NotAvailable.into()),
         }
@@ -114,7 +124,7 @@ impl GroupCoordinator {
     /// Describes consumer groups, in the order of the request.
     pub async fn describe_consumer(&self, groups: Vec<Arc<str>>) -> Vec<ConsumerGroupDescription> {
         let each = groups.into_iter().map(|group| async move {
-            match self.0.ask(&group.clone(), Request::DescribeConsumer(vec![group]), false).await {
+            match self.shards.ask(&group.clone(), Request::DescribeConsumer(vec![group]), false).await {
                 Reply::DescribeConsumer(described) => described,
                 _ => Vec::new(),
             }
@@ -122,12 +132,38 @@ impl GroupCoordinator {
         a_few_at_a_time(each).await.concat()
     }
 
+    /// Handles a StreamsGroupHeartbeat request.
+    ///
+    /// # Errors
+    /// Fails with the error for the client.
+    pub async fn streams_heartbeat(
+        &self,
+        beat: StreamsHeartbeat,
+    ) -> Result<Box<StreamsHeartbeatReply>, ExplainedError> {
+        let group = beat.request.group_id.clone();
+        match self.shards.ask(&group, Request::StreamsHeartbeat(Box::new(beat)), true).await {
+            Reply::StreamsHeartbeat(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable.into()),
+        }
+    }
+
+    /// Describes a streams group, without its id.
+    ///
+    /// # Errors
+    /// Fails with the error for the client.
+    pub async fn describe_streams(&self, group: &str) -> Result<Box<DescribedGroup>, ExplainedError> {
+        match self.shards.ask(group, Request::DescribeStreams(group.into()), false).await {
+            Reply::DescribeStreams(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable.into()),
+        }
+    }
+
     /// Handles a LeaveGroup request. Returns the result for each member.
     ///
     /// # Errors
     /// Fails with the error for all of the members.
     pub async fn leave(&self, leave: LeaveGroup) -> Result<Vec<LeaveOutcome>, GroupError> {
-        match self.0.ask(&leave.group.clone(), Request::Leave(leave), true).await {
+        match self.shards.ask(&leave.group.clone(), Request::Leave(leave), true).await {
             Reply::Leave(outcome) => outcome,
             _ => Err(GroupError::NotAvailable),
         }
@@ -138,7 +174,7 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails with the error for all of the partitions.
     pub async fn commit(&self, commit: OffsetCommit) -> Result<Vec<TopicOutcome>, GroupError> {
-        match self.0.ask(&commit.group.clone(), Request::Commit(commit), true).await {
+        match self.shards.ask(&commit.group.clone(), Request::Commit(commit), true).await {
             Reply::Commit(outcome) => outcome,
             _ => Err(GroupError::NotAvailable),
         }
@@ -149,7 +185,7 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails with the error for all of the partitions.
     pub async fn commit_in_transaction(&self, commit: TxnOffsetCommit) -> Result<Vec<TopicOutcome>, GroupError> {
-        match self.0.ask(&commit.commit.group.clone(), Request::CommitInTransaction(commit), true).await {
+        match self.shards.ask(&commit.commit.group.clone(), Request::CommitInTransaction(commit), true).await {
             Reply::Commit(outcome) => outcome,
             _ => Err(GroupError::NotAvailable),
         }
@@ -160,8 +196,8 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails if this node does not coordinate the group.
     pub async fn partition_for(&self, group: &str) -> Result<PartitionHandle, GroupError> {
-        let (_, at) = self.0.of(group, true).await?;
-        self.0.node_context().partitions.get(at).ok_or(GroupError::NotCoordinator)
+        let (_, at) = self.shards.of(group, true).await?;
+        self.shards.node_context().partitions.get(at).ok_or(GroupError::NotCoordinator)
     }
 
     /// Writes the marker of a transaction to a partition of the offsets topic, and applies or drops the offsets of the
@@ -170,7 +206,7 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails if the marker cannot be written at the moment, or if the partition has a newer epoch.
     pub async fn end_transaction(&self, partition: TopicPartition, end: EndOfTransaction) -> Result<(), GroupError> {
-        match self.0.shard(partition).await?.ask(Request::EndTransaction(end)).await {
+        match self.shards.shard(partition).await?.ask(Request::EndTransaction(end)).await {
             Reply::EndTransaction(outcome) => outcome,
             _ => Err(GroupError::NotAvailable),
         }
@@ -181,7 +217,7 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails with the error for the client.
     pub async fn fetch(&self, fetch: OffsetFetch) -> Result<Vec<FetchedTopic>, GroupError> {
-        match self.0.ask(&fetch.group.clone(), Request::Fetch(fetch), false).await {
+        match self.shards.ask(&fetch.group.clone(), Request::Fetch(fetch), false).await {
             Reply::Fetch(outcome) => outcome,
             _ => Err(GroupError::NotAvailable),
         }
@@ -192,7 +228,7 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails with the error for all of the partitions.
     pub async fn delete_offsets(&self, delete: OffsetDelete) -> Result<Vec<TopicOutcome>, GroupError> {
-        match self.0.ask(&delete.group.clone(), Request::DeleteOffsets(delete), false).await {
+        match self.shards.ask(&delete.group.clone(), Request::DeleteOffsets(delete), false).await {
             Reply::DeleteOffsets(outcome) => outcome,
             _ => Err(GroupError::NotAvailable),
         }
@@ -201,7 +237,12 @@ impl GroupCoordinator {
     /// Deletes groups without members, and their offsets.
     pub async fn delete_groups(&self, groups: Vec<Arc<str>>) -> Vec<(Arc<str>, Option<GroupError>)> {
         let each = groups.into_iter().map(|group| async move {
-            match self.0.ask(&group.clone(), Request::DeleteGroups(vec![group]), false).await {
+            match self.delete_share_offsets(&group, None).await.map_err(|refusal| refusal.error) {
+                // It is not a share group.
+                Ok(_) | Err(GroupError::WrongType | GroupError::GroupIdNotFound | GroupError::InvalidGroupId) => {}
+                Err(error) => return vec![(group, Some(error))],
+            }
+            match self.shards.ask(&group.clone(), Request::DeleteGroups(vec![group]), false).await {
                 Reply::DeleteGroups(outcome) => outcome,
                 _ => Vec::new(),
             }
@@ -212,7 +253,7 @@ impl GroupCoordinator {
     /// Describes groups, in the order of the request.
     pub async fn describe(&self, groups: Vec<Arc<str>>) -> Vec<GroupDescription> {
         let each = groups.into_iter().map(|group| async move {
-            match self.0.ask(&group.clone(), Request::Describe(vec![group]), false).await {
+            match self.shards.ask(&group.clone(), Request::Describe(vec![group]), false).await {
                 Reply::Describe(described) => described,
                 _ => Vec::new(),
             }
@@ -226,7 +267,7 @@ impl GroupCoordinator {
     /// Fails with [`GroupError::Loading`] while a partition is being replayed.
     pub async fn list(&self, states: Vec<String>, types: Vec<String>) -> Result<Vec<GroupOverview>, GroupError> {
         let mut groups = Vec::new();
-        for shard in self.0.running() {
+        for shard in self.shards.running() {
             let request = Request::List { states: states.clone(), types: types.clone() };
             match shard.ask(request).await {
                 Reply::List(Ok(listed)) => groups.extend(listed),

@@ -192,7 +192,7 @@ async fn offsets_and_members_survive_a_kill_and_empty_partitions_have_no_shard()
     assert_eq!(node.groups.coordinator_of("g").await, Ok(NodeId::new(1)));
     let topic = node.cluster.image().topic(CONSUMER_OFFSETS).cloned().unwrap();
     assert_eq!((topic.partitions.len(), topic.replication_factor(), topic.internal), (50, 1, true));
-    assert!(node.groups.0.running().is_empty(), "no group was requested yet");
+    assert!(node.groups.shards.running().is_empty(), "no group was requested yet");
 
     for (number, group) in ["a", "b", "c"].into_iter().enumerate() {
         node.commit(group, "t", 10 + number as i64).await.unwrap();
@@ -221,7 +221,7 @@ async fn offsets_and_members_survive_a_kill_and_empty_partitions_have_no_shard()
     assert_eq!(node.groups.heartbeat(beat(2)).await, Err(GroupError::IllegalGeneration));
     let listed = node.groups.list(Vec::new(), Vec::new()).await.unwrap();
     assert_eq!(listed.len(), 4);
-    assert_eq!(node.groups.0.running().len(), 4, "the number of partitions with records");
+    assert_eq!(node.groups.shards.running().len(), 4, "the number of partitions with records");
     node.kill().await;
 }
 
@@ -285,7 +285,7 @@ async fn a_new_leadership_has_a_new_shard_with_the_same_offsets() {
     let node = Node::start(dir.path()).await;
     node.commit("g", "t", 7).await.unwrap();
     let partition = node.groups.partition_for("g").await.unwrap();
-    let (epoch, (former, _)) = (partition.leader_epoch(), node.groups.0.of("g", true).await.unwrap());
+    let (epoch, (former, _)) = (partition.leader_epoch(), node.groups.shards.of("g", true).await.unwrap());
     // A broker that lost records leads its partitions at a new epoch.
     let broker = node.cluster.image().broker(NodeId::new(1)).unwrap().registration.clone();
     let returned = BrokerRegistration { lost_unsynced: true, ..broker };
@@ -294,7 +294,7 @@ async fn a_new_leadership_has_a_new_shard_with_the_same_offsets() {
     assert!(partition.leader_epoch() > epoch);
     let list = Request::List { states: Vec::new(), types: Vec::new() };
     assert_eq!(former.ask(list).await, Reply::List(Err(GroupError::NotCoordinator)));
-    assert_eq!(node.groups.0.running().len(), 1);
+    assert_eq!(node.groups.shards.running().len(), 1);
     node.commit("g", "t", 8).await.unwrap();
     assert_eq!(node.offset("g").await, Some(8));
     node.kill().await;
@@ -316,7 +316,7 @@ async fn a_leadership_that_returns_is_another_one() {
     let (second, ()) = tokio::join!(node.join("g", ""), fence);
     assert_eq!(second.unwrap_err().error, GroupError::NotCoordinator);
     assert_eq!(node.commit("a", "t", 6).await, Err(GroupError::NotCoordinator));
-    assert!(node.groups.0.running().is_empty());
+    assert!(node.groups.shards.running().is_empty());
     node.cluster.propose(Command::UnfenceBroker(broker)).await.unwrap();
     assert_eq!(node.offset("a").await, Some(5));
     node.kill().await;

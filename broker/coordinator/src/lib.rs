@@ -1,4 +1,4 @@
-//! The group coordinator and the transaction coordinator: state machines that turn requests into records and replies.
+//! The coordinators of groups, transactions and the states of share groups: state machines that turn requests into records and replies.
 
 mod admission;
 pub mod group;
@@ -8,6 +8,7 @@ mod nodes;
 pub mod producer_ids;
 mod record_error;
 pub mod runtime;
+pub mod share_state;
 pub mod transactions;
 pub mod txn;
 

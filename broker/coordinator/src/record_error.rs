@@ -31,6 +31,9 @@ pub enum RecordError {
     /// A string is not UTF-8.
     #[error("the field \"{0}\" is not UTF-8")]
     Utf8(&'static str),
+    /// A record whose decoder is generated is malformed.
+    #[error("{0}")]
+    Generated(String),
     /// The version is unknown.
     #[error("version {version} of {record} is not known")]
     Version {
@@ -39,6 +42,12 @@ pub enum RecordError {
         /// Its version.
         version: i16,
     },
+}
+
+impl From<millrace_protocol::DecodeError> for RecordError {
+    fn from(error: millrace_protocol::DecodeError) -> Self {
+        Self::Generated(error.to_string())
+    }
 }
 
 /// Adds the name of a field to the error of its reader.

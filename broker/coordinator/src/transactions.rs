@@ -60,6 +60,7 @@ impl TxnCoordinator {
             min_insync: Some(options.log_min_insync),
             compression: "uncompressed",
             segment_bytes: options.log_segment_bytes,
+            is_compacted: true,
         };
         let max_timeout_ms = options.max_timeout_ms;
         let (work, to_do) = mpsc::unbounded_channel();

@@ -1,4 +1,4 @@
-//! The data that coordinators decode: the embedded protocol of consumers, and the records of the two internal topics.
+//! The data that coordinators decode: the embedded protocol of consumers, and the records of the internal topics.
 
 use crate::cut::{Cut, put_part};
 use bytes::Bytes;
@@ -9,11 +9,13 @@ use millrace_coordinator::group::machine::{GroupMachine, GroupSetup, Images};
 use millrace_coordinator::group::records::*;
 use millrace_coordinator::group::{GroupOptions, Protocol};
 use millrace_coordinator::runtime::machine::{Machine, MachineStep, Now, Token};
+use millrace_coordinator::share_state::machine::{StateMachine, StateRecord};
+use millrace_coordinator::share_state::{Operation, StateKey};
 use millrace_coordinator::txn::machine::TxnMachine;
 use millrace_coordinator::txn::records::{Txn, TxnRecord};
 use millrace_coordinator::txn::{ListTxns, TxnOptions, TxnState, TxnVersion};
 use millrace_metadata::Image;
-use millrace_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicPartition};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -277,8 +279,82 @@ pub(crate) fn group_seeds() -> Vec<Vec<u8>> {
         ConsumerRecord::Regex("a.*".into(), None),
     ];
     records.extend(consumer.map(|record| GroupRecord::Consumer { group: "modern".into(), record }));
+    records.extend(share_and_streams_records());
     let records: Vec<_> = records.iter().filter_map(GroupRecord::encode).collect();
     seeds(&records)
+}
+
+fn share_and_streams_records() -> impl Iterator<Item = GroupRecord> {
+    use millrace_protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, TopicInfo};
+    use millrace_protocol::stored::*;
+    let member = || Arc::from("m");
+    let topics =
+        vec![share_group_state_partition_metadata_value::TopicPartitionsInfo::default().with_partitions(vec![0, 1])];
+    let share = [
+        ShareRecord::Group(Some(<_>::default())),
+        ShareRecord::Partitions(Some(ShareGroupStatePartitionMetadataValue::default().with_initialized_topics(topics))),
+        ShareRecord::Member(
+            member(),
+            Some(ShareGroupMemberMetadataValue::default().with_subscribed_topic_names(vec!["t".into()])),
+        ),
+        ShareRecord::Current(
+            member(),
+            Some(ShareGroupCurrentMemberAssignmentValue::default().with_assigned_partitions(vec![<_>::default()])),
+        ),
+        ShareRecord::Target(member(), Some(<_>::default())),
+    ];
+    let subtopologies = vec![Subtopology::default().with_state_changelog_topics(vec![TopicInfo::default()])];
+    let tasks = vec![TaskIds { subtopology_id: "0".into(), partitions: vec![1, 2] }];
+    let streams = [
+        StreamsRecord::Group(Some(<_>::default())),
+        StreamsRecord::Topology(Some(StreamsGroupTopologyValue { epoch: 1, subtopologies })),
+        StreamsRecord::TargetEpoch(Some(<_>::default())),
+        StreamsRecord::Member(member(), Some(<_>::default())),
+        StreamsRecord::Target(
+            member(),
+            Some(StreamsGroupTargetAssignmentMemberValue::default().with_active_tasks(tasks)),
+        ),
+        StreamsRecord::Current(
+            member(),
+            Some(StreamsGroupCurrentMemberAssignmentValue::default().with_active_tasks(vec![<_>::default()])),
+        ),
+    ];
+    let share = share.map(|record| GroupRecord::Share { group: "share".into(), record });
+    share.into_iter().chain(streams.map(|record| GroupRecord::Streams { group: "streams".into(), record }))
+}
+
+fn state_key() -> StateKey {
+    StateKey {
+        group: "g".into(),
+        at: TopicPartition { topic: TopicId::new(Uuid::from_u128(7)), partition: PartitionId::new(0) },
+    }
+}
+
+/// Decodes records of `__share_group_state`.
+pub(crate) fn share_records(data: &[u8]) {
+    let records = stored(data);
+    for (key, read) in records.iter().filter_map(|record| StateRecord::decode(record.key, record.value).ok()) {
+        let Some((bytes, value)) = read.encode(&key) else { continue };
+        assert_eq!(StateRecord::decode(&bytes, value.as_deref()).expect("it was just written"), (key, read));
+    }
+    let read =
+        || millrace_coordinator::share_state::machine::Request::Run(state_key(), Operation::Read { leader_epoch: 1 });
+    replay::<StateMachine>(&records, Arc::new(NoTopics::default()), read);
+}
+
+pub(crate) fn share_seeds() -> Vec<Vec<u8>> {
+    use millrace_protocol::queues::{Progress, StateBatch};
+    use millrace_protocol::stored::{ShareSnapshotValue, ShareUpdateValue};
+    let batches =
+        || vec![StateBatch { first_offset: 3, last_offset: 9, delivery_state: 0, delivery_count: 2, due: 77 }];
+    let update = || ShareUpdateValue::default().with_start_offset(4).with_state_batches(batches());
+    let records = [
+        StateRecord::Snapshot(Some(ShareSnapshotValue::default().with_state_batches(batches()))),
+        StateRecord::Update(update()),
+        StateRecord::Update(update().with_progress(Progress::default().with_sequence(5).with_end(8))),
+        StateRecord::Snapshot(None),
+    ];
+    seeds(&Vec::from_iter(records.iter().filter_map(|record| record.encode(&state_key()))))
 }
 
 /// Decodes records of `__transaction_state`.

@@ -9,6 +9,8 @@
 //! subscriptions            the subscriptions and assignments of consumers
 //! group-records            `__consumer_offsets`: keys, values, and a replay
 //! txn-records              `__transaction_state`: the same
+//! share-records            `__share_group_state`: the same
+//! client-metrics           the metrics that clients push
 //! partition                the directory of a log: segments, indexes, aborted transactions, snapshots, epochs, generations, swaps
 //! data-dir                 the shared files of a data directory: meta.properties, checkpoints, partition.metadata
 //! kraft                    the records of Kafka's metadata log, at a takeover
@@ -61,6 +63,7 @@ mod meter;
 mod model;
 mod requests;
 mod responses;
+mod telemetry;
 mod text;
 
 pub use meter::Counting;
@@ -103,6 +106,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "subscriptions", run: groups::subscriptions, seeds: groups::subscription_seeds },
     Target { name: "group-records", run: groups::group_records, seeds: groups::group_seeds },
     Target { name: "txn-records", run: groups::txn_records, seeds: groups::txn_seeds },
+    Target { name: "share-records", run: groups::share_records, seeds: groups::share_seeds },
+    Target { name: "client-metrics", run: telemetry::run, seeds: telemetry::seeds },
     Target { name: "partition", run: disk::partition, seeds: disk::partition_seeds },
     Target { name: "data-dir", run: disk::data_dir, seeds: disk::data_dir_seeds },
     Target { name: "kraft", run: kraft::run, seeds: kraft::seeds },

@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::Decodable;
 use millrace_protocol::messages::*;
+use millrace_protocol::queues::QueueRequest;
 use millrace_protocol::shape::decoded_limit;
 use millrace_protocol::shapes::shape_of;
 use millrace_protocol::{ApiKey, RequestHeader, Served, decode};
@@ -96,6 +97,24 @@ served!(
     AddRaftVoterRequest,
     RemoveRaftVoterRequest,
     UpdateRaftVoterRequest,
+    GetTelemetrySubscriptionsRequest,
+    PushTelemetryRequest,
+    ShareGroupHeartbeatRequest,
+    ShareGroupDescribeRequest,
+    ShareFetchRequest,
+    ShareAcknowledgeRequest,
+    InitializeShareGroupStateRequest,
+    ReadShareGroupStateRequest,
+    WriteShareGroupStateRequest,
+    DeleteShareGroupStateRequest,
+    ReadShareGroupStateSummaryRequest,
+    StreamsGroupHeartbeatRequest,
+    StreamsGroupDescribeRequest,
+    DescribeShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsRequest,
+    StreamsGroupTopologyDescriptionUpdateRequest,
+    QueueRequest,
 );
 
 /// Decodes a frame without its size.

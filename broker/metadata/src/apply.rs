@@ -56,6 +56,15 @@ impl Image {
                 self.group_configs.set(group.clone(), configs);
                 Ok(Response::Done)
             }
+            Command::SetSubscription { name, configs } => {
+                self.subscriptions.set(name.clone(), configs.clone());
+                Ok(Response::Done)
+            }
+            Command::SetFeature { feature, level } => {
+                Arc::make_mut(&mut self.features).insert(*feature, *level);
+                Ok(Response::Done)
+            }
+            Command::SetCordoned { id, cordoned } => self.change_broker(*id, |broker| broker.cordoned = *cordoned),
             Command::RegisterPlugin(plugin) => self.register_plugin(plugin),
             Command::RemovePlugin { name, version } => self.remove_plugin(name, version),
             Command::AllocateProducerIds { count } => self.allocate_producer_ids(*count),
@@ -79,7 +88,7 @@ impl Image {
             Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),
             Command::MoveReplicas { moves } => Ok(self.move_replicas(moves)),
             Command::UnpinPartitions => Ok(self.pin_all(false)),
-            Command::SetDrained { id, drained } => self.set_drained(*id, *drained),
+            Command::SetDrained { id, drained } => self.change_broker(*id, |broker| broker.drained = *drained),
             Command::EndSpreading { since } => {
                 self.spreading_since.take_if(|last| last == since);
                 Ok(Response::Done)
@@ -190,6 +199,7 @@ impl Image {
             ConfigOf::Topic(id) => &self.topic_by_id(*id).ok_or(ApplyError::UnknownTopicId { id: *id })?.config,
             ConfigOf::Cluster => self.cluster_config(),
             ConfigOf::Broker(id) => self.broker_config(*id).unwrap_or(&none),
+            ConfigOf::Subscription(name) => self.subscription(name).unwrap_or(&none),
             ConfigOf::Group(group) => self.group_config(group).unwrap_or(&none),
         };
         if configs == expected { Ok(Response::Done) } else { Err(ApplyError::ConfigChanged) }

@@ -63,6 +63,9 @@ pub struct Broker {
     /// Whether an administrator has drained it. No replicas move to it, and it gets those of new partitions only if there are too few other brokers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
+    /// Whether all its data directories are cordoned (KIP-1066). It keeps its replicas, and gets no others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cordoned: bool,
     /// The epoch of its last process that was unfenced. That process had the metadata up to this index on its disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served_at: Option<u64>,
@@ -81,7 +84,7 @@ impl Broker {
 
     /// Returns true if replicas can move to it.
     pub(crate) const fn takes_replicas(&self) -> bool {
-        !self.fenced && !self.drained
+        !self.fenced && !self.drained && !self.cordoned
     }
 
     /// Returns false if it has registered another address for the other nodes.

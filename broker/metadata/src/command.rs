@@ -109,6 +109,27 @@ pub enum Command {
         #[serde(default)]
         replace: bool,
     },
+    /// Replaces the configs of a subscription to the metrics of clients. Without configs it is removed. Needs metadata version 11.
+    SetSubscription {
+        /// Its name.
+        name: String,
+        /// All of its configs.
+        configs: BTreeMap<String, String>,
+    },
+    /// Sets the level of a feature. Needs metadata version 11.
+    SetFeature {
+        /// The feature.
+        feature: crate::Feature,
+        /// Its level.
+        level: i16,
+    },
+    /// Sets whether all data directories of a broker are cordoned. Needs metadata version 11.
+    SetCordoned {
+        /// Its node id.
+        id: NodeId,
+        /// Whether it gets no new replicas.
+        cordoned: bool,
+    },
     /// Adds a plugin to the registry. The node that proposes the command has already stored the component.
     RegisterPlugin(Plugin),
     /// Removes a plugin from the registry. Fails if the plugin is attached to a topic, or if a connector runs it.
@@ -264,6 +285,7 @@ impl Command {
             | Self::SetClusterConfig { set, .. }
             | Self::SetBrokerConfig { set, .. }
             | Self::SetGroupConfig { set, .. } => set.values().any(Option::is_some),
+            Self::SetSubscription { configs, .. } => !configs.is_empty(),
             Self::SetAttachments { attachments, .. } => !attachments.is_empty(),
             Self::Connector { change, .. } => match change {
                 ConnectorChange::SetTasks(_, tasks) => !tasks.is_empty(),
@@ -291,6 +313,8 @@ pub enum ConfigOf {
     Broker(NodeId),
     /// A group.
     Group(String),
+    /// A subscription to the metrics of clients.
+    Subscription(String),
 }
 
 /// A topic to create. The proposer has already filled in the defaults.

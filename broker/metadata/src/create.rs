@@ -126,19 +126,20 @@ impl Image {
     ) -> Result<Vec<Partition>, ApplyError> {
         let copies = usize::try_from(factor).ok().filter(|factor| *factor > 0);
         let copies = copies.ok_or(ApplyError::ReplicationNotPositive { factor })?;
-        if self.brokers().all(|broker| broker.fenced) {
+        let usable = || self.brokers().filter(|broker| !broker.cordoned);
+        if usable().all(|broker| broker.fenced) {
             return Err(ApplyError::NotEnoughBrokers { factor, brokers: 0 });
         }
-        if copies > self.brokers.len() {
-            return Err(ApplyError::NotEnoughBrokers { factor, brokers: self.brokers.len() });
+        if copies > usable().count() {
+            return Err(ApplyError::NotEnoughBrokers { factor, brokers: usable().count() });
         }
         if count > MAX_PARTITIONS_PER_COMMAND {
             return Err(ApplyError::TooManyPartitions { limit: MAX_PARTITIONS_PER_COMMAND });
         }
-        let undrained = self.brokers().filter(|broker| !broker.drained);
+        let undrained = usable().filter(|broker| !broker.drained);
         let mut assigned = assign_replicas(undrained.map(AsRef::as_ref), existing, count, copies, seed);
         if assigned.is_empty() {
-            assigned = assign_replicas(self.brokers().map(AsRef::as_ref), existing, count, copies, seed);
+            assigned = assign_replicas(usable().map(AsRef::as_ref), existing, count, copies, seed);
         }
         Ok(assigned.into_iter().map(|replicas| self.new_partition(replicas, LeaderEpoch::new(0))).collect())
     }
@@ -146,6 +147,7 @@ impl Image {
     /// Returns a new partition whose replicas the client assigned.
     fn assigned(&self, id: PartitionId, replicas: &[NodeId], factor: usize) -> Result<Partition, ApplyError> {
         self.check_assignment(replicas, factor)?;
+        self.check_not_cordoned(replicas)?;
         if !replicas.iter().any(|replica| self.is_live(*replica)) {
             return Err(bad_assignment(format!(
                 "All brokers specified in the manual partition assignment for partition {id} are fenced or in controlled \
@@ -194,6 +196,19 @@ impl Image {
             }
         }
         Ok(())
+    }
+
+    /// Checks the brokers on which a person wants new replicas.
+    pub(crate) fn check_not_cordoned<'a>(
+        &self,
+        replicas: impl IntoIterator<Item = &'a NodeId>,
+    ) -> Result<(), ApplyError> {
+        match replicas.into_iter().find(|id| self.broker(**id).is_some_and(|broker| broker.cordoned)) {
+            Some(id) => Err(bad_assignment(format!(
+                "The manual partition assignment includes broker {id}, but all its log directories are cordoned."
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn check_assignment(&self, replicas: &[NodeId], factor: usize) -> Result<(), ApplyError> {

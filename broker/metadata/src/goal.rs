@@ -104,10 +104,8 @@ impl Image {
         plan.moves = layout.into_moves();
         if !plan.moves.is_empty() {
             let moves = image.move_command(goal, plan.moves.clone());
-            plan.commands.push(match factors.and_then(|factors| image.raise_min_insync(factors, &plan.moves)) {
-                Some(raise) => Command::All(vec![moves, raise]),
-                None => moves,
-            });
+            let raises = factors.map(|factors| image.raise_min_insync(factors, &plan.moves)).unwrap_or_default();
+            plan.commands.push(if raises.is_empty() { moves } else { Command::All([vec![moves], raises].concat()) });
         } else if plan.moving == 0 && !waits {
             let end =
                 image.spreading_since.filter(|_| *goal == Goal::Spread).map(|since| Command::EndSpreading { since });

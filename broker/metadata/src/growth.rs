@@ -2,7 +2,8 @@
 //! node works with the default configs.
 
 use crate::names::{
-    AUDIT_TOPIC, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, PLUGIN_LOGS, REPARTITION_PREFIX, TRANSACTION_STATE,
+    AUDIT_TOPIC, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, PLUGIN_LOGS, REPARTITION_PREFIX, SHARE_GROUP_STATE,
+    TRANSACTION_STATE,
 };
 use crate::replicas::MIN_INSYNC_REPLICAS;
 use crate::spread::{Layout, Placed};
@@ -23,6 +24,10 @@ pub struct InternalFactors {
     pub transactions: usize,
     /// `transaction.state.log.min.isr`.
     pub transactions_in_sync: usize,
+    /// `share.coordinator.state.topic.replication.factor`.
+    pub shares: usize,
+    /// `share.coordinator.state.topic.min.isr`.
+    pub shares_in_sync: usize,
 }
 
 impl InternalFactors {
@@ -31,6 +36,7 @@ impl InternalFactors {
         match topic {
             CONSUMER_OFFSETS => Some(self.offsets),
             TRANSACTION_STATE => Some(self.transactions),
+            SHARE_GROUP_STATE => Some(self.shares),
             CONNECTOR_OFFSETS | PLUGIN_LOGS | AUDIT_TOPIC => Some(DEFAULT_FACTOR),
             _ => None,
         }
@@ -46,13 +52,21 @@ impl Image {
     }
 
     /// Returns the command that raises `min.insync.replicas` of the transaction log together with these moves, if only its replicas have limited it.
-    pub(crate) fn raise_min_insync(&self, factors: &InternalFactors, moves: &[Move]) -> Option<Command> {
-        let topic = self.topic(TRANSACTION_STATE)?;
+    pub(crate) fn raise_min_insync(&self, factors: &InternalFactors, moves: &[Move]) -> Vec<Command> {
+        let topics = [
+            (TRANSACTION_STATE, factors.transactions, factors.transactions_in_sync),
+            (SHARE_GROUP_STATE, factors.shares, factors.shares_in_sync),
+        ];
+        topics.into_iter().filter_map(|topic| self.raise_min_insync_of(topic, moves)).collect()
+    }
+
+    fn raise_min_insync_of(&self, (name, factor, in_sync): (&str, usize, usize), moves: &[Move]) -> Option<Command> {
+        let topic = self.topic(name)?;
         let current: usize = topic.config.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()?;
         let grows = moves.iter().find(|it| it.at.topic == topic.id && it.after.len() > it.before.len())?;
         // Until it has all its replicas, one of them may stop. Else a second broker would make all transactions depend on both.
         let replicas = grows.after.len();
-        let wanted = factors.transactions_in_sync.min(replicas - usize::from(replicas < factors.transactions));
+        let wanted = in_sync.min(replicas - usize::from(replicas < factor));
         let set = BTreeMap::from([(MIN_INSYNC_REPLICAS.to_owned(), Some(wanted.to_string()))]);
         (grows.before.len().saturating_sub(1)..wanted).contains(&current).then_some(Command::SetTopicConfig {
             topic: topic.id,

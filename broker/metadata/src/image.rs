@@ -58,6 +58,9 @@ pub struct Image {
     pub(crate) config: Arc<BTreeMap<String, String>>,
     pub(crate) broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
     pub(crate) group_configs: GroupConfigs,
+    pub(crate) subscriptions: GroupConfigs,
+    /// The levels that an administrator has set.
+    pub(crate) features: Arc<BTreeMap<crate::Feature, i16>>,
     pub(crate) security: Security,
     pub(crate) next_producer_id: i64,
     pub(crate) deleted: Arc<VecDeque<TopicId>>,
@@ -175,6 +178,16 @@ impl Image {
     /// Returns all groups that have configs, sorted by name.
     pub fn group_configs(&self) -> impl Iterator<Item = (&String, &BTreeMap<String, String>)> {
         self.group_configs.iter()
+    }
+
+    /// Returns the configs of a subscription to the metrics of clients.
+    pub fn subscription(&self, name: &str) -> Option<&BTreeMap<String, String>> {
+        self.subscriptions.get(name)
+    }
+
+    /// Returns all subscriptions to the metrics of clients with their configs.
+    pub fn subscriptions(&self) -> impl Iterator<Item = (&String, &BTreeMap<String, String>)> {
+        self.subscriptions.iter()
     }
 
     /// Returns the next free producer id.

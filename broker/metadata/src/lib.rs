@@ -31,6 +31,7 @@ mod create;
 mod delta;
 mod election;
 mod error;
+mod features;
 mod goal;
 mod group_configs;
 mod growth;
@@ -69,6 +70,7 @@ pub use connector::{
 pub use control::{FollowAction, FollowControl};
 pub use delta::{Change, Delta};
 pub use error::ApplyError;
+pub use features::Feature;
 pub use goal::{Goal, MovePlan};
 pub use growth::InternalFactors;
 pub use image::Image;

@@ -170,6 +170,7 @@ impl Image {
         let next = match &wanted.replicas {
             Some(target) => {
                 self.check_replicas(target)?;
+                self.check_not_cordoned(target.iter().filter(|id| !partition.replicas.contains(id)))?;
                 let before = partition.replicas.len().saturating_sub(partition.removing.len());
                 if wanted.keeps_factor && target.len() != before {
                     return Err(ApplyError::ReplicationChanged { before, asked: target.len() });

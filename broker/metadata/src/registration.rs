@@ -31,12 +31,13 @@ impl Image {
         }
         // The replicas of a broker that was unregistered are lost, because it may return with another data directory.
         let lost_records = registration.lost_unsynced || known.is_none();
-        let drained = known.is_some_and(|known| known.drained);
+        let (drained, cordoned) = known.map_or((false, false), |known| (known.drained, known.cordoned));
         let served_at = known.and_then(|known| known.served_at);
         if known.is_none() && self.partitions > 0 {
             self.begin_spreading();
         }
-        let broker = Broker { registration: registration.clone(), epoch: self.index, fenced, drained, served_at };
+        let broker =
+            Broker { registration: registration.clone(), epoch: self.index, fenced, drained, cordoned, served_at };
         Arc::make_mut(&mut self.brokers).insert(id, Arc::new(broker));
         let restart = Restart { broker: id, lost_records };
         self.update_partitions(|partition| partition.replicas.contains(&id), Some(restart));
@@ -93,9 +94,13 @@ impl Image {
         self.spreading_since = (self.version >= MetadataVersion::V2).then_some(self.index);
     }
 
-    pub(crate) fn set_drained(&mut self, id: NodeId, drained: bool) -> Result<Response, ApplyError> {
+    pub(crate) fn change_broker(
+        &mut self,
+        id: NodeId,
+        change: impl FnOnce(&mut Broker),
+    ) -> Result<Response, ApplyError> {
         let broker = Arc::make_mut(&mut self.brokers).get_mut(&id).ok_or(ApplyError::UnknownBroker { id })?;
-        Arc::make_mut(broker).drained = drained;
+        change(Arc::make_mut(broker));
         Ok(Response::Done)
     }
 

@@ -40,6 +40,10 @@ struct Stored<'a> {
     broker_configs: Cow<'a, BTreeMap<NodeId, Configs>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     group_configs: BTreeMap<String, Cow<'a, Configs>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    subscriptions: BTreeMap<String, Cow<'a, Configs>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    features: Cow<'a, BTreeMap<crate::Feature, i16>>,
     #[serde(default)]
     next_producer_id: i64,
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
@@ -72,6 +76,8 @@ impl Serialize for Image {
             config: Cow::Borrowed(&self.config),
             broker_configs: Cow::Borrowed(&self.broker_configs),
             group_configs: self.group_configs().map(|(group, it)| (group.clone(), Cow::Borrowed(it))).collect(),
+            subscriptions: self.subscriptions().map(|(name, it)| (name.clone(), Cow::Borrowed(it))).collect(),
+            features: Cow::Borrowed(&self.features),
             next_producer_id: self.next_producer_id,
             deleted: Cow::Borrowed(&self.deleted),
             directories: Cow::Borrowed(&self.directories),
@@ -96,6 +102,7 @@ impl<'de> Deserialize<'de> for Image {
             plugins: Arc::new(read.plugins.into_iter().map(keyed).collect()),
             config: Arc::new(read.config.into_owned()),
             broker_configs: Arc::new(read.broker_configs.into_owned()),
+            features: Arc::new(read.features.into_owned()),
             next_producer_id: read.next_producer_id,
             deleted: Arc::new(read.deleted.into_owned()),
             directories: Arc::new(read.directories.into_owned()),
@@ -108,6 +115,7 @@ impl<'de> Deserialize<'de> for Image {
         read.group_configs
             .into_iter()
             .for_each(|(group, configs)| image.group_configs.set(group, configs.into_owned()));
+        read.subscriptions.into_iter().for_each(|(name, configs)| image.subscriptions.set(name, configs.into_owned()));
         read.connectors.into_iter().for_each(|it| drop(image.connectors.insert(Arc::new(it.into_owned()))));
         for topic in read.topics {
             if image.colliding_topic(&topic.name).is_some() || image.topic_by_id(topic.id).is_some() {

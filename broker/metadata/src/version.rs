@@ -45,11 +45,14 @@ pub enum MetadataVersion {
     /// The cluster has ACLs, credentials, quotas and delegation tokens. Brokers have several listeners.
     /// Attachments and connectors have owners.
     V10 = 10,
+    /// The cluster has share groups, streams groups, levels of features and subscriptions to the metrics of clients. Brokers can be
+    /// cordoned.
+    V11 = 11,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V10;
+    pub const NEWEST: Self = Self::V11;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -67,8 +70,19 @@ impl TryFrom<i16> for MetadataVersion {
     type Error = String;
 
     fn try_from(level: i16) -> Result<Self, String> {
-        let known =
-            [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6, Self::V7, Self::V8, Self::V9, Self::V10];
+        let known = [
+            Self::V1,
+            Self::V2,
+            Self::V3,
+            Self::V4,
+            Self::V5,
+            Self::V6,
+            Self::V7,
+            Self::V8,
+            Self::V9,
+            Self::V10,
+            Self::V11,
+        ];
         let found = known.into_iter().find(|version| version.level() == level);
         found.ok_or_else(|| format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST))
     }
@@ -93,6 +107,7 @@ impl Command {
             Self::RetireNode { .. } => MetadataVersion::V6,
             Self::YieldReplicas { .. } | Self::Expect(_) => MetadataVersion::V9,
             Self::Security(_) => MetadataVersion::V10,
+            Self::SetFeature { .. } | Self::SetSubscription { .. } | Self::SetCordoned { .. } => MetadataVersion::V11,
             _ => MetadataVersion::V1,
         }
     }

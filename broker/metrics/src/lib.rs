@@ -20,7 +20,9 @@ pub use balance::{BalanceCounter, RecordBalance};
 pub use connectors::{ConnectorFamilies, ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
 pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
-pub use snapshot::{CommittedOffset, MOST_SERIES, PartitionSample, ReplicationSample, Snapshot};
+pub use snapshot::{
+    ClientSample, CommittedOffset, MOST_SERIES, PartitionSample, QueueSample, ReplicationSample, Snapshot,
+};
 pub use usage::PluginUsage;
 
 use millrace_metadata::Image;

@@ -26,6 +26,12 @@ pub struct Snapshot {
     pub partitions: Vec<PartitionSample>,
     /// The committed offsets of the groups that this node coordinates.
     pub committed: Vec<CommittedOffset>,
+    /// The partitions of the share groups that this node coordinates.
+    pub queues: Vec<QueueSample>,
+    /// The metrics that clients have sent.
+    pub clients: Vec<ClientSample>,
+    /// The number of their values for which there was no room.
+    pub dropped_of_clients: u64,
     /// Each data directory with the size and the free space of its volume in bytes.
     pub volumes: Vec<(String, (u64, u64))>,
     /// The number of data directories that have failed or are full.
@@ -83,6 +89,22 @@ pub struct CommittedOffset {
     /// The offset of the next record that the group will read.
     pub offset: i64,
 }
+
+/// A partition as a share group reads it.
+#[derive(Clone, Debug)]
+pub struct QueueSample {
+    /// The group, the topic and the partition's number.
+    pub names: [String; 3],
+    /// The records that are available, in flight and waiting.
+    pub records: [i64; 3],
+    /// The records that were given up.
+    pub dead: i64,
+    /// The age of the first record that is available or in flight, or 0.
+    pub oldest_ms: i64,
+}
+
+/// The name, the labels and the value of a series of a client. The names are valid in Prometheus.
+pub type ClientSample = ((String, Vec<(String, String)>), f64);
 
 /// A label value, escaped for the text format. Clients choose the names of their groups.
 struct Escaped<'a>(&'a str);
@@ -196,6 +218,45 @@ impl Snapshot {
         family(encoder, "millrace_problems", help, series.take(MOST_SERIES))
     }
 
+    fn encode_queues(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        fn labels(queue: &QueueSample) -> Vec<(&str, Escaped<'_>)> {
+            ["group", "topic", "partition"].into_iter().zip(queue.names.iter().map(|name| Escaped(name))).collect()
+        }
+        let each = || self.queues.iter().take(MOST_SERIES);
+        let records = each().flat_map(|it| {
+            let states =
+                ["available", "in_flight", "waiting", "dead"].into_iter().zip(it.records.into_iter().chain([it.dead]));
+            states.map(|(state, count)| {
+                (Vec::from_iter(labels(it).into_iter().chain([("state", Escaped(state))])), ConstGauge::new(count))
+            })
+        });
+        family(encoder, "millrace_queue_records", "Records of a partition for a share group, by their state", records)?;
+        let ages = each().map(|it| (labels(it), ConstGauge::new(it.oldest_ms as f64 / 1000.0)));
+        family(encoder, "millrace_queue_oldest_seconds", "Age of the first record that is available or in flight", ages)
+    }
+
+    fn encode_clients(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let mut sorted: Vec<_> = self.clients.iter().collect();
+        sorted.sort_by_key(|((name, _), _)| name);
+        for series in sorted.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
+            let Some(((name, _), _)) = series.first() else { continue };
+            let each = series.iter().map(|((_, labels), value)| {
+                (
+                    Vec::from_iter(labels.iter().map(|(key, text)| (key.as_str(), Escaped(text)))),
+                    ConstGauge::new(*value),
+                )
+            });
+            family(encoder, name, "Sent by clients", each)?;
+        }
+        let dropped = prometheus_client::metrics::counter::ConstCounter::new(self.dropped_of_clients);
+        single(
+            encoder,
+            "millrace_client_metrics_dropped",
+            "Values that clients have sent and that had no room",
+            dropped,
+        )
+    }
+
     fn encode_groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let ends: BTreeMap<(&str, i32), i64> =
             self.partitions.iter().map(|it| ((&*it.topic, it.partition), it.high_watermark)).collect();
@@ -223,6 +284,8 @@ impl Collector for Snapshot {
         self.encode_replication(&mut encoder)?;
         self.encode_partitions(&mut encoder)?;
         self.encode_groups(&mut encoder)?;
+        self.encode_queues(&mut encoder)?;
+        self.encode_clients(&mut encoder)?;
         self.encode_problems(&mut encoder)?;
         let each = |value: fn(&(u64, u64)) -> u64| {
             self.volumes.iter().map(move |(path, space)| ([("directory", Escaped(path))], gauge(value(space))))

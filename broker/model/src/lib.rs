@@ -9,6 +9,7 @@ pub mod builder;
 pub mod codec;
 mod content_hash;
 pub mod control;
+pub mod delivery;
 mod ids;
 pub mod legacy;
 mod log_limiter;

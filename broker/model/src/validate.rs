@@ -7,6 +7,7 @@
 //! |---|---|
 //! | checksum, message format, last offset delta, control bit, base sequence | the header, and all bytes for the checksum |
 //! | structure and offset deltas of the records | all records of an uncompressed batch |
+//! | the header with the time of a delivery | all records that are read anyway; a queue checks it again |
 //! | keys, in a compacted topic | all records, decompressed |
 //! | `message.timestamp.before.max.ms`, if it is set | all records, decompressed, because the header does not contain the smallest timestamp |
 //! | `message.timestamp.after.max.ms` | the header's largest timestamp; if it is too large, all records, to report the invalid ones |
@@ -27,6 +28,7 @@
 use crate::Timestamp;
 use crate::batch::{Batch, BatchError, BatchHeader, HEADER_LEN};
 use crate::codec::{self, CodecError, Compression};
+use crate::delivery::{DELIVER_AT, LONGEST_DELAY_MS, deliver_at};
 use crate::record::{RecordError, Records};
 use crate::rewrite;
 use thiserror::Error;
@@ -56,6 +58,8 @@ pub struct Rules {
     pub before_max_ms: i64,
     /// How far a record's timestamp can be in the future (`message.timestamp.after.max.ms`).
     pub after_max_ms: i64,
+    /// How far in the future the time can be at which a record is delivered to share groups.
+    pub longest_delay_ms: i64,
     /// Whether every record must have a key, as in a compacted topic.
     pub keys_required: bool,
     /// Whether the records of compressed batches are always validated.
@@ -71,6 +75,7 @@ impl Default for Rules {
             timestamp_type: TimestampType::CreateTime,
             before_max_ms: i64::MAX,
             after_max_ms: 3_600_000,
+            longest_delay_ms: LONGEST_DELAY_MS,
             keys_required: false,
             open_compressed: false,
             decompressed_limit: DECOMPRESSED_LIMIT,
@@ -133,6 +138,14 @@ pub struct RecordFault {
 /// Why a record is not valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Fault {
+    /// The time at which the record is to be delivered is malformed, or the topic would not keep it that long.
+    #[error(
+        "the header {DELIVER_AT} must be milliseconds since 1970, at most {latest}: within 366 days and the topic's retention.ms"
+    )]
+    DeliveryTime {
+        /// The latest time that is allowed.
+        latest: Timestamp,
+    },
     /// The topic is compacted, and the record has no key.
     #[error("records of a compacted topic must have a key")]
     NoKey,
@@ -255,14 +268,16 @@ struct Bounds {
     forbidden_type: bool,
     /// The timestamp of all records, if the producer has set LogAppendTime on a topic with CreateTime.
     fixed: Option<Timestamp>,
+    /// The latest time of a delivery.
+    last_delivery: Timestamp,
 }
 
 impl Bounds {
     fn new(rules: &Rules, header: &BatchHeader, now: Timestamp) -> Self {
-        let claimed = header.attributes.is_log_append_time();
+        let (claimed, last_delivery) = (header.attributes.is_log_append_time(), now.plus_ms(rules.longest_delay_ms));
         if rules.timestamp_type == TimestampType::LogAppendTime {
             let (earliest, latest) = (Timestamp::new(i64::MIN), Timestamp::new(i64::MAX));
-            return Self { earliest, latest, forbidden_type: claimed, fixed: None };
+            return Self { earliest, latest, forbidden_type: claimed, fixed: None, last_delivery };
         }
         // 2^63−1 means no bound.
         let earliest = if rules.before_max_ms == i64::MAX {
@@ -271,7 +286,7 @@ impl Bounds {
             now.plus_ms(rules.before_max_ms.saturating_neg())
         };
         let fixed = claimed.then_some(header.max_timestamp);
-        Self { earliest, latest: now.plus_ms(rules.after_max_ms), forbidden_type: false, fixed }
+        Self { earliest, latest: now.plus_ms(rules.after_max_ms), forbidden_type: false, fixed, last_delivery }
     }
 
     #[inline]
@@ -313,6 +328,9 @@ fn walk(
             Some(Fault::OffsetDelta { found: record.offset_delta() })
         } else if rules.keys_required && record.key().is_none() {
             Some(Fault::NoKey)
+        } else if deliver_at(record.headers()).is_some_and(|time| !time.is_ok_and(|time| time <= bounds.last_delivery))
+        {
+            Some(Fault::DeliveryTime { latest: bounds.last_delivery })
         } else {
             bounds.fault(timestamp)
         };

@@ -2,7 +2,7 @@
 
 use super::{CLUSTER_DIR, PLUGINS_DIR};
 use millrace_config::NodeOptions;
-use millrace_metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use millrace_metadata::{CONSUMER_OFFSETS, Command, MetadataVersion, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::NodeId;
 use millrace_partition::{Directory, Partitions};
 use millrace_problems::{Code, Problems, Slot};
@@ -22,12 +22,34 @@ pub(super) fn with_reserves(disk: Arc<dyn Disk>, options: &NodeOptions) -> Arc<d
     Arc::new(ReservingDisk::new(disk, dirs, priority))
 }
 
+/// Tells the cluster whether all data directories are cordoned, if the node file or the directories say otherwise than the metadata.
+pub(super) async fn announce_cordon(cluster: millrace_cluster::ClusterHandle, partitions: Partitions) {
+    let (mut images, id) = (cluster.watch(), cluster.node_id());
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        partitions.in_line_with(image.index()).await;
+        let cordon = partitions.cordon();
+        let cordoned = partitions.paths().into_iter().all(|dir| cordon.has(dir));
+        let differs =
+            image.version() >= MetadataVersion::V11 && image.broker(id).is_some_and(|it| it.cordoned != cordoned);
+        if differs
+            && !images.has_changed().unwrap_or(true)
+            && cluster.propose(Command::SetCordoned { id, cordoned }).await.is_err()
+        {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        } else if images.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 /// Returns the priority of a file, given its path within a data directory.
 fn priority(path: &Path) -> Option<Priority> {
     let first = path.iter().next()?.to_str()?;
-    // A consumer cannot join its group without the first, nor read past an open transaction without the second.
-    let is_coordinators =
-        first.rsplit_once('-').is_some_and(|(topic, _)| matches!(topic, CONSUMER_OFFSETS | TRANSACTION_STATE));
+    // A consumer cannot join its group without the first, nor read past an open transaction without the second, nor acknowledge without the third.
+    let is_coordinators = first
+        .rsplit_once('-')
+        .is_some_and(|(topic, _)| matches!(topic, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE));
     let extension = path.extension().and_then(|it| it.to_str()).filter(|_| path.iter().count() > 1);
     match (first, extension) {
         (CLUSTER_DIR, _) => Some(Priority::Metadata),

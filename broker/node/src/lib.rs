@@ -104,6 +104,8 @@ pub struct Node {
     partitions: Partitions,
     groups: GroupCoordinator,
     transactions: TxnCoordinator,
+    queues: millrace_share::Queues,
+    telemetry: Arc<millrace_server::telemetry::Telemetry>,
     metrics: Arc<Metrics>,
     control: Arc<Control>,
     io: Arc<TopicIo>,
@@ -205,7 +207,9 @@ impl Node {
             authorizer: Arc::clone(&authorizer),
         });
         let (stop, stopped) = watch::channel(false);
+        let (queues, telemetry) = (context.queues.clone(), Arc::clone(&context.telemetry));
         let service = Arc::new(KafkaApi(context));
+        queues.connect(Arc::<KafkaApi>::downgrade(&service));
         node_api.open(KafkaApi::clone(&service));
         let io = Arc::new(TopicIo {
             cluster: cluster.clone(),
@@ -283,6 +287,7 @@ impl Node {
                 io: Arc::clone(&io),
                 follow,
                 connectors: connectors.clone(),
+                queues: queues.clone(),
                 quotas,
             }),
         );
@@ -297,6 +302,8 @@ impl Node {
             partitions,
             groups,
             transactions,
+            queues,
+            telemetry,
             metrics,
             control,
             io,
@@ -365,6 +372,8 @@ impl Node {
             partitions: self.partitions.clone(),
             groups: self.groups.clone(),
             monitor: Arc::clone(&self.monitor),
+            queues: self.queues.clone(),
+            telemetry: Arc::clone(&self.telemetry),
         }
     }
 
@@ -379,6 +388,7 @@ impl Node {
         self.stop.send_replace(true);
         let _ = self.server.await;
         self.following.abort();
+        self.queues.shutdown().await;
         self.transactions.shutdown().await;
         self.groups.shutdown().await;
         for task in &self.tasks {
@@ -422,6 +432,9 @@ fn background_tasks(
         keep_running("metadata", for_partitions(), |(cluster, partitions)| follow(cluster, partitions)),
         keep_running("data directories", for_partitions(), move |(cluster, partitions)| {
             disks::watch(node, partitions, cluster.problems().clone())
+        }),
+        keep_running("cordoned directories", for_partitions(), |(cluster, partitions)| {
+            disks::announce_cordon(cluster, partitions)
         }),
         keep_running("broker configs", for_configs, |(cluster, options, limits, cleaner)| {
             follow_keys(cluster, options, limits, cleaner)

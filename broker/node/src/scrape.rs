@@ -1,18 +1,21 @@
-//! Collects the metrics that are read for each scrape of `/metrics`. All are in memory, except for the sizes of the
-//! volumes.
+//! Collects the metrics that are read for each scrape of `/metrics`. The leaders of their partitions count the records of share groups.
 
 use super::problems::Monitor;
+use futures::StreamExt;
 use millrace_api::{UnansweredBroker, UsageAnswer};
 use millrace_cluster::ClusterHandle;
-use millrace_coordinator::group::OffsetFetch;
-use millrace_coordinator::groups::GroupCoordinator;
+use millrace_coordinator::group::{OffsetFetch, SharePartitions};
+use millrace_coordinator::groups::{GroupCoordinator, state_keys};
+use millrace_coordinator::share_state::StateKey;
 use millrace_metadata::{Image, NO_LEADER};
 use millrace_metrics::{
-    CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, ReplicationSample, Snapshot,
+    CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, QueueSample, ReplicationSample, Snapshot,
 };
 use millrace_model::NodeId;
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::Code;
+use millrace_server::telemetry::Telemetry;
+use millrace_share::Queues;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,11 +30,14 @@ pub(super) struct Scraper {
     pub(super) partitions: Partitions,
     pub(super) groups: GroupCoordinator,
     pub(super) monitor: Arc<Monitor>,
+    pub(super) queues: Queues,
+    pub(super) telemetry: Arc<Telemetry>,
 }
 
 impl Scraper {
     pub(super) async fn scrape(self) -> String {
-        let committed = self.committed().await;
+        let (committed, queues) = tokio::join!(self.committed(), self.queues());
+        let (clients, dropped_of_clients) = self.telemetry.series();
         let directories = self.partitions.directories().await;
         let offline_directories = directories.iter().filter(|it| !it.is_writable()).count() as u64;
         let volumes = directories.iter().filter_map(|it| Some((it.path.display().to_string(), it.space?))).collect();
@@ -49,6 +55,9 @@ impl Scraper {
             replication,
             partitions,
             committed,
+            queues,
+            clients,
+            dropped_of_clients,
             volumes,
             offline_directories,
             problems,
@@ -58,6 +67,35 @@ impl Scraper {
     /// Returns the committed offsets of the groups that this node coordinates, or none if that takes too long.
     pub(super) async fn committed(&self) -> Vec<CommittedOffset> {
         tokio::time::timeout(GROUPS_WITHIN, committed(&self.groups, &self.partitions)).await.unwrap_or_default()
+    }
+
+    /// Returns the partitions of the share groups that this node coordinates, as far as their leaders count them in time.
+    async fn queues(&self) -> Vec<QueueSample> {
+        let (image, mut samples) = (self.cluster.image(), Vec::new());
+        let collect = async {
+            let mut keys = Vec::new();
+            for overview in self.groups.list(Vec::new(), vec!["share".to_owned()]).await.unwrap_or_default() {
+                let partitions = self.groups.share_partitions(&overview.group, SharePartitions::List).await;
+                keys.extend(state_keys(&overview.group, &partitions.unwrap_or_default()));
+            }
+            keys.truncate(MOST_SERIES);
+            let mut counted = futures::stream::iter(keys).map(|key| self.queue(&image, key)).buffer_unordered(64);
+            while let Some(sample) = counted.next().await {
+                samples.extend(sample);
+            }
+        };
+        drop(tokio::time::timeout(GROUPS_WITHIN, collect).await);
+        samples.sort_by(|one, other| one.names.cmp(&other.names));
+        samples
+    }
+
+    async fn queue(&self, image: &Image, key: StateKey) -> Option<QueueSample> {
+        self.groups.share_states().summary(&key).await.ok().filter(|stored| stored.start >= 0)?;
+        let counts = self.queues.counts(&key).await.ok()?;
+        let names =
+            [key.group.to_string(), image.topic_by_id(key.at.topic)?.name.clone(), key.at.partition.to_string()];
+        let records = [counts.available, counts.in_flight, counts.waiting];
+        Some(QueueSample { names, records, dead: counts.dead, oldest_ms: counts.oldest_ms.max(0) })
     }
 
     /// Returns what each attachment has done on all brokers.

@@ -6,6 +6,7 @@ use super::error::AppendError;
 use super::handle::{Partition, PartitionHandle};
 use super::registry::Partitions;
 use super::state::Location;
+use millrace_config::kafka_keys::Cordon;
 use millrace_metadata::Assignment;
 use millrace_model::TopicPartition;
 use millrace_storage::data_dir::{Condition, DirIndex};
@@ -67,6 +68,16 @@ impl Partitions {
             dirs.offline().iter().map(|path| directory(path, None, failed("it could not be opened at the start"))),
         );
         found
+    }
+
+    /// Returns the directories that get no new replicas.
+    pub fn cordon(&self) -> Cordon {
+        Cordon::of(&self.options().keys, &self.registry().image(), self.registry().node)
+    }
+
+    /// Returns the paths of the data directories that are open.
+    pub fn paths(&self) -> Vec<&Path> {
+        self.options().dirs.iter().map(|(_, dir)| dir.path()).collect()
     }
 
     /// Runs a job for a directory on a thread that may block. Returns `None` if this or an earlier job does not end, so that work for the other

@@ -110,7 +110,8 @@ impl OpeningBatch {
             let offload = Arc::clone(&options.offload);
             let (dirs, replicas) =
                 (Arc::clone(&options.dirs), Vec::from_iter(next.iter().map(|it| (Arc::clone(&it.topic), it.id))));
-            let Some(placed) = offload.call(move || dirs.place(&replicas)).await else { return };
+            let cordon = self.partitions.cordon();
+            let Some(placed) = offload.call(move || dirs.place(&replicas, |dir| cordon.has(dir))).await else { return };
             let work =
                 in_parallel(&*offload, JOBS, next.drain(..).zip(placed).collect(), move |(start, dir): (Start, _)| {
                     let (topic, id) = (Arc::clone(&start.topic), start.id);

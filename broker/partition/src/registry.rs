@@ -318,6 +318,11 @@ impl Partitions {
 }
 
 impl Registry {
+    /// Returns the metadata that the partitions follow.
+    pub(crate) fn image(&self) -> Arc<Image> {
+        Arc::clone(&self.table.load().image)
+    }
+
     /// Applies the broker configs of an image. Returns true if they have changed.
     fn take_keys(&self, image: &Image) -> bool {
         let keys = self.options.keys.with_dynamic(image.cluster_config(), image.broker_config(self.node));

@@ -6,6 +6,7 @@ use super::state::TopicRules;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::builder::BuildError;
 use millrace_model::codec::CodecError;
+use millrace_model::delivery::LONGEST_DELAY_MS;
 use millrace_model::validate::{self, Fault, Invalid, RecordFault, Rules, TimestampType};
 use millrace_model::{Batch, Timestamp, rewrite};
 use millrace_peer::LARGEST_RESPONSE;
@@ -128,6 +129,8 @@ fn record_rules(settings: &TopicSettings, batch: &Batch, limit: usize) -> Rules 
         timestamp_type: settings.timestamp_type,
         before_max_ms: settings.timestamp_before_max_ms,
         after_max_ms: settings.timestamp_after_max_ms,
+        longest_delay_ms: (settings.retention.filter(|_| settings.delete))
+            .map_or(LONGEST_DELAY_MS, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX).min(LONGEST_DELAY_MS)),
         keys_required: settings.compact,
     }
 }
@@ -168,7 +171,7 @@ fn rejections(faults: Vec<RecordFault>, partition: &str) -> Vec<RecordRejection>
                 "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be within \
                  [{earliest}, {latest}]"
             ),
-            Fault::TimestampType | Fault::OffsetDelta { .. } => why.to_string(),
+            Fault::TimestampType | Fault::OffsetDelta { .. } | Fault::DeliveryTime { .. } => why.to_string(),
         };
         RecordRejection { index, reason }
     };

@@ -67,6 +67,12 @@ codes! {
     PluginHalted = "plugin-halted",
     /// The task of a connector has failed, or tries again and again.
     TaskFailed = "task-failed",
+    /// A share group gets no records of a partition.
+    QueueStalled = "queue-stalled",
+    /// The dead letters of a share group cannot be written.
+    LettersWaiting = "letters-waiting",
+    /// A share group has given up a record because its time of delivery is invalid.
+    DeliveryTimeInvalid = "delivery-time-invalid",
     /// A source has read bytes that it cannot turn into records yet.
     BytesWaiting = "bytes-waiting",
     /// A plugin is to hide a field that none of its records has.
@@ -77,7 +83,7 @@ codes! {
     TimeHeld = "time-held",
     /// Records have arrived after their windows had closed.
     RecordsLate = "records-late",
-    /// Records were deleted before a plugin had processed them.
+    /// Records were deleted before a plugin or a share group had processed them.
     RecordsSkipped = "records-skipped",
     /// The lag of a plugin, a sink or a group only grows.
     LagGrowing = "lag-growing",

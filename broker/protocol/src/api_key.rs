@@ -3,7 +3,7 @@
 //! The version ranges are those in the ApiVersions response of Kafka 4.4.0. The server's table of handlers determines which
 //! keys are served here; it always serves the whole range of a key.
 //!
-//! [`ApiKey::Node`] is not Kafka's: the nodes of a cluster use it among themselves, and no client gets it served or announced. The same holds
+//! [`ApiKey::Node`] and [`ApiKey::Queue`] are not Kafka's: nodes use them among themselves, and no client gets them served or announced. The same holds
 //! for [`ApiKey::UpdateRaftVoter`], which Kafka serves only on the listeners of its controllers.
 
 use std::fmt;
@@ -112,6 +112,8 @@ api_keys! {
     ListTransactions = 66, 0..=2, flexible from 0;
     ConsumerGroupHeartbeat = 68, 0..=1, flexible from 0;
     ConsumerGroupDescribe = 69, 0..=1, flexible from 0;
+    GetTelemetrySubscriptions = 71, 0..=0, flexible from 0;
+    PushTelemetry = 72, 0..=0, flexible from 0;
     ListConfigResources = 74, 0..=1, flexible from 0;
     DescribeTopicPartitions = 75, 0..=0, flexible from 0;
     ShareGroupHeartbeat = 76, 1..=1, flexible from 1;
@@ -134,6 +136,7 @@ api_keys! {
     StreamsGroupTopologyDescriptionUpdate = 93, 0..=0, flexible from 0;
     UnregisterController = 94, 0..=0, flexible from 0;
     Node = 31_000, 0..=0, flexible from i16::MAX;
+    Queue = 31_001, 0..=0, flexible from 0;
 }
 
 /// A range of versions, both ends included.
@@ -156,6 +159,11 @@ impl ApiKey {
     /// The number on the wire.
     pub const fn code(self) -> i16 {
         self as i16
+    }
+
+    /// Returns false for the keys that only Millrace has.
+    pub const fn is_kafkas(self) -> bool {
+        !matches!(self, Self::Node | Self::Queue)
     }
 
     /// Returns true if this version has compact lengths and tagged fields.

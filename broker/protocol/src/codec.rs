@@ -3,8 +3,8 @@
 //! One declaration gives a struct its decoder, its encoder and its [layout](crate::shape), so the three cannot disagree.
 //! Unknown tagged fields are skipped.
 
-use crate::ApiKey;
 use crate::shape::{Field, Fields, Kind, between};
+use crate::{ApiKey, DecodeError};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{BrokerId, GroupId, ProducerId, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
@@ -69,6 +69,11 @@ impl Source<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Reads a struct that may be null.
+    pub(crate) fn struct_or_null<T: Value>(&mut self) -> Result<Option<T>, WireError> {
+        (self.reader.i8()? == 1).then(|| T::read(self)).transpose()
     }
 
     /// Reads the tagged fields at the end of a struct.
@@ -150,7 +155,7 @@ pub(crate) trait Struct {
     const FIELDS: Fields;
 }
 
-/// A type whose length can stand for null.
+/// A type that can be null.
 pub(crate) trait Nullable: Value {
     fn read_or_null(from: &mut Source<'_>) -> Result<Option<Self>, WireError>;
 
@@ -163,7 +168,10 @@ fn not_null<T: Nullable>(from: &mut Source<'_>) -> Result<T, WireError> {
 }
 
 impl<T: Nullable> Value for Option<T> {
-    const KIND: Kind = T::KIND;
+    const KIND: Kind = match T::KIND {
+        Kind::One(fields) => Kind::Maybe(fields),
+        kind => kind,
+    };
 
     fn read(from: &mut Source<'_>) -> Result<Self, WireError> {
         T::read_or_null(from)
@@ -174,6 +182,9 @@ impl<T: Nullable> Value for Option<T> {
             T::write_null(&mut to.writer);
             return Ok(());
         };
+        if matches!(T::KIND, Kind::One(_)) {
+            to.writer.i8(1);
+        }
         value.write(to)
     }
 
@@ -227,6 +238,36 @@ macro_rules! wrappers {
 }
 
 wrappers!(BrokerId(i32), ProducerId(i64), GroupId(StrBytes), TopicName(StrBytes), TransactionalId(StrBytes));
+
+macro_rules! nullable_texts {
+    ($($wrapper:ident),*) => {
+        $(impl Nullable for $wrapper {
+            fn read_or_null(from: &mut Source<'_>) -> Result<Option<Self>, WireError> {
+                Ok(StrBytes::read_or_null(from)?.map(Self))
+            }
+
+            fn write_null(to: &mut Writer) -> &mut Writer {
+                StrBytes::write_null(to)
+            }
+        })*
+    };
+}
+
+nullable_texts!(GroupId, TopicName);
+
+impl Value for Bytes {
+    const KIND: Kind = Kind::Blob;
+
+    fn read(from: &mut Source<'_>) -> Result<Self, WireError> {
+        // Kafka has sent null for no records in versions that do not allow it.
+        Ok(from.reader.nullable_bytes()?.map(|bytes| from.body.slice_ref(bytes)).unwrap_or_default())
+    }
+
+    fn write(&self, to: &mut Sink) -> anyhow::Result<()> {
+        to.writer.bytes(self);
+        Ok(())
+    }
+}
 
 impl Value for StrBytes {
     const KIND: Kind = Kind::Text;
@@ -311,4 +352,34 @@ pub(crate) fn encode(key: ApiKey, message: &impl Value, version: i16) -> anyhow:
     let mut to = Sink::new(version, key.is_flexible(version));
     message.write(&mut to)?;
     Ok(to.writer.into_inner())
+}
+
+/// The key or the value of a record of a coordinator.
+pub trait StoredPart: Sized {
+    /// The number with which it begins: the type in a key, the version in a value.
+    const PREFIX: i16;
+
+    /// Decodes it.
+    ///
+    /// # Errors
+    /// Fails if it has another type or version, or is malformed.
+    fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError>;
+
+    /// Encodes it. Returns `None` if a text of a key is longer than 32,767 bytes.
+    fn to_bytes(&self) -> Option<Bytes>;
+}
+
+pub(crate) fn decode_stored<T: Value>(bytes: &[u8], prefix: i16, is_flexible: bool) -> Result<T, DecodeError> {
+    let body = Bytes::copy_from_slice(bytes);
+    let mut from = Source { body: &body, reader: Reader::new(&body).flexible(is_flexible), version: 0 };
+    match from.reader.i16()? {
+        found if found == prefix => Ok(T::read(&mut from)?),
+        found => Err(DecodeError::Decoder(format!("the type or version {found} is not known"))),
+    }
+}
+
+pub(crate) fn encode_stored(part: &impl Value, prefix: i16, is_flexible: bool) -> Option<Bytes> {
+    let mut to = Sink::new(0, is_flexible);
+    to.writer.i16(prefix);
+    part.write(&mut to).ok().map(|()| to.writer.into_inner().freeze())
 }

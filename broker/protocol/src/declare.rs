@@ -52,8 +52,44 @@ macro_rules! structs {
             }
         }
 
-        const _: () = assert!(size_of::<$name>() <= shape::STRUCT_WEIGHT);
+        impl codec::Nullable for $name {
+            fn read_or_null(from: &mut codec::Source<'_>) -> Result<Option<Self>, millrace_model::wire::WireError> {
+                from.struct_or_null()
+            }
+
+            fn write_null(to: &mut millrace_model::wire::Writer) -> &mut millrace_model::wire::Writer {
+                to.i8(-1)
+            }
+        }
     )*};
+}
+
+/// Checks that the elements of the arrays of a request take no more memory than [`shape`](crate::shape) counts for them.
+macro_rules! elements {
+    ($($name:ident),*) => {
+        $(const _: () = assert!(size_of::<$name>() <= <$name as codec::Struct>::FIELDS.weight());)*
+    };
+}
+
+/// Makes two structs the key and the value of a record of this type.
+macro_rules! record {
+    ($kind:literal, $key:ident, $value:ident) => {
+        record!(@part $key, $kind, false);
+        record!(@part $value, 0, true);
+    };
+    (@part $name:ident, $prefix:literal, $is_flexible:literal) => {
+        impl codec::StoredPart for $name {
+            const PREFIX: i16 = $prefix;
+
+            fn from_bytes(bytes: &[u8]) -> Result<Self, crate::DecodeError> {
+                codec::decode_stored(bytes, $prefix, $is_flexible)
+            }
+
+            fn to_bytes(&self) -> Option<bytes::Bytes> {
+                codec::encode_stored(self, $prefix, $is_flexible)
+            }
+        }
+    };
 }
 
 /// Makes two structs the request and the response of an API key, in the versions of [`ApiKey::versions`](crate::ApiKey::versions).
@@ -98,4 +134,4 @@ macro_rules! api {
     };
 }
 
-pub(crate) use {api, structs};
+pub(crate) use {api, elements, record, structs};

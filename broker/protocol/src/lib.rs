@@ -18,13 +18,16 @@ pub mod message;
 pub mod messages;
 pub mod node;
 pub mod produce_response;
+pub mod queues;
 pub mod response_shapes;
 pub mod served;
 pub mod shape;
 pub mod shapes;
+pub mod stored;
 pub mod throttle;
 
 pub use api_key::{ApiKey, Versions};
+pub use codec::StoredPart;
 pub use error::{DecodeError, EncodeError};
 pub use error_code::ErrorCode;
 pub use header::{HeaderError, RequestHeader};

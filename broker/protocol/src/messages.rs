@@ -4,8 +4,10 @@
 #![expect(missing_docs, reason = "the names are Kafka's and documented there")]
 
 use crate::codec::{self, since, versions};
-use crate::declare::{api, structs};
+use crate::declare::{api, elements, structs};
+use crate::queues::{Progress, QueueCounts, StateBatch};
 use crate::{ApiKey as Key, StrBytes, shape};
+use bytes::Bytes;
 pub use kafka_protocol::messages::*;
 use kafka_protocol::protocol;
 use uuid::Uuid;
@@ -30,6 +32,7 @@ pub mod add_raft_voter_request {
             port, with_port: u16 = <_>::default(), since(0);
         }
     }
+    elements!(Listener);
 }
 
 pub use add_raft_voter_response::AddRaftVoterResponse;
@@ -40,6 +43,51 @@ pub mod add_raft_voter_response {
             throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
             error_code, with_error_code: i16 = <_>::default(), since(0);
             error_message, with_error_message: Option<StrBytes> = Some(<_>::default()), since(0).nullable(0).ignorable();
+        }
+    }
+}
+
+api!(AlterShareGroupOffsets, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse);
+
+pub use alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
+pub mod alter_share_group_offsets_request {
+    use super::*;
+    structs! {
+        AlterShareGroupOffsetsRequest {
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            topics, with_topics: Vec<AlterShareGroupOffsetsRequestTopic> = <_>::default(), since(0);
+        }
+        AlterShareGroupOffsetsRequestTopic {
+            topic_name, with_topic_name: TopicName = <_>::default(), since(0);
+            partitions, with_partitions: Vec<AlterShareGroupOffsetsRequestPartition> = <_>::default(), since(0);
+        }
+        AlterShareGroupOffsetsRequestPartition {
+            partition_index, with_partition_index: i32 = <_>::default(), since(0);
+            start_offset, with_start_offset: i64 = <_>::default(), since(0);
+        }
+    }
+    elements!(AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsRequestPartition);
+}
+
+pub use alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
+pub mod alter_share_group_offsets_response {
+    use super::*;
+    structs! {
+        AlterShareGroupOffsetsResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            responses, with_responses: Vec<AlterShareGroupOffsetsResponseTopic> = <_>::default(), since(0);
+        }
+        AlterShareGroupOffsetsResponseTopic {
+            topic_name, with_topic_name: TopicName = <_>::default(), since(0);
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<AlterShareGroupOffsetsResponsePartition> = <_>::default(), since(0);
+        }
+        AlterShareGroupOffsetsResponsePartition {
+            partition_index, with_partition_index: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
         }
     }
 }
@@ -118,6 +166,82 @@ pub mod delete_groups_response {
     }
 }
 
+api!(DeleteShareGroupOffsets, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse);
+
+pub use delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
+pub mod delete_share_group_offsets_request {
+    use super::*;
+    structs! {
+        DeleteShareGroupOffsetsRequest {
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            topics, with_topics: Vec<DeleteShareGroupOffsetsRequestTopic> = <_>::default(), since(0);
+        }
+        DeleteShareGroupOffsetsRequestTopic {
+            topic_name, with_topic_name: TopicName = <_>::default(), since(0);
+        }
+    }
+    elements!(DeleteShareGroupOffsetsRequestTopic);
+}
+
+pub use delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse;
+pub mod delete_share_group_offsets_response {
+    use super::*;
+    structs! {
+        DeleteShareGroupOffsetsResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            responses, with_responses: Vec<DeleteShareGroupOffsetsResponseTopic> = <_>::default(), since(0);
+        }
+        DeleteShareGroupOffsetsResponseTopic {
+            topic_name, with_topic_name: TopicName = <_>::default(), since(0);
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+        }
+    }
+}
+
+api!(DeleteShareGroupState, DeleteShareGroupStateRequest, DeleteShareGroupStateResponse);
+
+pub use delete_share_group_state_request::DeleteShareGroupStateRequest;
+pub mod delete_share_group_state_request {
+    use super::*;
+    structs! {
+        DeleteShareGroupStateRequest {
+            group_id, with_group_id: StrBytes = <_>::default(), since(0);
+            topics, with_topics: Vec<DeleteStateData> = <_>::default(), since(0);
+        }
+        DeleteStateData {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionData> = <_>::default(), since(0);
+        }
+        PartitionData {
+            partition, with_partition: i32 = <_>::default(), since(0);
+        }
+    }
+    elements!(DeleteStateData, PartitionData);
+}
+
+pub use delete_share_group_state_response::DeleteShareGroupStateResponse;
+pub mod delete_share_group_state_response {
+    use super::*;
+    structs! {
+        DeleteShareGroupStateResponse {
+            results, with_results: Vec<DeleteStateResult> = <_>::default(), since(0);
+        }
+        DeleteStateResult {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionResult> = <_>::default(), since(0);
+        }
+        PartitionResult {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+        }
+    }
+}
+
 api!(DescribeLogDirs, DescribeLogDirsRequest, DescribeLogDirsResponse);
 
 pub use describe_log_dirs_request::DescribeLogDirsRequest;
@@ -132,6 +256,7 @@ pub mod describe_log_dirs_request {
             partitions, with_partitions: Vec<i32> = <_>::default(), since(0);
         }
     }
+    elements!(DescribableLogDirTopic);
 }
 
 pub use describe_log_dirs_response::DescribeLogDirsResponse;
@@ -164,6 +289,130 @@ pub mod describe_log_dirs_response {
     }
 }
 
+api!(DescribeShareGroupOffsets, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse);
+
+pub use describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest;
+pub mod describe_share_group_offsets_request {
+    use super::*;
+    structs! {
+        DescribeShareGroupOffsetsRequest {
+            groups, with_groups: Vec<DescribeShareGroupOffsetsRequestGroup> = <_>::default(), since(0);
+        }
+        DescribeShareGroupOffsetsRequestGroup {
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            topics, with_topics: Option<Vec<DescribeShareGroupOffsetsRequestTopic>> = Some(<_>::default()), since(0).nullable(0);
+        }
+        DescribeShareGroupOffsetsRequestTopic {
+            topic_name, with_topic_name: TopicName = <_>::default(), since(0);
+            partitions, with_partitions: Vec<i32> = <_>::default(), since(0);
+        }
+    }
+    elements!(DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic);
+}
+
+pub use describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse;
+pub mod describe_share_group_offsets_response {
+    use super::*;
+    structs! {
+        DescribeShareGroupOffsetsResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            groups, with_groups: Vec<DescribeShareGroupOffsetsResponseGroup> = <_>::default(), since(0);
+        }
+        DescribeShareGroupOffsetsResponseGroup {
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            topics, with_topics: Vec<DescribeShareGroupOffsetsResponseTopic> = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+        }
+        DescribeShareGroupOffsetsResponseTopic {
+            topic_name, with_topic_name: TopicName = <_>::default(), since(0);
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<DescribeShareGroupOffsetsResponsePartition> = <_>::default(), since(0);
+        }
+        DescribeShareGroupOffsetsResponsePartition {
+            partition_index, with_partition_index: i32 = <_>::default(), since(0);
+            start_offset, with_start_offset: i64 = <_>::default(), since(0);
+            leader_epoch, with_leader_epoch: i32 = <_>::default(), since(0);
+            lag, with_lag: i64 = -1, since(1).ignorable();
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            #10000 counts, with_counts: QueueCounts = <_>::default(), since(0);
+        }
+    }
+}
+
+api!(GetTelemetrySubscriptions, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse);
+
+pub use get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
+pub mod get_telemetry_subscriptions_request {
+    use super::*;
+    structs! {
+        GetTelemetrySubscriptionsRequest {
+            client_instance_id, with_client_instance_id: Uuid = <_>::default(), since(0);
+        }
+    }
+}
+
+pub use get_telemetry_subscriptions_response::GetTelemetrySubscriptionsResponse;
+pub mod get_telemetry_subscriptions_response {
+    use super::*;
+    structs! {
+        GetTelemetrySubscriptionsResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            client_instance_id, with_client_instance_id: Uuid = <_>::default(), since(0);
+            subscription_id, with_subscription_id: i32 = <_>::default(), since(0);
+            accepted_compression_types, with_accepted_compression_types: Vec<i8> = <_>::default(), since(0);
+            push_interval_ms, with_push_interval_ms: i32 = <_>::default(), since(0);
+            telemetry_max_bytes, with_telemetry_max_bytes: i32 = <_>::default(), since(0);
+            delta_temporality, with_delta_temporality: bool = <_>::default(), since(0);
+            requested_metrics, with_requested_metrics: Vec<StrBytes> = <_>::default(), since(0);
+        }
+    }
+}
+
+api!(InitializeShareGroupState, InitializeShareGroupStateRequest, InitializeShareGroupStateResponse);
+
+pub use initialize_share_group_state_request::InitializeShareGroupStateRequest;
+pub mod initialize_share_group_state_request {
+    use super::*;
+    structs! {
+        InitializeShareGroupStateRequest {
+            group_id, with_group_id: StrBytes = <_>::default(), since(0);
+            topics, with_topics: Vec<InitializeStateData> = <_>::default(), since(0);
+        }
+        InitializeStateData {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionData> = <_>::default(), since(0);
+        }
+        PartitionData {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            state_epoch, with_state_epoch: i32 = <_>::default(), since(0);
+            start_offset, with_start_offset: i64 = <_>::default(), since(0);
+        }
+    }
+    elements!(InitializeStateData, PartitionData);
+}
+
+pub use initialize_share_group_state_response::InitializeShareGroupStateResponse;
+pub mod initialize_share_group_state_response {
+    use super::*;
+    structs! {
+        InitializeShareGroupStateResponse {
+            results, with_results: Vec<InitializeStateResult> = <_>::default(), since(0);
+        }
+        InitializeStateResult {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionResult> = <_>::default(), since(0);
+        }
+        PartitionResult {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+        }
+    }
+}
+
 api!(ListOffsets, ListOffsetsRequest, ListOffsetsResponse);
 
 pub use list_offsets_request::ListOffsetsRequest;
@@ -186,6 +435,7 @@ pub mod list_offsets_request {
             timestamp, with_timestamp: i64 = <_>::default(), since(0);
         }
     }
+    elements!(ListOffsetsTopic, ListOffsetsPartition);
 }
 
 pub use list_offsets_response::ListOffsetsResponse;
@@ -236,6 +486,7 @@ pub mod offset_commit_request {
             committed_metadata, with_committed_metadata: Option<StrBytes> = Some(<_>::default()), since(0).nullable(0);
         }
     }
+    elements!(OffsetCommitRequestTopic, OffsetCommitRequestPartition);
 }
 
 pub use offset_commit_response::OffsetCommitResponse;
@@ -286,6 +537,7 @@ pub mod offset_fetch_request {
             partition_indexes, with_partition_indexes: Vec<i32> = <_>::default(), since(8);
         }
     }
+    elements!(OffsetFetchRequestTopic, OffsetFetchRequestGroup, OffsetFetchRequestTopics);
 }
 
 pub use offset_fetch_response::OffsetFetchResponse;
@@ -329,6 +581,593 @@ pub mod offset_fetch_response {
     }
 }
 
+api!(PushTelemetry, PushTelemetryRequest, PushTelemetryResponse);
+
+pub use push_telemetry_request::PushTelemetryRequest;
+pub mod push_telemetry_request {
+    use super::*;
+    structs! {
+        PushTelemetryRequest {
+            client_instance_id, with_client_instance_id: Uuid = <_>::default(), since(0);
+            subscription_id, with_subscription_id: i32 = <_>::default(), since(0);
+            terminating, with_terminating: bool = <_>::default(), since(0);
+            compression_type, with_compression_type: i8 = <_>::default(), since(0);
+            metrics, with_metrics: Bytes = <_>::default(), since(0);
+        }
+    }
+}
+
+pub use push_telemetry_response::PushTelemetryResponse;
+pub mod push_telemetry_response {
+    use super::*;
+    structs! {
+        PushTelemetryResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+        }
+    }
+}
+
+api!(ReadShareGroupState, ReadShareGroupStateRequest, ReadShareGroupStateResponse);
+
+pub use read_share_group_state_request::ReadShareGroupStateRequest;
+pub mod read_share_group_state_request {
+    use super::*;
+    structs! {
+        ReadShareGroupStateRequest {
+            group_id, with_group_id: StrBytes = <_>::default(), since(0);
+            topics, with_topics: Vec<ReadStateData> = <_>::default(), since(0);
+        }
+        ReadStateData {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionData> = <_>::default(), since(0);
+        }
+        PartitionData {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            leader_epoch, with_leader_epoch: i32 = <_>::default(), since(0);
+        }
+    }
+    elements!(ReadStateData, PartitionData);
+}
+
+pub use read_share_group_state_response::ReadShareGroupStateResponse;
+pub mod read_share_group_state_response {
+    use super::*;
+    structs! {
+        ReadShareGroupStateResponse {
+            results, with_results: Vec<ReadStateResult> = <_>::default(), since(0);
+        }
+        ReadStateResult {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionResult> = <_>::default(), since(0);
+        }
+        PartitionResult {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            state_epoch, with_state_epoch: i32 = <_>::default(), since(0);
+            start_offset, with_start_offset: i64 = <_>::default(), since(0);
+            state_batches, with_state_batches: Vec<StateBatch> = <_>::default(), since(0);
+            #10000 progress, with_progress: Progress = <_>::default(), since(0);
+        }
+    }
+}
+
+api!(ReadShareGroupStateSummary, ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse);
+
+pub use read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest;
+pub mod read_share_group_state_summary_request {
+    use super::*;
+    structs! {
+        ReadShareGroupStateSummaryRequest {
+            group_id, with_group_id: StrBytes = <_>::default(), since(0);
+            topics, with_topics: Vec<ReadStateSummaryData> = <_>::default(), since(0);
+        }
+        ReadStateSummaryData {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionData> = <_>::default(), since(0);
+        }
+        PartitionData {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            leader_epoch, with_leader_epoch: i32 = <_>::default(), since(0);
+        }
+    }
+    elements!(ReadStateSummaryData, PartitionData);
+}
+
+pub use read_share_group_state_summary_response::ReadShareGroupStateSummaryResponse;
+pub mod read_share_group_state_summary_response {
+    use super::*;
+    structs! {
+        ReadShareGroupStateSummaryResponse {
+            results, with_results: Vec<ReadStateSummaryResult> = <_>::default(), since(0);
+        }
+        ReadStateSummaryResult {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionResult> = <_>::default(), since(0);
+        }
+        PartitionResult {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            state_epoch, with_state_epoch: i32 = <_>::default(), since(0);
+            leader_epoch, with_leader_epoch: i32 = <_>::default(), since(0);
+            start_offset, with_start_offset: i64 = <_>::default(), since(0);
+            delivery_complete_count, with_delivery_complete_count: i32 = -1, since(1).ignorable();
+        }
+    }
+}
+
+api!(ShareFetch, ShareFetchRequest, ShareFetchResponse);
+
+pub use share_fetch_request::ShareFetchRequest;
+pub mod share_fetch_request {
+    use super::*;
+    structs! {
+        ShareFetchRequest {
+            group_id, with_group_id: Option<GroupId> = None, since(0).nullable(0);
+            member_id, with_member_id: Option<StrBytes> = Some(<_>::default()), since(0).nullable(0);
+            share_session_epoch, with_share_session_epoch: i32 = <_>::default(), since(0);
+            max_wait_ms, with_max_wait_ms: i32 = <_>::default(), since(0);
+            min_bytes, with_min_bytes: i32 = <_>::default(), since(0);
+            max_bytes, with_max_bytes: i32 = 0x7fffffff, since(0);
+            max_records, with_max_records: i32 = <_>::default(), since(1);
+            batch_size, with_batch_size: i32 = <_>::default(), since(1);
+            share_acquire_mode, with_share_acquire_mode: i8 = 0, since(2).ignorable();
+            is_renew_ack, with_is_renew_ack: bool = false, since(2);
+            topics, with_topics: Vec<FetchTopic> = <_>::default(), since(0);
+            forgotten_topics_data, with_forgotten_topics_data: Vec<ForgottenTopic> = <_>::default(), since(0);
+        }
+        FetchTopic {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<FetchPartition> = <_>::default(), since(0);
+        }
+        FetchPartition {
+            partition_index, with_partition_index: i32 = <_>::default(), since(0);
+            partition_max_bytes, with_partition_max_bytes: i32 = <_>::default(), versions(0, 0);
+            acknowledgement_batches, with_acknowledgement_batches: Vec<AcknowledgementBatch> = <_>::default(), since(0);
+        }
+        AcknowledgementBatch {
+            first_offset, with_first_offset: i64 = <_>::default(), since(0);
+            last_offset, with_last_offset: i64 = <_>::default(), since(0);
+            acknowledge_types, with_acknowledge_types: Vec<i8> = <_>::default(), since(0);
+        }
+        ForgottenTopic {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<i32> = <_>::default(), since(0);
+        }
+    }
+    elements!(FetchTopic, FetchPartition, AcknowledgementBatch, ForgottenTopic);
+}
+
+pub use share_fetch_response::ShareFetchResponse;
+pub mod share_fetch_response {
+    use super::*;
+    structs! {
+        ShareFetchResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            acquisition_lock_timeout_ms, with_acquisition_lock_timeout_ms: i32 = <_>::default(), since(1);
+            responses, with_responses: Vec<ShareFetchableTopicResponse> = <_>::default(), since(0);
+            node_endpoints, with_node_endpoints: Vec<NodeEndpoint> = <_>::default(), since(0);
+        }
+        ShareFetchableTopicResponse {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionData> = <_>::default(), since(0);
+        }
+        PartitionData {
+            partition_index, with_partition_index: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            acknowledge_error_code, with_acknowledge_error_code: i16 = <_>::default(), since(0);
+            acknowledge_error_message, with_acknowledge_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            current_leader, with_current_leader: LeaderIdAndEpoch = <_>::default(), since(0);
+            records, with_records: Bytes = <_>::default(), since(0);
+            acquired_records, with_acquired_records: Vec<AcquiredRecords> = <_>::default(), since(0);
+        }
+        LeaderIdAndEpoch {
+            leader_id, with_leader_id: i32 = <_>::default(), since(0);
+            leader_epoch, with_leader_epoch: i32 = <_>::default(), since(0);
+        }
+        AcquiredRecords {
+            first_offset, with_first_offset: i64 = <_>::default(), since(0);
+            last_offset, with_last_offset: i64 = <_>::default(), since(0);
+            delivery_count, with_delivery_count: i16 = <_>::default(), since(0);
+        }
+        NodeEndpoint {
+            node_id, with_node_id: BrokerId = <_>::default(), since(0);
+            host, with_host: StrBytes = <_>::default(), since(0);
+            port, with_port: i32 = <_>::default(), since(0);
+            rack, with_rack: Option<StrBytes> = None, since(0).nullable(0);
+        }
+    }
+}
+
+api!(ShareAcknowledge, ShareAcknowledgeRequest, ShareAcknowledgeResponse);
+
+pub use share_acknowledge_request::ShareAcknowledgeRequest;
+pub mod share_acknowledge_request {
+    use super::*;
+    pub use crate::messages::share_fetch_request::AcknowledgementBatch;
+    structs! {
+        ShareAcknowledgeRequest {
+            group_id, with_group_id: Option<GroupId> = None, since(0).nullable(0);
+            member_id, with_member_id: Option<StrBytes> = Some(<_>::default()), since(0).nullable(0);
+            share_session_epoch, with_share_session_epoch: i32 = <_>::default(), since(0);
+            is_renew_ack, with_is_renew_ack: bool = false, since(2);
+            topics, with_topics: Vec<AcknowledgeTopic> = <_>::default(), since(0);
+        }
+        AcknowledgeTopic {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<AcknowledgePartition> = <_>::default(), since(0);
+        }
+        AcknowledgePartition {
+            partition_index, with_partition_index: i32 = <_>::default(), since(0);
+            acknowledgement_batches, with_acknowledgement_batches: Vec<AcknowledgementBatch> = <_>::default(), since(0);
+        }
+    }
+    elements!(AcknowledgeTopic, AcknowledgePartition);
+}
+
+pub use share_acknowledge_response::ShareAcknowledgeResponse;
+pub mod share_acknowledge_response {
+    use super::*;
+    pub use crate::messages::share_fetch_response::LeaderIdAndEpoch;
+    pub use crate::messages::share_fetch_response::NodeEndpoint;
+    structs! {
+        ShareAcknowledgeResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            acquisition_lock_timeout_ms, with_acquisition_lock_timeout_ms: i32 = <_>::default(), since(2).ignorable();
+            responses, with_responses: Vec<ShareAcknowledgeTopicResponse> = <_>::default(), since(0);
+            node_endpoints, with_node_endpoints: Vec<NodeEndpoint> = <_>::default(), since(0);
+        }
+        ShareAcknowledgeTopicResponse {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionData> = <_>::default(), since(0);
+        }
+        PartitionData {
+            partition_index, with_partition_index: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            current_leader, with_current_leader: LeaderIdAndEpoch = <_>::default(), since(0);
+        }
+    }
+}
+
+api!(ShareGroupDescribe, ShareGroupDescribeRequest, ShareGroupDescribeResponse);
+
+pub use share_group_describe_request::ShareGroupDescribeRequest;
+pub mod share_group_describe_request {
+    use super::*;
+    structs! {
+        ShareGroupDescribeRequest {
+            group_ids, with_group_ids: Vec<GroupId> = <_>::default(), since(0);
+            include_authorized_operations, with_include_authorized_operations: bool = <_>::default(), since(0);
+        }
+    }
+}
+
+pub use share_group_describe_response::ShareGroupDescribeResponse;
+pub mod share_group_describe_response {
+    use super::*;
+    structs! {
+        ShareGroupDescribeResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            groups, with_groups: Vec<DescribedGroup> = <_>::default(), since(0);
+        }
+        DescribedGroup {
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            group_state, with_group_state: StrBytes = <_>::default(), since(0);
+            group_epoch, with_group_epoch: i32 = <_>::default(), since(0);
+            assignment_epoch, with_assignment_epoch: i32 = <_>::default(), since(0);
+            assignor_name, with_assignor_name: StrBytes = <_>::default(), since(0);
+            members, with_members: Vec<Member> = <_>::default(), since(0);
+            authorized_operations, with_authorized_operations: i32 = -2147483648, since(0);
+        }
+        Member {
+            member_id, with_member_id: StrBytes = <_>::default(), since(0);
+            rack_id, with_rack_id: Option<StrBytes> = None, since(0).nullable(0);
+            member_epoch, with_member_epoch: i32 = <_>::default(), since(0);
+            client_id, with_client_id: StrBytes = <_>::default(), since(0);
+            client_host, with_client_host: StrBytes = <_>::default(), since(0);
+            subscribed_topic_names, with_subscribed_topic_names: Vec<TopicName> = <_>::default(), since(0);
+            assignment, with_assignment: Assignment = <_>::default(), since(0);
+        }
+        Assignment {
+            topic_partitions, with_topic_partitions: Vec<TopicPartitions> = <_>::default(), since(0);
+        }
+        TopicPartitions {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            topic_name, with_topic_name: TopicName = <_>::default(), since(0);
+            partitions, with_partitions: Vec<i32> = <_>::default(), since(0);
+        }
+    }
+}
+
+api!(ShareGroupHeartbeat, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse);
+
+pub use share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+pub mod share_group_heartbeat_request {
+    use super::*;
+    structs! {
+        ShareGroupHeartbeatRequest {
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            member_id, with_member_id: StrBytes = <_>::default(), since(0);
+            member_epoch, with_member_epoch: i32 = <_>::default(), since(0);
+            rack_id, with_rack_id: Option<StrBytes> = None, since(0).nullable(0);
+            subscribed_topic_names, with_subscribed_topic_names: Option<Vec<TopicName>> = None, since(0).nullable(0);
+        }
+    }
+}
+
+pub use share_group_heartbeat_response::ShareGroupHeartbeatResponse;
+pub mod share_group_heartbeat_response {
+    use super::*;
+    structs! {
+        ShareGroupHeartbeatResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            member_id, with_member_id: Option<StrBytes> = None, since(0).nullable(0);
+            member_epoch, with_member_epoch: i32 = <_>::default(), since(0);
+            heartbeat_interval_ms, with_heartbeat_interval_ms: i32 = <_>::default(), since(0);
+            assignment, with_assignment: Option<Assignment> = None, since(0).nullable(0);
+        }
+        Assignment {
+            topic_partitions, with_topic_partitions: Vec<TopicPartitions> = <_>::default(), since(0);
+        }
+        TopicPartitions {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<i32> = <_>::default(), since(0);
+        }
+    }
+}
+
+api!(StreamsGroupHeartbeat, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse);
+
+pub use streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
+pub mod streams_group_heartbeat_request {
+    use super::*;
+    structs! {
+        StreamsGroupHeartbeatRequest {
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            member_id, with_member_id: StrBytes = <_>::default(), since(0);
+            member_epoch, with_member_epoch: i32 = <_>::default(), since(0);
+            endpoint_information_epoch, with_endpoint_information_epoch: i32 = <_>::default(), since(0);
+            instance_id, with_instance_id: Option<StrBytes> = None, since(0).nullable(0);
+            rack_id, with_rack_id: Option<StrBytes> = None, since(0).nullable(0);
+            rebalance_timeout_ms, with_rebalance_timeout_ms: i32 = -1, since(0);
+            topology, with_topology: Option<Topology> = None, since(0).nullable(0);
+            active_tasks, with_active_tasks: Option<Vec<TaskIds>> = None, since(0).nullable(0);
+            standby_tasks, with_standby_tasks: Option<Vec<TaskIds>> = None, since(0).nullable(0);
+            warmup_tasks, with_warmup_tasks: Option<Vec<TaskIds>> = None, since(0).nullable(0);
+            process_id, with_process_id: Option<StrBytes> = None, since(0).nullable(0);
+            user_endpoint, with_user_endpoint: Option<Endpoint> = None, since(0).nullable(0);
+            client_tags, with_client_tags: Option<Vec<KeyValue>> = None, since(0).nullable(0);
+            task_offsets, with_task_offsets: Option<Vec<TaskOffset>> = None, since(0).nullable(0);
+            task_end_offsets, with_task_end_offsets: Option<Vec<TaskOffset>> = None, since(0).nullable(0);
+            shutdown_application, with_shutdown_application: bool = false, since(0);
+        }
+        Topology {
+            epoch, with_epoch: i32 = <_>::default(), since(0);
+            subtopologies, with_subtopologies: Vec<Subtopology> = <_>::default(), since(0);
+        }
+        Subtopology {
+            subtopology_id, with_subtopology_id: StrBytes = <_>::default(), since(0);
+            source_topics, with_source_topics: Vec<TopicName> = <_>::default(), since(0);
+            source_topic_regex, with_source_topic_regex: Vec<StrBytes> = <_>::default(), since(0);
+            state_changelog_topics, with_state_changelog_topics: Vec<TopicInfo> = <_>::default(), since(0);
+            repartition_sink_topics, with_repartition_sink_topics: Vec<TopicName> = <_>::default(), since(0);
+            repartition_source_topics, with_repartition_source_topics: Vec<TopicInfo> = <_>::default(), since(0);
+            copartition_groups, with_copartition_groups: Vec<CopartitionGroup> = <_>::default(), since(0);
+        }
+        TopicInfo {
+            name, with_name: TopicName = <_>::default(), since(0);
+            partitions, with_partitions: i32 = <_>::default(), since(0);
+            replication_factor, with_replication_factor: i16 = <_>::default(), since(0);
+            topic_configs, with_topic_configs: Vec<KeyValue> = <_>::default(), since(0);
+        }
+        KeyValue {
+            key, with_key: StrBytes = <_>::default(), since(0);
+            value, with_value: StrBytes = <_>::default(), since(0);
+        }
+        CopartitionGroup {
+            source_topics, with_source_topics: Vec<i16> = <_>::default(), since(0);
+            source_topic_regex, with_source_topic_regex: Vec<i16> = <_>::default(), since(0);
+            repartition_source_topics, with_repartition_source_topics: Vec<i16> = <_>::default(), since(0);
+        }
+        TaskIds {
+            subtopology_id, with_subtopology_id: StrBytes = <_>::default(), since(0);
+            partitions, with_partitions: Vec<i32> = <_>::default(), since(0);
+        }
+        Endpoint {
+            host, with_host: StrBytes = <_>::default(), since(0);
+            port, with_port: u16 = <_>::default(), since(0);
+        }
+        TaskOffset {
+            subtopology_id, with_subtopology_id: StrBytes = <_>::default(), since(0);
+            partition, with_partition: i32 = <_>::default(), since(0);
+            offset, with_offset: i64 = <_>::default(), since(0);
+        }
+    }
+    elements!(Subtopology, TopicInfo, KeyValue, CopartitionGroup, TaskIds, TaskOffset);
+}
+
+pub use streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
+pub mod streams_group_heartbeat_response {
+    use super::*;
+    pub use crate::messages::streams_group_heartbeat_request::Endpoint;
+    pub use crate::messages::streams_group_heartbeat_request::TaskIds;
+    structs! {
+        StreamsGroupHeartbeatResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            member_id, with_member_id: StrBytes = <_>::default(), since(0);
+            member_epoch, with_member_epoch: i32 = <_>::default(), since(0);
+            heartbeat_interval_ms, with_heartbeat_interval_ms: i32 = <_>::default(), since(0);
+            acceptable_recovery_lag_legacy, with_acceptable_recovery_lag_legacy: i32 = <_>::default(), versions(0, 0);
+            task_offset_interval_ms, with_task_offset_interval_ms: i32 = <_>::default(), since(0);
+            acceptable_recovery_lag, with_acceptable_recovery_lag: i64 = -1, since(1).ignorable();
+            status, with_status: Option<Vec<Status>> = Some(<_>::default()), since(0).nullable(0);
+            active_tasks, with_active_tasks: Option<Vec<TaskIds>> = None, since(0).nullable(0);
+            standby_tasks, with_standby_tasks: Option<Vec<TaskIds>> = None, since(0).nullable(0);
+            warmup_tasks, with_warmup_tasks: Option<Vec<TaskIds>> = None, since(0).nullable(0);
+            topology_description_required, with_topology_description_required: bool = false, since(1);
+            endpoint_information_epoch, with_endpoint_information_epoch: i32 = <_>::default(), since(0);
+            partitions_by_user_endpoint, with_partitions_by_user_endpoint: Option<Vec<EndpointToPartitions>> = None, since(0).nullable(0);
+        }
+        Status {
+            status_code, with_status_code: i8 = <_>::default(), since(0);
+            status_detail, with_status_detail: StrBytes = <_>::default(), since(0);
+        }
+        EndpointToPartitions {
+            user_endpoint, with_user_endpoint: Endpoint = <_>::default(), since(0);
+            active_partitions, with_active_partitions: Vec<TopicPartition> = <_>::default(), since(0);
+            standby_partitions, with_standby_partitions: Vec<TopicPartition> = <_>::default(), since(0);
+        }
+        TopicPartition {
+            topic, with_topic: TopicName = <_>::default(), since(0);
+            partitions, with_partitions: Vec<i32> = <_>::default(), since(0);
+        }
+    }
+}
+
+api!(
+    StreamsGroupTopologyDescriptionUpdate,
+    StreamsGroupTopologyDescriptionUpdateRequest,
+    StreamsGroupTopologyDescriptionUpdateResponse
+);
+
+pub use streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest;
+pub mod streams_group_topology_description_update_request {
+    use super::*;
+    structs! {
+        StreamsGroupTopologyDescriptionUpdateRequest {
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            member_id, with_member_id: StrBytes = <_>::default(), since(0);
+            topology_epoch, with_topology_epoch: i32 = <_>::default(), since(0);
+            topology_description, with_topology_description: TopologyDescription = <_>::default(), since(0);
+        }
+        TopologyDescription {
+            subtopologies, with_subtopologies: Vec<TopologyDescriptionSubtopology> = <_>::default(), since(0);
+            global_stores, with_global_stores: Vec<TopologyDescriptionGlobalStore> = <_>::default(), since(0);
+        }
+        TopologyDescriptionSubtopology {
+            subtopology_id, with_subtopology_id: StrBytes = <_>::default(), since(0);
+            nodes, with_nodes: Vec<TopologyDescriptionNode> = <_>::default(), since(0);
+        }
+        TopologyDescriptionNode {
+            name, with_name: StrBytes = <_>::default(), since(0);
+            node_type, with_node_type: i8 = <_>::default(), since(0);
+            source_topics, with_source_topics: Vec<TopicName> = <_>::default(), since(0);
+            sink_topic, with_sink_topic: Option<TopicName> = None, since(0).nullable(0);
+            stores, with_stores: Vec<StrBytes> = <_>::default(), since(0);
+            successors, with_successors: Vec<StrBytes> = <_>::default(), since(0);
+        }
+        TopologyDescriptionGlobalStore {
+            source, with_source: TopologyDescriptionNode = <_>::default(), since(0);
+            processor, with_processor: TopologyDescriptionNode = <_>::default(), since(0);
+        }
+    }
+    elements!(TopologyDescriptionSubtopology, TopologyDescriptionNode, TopologyDescriptionGlobalStore);
+}
+
+pub use streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse;
+pub mod streams_group_topology_description_update_response {
+    use super::*;
+    structs! {
+        StreamsGroupTopologyDescriptionUpdateResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+        }
+    }
+}
+
+api!(StreamsGroupDescribe, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse);
+
+pub use streams_group_describe_request::StreamsGroupDescribeRequest;
+pub mod streams_group_describe_request {
+    use super::*;
+    structs! {
+        StreamsGroupDescribeRequest {
+            group_ids, with_group_ids: Vec<GroupId> = <_>::default(), since(0);
+            include_authorized_operations, with_include_authorized_operations: bool = <_>::default(), since(0);
+            include_topology_description, with_include_topology_description: bool = false, since(1);
+        }
+    }
+}
+
+pub use streams_group_describe_response::StreamsGroupDescribeResponse;
+pub mod streams_group_describe_response {
+    use super::*;
+    pub use crate::messages::streams_group_heartbeat_request::Endpoint;
+    pub use crate::messages::streams_group_heartbeat_request::KeyValue;
+    pub use crate::messages::streams_group_heartbeat_request::TaskIds;
+    pub use crate::messages::streams_group_heartbeat_request::TaskOffset;
+    pub use crate::messages::streams_group_heartbeat_request::TopicInfo;
+    pub use crate::messages::streams_group_topology_description_update_request::TopologyDescription;
+    structs! {
+        StreamsGroupDescribeResponse {
+            throttle_time_ms, with_throttle_time_ms: i32 = <_>::default(), since(0);
+            groups, with_groups: Vec<DescribedGroup> = <_>::default(), since(0);
+        }
+        DescribedGroup {
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+            group_id, with_group_id: GroupId = <_>::default(), since(0);
+            group_state, with_group_state: StrBytes = <_>::default(), since(0);
+            group_epoch, with_group_epoch: i32 = <_>::default(), since(0);
+            assignment_epoch, with_assignment_epoch: i32 = <_>::default(), since(0);
+            topology, with_topology: Option<Topology> = None, since(0).nullable(0);
+            members, with_members: Vec<Member> = <_>::default(), since(0);
+            authorized_operations, with_authorized_operations: i32 = -2147483648, since(0);
+            topology_description, with_topology_description: Option<TopologyDescription> = None, since(1).nullable(1);
+            topology_description_status, with_topology_description_status: i8 = 0, since(1);
+            assignor_name, with_assignor_name: Option<StrBytes> = None, since(1).nullable(1).ignorable();
+        }
+        Topology {
+            epoch, with_epoch: i32 = <_>::default(), since(0);
+            subtopologies, with_subtopologies: Option<Vec<Subtopology>> = None, since(0).nullable(0);
+        }
+        Subtopology {
+            subtopology_id, with_subtopology_id: StrBytes = <_>::default(), since(0);
+            source_topics, with_source_topics: Vec<TopicName> = <_>::default(), since(0);
+            repartition_sink_topics, with_repartition_sink_topics: Vec<TopicName> = <_>::default(), since(0);
+            state_changelog_topics, with_state_changelog_topics: Vec<TopicInfo> = <_>::default(), since(0);
+            repartition_source_topics, with_repartition_source_topics: Vec<TopicInfo> = <_>::default(), since(0);
+        }
+        Member {
+            member_id, with_member_id: StrBytes = <_>::default(), since(0);
+            member_epoch, with_member_epoch: i32 = <_>::default(), since(0);
+            instance_id, with_instance_id: Option<StrBytes> = None, since(0).nullable(0);
+            rack_id, with_rack_id: Option<StrBytes> = None, since(0).nullable(0);
+            client_id, with_client_id: StrBytes = <_>::default(), since(0);
+            client_host, with_client_host: StrBytes = <_>::default(), since(0);
+            topology_epoch, with_topology_epoch: i32 = <_>::default(), since(0);
+            process_id, with_process_id: StrBytes = <_>::default(), since(0);
+            user_endpoint, with_user_endpoint: Option<Endpoint> = None, since(0).nullable(0);
+            client_tags, with_client_tags: Vec<KeyValue> = <_>::default(), since(0);
+            task_offsets, with_task_offsets: Vec<TaskOffset> = <_>::default(), since(0);
+            task_end_offsets, with_task_end_offsets: Vec<TaskOffset> = <_>::default(), since(0);
+            assignment, with_assignment: Assignment = <_>::default(), since(0);
+            target_assignment, with_target_assignment: Assignment = <_>::default(), since(0);
+            is_classic, with_is_classic: bool = <_>::default(), since(0);
+        }
+        Assignment {
+            active_tasks, with_active_tasks: Vec<TaskIds> = <_>::default(), since(0);
+            standby_tasks, with_standby_tasks: Vec<TaskIds> = <_>::default(), since(0);
+            warmup_tasks, with_warmup_tasks: Vec<TaskIds> = <_>::default(), since(0);
+        }
+    }
+}
+
 api!(TxnOffsetCommit, TxnOffsetCommitRequest, TxnOffsetCommitResponse);
 
 pub use txn_offset_commit_request::TxnOffsetCommitRequest;
@@ -357,6 +1196,7 @@ pub mod txn_offset_commit_request {
             committed_metadata, with_committed_metadata: Option<StrBytes> = Some(<_>::default()), since(0).nullable(0);
         }
     }
+    elements!(TxnOffsetCommitRequestTopic, TxnOffsetCommitRequestPartition);
 }
 
 pub use txn_offset_commit_response::TxnOffsetCommitResponse;
@@ -403,6 +1243,52 @@ pub mod unregister_controller_response {
     }
 }
 
+api!(WriteShareGroupState, WriteShareGroupStateRequest, WriteShareGroupStateResponse);
+
+pub use write_share_group_state_request::WriteShareGroupStateRequest;
+pub mod write_share_group_state_request {
+    use super::*;
+    structs! {
+        WriteShareGroupStateRequest {
+            group_id, with_group_id: StrBytes = <_>::default(), since(0);
+            topics, with_topics: Vec<WriteStateData> = <_>::default(), since(0);
+        }
+        WriteStateData {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionData> = <_>::default(), since(0);
+        }
+        PartitionData {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            state_epoch, with_state_epoch: i32 = <_>::default(), since(0);
+            leader_epoch, with_leader_epoch: i32 = <_>::default(), since(0);
+            start_offset, with_start_offset: i64 = <_>::default(), since(0);
+            delivery_complete_count, with_delivery_complete_count: i32 = -1, since(1).ignorable();
+            state_batches, with_state_batches: Vec<StateBatch> = <_>::default(), since(0);
+            #10000 progress, with_progress: Progress = <_>::default(), since(0);
+        }
+    }
+    elements!(WriteStateData, PartitionData);
+}
+
+pub use write_share_group_state_response::WriteShareGroupStateResponse;
+pub mod write_share_group_state_response {
+    use super::*;
+    structs! {
+        WriteShareGroupStateResponse {
+            results, with_results: Vec<WriteStateResult> = <_>::default(), since(0);
+        }
+        WriteStateResult {
+            topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+            partitions, with_partitions: Vec<PartitionResult> = <_>::default(), since(0);
+        }
+        PartitionResult {
+            partition, with_partition: i32 = <_>::default(), since(0);
+            error_code, with_error_code: i16 = <_>::default(), since(0);
+            error_message, with_error_message: Option<StrBytes> = None, since(0).nullable(0);
+        }
+    }
+}
+
 api!(WriteTxnMarkers, WriteTxnMarkersRequest, WriteTxnMarkersResponse);
 
 pub use write_txn_markers_request::WriteTxnMarkersRequest;
@@ -425,6 +1311,7 @@ pub mod write_txn_markers_request {
             partition_indexes, with_partition_indexes: Vec<i32> = <_>::default(), since(0);
         }
     }
+    elements!(WritableTxnMarker, WritableTxnMarkerTopic);
 }
 
 pub use write_txn_markers_response::WriteTxnMarkersResponse;

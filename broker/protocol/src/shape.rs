@@ -87,6 +87,17 @@ pub const fn tagged(fields: &'static [Field], tags: &'static [(u32, Field)]) -> 
 /// The most memory that a decoded element of an array of structs takes, without its own arrays. A test compares it with the
 /// largest struct.
 pub const STRUCT_WEIGHT: usize = 192;
+
+impl Fields {
+    /// Returns the memory that is counted for an element of an array. Each struct in a pair counts.
+    pub const fn weight(&self) -> usize {
+        match self.fields {
+            [Field { kind: Kind::One(_), .. }, Field { kind: Kind::One(_), .. }] => 2 * STRUCT_WEIGHT,
+            _ => STRUCT_WEIGHT,
+        }
+    }
+}
+
 const TEXT_WEIGHT: usize = 32;
 const TAG_WEIGHT: usize = 64;
 
@@ -149,7 +160,7 @@ impl Walk<'_> {
             Kind::Blob => self.reader.nullable_bytes().map(drop),
             Kind::List(element) => self.list(element),
             Kind::Structs(of) => {
-                let count = self.announced(STRUCT_WEIGHT)?;
+                let count = self.announced(of.weight())?;
                 (0..count).try_for_each(|_| self.fields(of))
             }
             Kind::One(of) => self.fields(of),

@@ -101,6 +101,23 @@ macro_rules! requests {
         $each!(TxnOffsetCommitRequest);
         $each!(UnregisterControllerRequest);
         $each!(WriteTxnMarkersRequest);
+        $each!(GetTelemetrySubscriptionsRequest);
+        $each!(PushTelemetryRequest);
+        $each!(ShareGroupHeartbeatRequest);
+        $each!(ShareGroupDescribeRequest);
+        $each!(ShareFetchRequest);
+        $each!(ShareAcknowledgeRequest);
+        $each!(InitializeShareGroupStateRequest);
+        $each!(ReadShareGroupStateRequest);
+        $each!(WriteShareGroupStateRequest);
+        $each!(DeleteShareGroupStateRequest);
+        $each!(ReadShareGroupStateSummaryRequest);
+        $each!(StreamsGroupHeartbeatRequest);
+        $each!(StreamsGroupDescribeRequest);
+        $each!(DescribeShareGroupOffsetsRequest);
+        $each!(AlterShareGroupOffsetsRequest);
+        $each!(DeleteShareGroupOffsetsRequest);
+        $each!(StreamsGroupTopologyDescriptionUpdateRequest);
     };
 }
 

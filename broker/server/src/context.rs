@@ -10,6 +10,7 @@ use millrace_metadata::{Image, Topic};
 use millrace_model::PartitionId;
 use millrace_partition::Throttle;
 use millrace_protocol::{ApiKey, ErrorCode};
+use millrace_share::{QueueContext, Queues};
 use millrace_view::Views;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -51,7 +52,11 @@ pub struct Context {
     /// Limits what followers that are not in sync fetch from this node.
     pub(super) throttle: Throttle,
     /// Runs the plugins of views.
-    pub(super) views: Views,
+    pub(super) views: Arc<Views>,
+    /// Hands records to the members of share groups.
+    pub queues: Queues,
+    /// The metrics that clients have sent.
+    pub telemetry: Arc<crate::telemetry::Telemetry>,
     /// The names of topics that are being created because a client asked for their metadata.
     pub(super) creating: Mutex<BTreeSet<String>>,
     /// When the log last said that topics with plugins are not created because a client asked for them.
@@ -124,8 +129,18 @@ impl Context {
 
     /// Creates the context.
     pub fn new(subsystems: Subsystems) -> Arc<Self> {
+        let views = Arc::new(Views::new(Arc::clone(&subsystems.clock)));
+        let queues = Queues::new(QueueContext {
+            node: subsystems.node_context.clone(),
+            states: subsystems.groups.share_states().clone(),
+            views: Arc::clone(&views),
+            keys: subsystems.keys.clone(),
+            options: subsystems.settings.groups.share,
+        });
         Arc::new(Self {
-            views: Views::new(Arc::clone(&subsystems.clock)),
+            views,
+            queues,
+            telemetry: Arc::default(),
             subsystems,
             sessions: Arc::default(),
             throttle: Throttle::default(),

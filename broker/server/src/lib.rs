@@ -29,6 +29,7 @@ mod output;
 mod permitted;
 pub mod service;
 mod session;
+pub mod telemetry;
 #[cfg(test)]
 mod tests;
 

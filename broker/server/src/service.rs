@@ -35,6 +35,10 @@ pub struct ConnectionInfo {
     pub(super) sasl: Option<Box<super::session::Session>>,
     /// The fetch session of the connection; `None` while a request uses it.
     pub(super) session: Mutex<Option<Session>>,
+    /// The share sessions that it has opened. They end with it.
+    pub(super) share_sessions: Mutex<Vec<millrace_share::SessionGuard>>,
+    /// The name and the version of the client's library, if it has said them.
+    pub(super) software: OnceLock<(String, String)>,
     /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
     pub(super) next_request: Notify,
     /// Holds up the requests of a client that has exceeded a quota.
@@ -58,6 +62,8 @@ impl ConnectionInfo {
             caller: Mutex::new(Caller::anonymous(peer.ip())),
             permitted: super::permitted::Permitted::default(),
             session: Mutex::default(),
+            share_sessions: Mutex::default(),
+            software: OnceLock::new(),
             next_request: Notify::new(),
             mute: super::mute::Mute::default(),
             prefetcher: Arc::default(),

@@ -33,6 +33,9 @@ pub struct ConsumeOptions {
     /// Begin at the committed offsets of this group, unless --from is given, and commit the offsets of printed records
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
+    /// Read as a member of this share group, and accept the printed records, so that no other member gets them
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["from", "group", "partition", "uncommitted"])]
+    pub queue: Option<String>,
     /// Continue with new records after the last one
     #[arg(long, short)]
     pub follow: bool,
@@ -90,7 +93,9 @@ fn start_position(text: &str) -> Result<StartPosition, String> {
 /// `millrace consume TOPIC`
 pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError> {
     options.connection.run(async |mut kafka| {
-        if !options.uncommitted {
+        if let Some(group) = &options.queue {
+            return super::queue::consume(&mut kafka, group, options, output).await;
+        } else if !options.uncommitted {
             kafka.read_committed();
         }
         let mut consumer = Consumer::new(kafka, options, output).await?;
@@ -306,7 +311,7 @@ async fn last_offsets(
 }
 
 /// Formats a record as one line.
-fn shown(record: &Record, options: &ConsumeOptions, output: &Output) -> Vec<u8> {
+pub(super) fn shown(record: &Record, options: &ConsumeOptions, output: &Output) -> Vec<u8> {
     if options.connection.http.json {
         return format!("{}\n", record_as_json(record)).into_bytes();
     }

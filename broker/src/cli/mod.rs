@@ -21,6 +21,7 @@ mod preview;
 mod problems;
 mod produce;
 mod profiles;
+mod queue;
 pub mod quickstart;
 mod remote;
 mod run;

@@ -5,6 +5,7 @@ use crate::chunk::Chunk;
 use crate::dead_letters::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
 use crate::marks::{ATTACHMENT_HEADER, AttachmentMark, BATCH_HEADER, BatchMark};
 use crate::output::NewRecord;
+use millrace_model::delivery::{LETTER_HEADERS, TOPIC_ID_HEADER};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId, Timestamp};
 
@@ -58,6 +59,8 @@ pub enum Sender {
     Sink(String),
     /// The source with this name, or one of its transforms. It is unread if the source itself could not make a record of it.
     Source { connector: String, is_unread: bool },
+    /// A share group. Kafka's letters do not have the id of the topic.
+    Queue { group: String, topic_id: Option<String> },
 }
 
 /// A dead letter.
@@ -81,10 +84,18 @@ impl Letter {
     /// Returns `None` if the record is no dead letter. If its record was a letter itself, the last headers count.
     pub fn read(mut record: OwnedRecord) -> Option<Self> {
         let [first, partition, offset, plugin, component, _] = DEAD_LETTER_HEADERS;
-        let is_first = |key: &[u8]| key == first.as_bytes() || key == CONNECT_TOPIC.as_bytes();
+        let is_first = |key: &[u8]| [first, CONNECT_TOPIC, LETTER_HEADERS[0]].iter().any(|name| key == name.as_bytes());
         let added = record.headers.split_off(record.headers.iter().rposition(|(key, _)| is_first(key))?);
         let text = |name: &str| str::from_utf8(added.iter().find(|(key, _)| key == name.as_bytes())?.1.as_ref()?).ok();
         let written = record.timestamp;
+        record.timestamp = text(TIMESTAMP_HEADER).and_then(|time| time.parse().ok()).map_or(written, Timestamp::new);
+        let is_whole = text(OMITTED_HEADER).is_none();
+        if let [Some(topic), Some(partition), Some(offset), Some(group), ..] = LETTER_HEADERS.map(text) {
+            let ((partition, offset), topic_id) = (place(partition, offset)?, text(TOPIC_ID_HEADER).map(str::to_owned));
+            let (is_whole, sender) =
+                (is_whole && topic_id.is_some(), Sender::Queue { group: group.to_owned(), topic_id });
+            return Some(Self { record, is_whole, written, topic: topic.to_owned(), partition, offset, sender });
+        }
         let Some(topic) = text(first) else {
             let text = |name: &str| text(&format!("{CONNECT}{name}"));
             let (topic, connector) = (text("topic")?.to_owned(), text("connector.name")?.to_owned());
@@ -105,8 +116,6 @@ impl Letter {
                 component: text(component).unwrap_or_default().to_owned(),
             }
         };
-        record.timestamp = text(TIMESTAMP_HEADER).and_then(|time| time.parse().ok()).map_or(written, Timestamp::new);
-        let is_whole = text(OMITTED_HEADER).is_none();
         Some(Self { record, is_whole, written, topic: topic.to_owned(), partition, offset, sender })
     }
 }

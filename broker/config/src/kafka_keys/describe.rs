@@ -56,7 +56,19 @@ pub fn describe_topic(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -
 /// # Errors
 /// Fails like [`super::validate_group`], never for configs that were accepted.
 pub fn describe_group(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -> Result<Vec<Entry>, KeyError> {
-    group_keys().iter().map(|key| own_entry(key, Source::Group, configs, broker)).collect()
+    let unlisted = super::unlisted_group_keys().iter().filter(|key| configs.contains_key(key.name));
+    group_keys().iter().chain(unlisted).map(|key| own_entry(key, Source::Group, configs, broker)).collect()
+}
+
+/// Returns all configs of a subscription to the metrics of clients, sorted by name.
+///
+/// # Errors
+/// Fails like [`super::SubscriptionSettings::resolve`], never for configs that were accepted.
+pub fn describe_subscription(configs: &BTreeMap<String, String>) -> Result<Vec<Entry>, KeyError> {
+    super::subscription_keys()
+        .iter()
+        .map(|key| own_entry(key, Source::Subscription, configs, &BrokerKeys::default()))
+        .collect()
 }
 
 /// Returns the dynamic configs of all brokers, sorted by name.

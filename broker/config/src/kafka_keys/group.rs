@@ -5,9 +5,9 @@
 //! `group.consumer.max.session.timeout.ms`).
 
 use super::Effect::{Acts, Ignored};
-use super::Kind::{Bool, Int, List, Str};
-use super::Rule::{Any, AtLeast, OffsetReset, OneOf};
-use super::keys::{BrokerKeys, Values, as_integer, topic_value};
+use super::Kind::{Bool, Int, List, Long, Str};
+use super::Rule::{Any, AtLeast, Between, OffsetReset, OneOf};
+use super::keys::{BrokerKeys, Values, topic_value};
 use super::topic::key;
 use super::{Key, KeyError, Value, broker_key, find, parse};
 use std::collections::BTreeMap;
@@ -20,29 +20,145 @@ static GROUP: &[Key] = &[
         "The heartbeat interval of the members."),
     key("consumer.session.timeout.ms", Int, "45000", AtLeast(1), Acts, &[("group.consumer.session.timeout.ms", 1)],
         "The time without a heartbeat after which a member is removed."),
-    key("errors.deadletterqueue.copy.record.enable", Bool, "false", Any, Ignored, &[], ""),
-    key("errors.deadletterqueue.topic.name", Str, "", Any, Ignored, &[], ""),
+    key("errors.deadletterqueue.copy.record.enable", Bool, "true", Any, Acts, &[],
+        "Whether a dead letter has its record, or only the headers that name it. Kafka's default is false."),
+    key("errors.deadletterqueue.topic.name", Str, "", Any, Acts, &[],
+        "The topic for the records that a share group gives up."),
     key("share.assignment.interval.ms", Int, "1000", AtLeast(0), Ignored, &[("group.share.assignment.interval.ms", 1)], ""),
-    key("share.auto.offset.reset", Str, "latest", OffsetReset, Ignored, &[], ""),
-    key("share.delivery.count.limit", Int, "5", AtLeast(2), Ignored, &[("group.share.delivery.count.limit", 1)], ""),
-    key("share.heartbeat.interval.ms", Int, "5000", AtLeast(1), Ignored, &[("group.share.heartbeat.interval.ms", 1)], ""),
-    key("share.isolation.level", Str, "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Ignored, &[], ""),
-    key("share.partition.max.record.locks", Int, "2000", AtLeast(100), Ignored, &[("group.share.partition.max.record.locks", 1)], ""),
-    key("share.record.lock.duration.ms", Int, "30000", AtLeast(1000), Ignored, &[("group.share.record.lock.duration.ms", 1)], ""),
-    key("share.renew.acknowledge.enable", Bool, "true", Any, Ignored, &[], ""),
-    key("share.session.timeout.ms", Int, "45000", AtLeast(1), Ignored, &[("group.share.session.timeout.ms", 1)], ""),
+    key("share.auto.offset.reset", Str, "latest", OffsetReset, Acts, &[],
+        "Where a share group begins to read a partition."),
+    key("share.delivery.count.limit", Int, "5", AtLeast(2), Acts, &[("group.share.delivery.count.limit", 1)],
+        "The deliveries of a record before it is given up."),
+    key("share.heartbeat.interval.ms", Int, "5000", AtLeast(1), Acts, &[("group.share.heartbeat.interval.ms", 1)],
+        "The heartbeat interval of the members."),
+    key("share.isolation.level", Str, "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Acts, &[],
+        "Whether the members get records of open and aborted transactions."),
+    key("share.partition.max.record.locks", Int, "2000", AtLeast(100), Acts, &[("group.share.partition.max.record.locks", 1)],
+        "The most records of a partition that the members hold at once."),
+    key("share.record.lock.duration.ms", Int, "30000", AtLeast(1000), Acts, &[("group.share.record.lock.duration.ms", 1)],
+        "The time after which a record that was not acknowledged is delivered again."),
+    key("share.renew.acknowledge.enable", Bool, "true", Any, Acts, &[],
+        "Whether members can renew their locks."),
+    key("share.session.timeout.ms", Int, "45000", AtLeast(1), Acts, &[("group.share.session.timeout.ms", 1)],
+        "The time without a heartbeat after which a member is removed."),
     key("streams.assignment.interval.ms", Int, "1000", AtLeast(0), Ignored, &[("group.streams.assignment.interval.ms", 1)], ""),
     key("streams.assignor.name", Str, "sticky", Any, Ignored, &[("group.streams.assignors", 1)], ""),
-    key("streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), Ignored, &[("group.streams.heartbeat.interval.ms", 1)], ""),
-    key("streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0), Ignored, &[("group.streams.initial.rebalance.delay.ms", 1)], ""),
-    key("streams.num.standby.replicas", Int, "0", AtLeast(0), Ignored, &[("group.streams.num.standby.replicas", 1)], ""),
-    key("streams.rack.aware.assignment.tags", List, "", Any, Ignored, &[("group.streams.rack.aware.assignment.tags", 1)], ""),
-    key("streams.session.timeout.ms", Int, "45000", AtLeast(1), Ignored, &[("group.streams.session.timeout.ms", 1)], ""),
+    key("streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), Acts, &[("group.streams.heartbeat.interval.ms", 1)],
+        "The heartbeat interval of the members."),
+    key("streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0), Acts, &[("group.streams.initial.rebalance.delay.ms", 1)],
+        "The time for which a group without members waits for further ones before it assigns tasks."),
+    key("streams.num.standby.replicas", Int, "0", AtLeast(0), Acts, &[("group.streams.num.standby.replicas", 1)],
+        "The standby tasks for each task with state."),
+    key("streams.rack.aware.assignment.tags", List, "", Any, Acts, &[("group.streams.rack.aware.assignment.tags", 1)],
+        "The tags of clients over whose values the copies of a task are spread."),
+    key("streams.session.timeout.ms", Int, "45000", AtLeast(1), Acts, &[("group.streams.session.timeout.ms", 1)],
+        "The time without a heartbeat after which a member is removed."),
 ];
 
-/// Returns all group configs, sorted by name.
+/// The longest backoff: seven days, which is the default retention of a topic.
+const LONGEST_BACKOFF: i64 = 7 * 86_400_000;
+
+/// Millrace's own configs, and those that Kafka does not list. DescribeConfigs has them only if they are set.
+#[rustfmt::skip]
+static UNLISTED: &[Key] = &[
+    key("share.delivery.backoff.max.ms", Long, "0", Between(0, LONGEST_BACKOFF), Acts, &[],
+        "If it is longer than `share.delivery.backoff.ms`, the backoff doubles with each delivery up to this, and varies by a fifth."),
+    key("share.delivery.backoff.ms", Long, "0", Between(0, LONGEST_BACKOFF), Acts, &[],
+        "The time before a record that was released, or whose lock has expired, is delivered again."),
+    key("streams.acceptable.recovery.lag", Long, "10000", AtLeast(0), Acts, &[],
+        "The offsets of its changelogs that a warm-up task may lack when it becomes active."),
+    key("streams.num.warmup.replicas", Int, "2", AtLeast(0), Acts, &[],
+        "The most warm-up tasks of a group. With 0, tasks move at once."),
+];
+
+/// Returns the group configs that Kafka lists, sorted by name.
 pub fn group_keys() -> &'static [Key] {
     GROUP
+}
+
+/// Returns the other group configs, sorted by name.
+pub fn unlisted_group_keys() -> &'static [Key] {
+    UNLISTED
+}
+
+/// Returns the group config with this name.
+pub fn group_key(name: &str) -> Option<&'static Key> {
+    find(GROUP, name).or_else(|| find(UNLISTED, name))
+}
+
+/// Returns a group's own config that is a number, or else the default of its broker.
+pub fn own_config<T: std::str::FromStr>(configs: Option<&BTreeMap<String, String>>, name: &str, default: T) -> T {
+    configs.and_then(|configs| configs.get(name)?.trim().parse().ok()).unwrap_or(default)
+}
+
+/// The values in force of a group's configs.
+pub(super) struct GroupValues<'a> {
+    pub configs: &'a BTreeMap<String, String>,
+    pub broker: &'a BrokerKeys,
+}
+
+impl Values for GroupValues<'_> {
+    fn required(&self, name: &str) -> Result<Value, KeyError> {
+        let key = group_key(name).ok_or_else(|| KeyError::UnknownGroupKey { name: name.to_owned() })?;
+        topic_value(key, self.configs, self.broker)
+    }
+}
+
+/// The settings of streams groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamsOptions {
+    /// `streams.session.timeout.ms`.
+    pub session_timeout_ms: i32,
+    /// `streams.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: i32,
+    /// `streams.initial.rebalance.delay.ms`.
+    pub initial_delay_ms: i32,
+    /// `streams.num.standby.replicas`.
+    pub standbys: usize,
+    /// `streams.num.warmup.replicas`.
+    pub warmups: usize,
+    /// `streams.acceptable.recovery.lag`.
+    pub acceptable_lag: i64,
+    /// `streams.rack.aware.assignment.tags`.
+    pub tags: Vec<String>,
+    /// `group.streams.max.size`.
+    pub max_size: usize,
+}
+
+impl StreamsOptions {
+    pub(super) fn resolve(broker: &BrokerKeys) -> Result<Self, KeyError> {
+        let values = GroupValues { configs: &BTreeMap::new(), broker };
+        Ok(Self {
+            session_timeout_ms: values.number("streams.session.timeout.ms")?,
+            heartbeat_interval_ms: values.number("streams.heartbeat.interval.ms")?,
+            initial_delay_ms: values.number("streams.initial.rebalance.delay.ms")?,
+            standbys: values.number("streams.num.standby.replicas")?,
+            warmups: values.number("streams.num.warmup.replicas")?,
+            acceptable_lag: values.integer("streams.acceptable.recovery.lag")?,
+            tags: items(&values.text("streams.rack.aware.assignment.tags")?),
+            max_size: broker.number("group.streams.max.size")?,
+        })
+    }
+
+    /// Returns these settings with the group's own configs applied.
+    #[must_use]
+    pub fn over(&self, configs: Option<&BTreeMap<String, String>>) -> Self {
+        let tags = configs.and_then(|configs| configs.get("streams.rack.aware.assignment.tags"));
+        Self {
+            session_timeout_ms: own_config(configs, "streams.session.timeout.ms", self.session_timeout_ms),
+            heartbeat_interval_ms: own_config(configs, "streams.heartbeat.interval.ms", self.heartbeat_interval_ms),
+            initial_delay_ms: own_config(configs, "streams.initial.rebalance.delay.ms", self.initial_delay_ms),
+            standbys: own_config(configs, "streams.num.standby.replicas", self.standbys),
+            warmups: own_config(configs, "streams.num.warmup.replicas", self.warmups),
+            acceptable_lag: own_config(configs, "streams.acceptable.recovery.lag", self.acceptable_lag),
+            tags: tags.map_or_else(|| self.tags.clone(), |tags| items(tags)),
+            max_size: self.max_size,
+        }
+    }
+}
+
+fn items(list: &str) -> Vec<String> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
 /// The settings of a group that Millrace applies.
@@ -69,22 +185,17 @@ impl GroupSettings {
     }
 }
 
-fn integer(name: &str, configs: &BTreeMap<String, String>, broker: &BrokerKeys) -> Result<i64, KeyError> {
-    let key = find(GROUP, name).ok_or_else(|| KeyError::UnknownGroupKey { name: name.to_owned() })?;
-    as_integer(name, topic_value(key, configs, broker)?)
-}
-
 /// Checks a group's configs: names, types, ranges, the broker's limits, and the rules between them.
 ///
 /// # Errors
 /// Fails with the first error, with Kafka's message.
 pub fn validate_group(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -> Result<(), KeyError> {
-    if let Some(name) = configs.keys().find(|name| find(GROUP, name).is_none()) {
+    if let Some(name) = configs.keys().find(|name| group_key(name).is_none()) {
         return Err(KeyError::UnknownGroupKey { name: name.clone() });
     }
     let mut parsed = Vec::new();
     for (name, text) in configs {
-        if let Some(key) = find(GROUP, name) {
+        if let Some(key) = group_key(name) {
             parsed.push((name, parse(key, text)?));
         }
     }
@@ -93,9 +204,17 @@ pub fn validate_group(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -
             bounded(name, number, broker)?;
         }
     }
+    let values = GroupValues { configs, broker };
+    let name = "errors.deadletterqueue.topic.name";
+    if values.text(name)?.starts_with("__") {
+        return Err(KeyError::Conflict {
+            name: name.to_owned(),
+            reason: format!("{name}: DLQ topic name must not start with '__'"),
+        });
+    }
     for kind in ["consumer", "share", "streams"] {
         let (session, heartbeat) = (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
-        if integer(&session, configs, broker)? <= integer(&heartbeat, configs, broker)? {
+        if values.integer(&session)? <= values.integer(&heartbeat)? {
             let reason = format!("{session} must be greater than {heartbeat}");
             return Err(KeyError::Conflict { name: session, reason });
         }
@@ -179,6 +298,9 @@ mod tests {
         assert_eq!(said("foo", "2"), "Unknown group config name: foo");
         assert!(said("share.auto.offset.reset", "x").starts_with("Invalid value x for configuration share.auto"));
         assert_eq!(said("share.auto.offset.reset", "by_duration:PT1H"), "");
+        assert_ne!(said("share.auto.offset.reset", "by_duration:P1H"), "");
+        assert_eq!(said("share.delivery.backoff.ms", "60000"), "");
+        assert!(said("share.delivery.backoff.ms", "3155760000000").ends_with("Value must be no more than 604800000"));
     }
 
     #[test]
@@ -189,6 +311,6 @@ mod tests {
             assert!(stand_in.is_none_or(|stand_in| stand_in.default == key.default), "{}", key.name);
             assert!(key.effect != Effect::Acts || !key.doc.is_empty(), "{}", key.name);
         }
-        assert_eq!(integer("consumer.session.timeout.ms", &BTreeMap::new(), &BrokerKeys::default()), Ok(45_000));
+        assert!(UNLISTED.is_sorted_by(|a, b| a.name < b.name));
     }
 }

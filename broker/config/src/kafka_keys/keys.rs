@@ -17,6 +17,8 @@ pub enum Source {
     DynamicCluster = 3,
     /// The node file.
     StaticBroker = 4,
+    /// The config of a subscription to the metrics of clients.
+    Subscription = 7,
     /// The default of the key.
     Default = 5,
 }

@@ -10,6 +10,7 @@ mod audit;
 mod authorizer;
 mod broker;
 mod checks;
+mod cordon;
 mod delegation;
 mod describe;
 mod dynamic;
@@ -17,9 +18,11 @@ mod group;
 mod keys;
 mod oauth;
 mod options;
+mod queue;
 mod quotas;
 mod sasl;
 mod settings;
+mod subscription;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -28,16 +31,23 @@ mod value;
 
 pub use audit::AuditSettings;
 pub use authorizer::{AuthorizerSettings, Enforcement, STANDARD_AUTHORIZER};
+pub use cordon::{CORDONED_DIRS, Cordon};
 pub use delegation::DelegationSettings;
-pub use describe::{Entry, Synonym, describe_broker, describe_cluster, describe_group, describe_topic};
+pub use describe::{
+    Entry, Synonym, describe_broker, describe_cluster, describe_group, describe_subscription, describe_topic,
+};
 pub use dynamic::check_dynamic;
-pub use group::{GroupSettings, group_keys, validate_group};
+pub use group::{
+    GroupSettings, StreamsOptions, group_key, group_keys, own_config, unlisted_group_keys, validate_group,
+};
 pub use keys::{BrokerKeys, Source};
 pub use oauth::{KeySource, OAuthSettings};
 pub use options::{GroupOptions, ReplicationOptions, TxnOptions};
+pub use queue::{DeadLetterSettings, QueueSettings, QueueStart, ShareOptions};
 pub use quotas::{QuotaSettings, QuotaWindows};
 pub use sasl::{Mechanism, MechanismSettings, SaslSettings};
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
+pub use subscription::{SubscriptionSettings, subscription_keys};
 pub use tls::{ClientAuth, Store, TlsSettings};
 pub use value::{Value, parse};
 

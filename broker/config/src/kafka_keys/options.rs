@@ -27,6 +27,10 @@ pub struct GroupOptions {
     pub consumer_upgrade: bool,
     /// `group.consumer.migration.policy`: true if consumer groups can become classic groups.
     pub consumer_downgrade: bool,
+    /// The settings for share groups.
+    pub share: super::ShareOptions,
+    /// The settings for streams groups.
+    pub streams: super::StreamsOptions,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`, in milliseconds.
@@ -60,6 +64,8 @@ impl GroupOptions {
             consumer_assignment_interval_ms: keys.number("group.consumer.assignment.interval.ms")?,
             consumer_upgrade: matches!(policy.as_str(), "upgrade" | "bidirectional"),
             consumer_downgrade: matches!(policy.as_str(), "downgrade" | "bidirectional"),
+            share: super::ShareOptions::resolve(keys)?,
+            streams: super::StreamsOptions::resolve(keys)?,
             offset_metadata_max_bytes: keys.number("offset.metadata.max.bytes")?,
             offsets_commit_timeout_ms: keys.number("offsets.commit.timeout.ms")?,
             offsets_retention_ms: keys.number::<i64>("offsets.retention.minutes")?.saturating_mul(60_000),
@@ -134,7 +140,7 @@ impl Default for TxnOptions {
 }
 
 #[expect(clippy::expect_used, reason = "a test resolves the defaults in the table of keys")]
-fn of_defaults<T>(resolve: fn(&BrokerKeys) -> Result<T, KeyError>) -> T {
+pub(super) fn of_defaults<T>(resolve: fn(&BrokerKeys) -> Result<T, KeyError>) -> T {
     resolve(&BrokerKeys::default()).expect("the defaults of the keys are valid")
 }
 

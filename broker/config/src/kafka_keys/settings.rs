@@ -362,6 +362,8 @@ pub struct BrokerSettings {
     pub delegation: Option<super::DelegationSettings>,
     /// The settings of the audit log.
     pub audit: super::AuditSettings,
+    /// `telemetry.max.bytes`.
+    pub telemetry_max_bytes: i32,
     /// The settings of the authorizer.
     pub authorizer: AuthorizerSettings,
     /// The settings of the transaction coordinator.
@@ -376,6 +378,8 @@ impl BrokerSettings {
             offsets: count(self.groups.offsets_topic_replication_factor.into()),
             transactions: count(self.transactions.log_replication_factor.into()),
             transactions_in_sync: count(self.transactions.log_min_insync),
+            shares: count(self.groups.share.topic_replication_factor.into()),
+            shares_in_sync: count(self.groups.share.topic_min_insync),
         }
     }
 
@@ -424,6 +428,7 @@ impl BrokerSettings {
                 .unwrap_or(1000),
             cleaner_io_bytes: keys.number("log.cleaner.io.buffer.size")?,
             cleaner_bytes_per_second: keys.whole("log.cleaner.io.max.bytes.per.second", 1.0)?,
+            telemetry_max_bytes: keys.number("telemetry.max.bytes")?,
             groups: GroupOptions::resolve(keys)?,
             quotas: super::QuotaSettings::resolve(keys)?,
             delegation: super::DelegationSettings::resolve(keys)?,

@@ -16,6 +16,7 @@ fn shown(entry: &Entry) -> String {
     let source = |source| match source {
         Source::Topic => "DYNAMIC_TOPIC_CONFIG",
         Source::Group => "DYNAMIC_GROUP_CONFIG",
+        Source::Subscription => "DYNAMIC_CLIENT_METRICS_CONFIG",
         Source::DynamicBroker => "DYNAMIC_BROKER_CONFIG",
         Source::DynamicCluster => "DYNAMIC_DEFAULT_BROKER_CONFIG",
         Source::StaticBroker => "STATIC_BROKER_CONFIG",

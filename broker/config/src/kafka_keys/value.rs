@@ -150,14 +150,24 @@ fn one_of(allowed: &[&str]) -> String {
 }
 
 fn is_offset_reset(text: &str) -> bool {
-    let is_duration = |text: &str| {
-        let digits = text.strip_prefix('P').unwrap_or_default();
-        digits.ends_with(['D', 'H', 'M', 'S'])
-            && digits
-                .bytes()
-                .all(|byte| byte.is_ascii_digit() || matches!(byte, b'D' | b'T' | b'H' | b'M' | b'S' | b'.'))
-    };
-    matches!(text, "earliest" | "latest") || text.strip_prefix("by_duration:").is_some_and(is_duration)
+    matches!(text, "earliest" | "latest") || text.strip_prefix("by_duration:").and_then(iso_duration).is_some()
+}
+
+/// Parses a duration of ISO 8601 with days, hours, minutes and seconds, such as `P1DT2H` or `PT0.5S`.
+pub(super) fn iso_duration(text: &str) -> Option<std::time::Duration> {
+    let upper = text.to_ascii_uppercase();
+    let parts = upper.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?;
+    let (days, time) = parts.split_once('T').unwrap_or((parts, ""));
+    let mut seconds = 0.0;
+    for (mut rest, units) in [(days, &[('D', 86_400.0)][..]), (time, &[('H', 3_600.0), ('M', 60.0), ('S', 1.0)])] {
+        for (unit, length) in units {
+            let Some((number, after)) = rest.split_once(*unit) else { continue };
+            number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.' && *unit == 'S').then_some(())?;
+            (seconds, rest) = (seconds + length * number.parse::<f64>().ok()?, after);
+        }
+        rest.is_empty().then_some(())?;
+    }
+    std::time::Duration::try_from_secs_f64(seconds).ok()
 }
 
 fn are_throttled_replicas(items: &[String]) -> bool {

@@ -4,6 +4,7 @@ use super::batches::{self, Fate};
 use super::rights::Permits;
 use super::unmarked::IncompleteBatches;
 use super::{RedriveError, retried};
+use crate::Services;
 use millrace_access::Caller;
 use millrace_api::{RedriveReport, RedriveRequest};
 use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
@@ -14,6 +15,7 @@ use millrace_metadata::{
 };
 use millrace_model::batch::crc;
 use millrace_model::{Offset, TopicPartition};
+use millrace_share::{Queues, StateKey};
 use millrace_writers::letter::{Letter, OwnedRecord, Sender};
 use millrace_writers::marks::{AttachmentMark, BatchMark};
 use millrace_writers::{TopicIo, inbox};
@@ -65,6 +67,10 @@ pub(super) enum Reader {
         name: String,
         group: String,
     },
+    /// A share group, for which the record in the topic becomes available again.
+    Queue {
+        group: String,
+    },
 }
 
 impl Target {
@@ -109,6 +115,7 @@ impl fmt::Display for Target {
             Reader::Source { name, .. } => write!(f, "the topic {topic}, through the transforms of the source {name}"),
             Reader::Plugin { name, .. } => write!(f, "the plugin {name} of {topic}"),
             Reader::Sink { name, .. } => write!(f, "the sink {name} of {topic}"),
+            Reader::Queue { group } => write!(f, "the share group {group:.250} of {topic}"),
         }
     }
 }
@@ -157,6 +164,7 @@ impl Verdict {
 /// Judges the letters of one topic. It keeps what it has read, so it serves one survey.
 pub(super) struct Judge<'a> {
     pub io: &'a TopicIo,
+    queues: &'a Queues,
     image: Arc<Image>,
     /// The name of the dead-letter topic.
     letters: &'a str,
@@ -169,14 +177,22 @@ pub(super) struct Judge<'a> {
     /// The last batch that was looked for in each partition.
     fates: BTreeMap<TopicPartition, (BatchMark, Arc<Fate>)>,
     incomplete: BTreeMap<TopicPartition, IncompleteBatches>,
+    /// The first offset of each queue's partition, if the queue has begun to read.
+    queue_starts: BTreeMap<StateKey, Option<Offset>>,
     /// What an operator should know about the letters that are sent.
     pub notes: BTreeSet<String>,
 }
 
 impl<'a> Judge<'a> {
-    pub fn new(io: &'a TopicIo, letters: &'a str, caller: &'a Caller, request: &'a RedriveRequest) -> Self {
+    pub fn new(
+        Services { io, queues, .. }: &'a Services,
+        letters: &'a str,
+        caller: &'a Caller,
+        request: &'a RedriveRequest,
+    ) -> Self {
         Self {
             io,
+            queues,
             image: io.cluster.image(),
             letters,
             request,
@@ -186,6 +202,7 @@ impl<'a> Judge<'a> {
             positions: BTreeMap::new(),
             fates: BTreeMap::new(),
             incomplete: BTreeMap::new(),
+            queue_starts: BTreeMap::new(),
             notes: BTreeSet::new(),
         }
     }
@@ -218,10 +235,14 @@ impl<'a> Judge<'a> {
             }
             Sender::Sink(connector) => self.of_sink(&letter, topic, connector).await?,
             Sender::Source { connector, is_unread } => self.of_source(&letter, connector, polled, *is_unread),
+            Sender::Queue { group, topic_id } => self.of_queue(&letter, topic, group, topic_id.as_deref()).await?,
         };
         let Verdict::Send(target, _) = &verdict else { return Ok(verdict) };
         if let Err(denied) = self.permits.for_target(target) {
             return Ok(Verdict::blocked(denied.to_string(), GRANT));
+        }
+        if matches!(target.reader, Reader::Queue { .. }) {
+            return Ok(verdict);
         }
         if target.inbox().is_none() && (topic.view_of.is_some() || topic.is_mirror()) {
             let reason = format!("{name} is a view or a mirror topic, to which nothing can be written");
@@ -392,6 +413,47 @@ impl<'a> Judge<'a> {
                 "apply its file",
             ),
         }
+    }
+
+    async fn of_queue(
+        &mut self,
+        letter: &Letter,
+        topic: &Topic,
+        group: &str,
+        topic_id: Option<&str>,
+    ) -> Result<Verdict, RedriveError> {
+        let (io, queues, image, Letter { partition, offset, .. }) =
+            (self.io, self.queues, Arc::clone(&self.image), letter);
+        let (source, reprocess) =
+            (image.source(topic), "add --reprocess to append the record to the topic, for all its readers");
+        let log_start = match self.queue_starts.entry(StateKey { group: group.into(), at: topic.at(*partition) }) {
+            Entry::Occupied(entry) => *entry.get(),
+            Entry::Vacant(entry) => {
+                let has_begun = queues.has_begun(entry.key()).await.map_err(RedriveError::Queue)?;
+                *entry.insert(
+                    Some(io.client.offset(source, *partition, OffsetSpec::LogStart).await?).filter(|_| has_begun),
+                )
+            }
+        };
+        let Some(log_start) = log_start else {
+            return Ok(self.without_reader(
+                letter,
+                format!("no share group {group:.250} reads {}", topic.name),
+                reprocess,
+            ));
+        };
+        let is_gone = *offset < log_start
+            || topic_id.is_some_and(|id| id != topic.id.to_string())
+            || source.has_policy("compact") == Some(true) && original(io, source, letter).await?.is_none();
+        if is_gone {
+            let reason = format!("{} no longer has the record, and a share group reads it from there", topic.name);
+            return Ok(self.without_reader(letter, reason, reprocess));
+        }
+        Ok(self.send(
+            letter,
+            Reader::Queue { group: group.to_owned() },
+            Some([partition.get().into(), offset.get(), 0, 0]),
+        ))
     }
 
     fn without_reader(&mut self, letter: &Letter, reason: String, next: &'static str) -> Verdict {

@@ -1,13 +1,15 @@
-//! Gives dead letters back to the plugin or connector that has failed on them, and to nobody else.
+//! Gives dead letters back to the plugin, connector or share group that has failed on them, and to nobody else.
 //!
 //! ```text
 //! dead-letter topic ─survey─▶ verdicts ─send─┬─▶ the topic: records that were never stored (stage produce, sources) ─┐
 //!                                            ├─▶ the inbox of a plugin at the stage follow, or of a sink             ├─ one transaction
-//!                                            └─▶ progress: the offsets of the group millrace-redrive/TOPIC ──────────┘
+//!                                            ├─▶ progress: the offsets of the group millrace-redrive/TOPIC ──────────┘
+//!                                            └─▶ a share group: the record in its topic becomes available again, before that transaction
 //! ```
 //!
 //! Invariants:
-//! - Letters are sent in the transaction that moves the progress over them, and a redrive fences the one before it. So none is sent twice.
+//! - Letters are sent in the transaction that moves the progress over them, and a redrive fences the one before it. So none is sent twice,
+//!   except to a share group if the redrive is interrupted.
 //! - A record that a producer has sent is published only if its batch was stored and its transaction was committed (`batches`).
 //! - Anybody who can write to a dead-letter topic can forge a letter. So the caller needs the rights to write where each one goes.
 //! - The progress passes only letters that were sent, or that are counted under a reason.
@@ -19,13 +21,14 @@ mod send;
 mod survey;
 mod unmarked;
 
+use crate::Services;
 use millrace_access::Caller;
 use millrace_api::{RedriveReport, RedriveRequest};
 use millrace_client::{Producer, Retry};
-use millrace_connect::{Connectors, TaskError};
+use millrace_connect::TaskError;
 use millrace_metadata::{Command, Topic, redrive_group};
 use millrace_model::{Offset, PartitionId};
-use millrace_writers::{TopicError, TopicIo};
+use millrace_writers::TopicError;
 use std::time::Duration;
 use survey::Survey;
 use thiserror::Error;
@@ -40,6 +43,8 @@ pub(crate) enum RedriveError {
     Topic(TopicError),
     #[error(transparent)]
     Transform(TaskError),
+    #[error("a share group cannot take its records: {0}")]
+    Queue(String),
     #[error("offset {offset} of {topic}-{partition} is not committed")]
     Uncommitted { topic: String, partition: PartitionId, offset: Offset },
     #[error("the record of the letter at offset {0} was deleted meanwhile")]
@@ -58,26 +63,26 @@ impl<E: Into<TopicError>> From<E> for RedriveError {
 
 /// Counts what a redrive would do.
 pub(crate) async fn forecast(
-    io: &TopicIo,
+    services: &Services,
     topic: &Topic,
     request: (&Caller, &RedriveRequest),
 ) -> Result<RedriveReport, RedriveError> {
-    Ok(retried(|| Survey::take(io, topic, request)).await?.forecast())
+    Ok(retried(|| Survey::take(services, topic, request)).await?.forecast())
 }
 
 /// Sends the letters of a dead-letter topic back. If the future is dropped, a transaction may stay open.
 pub(crate) async fn run(
-    io: &TopicIo,
-    connectors: &Connectors,
+    services: &Services,
     topic: &Topic,
     request: (&Caller, &RedriveRequest),
 ) -> Result<RedriveReport, RedriveError> {
     let (id, mut report, mut retries) = (redrive_group(&topic.name), RedriveReport::default(), None);
+    let io = &services.io;
     let outcome = loop {
         let attempt = async {
             let producer = Producer::transactional(&io.client, &id).await?;
-            let survey = Survey::take(io, topic, request).await?;
-            send::all(io, connectors, topic, producer, &survey, &mut report).await
+            let survey = Survey::take(services, topic, request).await?;
+            send::all(services, topic, producer, &survey, &mut report).await
         };
         let Err(error) = attempt.await else { break Ok(()) };
         // The time counts from the first error, because an attempt may send letters for much longer.

@@ -37,6 +37,10 @@ impl<'a> Permits<'a> {
                 self.require(Right::topic(Operation::Write, of_file))
             }
             Reader::Sink { name, .. } => self.require(Right::new(Operation::AlterConfigs, Resource::connector(name))),
+            Reader::Queue { group } => {
+                self.require(Right::new(Operation::Read, Resource::group(group)))?;
+                self.require(Right::topic(Operation::Read, of_file))
+            }
             Reader::Plugin { name, .. } => {
                 self.require(Right::topic(Operation::Alter, of_file))?;
                 let plugin = image.topic(topic).and_then(|topic| topic.followers().find(|(_, it)| it.name == *name));

@@ -3,12 +3,14 @@
 use super::RedriveError;
 use super::judge::{self, Reader, Target, Verdict};
 use super::survey::{Survey, Surveyed};
+use crate::Services;
 use millrace_api::RedriveReport;
 use millrace_client::{GroupOffset, Producer};
 use millrace_connect::Connectors;
 use millrace_metadata::{Topic, redrive_group};
 use millrace_model::{Compression, Offset, PartitionId};
 use millrace_plugin_host::RoutePartition;
+use millrace_share::{Queues, StateKey};
 use millrace_writers::letter::{Letter, OwnedRecord};
 use millrace_writers::output::{Batches, Output};
 use millrace_writers::{TopicError, TopicIo, inbox};
@@ -23,8 +25,7 @@ type Parcel = Vec<(usize, PartitionId, OwnedRecord)>;
 
 /// Sends the letters of a survey, and adds those that are committed to a report.
 pub(super) async fn all(
-    io: &TopicIo,
-    connectors: &Connectors,
+    Services { io, connectors, queues, .. }: &Services,
     topic: &Topic,
     mut producer: Producer,
     survey: &Survey,
@@ -39,7 +40,7 @@ pub(super) async fn all(
     }
     // Consumers without `read_committed` would get the records of an aborted transaction twice.
     producer.set_retry(Producer::DURING_FAILOVER);
-    let mut courier = Courier { io, connectors, topic, producer, report };
+    let mut courier = Courier { io, connectors, queues, topic, producer, report };
     for (partition, surveyed) in &survey.partitions {
         let mut next = surveyed.range.start;
         while next < surveyed.range.end {
@@ -52,6 +53,7 @@ pub(super) async fn all(
 struct Courier<'a> {
     io: &'a TopicIo,
     connectors: &'a Connectors,
+    queues: &'a Queues,
     /// The dead-letter topic.
     topic: &'a Topic,
     producer: Producer,
@@ -84,6 +86,7 @@ impl Courier<'_> {
         if let Some(refused) = self.io.produce(&mut self.producer, again.close()?).await?.first() {
             return Err(RedriveError::LetterRefused(refused.reason.clone()));
         }
+        self.reopen(&letters, surveyed).await?;
         let progress = GroupOffset::new(&topic.name, partition, chunk.next, String::new());
         self.producer.commit_with(&redrive_group(&topic.name), &[progress]).await?;
         for (position, (offset, _)) in letters.iter().enumerate() {
@@ -109,18 +112,39 @@ impl Courier<'_> {
             let Some(Verdict::Send(target, _)) = surveyed.verdicts.get(offset) else { continue };
             let gone = || RedriveError::RecordDeleted(*offset);
             let mut letter = Letter::read(stored.clone()).ok_or_else(gone)?;
-            if !letter.is_whole {
+            if matches!(target.reader, Reader::Queue { .. }) {
+                continue;
+            } else if !letter.is_whole {
                 let source = image.topic(&letter.topic).ok_or_else(gone)?;
                 letter.record = judge::original(self.io, source, &letter).await?.ok_or_else(gone)?;
             }
             let record = match target.reader {
                 Reader::Plugin { since, .. } => inbox::wrap(letter.record, letter.offset, since, self.io.clock.now()),
                 Reader::Sink { .. } => inbox::wrap(letter.record, letter.offset, 0, self.io.clock.now()),
-                Reader::All | Reader::AllInPart | Reader::AllAgain | Reader::Source { .. } => letter.record,
+                _ => letter.record,
             };
             parcels.entry(Arc::clone(target)).or_default().push((position, letter.partition, record));
         }
         Ok(parcels)
+    }
+
+    /// Makes the records of the letters of share groups available again.
+    async fn reopen(&self, letters: &[(Offset, OwnedRecord)], surveyed: &Surveyed) -> Result<(), RedriveError> {
+        let (image, mut queues) = (self.io.cluster.image(), BTreeMap::<_, Vec<_>>::new());
+        for (offset, stored) in letters {
+            if let Some(Verdict::Send(target, _)) = surveyed.verdicts.get(offset)
+                && let Reader::Queue { group } = &target.reader
+            {
+                let found = Letter::read(stored.clone()).zip(image.topic(&target.topic));
+                let (letter, topic) = found.ok_or(RedriveError::RecordDeleted(*offset))?;
+                let key = StateKey { group: group.as_str().into(), at: topic.at(letter.partition) };
+                queues.entry(key).or_default().push(letter.offset);
+            }
+        }
+        for (key, offsets) in queues {
+            self.queues.reopen(&key, &offsets).await.map_err(RedriveError::Queue)?;
+        }
+        Ok(())
     }
 
     /// Adds records to the batches for their recipient. Adds those that a transform refuses to `refused`.

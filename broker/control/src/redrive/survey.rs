@@ -2,6 +2,7 @@
 
 use super::RedriveError;
 use super::judge::{Judge, Obstacle, Target, Verdict};
+use crate::Services;
 use millrace_access::Caller;
 use millrace_api::{RedriveReport, RedriveRequest, RedriveStop};
 use millrace_client::{OffsetSpec, PendingOffsets};
@@ -36,11 +37,11 @@ type LastLetters = BTreeMap<(Arc<Target>, [i64; 4]), (PartitionId, Offset)>;
 
 impl Survey {
     pub async fn take(
-        io: &TopicIo,
+        services: &Services,
         topic: &Topic,
         (caller, request): (&Caller, &RedriveRequest),
     ) -> Result<Self, RedriveError> {
-        let image = io.cluster.image();
+        let (io, image) = (&services.io, services.io.cluster.image());
         let topic = image.topic_by_id(topic.id).ok_or(TopicError::Deleted)?;
 
         let progress = io.client.group_offsets(&redrive_group(&topic.name), None, PendingOffsets::Fail).await?;
@@ -48,7 +49,7 @@ impl Survey {
         let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
         let outline = RedriveReport { topic: topic.name.clone(), ..RedriveReport::default() };
         let (mut survey, mut last) = (Self { partitions: BTreeMap::new(), outline }, LastLetters::new());
-        let mut judge = Judge::new(io, &topic.name, caller, request);
+        let mut judge = Judge::new(services, &topic.name, caller, request);
         for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
             let sent = progress.iter().find(|it| *it.topic == topic.name && it.partition == partition.get());
             let start = sent.map_or(start, |sent| start.max(Offset::new(sent.offset)));

@@ -16,6 +16,8 @@ impl GroupMachine {
             let (kind, protocol_type) = match &group.kind {
                 Kind::Classic(classic) => ("classic", classic.protocol_type.clone().unwrap_or_default()),
                 Kind::Consumer(_) => ("consumer", "consumer".to_owned()),
+                Kind::Share(_) => ("share", "share".to_owned()),
+                Kind::Streams(_) => ("streams", "streams".to_owned()),
             };
             GroupOverview { group: Arc::clone(id), protocol_type, state: group.state(), kind }
         };
@@ -27,7 +29,9 @@ impl GroupMachine {
     pub(super) fn describe(&self, ids: &[Arc<str>]) -> Vec<GroupDescription> {
         let describe = |id: &Arc<str>| match self.groups.get(id).map(|group| &group.kind) {
             None => GroupDescription::refused(id, GroupError::GroupIdNotFound),
-            Some(Kind::Consumer(_)) => GroupDescription::refused(id, GroupError::WrongType),
+            Some(Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_)) => {
+                GroupDescription::refused(id, GroupError::WrongType)
+            }
             Some(Kind::Classic(classic)) => GroupDescription {
                 group: Arc::clone(id),
                 state: classic.state().name(),
@@ -49,7 +53,9 @@ impl GroupMachine {
             // An empty group id is valid only for classic groups.
             _ if id.is_empty() => ConsumerGroupDescription::refused(id, GroupError::InvalidGroupId),
             None => ConsumerGroupDescription::refused(id, GroupError::GroupIdNotFound),
-            Some(Kind::Classic(_)) => ConsumerGroupDescription::refused(id, GroupError::WrongType),
+            Some(Kind::Classic(_) | Kind::Share(_) | Kind::Streams(_)) => {
+                ConsumerGroupDescription::refused(id, GroupError::WrongType)
+            }
             Some(Kind::Consumer(group)) => self.describe_one(id, group),
         };
         ids.iter().map(describe).collect()

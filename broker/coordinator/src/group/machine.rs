@@ -18,6 +18,8 @@ use super::classic::{ClassicGroup, State, Token};
 use super::consumer::ConsumerGroup;
 use super::offset_store::{OffsetStore, StoredOffset};
 use super::records::{ConsumerRecord, GroupRecord};
+use super::share::ShareGroup;
+use super::streams::{StreamsGroup, Transient};
 use super::timers::{Due, Key, Tick, Timers};
 use super::types::{GroupError, GroupOptions, JoinRefused};
 use crate::runtime::machine::{CoordinatorError, DeletedTopic, Envelope, KeyValue, Machine};
@@ -103,6 +105,8 @@ pub(super) struct Replacement {
 pub(super) enum Kind {
     Classic(Box<ClassicGroup>),
     Consumer(Box<ConsumerGroup>),
+    Share(Box<ShareGroup>),
+    Streams(Box<StreamsGroup>),
 }
 
 /// A group and its offsets.
@@ -123,14 +127,14 @@ impl Group {
     pub fn classic(&self) -> Option<&ClassicGroup> {
         match &self.kind {
             Kind::Classic(classic) => Some(classic),
-            Kind::Consumer(_) => None,
+            _ => None,
         }
     }
 
     pub fn classic_mut(&mut self) -> Option<&mut ClassicGroup> {
         match &mut self.kind {
             Kind::Classic(classic) => Some(classic),
-            Kind::Consumer(_) => None,
+            _ => None,
         }
     }
 
@@ -139,6 +143,8 @@ impl Group {
         match &self.kind {
             Kind::Classic(classic) => classic.state().name(),
             Kind::Consumer(consumer) => consumer.state(),
+            Kind::Share(share) => share.state(),
+            Kind::Streams(streams) => streams.state(),
         }
     }
 
@@ -147,6 +153,8 @@ impl Group {
         match &self.kind {
             Kind::Classic(classic) => classic.state() == State::Empty,
             Kind::Consumer(consumer) => consumer.is_empty(),
+            Kind::Share(share) => share.is_empty(),
+            Kind::Streams(streams) => streams.is_empty(),
         }
     }
 
@@ -155,6 +163,8 @@ impl Group {
         match &self.kind {
             Kind::Classic(classic) => classic.is_subscribed_to(topic),
             Kind::Consumer(consumer) => consumer.is_subscribed_to(topic),
+            Kind::Share(_) => false,
+            Kind::Streams(streams) => streams.is_subscribed_to(topic),
         }
     }
 }
@@ -175,6 +185,8 @@ pub struct GroupMachine {
     pub(super) groups: BTreeMap<Arc<str>, Group>,
     /// Offsets in open transactions, by producer and group.
     pub(super) open_transactions: BTreeMap<ProducerId, BTreeMap<Arc<str>, OffsetStore>>,
+    /// What is not stored of the streams groups that have members.
+    pub(super) transients: BTreeMap<Arc<str>, Transient>,
     pub(super) timers: Timers,
     pub(super) images: Arc<dyn Images>,
 }
@@ -189,7 +201,14 @@ impl Machine for GroupMachine {
     const CONTENT: &'static str = "groups";
 
     fn new(GroupSetup { options, images }: GroupSetup) -> Self {
-        Self { options, groups: BTreeMap::new(), open_transactions: BTreeMap::new(), timers: Timers::default(), images }
+        Self {
+            options,
+            groups: BTreeMap::new(),
+            open_transactions: BTreeMap::new(),
+            transients: BTreeMap::new(),
+            timers: Timers::default(),
+            images,
+        }
     }
 
     fn refused(request: &Request, why: CoordinatorError) -> Reply {
@@ -226,6 +245,13 @@ impl Machine for GroupMachine {
             Request::ConsumerHeartbeat(beat) => self.consumer_heartbeat(token, *beat, now),
             Request::DescribeConsumer(groups) => {
                 GroupStep::reply(token, Reply::DescribeConsumer(self.describe_consumer(&groups)))
+            }
+            Request::ShareHeartbeat(beat) => self.share_heartbeat(token, &beat, now),
+            Request::DescribeShare(group) => GroupStep::reply(token, Reply::DescribeShare(self.describe_share(&group))),
+            Request::SharePartitions(group, request) => self.share_partitions(token, &group, request),
+            Request::StreamsHeartbeat(beat) => self.streams_heartbeat(token, &beat, now),
+            Request::DescribeStreams(group) => {
+                GroupStep::reply(token, Reply::DescribeStreams(self.describe_streams(&group)))
             }
             Request::Commit(commit) => self.commit(token, commit, now),
             Request::CommitInTransaction(commit) => self.commit_in_transaction(token, commit, now),
@@ -291,6 +317,10 @@ impl Machine for GroupMachine {
     fn expire(&mut self, now: Now) -> Option<GroupStep> {
         let (key, due) = self.timers.pop(now.tick)?;
         Some(match (key, due) {
+            (Key::Session(group, member), Due::ShareSession) => self.share_session_expired(&group, &member, now),
+            (Key::Session(group, member) | Key::Revocation(group, member), Due::Streams { epoch }) => {
+                self.streams_overdue(&group, &member, epoch, now)
+            }
             (Key::Session(group, member), _) if self.consumer_group(&group).is_some() => {
                 self.consumer_overdue(&group, &member, None, "its session expired")
             }
@@ -335,6 +365,8 @@ impl Machine for GroupMachine {
         let mut steps = vec![self.forget_deleted_topics()];
         for id in ids {
             self.expect_consumers(&id, now);
+            self.expect_share_members(&id, now);
+            self.expect_streams_members(&id, now);
             let Some(mut change) = self.change(&id, now) else { continue };
             change.all_alive();
             // `group.max.size` may have been lowered, or the last coordinator did not complete the rebalance after a conversion.
@@ -392,6 +424,8 @@ impl GroupMachine {
                 }
             }
             GroupRecord::Consumer { group, record } => self.apply_to_consumer_group(&group, &record, now),
+            GroupRecord::Share { group, record } => self.apply_to_share_group(&group, record, now),
+            GroupRecord::Streams { group, record } => self.apply_to_streams_group(&group, record, now),
             GroupRecord::Other { .. } => {}
         }
     }
@@ -427,7 +461,7 @@ impl GroupMachine {
     }
 
     /// Removes a group. If it has offsets, they remain in a group without members.
-    fn forget(&mut self, id: &Arc<str>, now: Now) {
+    pub(super) fn forget(&mut self, id: &Arc<str>, now: Now) {
         let in_transaction = self.open_transactions.values().any(|groups| groups.contains_key(id));
         match self.groups.get_mut(id) {
             Some(group) if in_transaction || group.offsets.all().next().is_some() => {

@@ -1,7 +1,7 @@
-//! Consumer groups and their offsets.
+//! Groups of all kinds, and their offsets.
 //!
 //! [`machine::GroupMachine`] is the pure state machine of one partition of `__consumer_offsets`; [`classic`],
-//! [`consumer`] and `offsets` are its parts. [`records`] encodes the records of the topic. The runtime in
+//! [`consumer`], `share`, [`streams`] and `offsets` are its parts. [`records`] encodes the records of the topic. The runtime in
 //! [`coordinator::runtime`](crate::runtime) connects the state machine to clocks, the log and clients.
 
 pub mod classic;
@@ -15,6 +15,8 @@ pub mod records;
 pub mod request;
 #[cfg(test)]
 mod scenarios;
+mod share;
+pub mod streams;
 pub mod timers;
 mod transactions;
 pub mod types;

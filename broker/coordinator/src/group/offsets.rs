@@ -4,6 +4,8 @@ use super::classic::{ClassicGroup, State, Token};
 use super::machine::{Group, GroupMachine, GroupStep, Kind, Now, Reply};
 use super::offset_store::OffsetStore;
 use super::records::{GroupRecord, OffsetValue};
+use super::share::ShareGroup;
+use super::streams::StreamsGroup;
 use super::timers::{Due, Key};
 use super::types::{
     CommitPartition, CommitTopic, FetchedPartition, FetchedTopic, GroupError, OffsetCommit, OffsetDelete, OffsetFetch,
@@ -69,6 +71,8 @@ impl GroupMachine {
         match self.groups.get(&commit.group).map(|group| &group.kind) {
             Some(Kind::Classic(group)) => group.validate_commit(member, instance, commit.generation, false),
             Some(Kind::Consumer(group)) => group.validate_commit(commit, false, !commit.knows_group_id_not_found),
+            Some(Kind::Streams(group)) => group.validate_commit(commit, false),
+            Some(Kind::Share(_)) => Err(GroupError::WrongType),
             // A consumer without subscription can commit offsets for a group that does not exist.
             None if commit.generation < 0 => Ok(()),
             None if commit.knows_group_id_not_found => Err(GroupError::GroupIdNotFound),
@@ -84,8 +88,10 @@ impl GroupMachine {
 
     pub(super) fn fetch(&self, fetch: &OffsetFetch) -> Result<Vec<FetchedTopic>, GroupError> {
         let group = self.groups.get(&fetch.group);
-        if let Some(consumer) = self.consumer_group(&fetch.group) {
-            consumer.validate_fetch(fetch.member_id.as_deref(), fetch.member_epoch)?;
+        match group.map(|group| &group.kind) {
+            Some(Kind::Consumer(group)) => group.validate_fetch(fetch.member_id.as_deref(), fetch.member_epoch)?,
+            Some(Kind::Streams(group)) => group.validate_fetch(fetch.member_id.as_deref(), fetch.member_epoch)?,
+            _ => {}
         }
         Ok(match &fetch.topics {
             Some(topics) => topics.iter().map(|topic| self.fetch_topic(group, fetch, topic)).collect(),
@@ -135,7 +141,9 @@ impl GroupMachine {
         if delete.group.is_empty() {
             return refused(GroupError::InvalidGroupId);
         }
-        let Some(group) = self.groups.get(&delete.group) else { return refused(GroupError::GroupIdNotFound) };
+        let Some(group) = self.groups.get(&delete.group).filter(|group| !matches!(group.kind, Kind::Share(_))) else {
+            return refused(GroupError::GroupIdNotFound);
+        };
         if !group.is_empty() && group.classic().is_some_and(|classic| !classic.is_consumer_group()) {
             return refused(GroupError::NonEmptyGroup);
         }
@@ -220,12 +228,15 @@ impl GroupMachine {
         let image = self.images.image();
         let mut records = Vec::new();
         // If the position of a plugin at the stage follow expired, it would begin anew. A redrive would send its letters again.
+        // A share group has no offsets, and stays until it is deleted.
         let is_kept = |id: &str| {
             image.is_group_of_follower(id)
                 || image.sink_of_group(id).is_some()
                 || millrace_metadata::is_redrive_group(id)
         };
-        for (id, group) in self.groups.iter().filter(|(id, _)| !is_kept(id)) {
+        for (id, group) in
+            self.groups.iter().filter(|(id, group)| !is_kept(id) && !matches!(group.kind, Kind::Share(_)))
+        {
             let before = records.len();
             let total = group.offsets.all().count();
             let expired = group.offsets.all().filter(|(topic, partition, stored)| {
@@ -250,7 +261,7 @@ impl GroupMachine {
         let unused_since = match &group.kind {
             Kind::Classic(classic) => classic.unused_since(value.committed_at),
             // The caller has excluded topics to which members subscribe.
-            Kind::Consumer(_) => Some(value.committed_at),
+            _ => Some(value.committed_at),
         };
         let Some(unused_since) = unused_since else { return false };
         if value.expires_at.get() >= 0 {
@@ -284,10 +295,16 @@ fn offset_record(
 }
 
 /// Returns the records that delete a group.
-fn group_tombstones(id: &Arc<str>, group: &Group) -> Vec<GroupRecord> {
+pub(super) fn group_tombstones(id: &Arc<str>, group: &Group) -> Vec<GroupRecord> {
     match &group.kind {
         Kind::Classic(_) => vec![GroupRecord::Group { group: Arc::clone(id), value: None }],
         Kind::Consumer(consumer) => consumer.tombstones(id),
+        Kind::Share(_) => {
+            ShareGroup::tombstones().map(|record| GroupRecord::Share { group: Arc::clone(id), record }).into()
+        }
+        Kind::Streams(_) => {
+            StreamsGroup::tombstones().map(|record| GroupRecord::Streams { group: Arc::clone(id), record }).into()
+        }
     }
 }
 

@@ -1,11 +1,15 @@
 //! The requests and replies of the group coordinator.
 
 use super::types::{
-    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, EndOfTransaction,
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatReply, EndOfTransaction, ExplainedError,
     FetchedTopic, GroupDescription, GroupError, GroupOverview, Heartbeat, JoinGroup, JoinRefused, Joined, LeaveGroup,
     LeaveOutcome, OffsetCommit, OffsetDelete, OffsetFetch, SyncGroup, Synced, TopicOutcome, TxnOffsetCommit,
 };
+use super::types::{ShareGroupDescription, ShareHeartbeat, ShareHeartbeatReply, SharePartitions};
+use super::types::{StreamsHeartbeat, StreamsHeartbeatReply};
+use crate::group::records::Partitions;
 use crate::runtime::machine::DeletedTopic;
+use millrace_protocol::messages::streams_group_describe_response::DescribedGroup;
 use std::sync::Arc;
 
 /// A request to the group coordinator.
@@ -18,6 +22,11 @@ pub enum Request {
     Leave(LeaveGroup),
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     DescribeConsumer(Vec<Arc<str>>),
+    ShareHeartbeat(Box<ShareHeartbeat>),
+    DescribeShare(Arc<str>),
+    SharePartitions(Arc<str>, SharePartitions),
+    StreamsHeartbeat(Box<StreamsHeartbeat>),
+    DescribeStreams(Arc<str>),
     Commit(OffsetCommit),
     CommitInTransaction(TxnOffsetCommit),
     EndTransaction(EndOfTransaction),
@@ -43,6 +52,11 @@ impl Request {
             Self::DescribeConsumer(groups) => {
                 Reply::DescribeConsumer(groups.iter().map(|id| ConsumerGroupDescription::refused(id, error)).collect())
             }
+            Self::ShareHeartbeat(_) => Reply::ShareHeartbeat(Err(error.into())),
+            Self::DescribeShare(_) => Reply::DescribeShare(Err(error.into())),
+            Self::SharePartitions(..) => Reply::SharePartitions(Err(error.into())),
+            Self::StreamsHeartbeat(_) => Reply::StreamsHeartbeat(Err(error.into())),
+            Self::DescribeStreams(_) => Reply::DescribeStreams(Err(error.into())),
             Self::Commit(_) | Self::CommitInTransaction(_) => Reply::Commit(Err(error)),
             Self::EndTransaction(_) => Reply::EndTransaction(Err(error)),
             Self::Fetch(_) => Reply::Fetch(Err(error)),
@@ -67,8 +81,13 @@ pub enum Reply {
     Sync(Result<Synced, GroupError>),
     Heartbeat(Result<(), GroupError>),
     Leave(Result<Vec<LeaveOutcome>, GroupError>),
-    ConsumerHeartbeat(Result<ConsumerHeartbeatReply, ConsumerHeartbeatError>),
+    ConsumerHeartbeat(Result<ConsumerHeartbeatReply, ExplainedError>),
     DescribeConsumer(Vec<ConsumerGroupDescription>),
+    ShareHeartbeat(Result<ShareHeartbeatReply, ExplainedError>),
+    DescribeShare(Result<ShareGroupDescription, ExplainedError>),
+    SharePartitions(Result<Partitions, ExplainedError>),
+    StreamsHeartbeat(Result<Box<StreamsHeartbeatReply>, ExplainedError>),
+    DescribeStreams(Result<Box<DescribedGroup>, ExplainedError>),
     Commit(Result<Vec<TopicOutcome>, GroupError>),
     Fetch(Result<Vec<FetchedTopic>, GroupError>),
     DeleteOffsets(Result<Vec<TopicOutcome>, GroupError>),
@@ -86,6 +105,9 @@ impl Reply {
             Self::Join(_) => Self::Join(Err(JoinRefused { error, member_id: String::new() })),
             Self::Leave(_) => Self::Leave(Err(error)),
             Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error.into())),
+            Self::ShareHeartbeat(_) => Self::ShareHeartbeat(Err(error.into())),
+            Self::SharePartitions(_) => Self::SharePartitions(Err(error.into())),
+            Self::StreamsHeartbeat(_) => Self::StreamsHeartbeat(Err(error.into())),
             Self::Commit(_) => Self::Commit(Err(error)),
             Self::EndTransaction(_) => Self::EndTransaction(Err(error)),
             Self::DeleteOffsets(_) => Self::DeleteOffsets(Err(error)),

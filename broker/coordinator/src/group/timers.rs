@@ -50,6 +50,13 @@ pub enum Due {
         /// The epoch of the member if it has not.
         epoch: i32,
     },
+    /// The session of a member of a share group has expired.
+    ShareSession,
+    /// The session of a member of a streams group has expired, or it has not revoked its tasks.
+    Streams {
+        /// For a revocation, the epoch of the member if it has not.
+        epoch: Option<i32>,
+    },
     /// Expired offsets are removed.
     Expiry,
 }

@@ -26,14 +26,15 @@ impl GroupMachine {
     /// ILLEGAL_GENERATION instead of the errors that they do not know.
     fn validate_transactional(&self, commit: &OffsetCommit) -> Result<(), GroupError> {
         let (member, instance) = (commit.member_id.as_str(), commit.instance_id.as_deref());
+        let for_client = |outcome| match outcome {
+            Err(GroupError::StaleMemberEpoch) if !commit.knows_group_id_not_found => Err(GroupError::IllegalGeneration),
+            outcome => outcome,
+        };
         match self.groups.get(&commit.group).map(|group| &group.kind) {
             Some(Kind::Classic(group)) => group.validate_commit(member, instance, commit.generation, true),
-            Some(Kind::Consumer(group)) => match group.validate_commit(commit, true, false) {
-                Err(GroupError::StaleMemberEpoch) if !commit.knows_group_id_not_found => {
-                    Err(GroupError::IllegalGeneration)
-                }
-                outcome => outcome,
-            },
+            Some(Kind::Consumer(group)) => for_client(group.validate_commit(commit, true, false)),
+            Some(Kind::Streams(group)) => for_client(group.validate_commit(commit, true)),
+            Some(Kind::Share(_)) => Err(GroupError::WrongType),
             None if commit.generation < 0 => Ok(()),
             None if commit.knows_group_id_not_found => Err(GroupError::GroupIdNotFound),
             None => Err(GroupError::IllegalGeneration),

@@ -73,6 +73,8 @@ pub struct StateTopic {
     pub compression: &'static str,
     /// `segment.bytes`.
     pub segment_bytes: i32,
+    /// If false, records stay until the coordinator deletes them.
+    pub is_compacted: bool,
 }
 
 /// The settings of all shards.
@@ -317,16 +319,20 @@ impl<M: Machine> Shards<M> {
     }
 
     async fn create(&self) -> Result<(), CoordinatorError> {
-        let (StateTopic { name, partitions, replication_factor, min_insync, compression, segment_bytes }, node_context) =
-            (&self.topic, &self.node_context);
+        let (
+            StateTopic { name, partitions, replication_factor, min_insync, compression, segment_bytes, is_compacted },
+            node_context,
+        ) = (&self.topic, &self.node_context);
         let brokers = i16::try_from(node_context.cluster.expected_brokers()).unwrap_or(i16::MAX);
         // Kafka refuses to create the topic if there are fewer brokers than replicas. Here a single node must work with the default
         // settings. In a larger cluster the topic must not get fewer replicas because a broker starts a moment later.
         let factor = (*replication_factor).min(brokers).max(1);
         let set = |key: &str, value: String| (key.to_owned(), value);
         let min_insync = min_insync.map(|least| set("min.insync.replicas", least.min(factor.into()).to_string()));
+        let retention = (!is_compacted).then(|| set("retention.ms", "-1".to_owned()));
+        let size = (!is_compacted).then(|| set("retention.bytes", "-1".to_owned()));
         let config = [
-            set("cleanup.policy", "compact".to_owned()),
+            set("cleanup.policy", if *is_compacted { "compact" } else { "delete" }.to_owned()),
             set("compression.type", (*compression).to_owned()),
             set("segment.bytes", segment_bytes.to_string()),
         ];
@@ -334,7 +340,7 @@ impl<M: Machine> Shards<M> {
             id: TopicId::new(node_context.random.uuid()),
             name: (*name).to_owned(),
             placement: Placement::Spread { partitions: *partitions, factor, seed: node_context.random.u64() },
-            config: config.into_iter().chain(min_insync).collect(),
+            config: config.into_iter().chain(min_insync).chain(retention).chain(size).collect(),
             attachments: Vec::new(),
         };
         match node_context.cluster.propose(Command::CreateTopics { topics: vec![topic] }).await {

@@ -287,7 +287,8 @@ fn only_a_rebalance_or_a_new_broker_raises_the_replicas_of_internal_topics() {
         let topic = NewTopic { id, name, ..new_topic(&[&[1], &[1]], configs.collect()) };
         cluster.run(Command::CreateTopics { topics: vec![topic] });
     }
-    let factors = InternalFactors { offsets: 4, transactions: 2, transactions_in_sync: 3 };
+    let factors =
+        InternalFactors { offsets: 4, transactions: 2, transactions_in_sync: 3, shares: 3, shares_in_sync: 2 };
     let reach = |cluster: &mut Cluster, goal: Goal| {
         for _ in 0..20 {
             let plan = cluster.image.plan_moves(&goal, Some(3), Some(&factors)).unwrap();

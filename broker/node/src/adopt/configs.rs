@@ -6,7 +6,7 @@ use super::kraft::{BROKER, TOPIC};
 use millrace_config::kafka_keys::{
     BrokerKeys, BrokerSettings, TopicSettings, check_dynamic, validate_group, validate_topic,
 };
-use millrace_metadata::{Command, is_internal_topic};
+use millrace_metadata::{Command, SHARE_GROUP_STATE, is_internal_topic};
 use millrace_model::NodeId;
 use std::collections::BTreeMap;
 
@@ -16,11 +16,10 @@ const MIN_INSYNC: &str = "min.insync.replicas";
 /// The configs that determine which records are deleted.
 const RETENTION: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 
-/// Returns configs that never delete a record. Internal topics are compacted, because only the newest value of each key
-/// is needed.
+/// Returns configs that never delete a record. Internal topics are compacted if only the newest value of each key is needed.
 pub(super) fn without_removal(topic: &str) -> Configs {
     let set = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-    match is_internal_topic(topic) {
+    match is_internal_topic(topic) && topic != SHARE_GROUP_STATE {
         true => [set("cleanup.policy", "compact")].into(),
         false => [set("cleanup.policy", "delete"), set("retention.bytes", "-1"), set("retention.ms", "-1")].into(),
     }

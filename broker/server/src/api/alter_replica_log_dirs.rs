@@ -42,6 +42,9 @@ pub(super) async fn handle(cx: RequestContext, request: AlterReplicaLogDirsReque
 fn begin(cx: &RequestContext, topic: &str, index: PartitionId, to: Option<&Directory>) -> Result<(), ErrorCode> {
     let (partitions, image) = (&cx.server.partitions, cx.server.cluster.image());
     let to = to.ok_or(ErrorCode::LogDirNotFound)?;
+    if partitions.cordon().has(&to.path) {
+        return Err(ErrorCode::InvalidReplicaAssignment);
+    }
     let to = to.index.filter(|_| to.is_writable()).ok_or(ErrorCode::KafkaStorageError)?;
     let known = image.topic(topic).filter(|topic| topic.partition(index).is_some());
     match partitions.replica(known.ok_or(ErrorCode::UnknownTopicOrPartition)?.at(index)) {

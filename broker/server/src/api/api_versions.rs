@@ -8,6 +8,7 @@
 
 use super::{Context, RequestContext, TABLE, encode};
 use crate::service::{Answer, Call};
+use millrace_metadata::Feature;
 use millrace_protocol::messages::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -15,11 +16,15 @@ use millrace_protocol::messages::api_versions_response::{
 use millrace_protocol::{ApiKey, ErrorCode, StrBytes};
 use std::sync::Arc;
 
-/// The features with their lowest and highest levels, as Kafka 4.4 has them. The highest level is in force: 1 for groups of
-/// the new protocol (KIP-848), 2 for transactions with an epoch each (KIP-890). Features of requests that are not served yet
-/// are left out.
-pub(super) const FEATURES: &[(&str, i16, i16)] =
-    &[("group.version", 0, 1), ("metadata.version", 7, 33), ("transaction.version", 0, 2)];
+/// The features of Kafka 4.4 that always have their highest level, with their lowest and highest levels: eligible leader replicas
+/// (KIP-966), groups of the new protocol (KIP-848), voters that can change (KIP-853), transactions with an epoch each (KIP-890).
+pub(super) const FEATURES: &[(&str, i16, i16)] = &[
+    ("eligible.leader.replicas.version", 0, 1),
+    ("group.version", 0, 1),
+    ("kraft.version", 0, 1),
+    ("metadata.version", 7, 33),
+    ("transaction.version", 0, 2),
+];
 
 /// The feature whose level is the version of Millrace's metadata. The levels of `metadata.version` stand for releases of Kafka.
 pub(super) const METADATA_VERSION: &str = "millrace.metadata.version";
@@ -31,11 +36,19 @@ pub(super) fn handle(cx: RequestContext, request: ApiVersionsRequest) -> ApiVers
             return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
         }
         tracing::debug!(id = cx.connection.id, ?name, ?version, "the client named its software");
+        cx.connection
+            .software
+            .get_or_init(|| (format!("{:.100}", name.as_str()), format!("{:.100}", version.as_str())));
     }
     if let Some(error) = misdirected(&cx, &request) {
         return ApiVersionsResponse::default().with_error_code(error.code());
     }
-    let mut keys: Vec<ApiVersion> = TABLE.iter().map(|api| line(api.key)).collect();
+    let (cluster, image) = (&cx.server.cluster, cx.server.cluster.image());
+    let is_announced = |key: &ApiKey| {
+        !matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
+            || image.subscriptions().next().is_some()
+    };
+    let mut keys: Vec<ApiVersion> = TABLE.iter().map(|api| api.key).filter(is_announced).map(line).collect();
     keys.sort_by_key(|key| key.api_key);
     let response = ApiVersionsResponse::default().with_api_keys(keys);
     if cx.version < 3 {
@@ -54,13 +67,23 @@ pub(super) fn handle(cx: RequestContext, request: ApiVersionsRequest) -> ApiVers
             .with_min_version_level(*max)
             .with_max_version_level(*max)
     };
-    let (cluster, image) = (&cx.server.cluster, cx.server.cluster.image());
+    let switched = Feature::ALL.map(|feature| (feature.name(), 0, feature.highest()));
+    let levels = Feature::ALL.map(|feature| (feature.name(), 0, image.level(feature)));
     let [known, in_force] = [cluster.max_version(), image.version()].map(|it| (METADATA_VERSION, 1, it.level()));
     let epoch = i64::try_from(image.index()).unwrap_or(0);
     response
-        .with_supported_features(FEATURES.iter().chain([&known]).filter(may_be_told).map(supported).collect())
+        .with_supported_features(
+            FEATURES.iter().chain(&switched).chain([&known]).filter(may_be_told).map(supported).collect(),
+        )
         .with_finalized_features_epoch(epoch)
-        .with_finalized_features(FEATURES.iter().chain([&in_force]).map(finalized).collect())
+        .with_finalized_features(
+            FEATURES
+                .iter()
+                .chain(levels.iter().filter(|(.., level)| *level > 0))
+                .chain([&in_force])
+                .map(finalized)
+                .collect(),
+        )
 }
 
 /// Returns the error if the client expects another node. It must name both the cluster and the node, or neither.

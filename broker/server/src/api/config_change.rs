@@ -9,9 +9,10 @@ use futures::future::join_all;
 use millrace_access::{Operation, Resource};
 use millrace_cluster::ProposeError;
 use millrace_config::kafka_keys::{
-    Key, KeyError, Kind, broker_key, check_dynamic, check_length, group_keys, topic_key, validate_group, validate_topic,
+    CORDONED_DIRS, Cordon, Key, KeyError, Kind, SubscriptionSettings, broker_key, check_dynamic, check_length,
+    group_key, subscription_keys, topic_key, validate_group, validate_topic,
 };
-use millrace_metadata::{ApplyError, Command, ConfigOf, Image, check_topic_name, is_changelog};
+use millrace_metadata::{ApplyError, Command, ConfigOf, Image, MetadataVersion, check_topic_name, is_changelog};
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -144,6 +145,7 @@ fn subject(change: &Change) -> String {
     let kind = match change.kind {
         TOPIC => "topic",
         GROUP => "group",
+        CLIENT_METRICS => "subscription",
         _ => "broker",
     };
     let name = if change.name.is_empty() { "<default>" } else { change.name.as_str() };
@@ -177,6 +179,7 @@ fn command(context: &Context, image: &Image, change: &Change) -> Result<Command,
         BROKER if change.name.is_empty() => cluster(image, change),
         BROKER => broker(context, image, change),
         GROUP => group(context, image, change),
+        CLIENT_METRICS => subscription(image, change),
         other => refuse(format!("Unknown resource type {other}")),
     }
 }
@@ -212,6 +215,11 @@ fn topic(image: &Image, change: &Change) -> Result<Command, Refused> {
 fn cluster(image: &Image, change: &Change) -> Result<Command, Refused> {
     let altered = altered_broker(image.cluster_config(), change)?;
     check_dynamic(&altered.configs, false).or_else(|error| refuse(error.to_string()))?;
+    if altered.set.get(CORDONED_DIRS).is_some_and(Option::is_some) {
+        return refuse(format!(
+            "Cannot update these configs at default cluster level, broker id must be specified: [{CORDONED_DIRS}]"
+        ));
+    }
     // Kafka refuses this while the feature `eligible.leader.replicas.version` is on, as it is by default.
     if image.cluster_config().contains_key(MIN_INSYNC) && !altered.configs.contains_key(MIN_INSYNC) {
         let reason = "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.";
@@ -236,16 +244,52 @@ fn broker(context: &Context, image: &Image, change: &Change) -> Result<Command, 
         let reason = "Broker-level min.insync.replicas cannot be altered while ELR is enabled.";
         return Err((ErrorCode::InvalidConfig, Some(reason.to_owned())));
     }
+    let cordon = cordon(context, image, &altered)?;
     let set = Command::SetBrokerConfig { broker: own, set: altered.set, replace: change.replace };
-    Ok(unless_changed(ConfigOf::Broker(own), current, set))
+    Ok(unless_changed(ConfigOf::Broker(own), current, Command::All([set].into_iter().chain(cordon).collect())))
+}
+
+/// Returns the command that tells the cluster whether this broker still has a directory for new replicas, if that changes.
+fn cordon(context: &Context, image: &Image, altered: &Altered) -> Result<Option<Command>, Refused> {
+    let (dirs, is_old) = (context.partitions.paths(), image.version() < MetadataVersion::V11);
+    let text = altered.configs.get(CORDONED_DIRS).map(String::as_str).or_else(|| context.keys.get(CORDONED_DIRS));
+    let cordon = Cordon::new(text.unwrap_or_default());
+    let cordoned = dirs.iter().all(|dir| cordon.has(dir));
+    if altered.set.get(CORDONED_DIRS).is_some_and(Option::is_some) {
+        cordon.check(&dirs).or_else(refuse)?;
+        if cordoned && is_old {
+            return Err((
+                ErrorCode::InvalidConfig,
+                Some(super::needs_upgrade("A broker without a directory for new replicas", image.version())),
+            ));
+        }
+    }
+    let changes = !is_old && image.broker(context.node).is_some_and(|broker| broker.cordoned != cordoned);
+    Ok(changes.then_some(Command::SetCordoned { id: context.node, cordoned }))
+}
+
+fn subscription(image: &Image, change: &Change) -> Result<Command, Refused> {
+    let (name, none) = (change.name.to_string(), BTreeMap::new());
+    let current = image.subscription(&name).unwrap_or(&none);
+    let configs = altered(current, change, |name| subscription_keys().iter().find(|key| key.name == name))?.configs;
+    if name.is_empty() {
+        return refuse("Subscription name can't be empty");
+    } else if image.version() < MetadataVersion::V11 {
+        return Err((ErrorCode::UnsupportedVersion, Some(super::needs_upgrade("A subscription", image.version()))));
+    }
+    let settings = SubscriptionSettings::resolve(&configs).or_else(|error| match error {
+        KeyError::Conflict { reason, .. } => refuse(reason),
+        error => Err(invalid(&error)),
+    })?;
+    crate::telemetry::check_patterns(&settings.patterns).map_err(|reason| (ErrorCode::InvalidConfig, Some(reason)))?;
+    Ok(unless_changed(ConfigOf::Subscription(name.clone()), current, Command::SetSubscription { name, configs }))
 }
 
 fn group(context: &Context, image: &Image, change: &Change) -> Result<Command, Refused> {
     let name = change.name.as_str();
     let none = BTreeMap::new();
-    let find = |name: &str| group_keys().iter().find(|key| key.name == name);
     let current = image.group_config(name).unwrap_or(&none);
-    let altered = altered(current, change, find)?;
+    let altered = altered(current, change, group_key)?;
     if name.is_empty() {
         return refuse("Default group resources are not allowed.");
     }

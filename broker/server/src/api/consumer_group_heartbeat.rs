@@ -9,7 +9,7 @@ use super::list_transactions::LONGEST_PATTERN;
 use super::{RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::records::Partitions;
-use millrace_coordinator::group::{ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply};
+use millrace_coordinator::group::{ConsumerHeartbeat, ConsumerHeartbeatReply, ExplainedError};
 use millrace_model::TopicId;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
@@ -58,7 +58,7 @@ pub(super) async fn handle(
     };
     match groups.consumer_heartbeat(beat).await {
         Ok(beat) => answer(&cx, beat),
-        Err(ConsumerHeartbeatError { error, message }) => ConsumerGroupHeartbeatResponse::default()
+        Err(ExplainedError { error, message }) => ConsumerGroupHeartbeatResponse::default()
             .with_error_code(code(error) as i16)
             .with_error_message(message.or_else(|| Some(error.to_string())).map(text)),
     }

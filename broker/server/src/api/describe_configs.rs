@@ -1,14 +1,14 @@
-//! DescribeConfigs (32), versions 1 to 4: configs of topics, brokers and groups.
+//! DescribeConfigs (32), versions 1 to 4: configs of topics, brokers, groups and subscriptions to the metrics of clients.
 //!
 //! Version 3 adds the type of each config and, on request, its documentation. The descriptions come from the table in
 //! `config::kafka_keys`.
 
-use super::config_change::{BROKER, GROUP, TOPIC, authorize};
+use super::config_change::{BROKER, CLIENT_METRICS, GROUP, TOPIC, authorize};
 use super::errors::INVALID_REQUEST;
 use super::{RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_config::kafka_keys::{
-    BrokerKeys, Entry, describe_broker, describe_cluster, describe_group, describe_topic,
+    BrokerKeys, Entry, describe_broker, describe_cluster, describe_group, describe_subscription, describe_topic,
 };
 use millrace_metadata::{Image, check_topic_name};
 use millrace_protocol::messages::DescribeConfigsRequest;
@@ -104,6 +104,10 @@ fn entries(
         },
         GROUP if name.is_empty() => Err((ErrorCode::InvalidRequest, "Group name must not be empty".to_owned())),
         GROUP => describe_group(image.group_config(name).unwrap_or(&BTreeMap::new()), keys).map_err(broken),
+        CLIENT_METRICS if name.is_empty() => {
+            Err((ErrorCode::InvalidRequest, "Client metrics subscription name must not be empty".to_owned()))
+        }
+        CLIENT_METRICS => describe_subscription(image.subscription(name).unwrap_or(&BTreeMap::new())).map_err(broken),
         _ => Err((ErrorCode::InvalidRequest, INVALID_REQUEST.to_owned())),
     }
 }

@@ -1,7 +1,7 @@
 //! DescribeLogDirs (35), versions 1 to 5: returns the sizes of the logs in each data directory.
 //!
 //! A directory that has failed or is full has the error KAFKA_STORAGE_ERROR. Version 4 adds the size of its volume (KIP-827). Version 5 adds whether the directory is
-//! cordoned, which is always false.
+//! cordoned (KIP-1066).
 
 use super::{RequestContext, text};
 use millrace_access::{Operation, Resource};
@@ -35,7 +35,9 @@ pub(super) async fn handle(cx: RequestContext, request: DescribeLogDirsRequest) 
     }
     let directories = cx.server.partitions.directories().await;
     let replicas: Vec<_> = replicas.into_iter().map(|replica| (replica.location(), replica)).collect();
-    let results = directories.iter().map(|directory| describe_one(directory, &replicas, cx.version));
+    let cordon = cx.server.partitions.cordon();
+    let results =
+        directories.iter().map(|it| describe_one(it, &replicas, cx.version).with_is_cordoned(cordon.has(&it.path)));
     DescribeLogDirsResponse::default().with_results(results.collect())
 }
 

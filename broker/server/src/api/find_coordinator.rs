@@ -8,6 +8,7 @@ use super::group_wire::code;
 use super::once::once;
 use super::{RequestContext, text, txn_wire};
 use millrace_access::{Operation, Resource};
+use millrace_metadata::Feature;
 use millrace_protocol::messages::find_coordinator_response::Coordinator;
 use millrace_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use millrace_protocol::{ErrorCode, StrBytes};
@@ -59,7 +60,14 @@ async fn find(cx: &RequestContext, key_type: i8, key: &StrBytes) -> Coordinator 
         }
         GROUP => cx.server.groups.coordinator_of(key).await.map_err(code),
         TRANSACTION => cx.server.transactions.coordinator_of(key).await.map_err(txn_wire::code),
-        SHARE => return nowhere(ErrorCode::InvalidRequest, ""),
+        SHARE if cx.version < 6 => return nowhere(ErrorCode::InvalidRequest, ""),
+        SHARE if !cx.allows(Operation::ClusterAction, Resource::CLUSTER) => {
+            return nowhere(ErrorCode::ClusterAuthorizationFailed, super::errors::CLUSTER_AUTHORIZATION_FAILED);
+        }
+        SHARE if !is_share_key(key) || cx.require(Feature::Share).is_err() => {
+            return nowhere(ErrorCode::InvalidRequest, "");
+        }
+        SHARE => cx.server.groups.share_states().coordinator_of(key).await.map_err(|error| error.code()),
         _ => return nowhere(ErrorCode::InvalidRequest, INVALID_REQUEST),
     };
     let node = match node {
@@ -77,4 +85,10 @@ async fn find(cx: &RequestContext, key_type: i8, key: &StrBytes) -> Coordinator 
             .with_port(port.into()),
         None => nowhere(ErrorCode::CoordinatorNotAvailable, ""),
     }
+}
+
+/// Returns true for `GROUP:TOPIC-ID:PARTITION`.
+fn is_share_key(key: &str) -> bool {
+    let parts: Vec<_> = key.rsplitn(3, ':').collect();
+    matches!(parts[..], [partition, topic, group] if partition.parse::<i32>().is_ok() && topic.len() == 22 && !group.trim().is_empty())
 }

@@ -1,7 +1,7 @@
 //! Shared by the group APIs: error codes, text, and the address of a client.
 
 use bytes::Bytes;
-use millrace_coordinator::group::GroupError;
+use millrace_coordinator::group::{ExplainedError, GroupError};
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::net::{IpAddr, SocketAddr};
 
@@ -34,6 +34,7 @@ pub(super) const fn code(error: GroupError) -> ErrorCode {
         GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,
         GroupError::UnsupportedAssignor => ErrorCode::UnsupportedAssignor,
         GroupError::InvalidRegularExpression => ErrorCode::InvalidRegularExpression,
+        GroupError::InvalidTopology => ErrorCode::StreamsInvalidTopology,
         GroupError::InvalidRequest => ErrorCode::InvalidRequest,
         GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
         GroupError::WrongType => ErrorCode::GroupIdNotFound,
@@ -41,6 +42,11 @@ pub(super) const fn code(error: GroupError) -> ErrorCode {
         GroupError::InvalidTransaction => ErrorCode::InvalidTxnState,
         GroupError::TooLarge => ErrorCode::UnknownServerError,
     }
+}
+
+/// Returns the error code of a group error, and its message if it has one.
+pub(super) fn explained(ExplainedError { error, message }: ExplainedError) -> (ErrorCode, Option<StrBytes>) {
+    (code(error), message.map(StrBytes::from_string))
 }
 
 /// Returns the number of an error, 0 for none.

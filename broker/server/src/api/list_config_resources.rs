@@ -1,6 +1,6 @@
 //! ListConfigResources (74), versions 0 and 1: lists the resources that can have configs (KIP-714, KIP-1142).
 //!
-//! Version 0 lists only client metrics, which are not supported; from version 1 on the request names the types.
+//! Version 0 lists only the subscriptions to the metrics of clients; from version 1 on the request names the types.
 
 use super::config_change::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::once::once;
@@ -17,10 +17,11 @@ pub(super) async fn handle(cx: RequestContext, request: ListConfigResourcesReque
     if !cx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
         return response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
     }
-    if cx.version == 0 {
-        return response;
-    }
-    let types = if request.resource_types.is_empty() { ALL.to_vec() } else { once(request.resource_types) };
+    let types = match cx.version {
+        0 => vec![CLIENT_METRICS],
+        _ if request.resource_types.is_empty() => ALL.to_vec(),
+        _ => once(request.resource_types),
+    };
     if !types.iter().all(|kind| ALL.contains(kind)) {
         return response.with_error_code(ErrorCode::UnsupportedVersion.code());
     }
@@ -32,6 +33,7 @@ pub(super) async fn handle(cx: RequestContext, request: ListConfigResourcesReque
         }
     };
     image.group_configs().for_each(|(group, _)| add(GROUP, group.clone()));
+    image.subscriptions().for_each(|(name, _)| add(CLIENT_METRICS, name.clone()));
     for broker in image.brokers().filter(|broker| !broker.fenced) {
         add(BROKER_LOGGER, broker.id().to_string());
         add(BROKER, broker.id().to_string());

@@ -7,8 +7,8 @@
 //! pub(super) async fn handle(cx: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse
 //! ```
 //!
-//! and stands in the table as `typed!(heartbeat)`. Only Produce and Fetch take the undecoded [`Call`] and
-//! encode their responses themselves. UpdateRaftVoter is not in the table, because clients do not get it served.
+//! and stands in the table as `typed!(heartbeat)`. Only Produce and Fetch encode their responses themselves.
+//! UpdateRaftVoter and Queue are not in the table, because clients do not get them served.
 //! Both [`RequestContext`] and [`Call`] name the [`Caller`]. A row states the rights that its handler asks for (`rights`).
 
 mod acl_wire;
@@ -76,8 +76,11 @@ mod renew_delegation_token;
 mod rights;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod share;
+mod streams;
 mod sync_group;
 mod table;
+mod telemetry;
 mod txn_offset_commit;
 mod txn_wire;
 mod unregister_broker;
@@ -92,6 +95,7 @@ pub use table::{Api, Right, TABLE};
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use bytes::{Bytes, BytesMut};
 use millrace_access::Caller;
+use millrace_metadata::{Feature, MetadataVersion};
 use millrace_protocol::{ApiKey, RequestHeader, Served, StrBytes, decode};
 use std::future::Future;
 use std::sync::Arc;
@@ -113,6 +117,7 @@ impl KafkaApi {
             key @ ApiKey::UpdateRaftVoter if key.understood().contains(call.header.version) => {
                 answer(&self.0, call, update_raft_voter::handle)
             }
+            ApiKey::Queue if call.header.version == 0 => answer(&self.0, call, share::queue::handle),
             _ => self.call(call),
         }
     }
@@ -216,6 +221,24 @@ impl RequestContext {
     pub fn client_id(&self) -> &str {
         self.client_id.as_deref().and_then(|text| std::str::from_utf8(text).ok()).unwrap_or_default()
     }
+
+    /// Fails with the message for the client if a feature is off.
+    fn require(&self, feature: Feature) -> Result<(), String> {
+        let (image, name) = (self.server.cluster.image(), feature.name());
+        match image.level(feature) {
+            1.. => Ok(()),
+            _ if image.version() < MetadataVersion::V11 => Err(needs_upgrade(name, image.version())),
+            _ => Err(format!("{name} has the level 0. Raise it with `kafka-features.sh upgrade`.")),
+        }
+    }
+}
+
+/// Returns the message for what a cluster gets with metadata version 11.
+fn needs_upgrade(what: &str, version: MetadataVersion) -> String {
+    let needed = MetadataVersion::V11;
+    format!(
+        "{what} needs metadata version {needed}, and the cluster has {version}. Upgrade all nodes, then the metadata version."
+    )
 }
 
 /// Decodes the request, runs the handler, encodes its response.

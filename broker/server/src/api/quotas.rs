@@ -52,8 +52,10 @@ impl Meter {
             return None;
         }
         let limit = |quota, applies: bool| applies.then(|| context.limit_of(image, quota, call)).flatten();
-        let (produce, fetch) =
-            (limit(QuotaKey::Produce, key == ApiKey::Produce), limit(QuotaKey::Fetch, key == ApiKey::Fetch));
+        let (produce, fetch) = (
+            limit(QuotaKey::Produce, key == ApiKey::Produce),
+            limit(QuotaKey::Fetch, matches!(key, ApiKey::Fetch | ApiKey::ShareFetch)),
+        );
         let time = limit(QuotaKey::RequestTime, true);
         if let Some(limit) = &produce {
             context.charge(&call.connection, limit, call.body.len() as f64);

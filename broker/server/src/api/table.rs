@@ -15,6 +15,7 @@ use super::{
 use super::{alter_client_quotas, describe_client_quotas};
 use super::{alter_user_scram_credentials, describe_user_scram_credentials, sasl_authenticate, sasl_handshake};
 use super::{create_delegation_token, describe_delegation_token, expire_delegation_token, renew_delegation_token};
+use super::{share, streams, telemetry};
 use crate::service::Answer;
 use millrace_access::{Operation, ResourceType};
 use millrace_protocol::ApiKey;
@@ -61,15 +62,21 @@ impl Api {
 }
 
 macro_rules! typed {
-    ($module:ident) => {
-        |context, call| answer(context, call, $module::handle)
+    (fn $handler:path) => {
+        |context, call| answer(context, call, $handler)
+    };
+    ($($module:ident)::+) => {
+        typed!(fn $($module)::+::handle)
     };
 }
 
 /// For handlers that are not async. Only these can refer to this table.
 macro_rules! prompt {
-    ($module:ident) => {
-        |context, call| answer(context, call, |cx, request| std::future::ready($module::handle(cx, request)))
+    (fn $handler:path) => {
+        |context, call| answer(context, call, |cx, request| std::future::ready($handler(cx, request)))
+    };
+    ($($module:ident)::+) => {
+        prompt!(fn $($module)::+::handle)
     };
 }
 
@@ -83,11 +90,13 @@ const fn api(key: ApiKey, needs: &'static [Right], handler: fn(&Arc<Context>, Ca
     Api { key, needs, handler, pipelining: None }
 }
 
-/// All requests that are served. The two most frequent come first, the others in the order of their keys.
+/// All requests that are served. The four most frequent come first, the others in the order of their keys.
 #[rustfmt::skip]
 pub const TABLE: &[Api] = &[
     api(ApiKey::Produce, needs![Write Topic, Write TransactionalId], produce::handle).pipelined(produce::can_batch, produce::handle_batch),
     api(ApiKey::Fetch, needs![Read Topic], fetch::handle),
+    api(ApiKey::ShareFetch, needs![Read Group, Read Topic], share::fetch::handle),
+    api(ApiKey::ShareAcknowledge, needs![Read Group, Read Topic], typed!(share::acknowledge)),
     api(ApiKey::ListOffsets, needs![Describe Topic], typed!(list_offsets)),
     api(ApiKey::Metadata, needs![Describe Topic, Create Topic], typed!(metadata)),
     api(ApiKey::OffsetCommit, needs![Read Group, Read Topic], typed!(offset_commit)),
@@ -140,12 +149,27 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::UnregisterBroker, needs![Alter Cluster], typed!(unregister_broker)),
     api(ApiKey::ConsumerGroupHeartbeat, needs![Read Group, Describe Topic], typed!(consumer_group_heartbeat)),
     api(ApiKey::ConsumerGroupDescribe, needs![Describe Group, Describe Topic], typed!(consumer_group_describe)),
+    api(ApiKey::GetTelemetrySubscriptions, needs![], prompt!(fn telemetry::subscriptions)),
+    api(ApiKey::PushTelemetry, needs![], typed!(fn telemetry::push)),
     api(ApiKey::ListConfigResources, needs![DescribeConfigs Cluster], typed!(list_config_resources)),
     api(ApiKey::DescribeProducers, needs![Read Topic], typed!(describe_producers)),
     api(ApiKey::DescribeTransactions, needs![Describe TransactionalId], typed!(describe_transactions)),
     api(ApiKey::ListTransactions, needs![Describe TransactionalId], typed!(list_transactions)),
     api(ApiKey::DescribeTopicPartitions, needs![Describe Topic], typed!(describe_topic_partitions)),
+    api(ApiKey::ShareGroupHeartbeat, needs![Read Group, Describe Topic], typed!(share::heartbeat)),
+    api(ApiKey::ShareGroupDescribe, needs![Describe Group, Describe Topic], typed!(share::describe)),
     api(ApiKey::AddRaftVoter, needs![Alter Cluster], typed!(add_raft_voter)),
     api(ApiKey::RemoveRaftVoter, needs![Alter Cluster], typed!(remove_raft_voter)),
+    api(ApiKey::InitializeShareGroupState, needs![ClusterAction Cluster], typed!(fn share::state::initialize)),
+    api(ApiKey::ReadShareGroupState, needs![ClusterAction Cluster], typed!(fn share::state::read)),
+    api(ApiKey::WriteShareGroupState, needs![ClusterAction Cluster], typed!(fn share::state::write)),
+    api(ApiKey::DeleteShareGroupState, needs![ClusterAction Cluster], typed!(fn share::state::delete)),
+    api(ApiKey::ReadShareGroupStateSummary, needs![ClusterAction Cluster], typed!(fn share::state::summary)),
+    api(ApiKey::StreamsGroupHeartbeat, needs![Read Group, Describe Topic], streams::heartbeat::handle),
+    api(ApiKey::StreamsGroupDescribe, needs![Describe Group, Describe Topic], typed!(streams::describe)),
+    api(ApiKey::DescribeShareGroupOffsets, needs![Describe Group, Describe Topic], typed!(share::describe_offsets)),
+    api(ApiKey::AlterShareGroupOffsets, needs![Read Group, Read Topic], typed!(share::alter_offsets)),
+    api(ApiKey::DeleteShareGroupOffsets, needs![Delete Group, Read Topic], typed!(share::delete_offsets)),
+    api(ApiKey::StreamsGroupTopologyDescriptionUpdate, needs![Read Group], prompt!(streams::topology_description)),
     api(ApiKey::UnregisterController, needs![Alter Cluster], prompt!(unregister_controller)),
 ];

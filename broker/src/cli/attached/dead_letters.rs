@@ -8,6 +8,7 @@ use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
 use clap::Subcommand;
 use millrace_model::Offset;
+use millrace_model::delivery::LETTER_HEADERS;
 use millrace_writers::dead_letters::DEAD_LETTER_HEADERS;
 
 /// The headers of the letter of a connector that correspond to [`DEAD_LETTER_HEADERS`].
@@ -23,7 +24,7 @@ const CONNECTOR_HEADERS: [&str; 6] = [
 /// `millrace dead-letters …`
 #[derive(Debug, Subcommand)]
 pub enum DeadLettersCommand {
-    /// Print position, origin, plugin and reason of each record that was not sent back yet.
+    /// Print position, origin, reader and reason of each record that was not sent back yet.
     List(DeadLetterTopic),
     /// Print one record with its headers.
     Show {
@@ -34,11 +35,11 @@ pub enum DeadLettersCommand {
         #[arg(value_name = "PARTITION:OFFSET", value_parser = position)]
         at: (i32, Offset),
     },
-    /// Give the listed records back to the plugins and connectors that have failed on them.
+    /// Give the listed records back to the plugins, connectors and share groups that have failed on them.
     #[command(after_help = "\
-A record that a topic has stored goes only to the plugin or sink that has failed on it. One that was never stored is appended to its
+A record that a topic has stored goes only to the plugin, sink or share group that has failed on it. One that was never stored is appended to its
 topic, unless its transaction was aborted. The command says how many records go where before it sends them. It sends none twice,
-also if it is interrupted or run again.
+also if it is run again. Only a share group can get records twice, if the command is interrupted.
 
 Examples:
   millrace dead-letters redrive orders-dead-letters --dry-run
@@ -67,10 +68,10 @@ impl DeadLetterTopic {
         for (at, range) in self.waiting(kafka).await? {
             let print = |record: Record| {
                 count += 1;
-                let is_first = |key: &str| key == DEAD_LETTER_HEADERS[0] || key == CONNECTOR_HEADERS[0];
-                let first = record.headers.iter().map(|(key, _)| key.as_str()).rfind(|key| is_first(key));
-                others += usize::from(first.is_none());
-                let names = if first == Some(CONNECTOR_HEADERS[0]) { CONNECTOR_HEADERS } else { DEAD_LETTER_HEADERS };
+                let kinds = [DEAD_LETTER_HEADERS, CONNECTOR_HEADERS, LETTER_HEADERS];
+                let names = record.headers.iter().rev().find_map(|(key, _)| kinds.into_iter().find(|it| it[0] == key));
+                others += usize::from(names.is_none());
+                let names = names.unwrap_or(DEAD_LETTER_HEADERS);
                 let [topic, partition, offset, plugin, _, reason] =
                     names.map(|name| on_one_line(record.header(name).unwrap_or("-").as_bytes()));
                 match self.connection.http.json {

@@ -4,6 +4,7 @@
 //! error is returned.
 
 mod error;
+mod queue;
 mod records;
 
 use super::error::CliError;
@@ -20,6 +21,7 @@ use millrace_protocol::messages::DescribeConfigsRequest;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
 use millrace_protocol::{ApiKey, Request};
+pub use queue::Worker;
 use records::MAX_BYTES;
 pub use records::Record;
 use std::collections::BTreeMap;

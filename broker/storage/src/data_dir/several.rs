@@ -14,7 +14,7 @@ use crate::io::Disk;
 use crate::{DeletedDir, StorageError, checkpoint_text};
 use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 const FILE: &str = "replica-directories";
@@ -156,11 +156,18 @@ impl DataDirs {
     }
 
     /// Returns the directories of replicas, or `None` for one whose directory is missing. A new replica gets the working directory with the
-    /// fewest replicas, as in Kafka. Blocks.
-    pub fn place(&self, replicas: &[(Arc<str>, TopicPartition)]) -> Vec<Option<DirIndex>> {
+    /// fewest replicas, as in Kafka, and a cordoned one only if there is no other. Blocks.
+    pub fn place(
+        &self,
+        replicas: &[(Arc<str>, TopicPartition)],
+        is_cordoned: impl Fn(&Path) -> bool,
+    ) -> Vec<Option<DirIndex>> {
         let mut placement = lock(&self.placement);
         let count = |dir: &DataDir| placement.replicas.values().filter(|id| *id == dir.id()).count();
-        let mut loads: Vec<_> = self.iter().map(|(index, dir)| (!dir.takes_new_logs(), count(dir), index)).collect();
+        let mut loads: Vec<_> = self
+            .iter()
+            .map(|(index, dir)| ((!dir.takes_new_logs(), is_cordoned(dir.path())), count(dir), index))
+            .collect();
         let mut place = |(_, at): &(Arc<str>, TopicPartition)| {
             if let Some(id) = placement.replicas.get(at) {
                 return self.with_id(id);
@@ -298,12 +305,12 @@ mod tests {
         let dirs = open(&disk, &[]);
         dirs.locate(&[("t", at, true)]);
         dirs.forget(at);
-        assert_eq!(dirs.place(&[("t".into(), at)]), [Some(DirIndex::FIRST)]);
+        assert_eq!(dirs.place(&[("t".into(), at)], |_| false), [Some(DirIndex::FIRST)]);
         create(&dirs, DirIndex::FIRST);
         drop(dirs);
 
         let dirs = open(&disk, &more);
         assert_eq!(dirs.locate(&[("t", at, false)]), BTreeSet::new());
-        assert_eq!(dirs.place(&[("t".into(), at)]), [Some(DirIndex::FIRST)]);
+        assert_eq!(dirs.place(&[("t".into(), at)], |_| false), [Some(DirIndex::FIRST)]);
     }
 }

@@ -5,7 +5,10 @@
 
 use super::rebalance::GroupChange;
 use super::{ClassicGroup, Member, State, Token};
-use crate::group::machine::{Action, Group, GroupAppend, GroupMachine, GroupStep, Now, Replacement, Reply, refuse};
+use crate::group::machine::{
+    Action, Group, GroupAppend, GroupMachine, GroupStep, Kind, Now, Replacement, Reply, refuse,
+};
+use crate::group::offsets::group_tombstones;
 use crate::group::timers::Key;
 use crate::group::types::{GroupError, Heartbeat, JoinGroup, LeaveGroup, LeaveOutcome, Leaving, SyncGroup, Synced};
 use bytes::Bytes;
@@ -24,10 +27,15 @@ impl GroupMachine {
             return GroupStep::reply(token, refuse(error, &join.member_id));
         }
         let id = Arc::clone(&join.group);
-        let cleared = self.clear_empty_consumer_group(&id);
-        if cleared.is_none() && self.consumer_group(&id).is_some() {
-            return self.join_consumer_group(token, join, now);
-        }
+        // A consumer group or a streams group without members makes room, and leaves its offsets.
+        let cleared = match self.groups.get(&id) {
+            None | Some(Group { kind: Kind::Classic(_), .. }) => None,
+            Some(group @ Group { kind: Kind::Consumer(_) | Kind::Streams(_), .. }) if group.is_empty() => {
+                Some(group_tombstones(&id, group))
+            }
+            Some(Group { kind: Kind::Consumer(_), .. }) => return self.join_consumer_group(token, join, now),
+            Some(_) => return GroupStep::reply(token, refuse(GroupError::InconsistentProtocol, "")),
+        };
         let is_new_group = cleared.is_some() || !self.groups.contains_key(&id);
         if is_new_group {
             if !join.member_id.is_empty() {

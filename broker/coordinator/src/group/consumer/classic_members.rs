@@ -13,7 +13,7 @@ use crate::group::classic::Token;
 use crate::group::consumer_protocol::{CONSUMER, Subscription};
 use crate::group::describe::numbers;
 use crate::group::machine::{Action, GroupAppend, GroupMachine, GroupStep, Now, Reply, refuse};
-use crate::group::records::{ClassicSide, ConsumerMemberValue, ConsumerRecord, GroupRecord, MemberState};
+use crate::group::records::{ClassicSide, ConsumerMemberValue, ConsumerRecord, MemberState};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{GroupError, Heartbeat, JoinGroup, Joined, SyncGroup, Synced};
 use base64::Engine as _;
@@ -137,11 +137,6 @@ impl GroupMachine {
             return Err(GroupError::RebalanceInProgress);
         }
         Ok(())
-    }
-
-    /// Returns the records that delete a consumer group without members, so that a classic group can be created.
-    pub(in crate::group) fn clear_empty_consumer_group(&self, id: &Arc<str>) -> Option<Vec<GroupRecord>> {
-        self.consumer_group(id).filter(|group| group.is_empty()).map(|group| group.tombstones(id))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::group::machine::{Action, GroupAppend, GroupMachine, GroupStep, Kind, 
 use crate::group::records::{ConsumerRecord, CurrentValue, Epochs, GroupRecord, MemberState, TargetEpochValue};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{
-    ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, GroupError, LeaveGroup, LeaveOutcome,
+    ConsumerHeartbeat, ConsumerHeartbeatReply, ExplainedError, GroupError, LeaveGroup, LeaveOutcome,
 };
 use millrace_model::Timestamp;
 use std::borrow::Cow;
@@ -19,7 +19,7 @@ impl GroupMachine {
     pub(in crate::group) fn consumer_group(&self, id: &str) -> Option<&ConsumerGroup> {
         match &self.groups.get(id)?.kind {
             Kind::Consumer(group) => Some(group),
-            Kind::Classic(_) => None,
+            _ => None,
         }
     }
 
@@ -27,23 +27,19 @@ impl GroupMachine {
         &mut self,
         token: Token,
         beat: &ConsumerHeartbeat,
-    ) -> Result<GroupStep, ConsumerHeartbeatError> {
+    ) -> Result<GroupStep, ExplainedError> {
         let Some(group) = self.consumer_group(&beat.group) else {
             let message = match self.groups.contains_key(&beat.group) {
                 true => format!("Group {} is not a consumer group.", beat.group),
                 false => format!("Group {} not found.", beat.group),
             };
-            return Err(ConsumerHeartbeatError::new(GroupError::GroupIdNotFound, message));
+            return Err(ExplainedError::new(GroupError::GroupIdNotFound, message));
         };
         let member = match &beat.instance_id {
             None => group.member(&beat.member_id).ok_or_else(|| unknown(&beat.member_id, &beat.group))?,
             Some(instance) => {
-                let unknown = || {
-                    ConsumerHeartbeatError::new(
-                        GroupError::UnknownMemberId,
-                        format!("Instance id {instance} is unknown."),
-                    )
-                };
+                let unknown =
+                    || ExplainedError::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown."));
                 let member = group.static_member(instance).ok_or_else(unknown)?;
                 check_instance(member, &beat.member_id, instance)?;
                 member

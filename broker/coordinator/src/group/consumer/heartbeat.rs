@@ -9,7 +9,7 @@ use crate::group::describe::numbers;
 use crate::group::machine::{GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupRecord, MemberState, Partitions};
 use crate::group::timers::{Due, Key};
-use crate::group::types::{ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, GroupError};
+use crate::group::types::{ConsumerHeartbeat, ConsumerHeartbeatReply, ExplainedError, GroupError};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -40,8 +40,8 @@ impl GroupMachine {
         outcome.unwrap_or_else(refused)
     }
 
-    fn validate_beat(&self, beat: &ConsumerHeartbeat) -> Result<(), ConsumerHeartbeatError> {
-        let invalid = |reason: &str| Err(ConsumerHeartbeatError::new(GroupError::InvalidRequest, reason));
+    fn validate_beat(&self, beat: &ConsumerHeartbeat) -> Result<(), ExplainedError> {
+        let invalid = |reason: &str| Err(ExplainedError::new(GroupError::InvalidRequest, reason));
         let is_empty = |text: &Option<String>| text.as_ref().is_some_and(String::is_empty);
         if beat.member_id.is_empty() && (beat.requires_member_id || beat.epoch != 0) {
             return invalid("MemberId can't be empty.");
@@ -78,18 +78,13 @@ impl GroupMachine {
             Some(name) if !self.options.consumer_assignors.contains(name) => {
                 let known = self.options.consumer_assignors.join(", ");
                 let message = format!("ServerAssignor {name} is not supported. Supported assignors: {known}.");
-                Err(ConsumerHeartbeatError::new(GroupError::UnsupportedAssignor, message))
+                Err(ExplainedError::new(GroupError::UnsupportedAssignor, message))
             }
             _ => Ok(()),
         }
     }
 
-    fn consumer_beat(
-        &mut self,
-        token: Token,
-        beat: &ConsumerHeartbeat,
-        now: Now,
-    ) -> Result<GroupStep, ConsumerHeartbeatError> {
+    fn consumer_beat(&mut self, token: Token, beat: &ConsumerHeartbeat, now: Now) -> Result<GroupStep, ExplainedError> {
         let image = self.images.image();
         let (group, records) = self.group_for(beat)?;
         let is_upgrade = !records.is_empty();
@@ -106,7 +101,7 @@ impl GroupMachine {
             draft.follow_regexes(regexes, topics_may_differ, beat.visible.as_deref(), now.wall).map_err(|reason| {
                 let message =
                     format!("SubscribedTopicRegex `{}` is not a valid regular expression: {reason}.", metadata.regex);
-                ConsumerHeartbeatError::new(GroupError::InvalidRegularExpression, message)
+                ExplainedError::new(GroupError::InvalidRegularExpression, message)
             })?;
         let has_new_subscription = before.metadata.topics != metadata.topics || changed_regexes;
         let must = draft.group().value.epoch == 0 || has_new_subscription || has_new_assignor;
@@ -133,8 +128,8 @@ impl GroupMachine {
     fn group_for(
         &self,
         beat: &ConsumerHeartbeat,
-    ) -> Result<(Cow<'_, ConsumerGroup>, Vec<GroupRecord>), ConsumerHeartbeatError> {
-        let not_found = |message| Err(ConsumerHeartbeatError::new(GroupError::GroupIdNotFound, message));
+    ) -> Result<(Cow<'_, ConsumerGroup>, Vec<GroupRecord>), ExplainedError> {
+        let not_found = |message| Err(ExplainedError::new(GroupError::GroupIdNotFound, message));
         match self.groups.get(&beat.group).map(|group| &group.kind) {
             Some(Kind::Consumer(group)) => Ok((Cow::Borrowed(&**group), Vec::new())),
             Some(Kind::Classic(classic)) if beat.epoch == 0 => {
@@ -142,7 +137,7 @@ impl GroupMachine {
                 Ok((Cow::Owned(group), records))
             }
             None if beat.epoch == 0 => Ok((Cow::Owned(ConsumerGroup::default()), Vec::new())),
-            Some(Kind::Classic(_)) => not_found(format!("Group {} is not a consumer group.", beat.group)),
+            Some(_) => not_found(format!("Group {} is not a consumer group.", beat.group)),
             None => not_found(format!("Consumer group {} not found.", beat.group)),
         }
     }
@@ -212,7 +207,7 @@ pub(super) fn step_of(
 }
 
 /// Returns the member that sent the heartbeat. A new member is created; a static member that comes back replaces its old id.
-fn find(draft: &mut Draft<'_>, beat: &ConsumerHeartbeat) -> Result<Arc<ConsumerMember>, ConsumerHeartbeatError> {
+fn find(draft: &mut Draft<'_>, beat: &ConsumerHeartbeat) -> Result<Arc<ConsumerMember>, ExplainedError> {
     let joins = beat.epoch == 0;
     let id = beat.member_id.as_str();
     let Some(instance) = &beat.instance_id else {
@@ -227,9 +222,7 @@ fn find(draft: &mut Draft<'_>, beat: &ConsumerHeartbeat) -> Result<Arc<ConsumerM
             let known = draft.group().member(id).cloned();
             Ok(known.unwrap_or_else(|| Arc::new(ConsumerMember::new(id.into()))))
         }
-        None => {
-            Err(ConsumerHeartbeatError::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown.")))
-        }
+        None => Err(ExplainedError::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown."))),
         Some(old) if joins => {
             if !old.is_classic() && old.current.epoch != AWAY {
                 let message = format!(
@@ -237,7 +230,7 @@ fn find(draft: &mut Draft<'_>, beat: &ConsumerHeartbeat) -> Result<Arc<ConsumerM
                      owned by {} member.",
                     old.id
                 );
-                return Err(ConsumerHeartbeatError::new(GroupError::UnreleasedInstanceId, message));
+                return Err(ExplainedError::new(GroupError::UnreleasedInstanceId, message));
             }
             Ok(draft.replace(&old, id.into()))
         }
@@ -248,21 +241,21 @@ fn find(draft: &mut Draft<'_>, beat: &ConsumerHeartbeat) -> Result<Arc<ConsumerM
     }
 }
 
-pub(super) fn unknown(id: &str, group: &str) -> ConsumerHeartbeatError {
-    ConsumerHeartbeatError::new(GroupError::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
+pub(super) fn unknown(id: &str, group: &str) -> ExplainedError {
+    ExplainedError::new(GroupError::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
 }
 
-pub(super) fn check_instance(member: &ConsumerMember, id: &str, instance: &str) -> Result<(), ConsumerHeartbeatError> {
+pub(super) fn check_instance(member: &ConsumerMember, id: &str, instance: &str) -> Result<(), ExplainedError> {
     if *member.id == *id {
         return Ok(());
     }
     let message = format!("Static member {id} with instance id {instance} was fenced by member {}.", member.id);
-    Err(ConsumerHeartbeatError::new(GroupError::FencedInstanceId, message))
+    Err(ExplainedError::new(GroupError::FencedInstanceId, message))
 }
 
 /// Checks the member epoch. A member may be one epoch behind if it did not get the last response; it must then own a part of its
 /// current assignment.
-fn check_epoch(member: &ConsumerMember, beat: &ConsumerHeartbeat) -> Result<(), ConsumerHeartbeatError> {
+fn check_epoch(member: &ConsumerMember, beat: &ConsumerHeartbeat) -> Result<(), ExplainedError> {
     let current = &member.current;
     let has_only_its_own = || {
         beat.owned.as_ref().is_some_and(|owned| {
@@ -278,7 +271,7 @@ fn check_epoch(member: &ConsumerMember, beat: &ConsumerHeartbeat) -> Result<(), 
             "The consumer group member has a {how} member epoch ({theirs}) than the one known by the group coordinator \
              ({ours}). The member must abandon all its partitions and rejoin."
         );
-        Err(ConsumerHeartbeatError::new(GroupError::FencedMemberEpoch, message))
+        Err(ExplainedError::new(GroupError::FencedMemberEpoch, message))
     };
     match beat.epoch.cmp(&current.epoch) {
         _ if beat.epoch == 0 => Ok(()),

@@ -14,7 +14,7 @@ use crate::group::records::{
     ClassicSide, ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupRecord, MemberState,
     Partitions, TargetEpochValue,
 };
-use crate::group::types::{ConsumerHeartbeatError, GroupError};
+use crate::group::types::{ExplainedError, GroupError};
 use bytes::Bytes;
 use millrace_metadata::Image;
 use millrace_model::Timestamp;
@@ -29,7 +29,7 @@ impl GroupMachine {
         &self,
         id: &Arc<str>,
         classic: &ClassicGroup,
-    ) -> Result<(ConsumerGroup, Vec<GroupRecord>), ConsumerHeartbeatError> {
+    ) -> Result<(ConsumerGroup, Vec<GroupRecord>), ExplainedError> {
         let mut records = vec![GroupRecord::Group { group: Arc::clone(id), value: None }];
         let mut group = ConsumerGroup::default();
         if classic.state() == State::Empty {
@@ -37,7 +37,7 @@ impl GroupMachine {
         }
         let cannot = |why: &str| {
             let message = format!("Cannot upgrade classic group {id} to consumer group because {why}.");
-            ConsumerHeartbeatError::new(GroupError::GroupIdNotFound, message)
+            ExplainedError::new(GroupError::GroupIdNotFound, message)
         };
         if !self.options.consumer_upgrade {
             return Err(cannot("online upgrade is disabled"));
@@ -56,7 +56,7 @@ impl GroupMachine {
             let subscription = Subscription::read(&member.metadata(&protocol)).ok_or_else(malformed)?;
             let assignment = Assignment::read(&member.assignment).ok_or_else(malformed)?;
             if assignment.has_user_data {
-                return Err(ConsumerHeartbeatError::new(
+                return Err(ExplainedError::new(
                     GroupError::GroupIdNotFound,
                     format!(
                         "Cannot upgrade classic group {id} to consumer group because an unsupported custom assignor is \

@@ -9,7 +9,7 @@
 //! key 2    group                       value 0 to 4: protocol type, generation, protocol, leader,
 //!                                                    state timestamp (2+), members
 //! key 3 to 8, 16                   consumer groups, see `consumer`
-//! key 9+   share groups and streams groups
+//! key 10 to 15, 17 to 23           share groups and streams groups, see `generated`
 //! ```
 //! This broker writes the same versions as Kafka 4.3: offset value 4 (1 if the client has set a retention, 3 if the
 //! topic id is unknown) and group value 3. A key without a value is a tombstone.
@@ -18,6 +18,7 @@
 
 mod classic;
 mod consumer;
+mod generated;
 mod offset;
 
 pub use crate::record_error::RecordError;
@@ -26,6 +27,7 @@ pub use consumer::{
     ClassicSide, ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, CurrentValue, Epochs, MemberState,
     Partitions, RegexValue, TargetEpochValue,
 };
+pub use generated::{ShareRecord, StreamsRecord};
 pub use offset::OffsetValue;
 
 use crate::record_error::Field;
@@ -63,6 +65,20 @@ pub enum GroupRecord {
         /// The part.
         record: ConsumerRecord,
     },
+    /// A part of a share group was changed or deleted.
+    Share {
+        /// The group.
+        group: Arc<str>,
+        /// The part.
+        record: ShareRecord,
+    },
+    /// A part of a streams group was changed or deleted.
+    Streams {
+        /// The group.
+        group: Arc<str>,
+        /// The part.
+        record: StreamsRecord,
+    },
     /// A record of an unknown type. It stays in the log.
     Other {
         /// The type of the key.
@@ -88,6 +104,8 @@ impl GroupRecord {
                 Some((key, value.as_ref().map(encode_group)))
             }
             Self::Consumer { group, record } => Some(record.encode(group)),
+            Self::Share { group, record } => record.encode(group),
+            Self::Streams { group, record } => record.encode(group),
             Self::Other { .. } => None,
         }
     }
@@ -114,7 +132,12 @@ impl GroupRecord {
                 let record = ConsumerRecord::decode(kind, &mut from, value)?;
                 Ok(record.map_or(Self::Other { kind }, |record| Self::Consumer { group, record }))
             }
-            kind => Ok(Self::Other { kind }),
+            kind => {
+                let share = ShareRecord::decode(kind, key, value)?.map(|(group, record)| Self::Share { group, record });
+                let streams =
+                    StreamsRecord::decode(kind, key, value)?.map(|(group, record)| Self::Streams { group, record });
+                Ok(share.or(streams).unwrap_or(Self::Other { kind }))
+            }
         }
     }
 }
@@ -188,7 +211,7 @@ pub(super) mod tests {
     fn a_key_without_value_is_a_tombstone_and_unknown_keys_are_accepted() {
         let (key, _) = kafka_offset();
         assert!(matches!(GroupRecord::decode(&key, None), Ok(GroupRecord::Offset { value: None, .. })));
-        assert_eq!(GroupRecord::decode(&hex("0011 0002 6731"), None), Ok(GroupRecord::Other { kind: 17 }));
+        assert_eq!(GroupRecord::decode(&hex("0063 0002 6731"), None), Ok(GroupRecord::Other { kind: 99 }));
     }
 
     #[test]

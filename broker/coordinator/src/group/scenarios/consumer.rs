@@ -105,10 +105,7 @@ impl Consumer {
 }
 
 impl Stage {
-    pub(super) fn consumer_beat(
-        &mut self,
-        beat: ConsumerHeartbeat,
-    ) -> Result<ConsumerHeartbeatReply, ConsumerHeartbeatError> {
+    pub(super) fn consumer_beat(&mut self, beat: ConsumerHeartbeat) -> Result<ConsumerHeartbeatReply, ExplainedError> {
         let token = self.ask(Request::ConsumerHeartbeat(Box::new(beat)));
         match &self.replies[&token] {
             Reply::ConsumerHeartbeat(outcome) => outcome.clone(),
@@ -454,7 +451,7 @@ fn invalid_requests_are_refused_with_kafkas_messages() {
     ];
     for (beat, message) in cases {
         let refusal = stage.consumer_beat(beat).unwrap_err();
-        assert_eq!(refusal, ConsumerHeartbeatError::new(GroupError::InvalidRequest, message));
+        assert_eq!(refusal, ExplainedError::new(GroupError::InvalidRequest, message));
     }
     let assignor = ConsumerHeartbeat { assignor: Some("best".into()), ..join };
     let refusal = stage.consumer_beat(assignor).unwrap_err();

@@ -8,6 +8,7 @@ mod migration;
 mod offsets;
 mod random;
 mod static_members;
+mod streams;
 
 use super::classic::{State, Token};
 use super::machine::{GroupMachine, GroupSetup, GroupStep, Images, Now, Reply, Request};

@@ -62,21 +62,21 @@ pub struct ConsumerHeartbeatReply {
 
 /// An error response with an optional message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConsumerHeartbeatError {
+pub struct ExplainedError {
     /// The error.
     pub error: GroupError,
     /// The message for the client, if the error needs an explanation.
     pub message: Option<String>,
 }
 
-impl ConsumerHeartbeatError {
+impl ExplainedError {
     /// Creates an error response with a message.
     pub fn new(error: GroupError, message: impl Into<String>) -> Self {
         Self { error, message: Some(message.into()) }
     }
 }
 
-impl From<GroupError> for ConsumerHeartbeatError {
+impl From<GroupError> for ExplainedError {
     fn from(error: GroupError) -> Self {
         Self { error, message: None }
     }

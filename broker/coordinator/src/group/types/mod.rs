@@ -4,12 +4,16 @@ mod classic;
 mod consumer;
 mod describe;
 mod offsets;
+mod share;
+mod streams;
 
 pub use classic::*;
 pub use consumer::*;
 pub use describe::*;
 pub use millrace_config::kafka_keys::GroupOptions;
 pub use offsets::*;
+pub use share::*;
+pub use streams::*;
 
 use crate::runtime::machine::CoordinatorError;
 use thiserror::Error;
@@ -95,6 +99,9 @@ pub enum GroupError {
     /// The regular expression is invalid.
     #[error("the regular expression is invalid")]
     InvalidRegularExpression,
+    /// No topics could make the topology of a Streams application run.
+    #[error("the topology is invalid")]
+    InvalidTopology,
     /// The request is invalid.
     #[error("the request is invalid")]
     InvalidRequest,

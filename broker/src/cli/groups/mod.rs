@@ -1,26 +1,26 @@
-//! `millrace group`: consumer groups, their members and their lag.
+//! `millrace group`: groups of all kinds, their members and their lag.
+
+mod members;
 
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{Kafka, LATEST, check};
 use super::output::{Output, Paint, cell, counted, printable};
 use clap::{Args, Subcommand};
-use millrace_client::{ClientError, group_id};
-use millrace_coordinator::group::consumer_protocol::Assignment;
+use members::Member;
+use millrace_client::ClientError;
+use millrace_protocol::messages::ListGroupsRequest;
 use millrace_protocol::messages::list_groups_response::ListedGroup;
-use millrace_protocol::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest, DescribeGroupsResponse,
-    ListGroupsRequest,
-};
+use millrace_protocol::queues::QueueCounts;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// `millrace group …`
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// List consumer groups.
+    /// List consumer groups, share groups and streams groups.
     List(KafkaConnection),
-    /// Show a group's committed offsets, its lag and its members.
+    /// Show a group's committed offsets, its lag and its members, or the records of a share group by their state.
     Describe(GroupOptions),
 }
 
@@ -38,17 +38,8 @@ pub struct GroupOptions {
 struct Group {
     name: String,
     state: String,
-    /// `classic`, or `consumer` for the protocol of KIP-848.
+    /// `classic`, `consumer` for the protocol of KIP-848, `share` or `streams`.
     protocol: String,
-}
-
-#[derive(Debug, Serialize)]
-struct Member {
-    id: String,
-    client: String,
-    host: String,
-    /// The assigned partitions.
-    partitions: Vec<(String, i32)>,
 }
 
 /// The position of a group in a partition.
@@ -65,12 +56,30 @@ struct Position {
     client: Option<String>,
 }
 
+/// The records of a partition for a share group.
+#[derive(Debug, Serialize)]
+struct Queue {
+    topic: String,
+    partition: i32,
+    /// All records before it are done with.
+    start_offset: Option<i64>,
+    available: i64,
+    in_flight: i64,
+    waiting: i64,
+    dead: i64,
+    /// The age of the first record that is available or in flight.
+    oldest_ms: Option<i64>,
+}
+
 #[derive(Debug, Serialize)]
 struct Description {
     #[serde(flatten)]
     group: Group,
     members: Vec<Member>,
     positions: Vec<Position>,
+    /// Only a share group has these, and it has no positions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queues: Option<Vec<Queue>>,
 }
 
 /// `millrace group …`
@@ -113,13 +122,12 @@ fn describe(options: &GroupOptions, output: &mut Output) -> Result<(), CliError>
         let group = group.ok_or_else(|| {
             CliError::new(format!("there is no group {}", options.name)).next("list groups with `millrace group list`")
         })?;
-        let members = if group.protocol.eq_ignore_ascii_case("consumer") {
-            consumer_members(&mut kafka, &options.name).await?
-        } else {
-            classic_members(&mut kafka, &options.name).await?
+        let (kafka, name, protocol) = (&mut kafka, &options.name, group.protocol.to_ascii_lowercase());
+        let members = members::of(kafka, name, &protocol).await?;
+        let description = match protocol.as_str() {
+            "share" => Description { group, members, positions: Vec::new(), queues: Some(queues(kafka, name).await?) },
+            _ => Description { positions: positions(kafka, name, &members).await?, group, members, queues: None },
         };
-        let positions = positions(&mut kafka, &options.name, &members).await?;
-        let description = Description { group, members, positions };
         if options.connection.http.json {
             return output.json(&description);
         }
@@ -129,7 +137,7 @@ fn describe(options: &GroupOptions, output: &mut Output) -> Result<(), CliError>
 }
 
 fn show(description: Description, output: &mut Output) {
-    let Description { group, members, positions } = description;
+    let Description { group, members, positions, queues } = description;
     let name = output.paint(Paint::Bold, printable(&group.name));
     output.line(format!(
         "{name}  {}, protocol {}, {}\n",
@@ -137,6 +145,19 @@ fn show(description: Description, output: &mut Output) {
         group.protocol,
         counted(members.len(), "member")
     ));
+    if let Some(queues) = queues {
+        let rows = queues.into_iter().map(|one| {
+            let counts = [one.available, one.in_flight, one.waiting, one.dead].map(|count| count.to_string());
+            let oldest = cell(one.oldest_ms.map(|ms| format!("{:.1} s", ms as f64 / 1000.0)));
+            [one.topic, one.partition.to_string(), cell(one.start_offset)]
+                .into_iter()
+                .chain(counts)
+                .chain([oldest])
+                .collect()
+        });
+        return output
+            .table(&["topic", "partition", "start", "available", "in flight", "waiting", "dead", "oldest"], rows);
+    }
     let rows = positions.into_iter().map(|one| {
         let (committed, end) = (cell(one.committed_offset), one.end_offset.to_string());
         vec![one.topic, one.partition.to_string(), committed, end, cell(one.lag), cell(one.client)]
@@ -144,49 +165,13 @@ fn show(description: Description, output: &mut Output) {
     output.table(&["topic", "partition", "committed", "end", "lag", "client"], rows);
 }
 
-async fn classic_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, ClientError> {
-    let request = DescribeGroupsRequest::default().with_groups(vec![group_id(group)]);
-    let mut members = Vec::new();
-    let checked = |answer: &DescribeGroupsResponse| {
-        answer.groups.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+async fn queues(kafka: &mut Kafka, group: &str) -> Result<Vec<Queue>, ClientError> {
+    let queue = |((topic, partition), counts)| {
+        let QueueCounts { start_offset, available, in_flight, waiting, dead, oldest_ms } = counts;
+        let [start_offset, oldest_ms] = [start_offset, oldest_ms].map(|number| Some(number).filter(|it| *it >= 0));
+        Queue { topic, partition, start_offset, available, in_flight, waiting, dead, oldest_ms }
     };
-    for group in kafka.ask_coordinator(group, &request, checked).await?.groups {
-        members.extend(group.members.into_iter().map(|member| {
-            let assigned = Assignment::read(&member.member_assignment).unwrap_or_default().partitions;
-            let each = |(topic, partitions): (String, Vec<i32>)| {
-                partitions.into_iter().map(move |partition| (topic.clone(), partition))
-            };
-            Member {
-                id: member.member_id.to_string(),
-                client: member.client_id.to_string(),
-                host: member.client_host.to_string(),
-                partitions: assigned.into_iter().flat_map(each).collect(),
-            }
-        }));
-    }
-    Ok(members)
-}
-
-async fn consumer_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, ClientError> {
-    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(group)]);
-    let mut members = Vec::new();
-    let checked = |answer: &ConsumerGroupDescribeResponse| {
-        answer.groups.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
-    };
-    for group in kafka.ask_coordinator(group, &request, checked).await?.groups {
-        members.extend(group.members.into_iter().map(|member| {
-            let assigned = member.assignment.topic_partitions.iter();
-            let partitions = assigned
-                .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_name.to_string(), *partition)));
-            Member {
-                id: member.member_id.to_string(),
-                client: member.client_id.to_string(),
-                host: member.client_host.to_string(),
-                partitions: partitions.collect(),
-            }
-        }));
-    }
-    Ok(members)
+    Ok(kafka.queue_counts(group).await?.into_iter().map(queue).collect())
 }
 
 /// Returns a position for each partition with a committed offset or an assigned member.

@@ -1,0 +1,39 @@
+//! The headers that concern share groups: the one with which a producer delays a record, and those of dead letters.
+
+use crate::Timestamp;
+use crate::record::Headers;
+
+/// The name of the header. Its value is a time in milliseconds since 1970, in decimal digits.
+pub const DELIVER_AT: &str = "millrace.deliver-at";
+
+/// Kafka's headers of a dead letter: the topic, the partition and the offset of its record, the group, the number of deliveries, and why
+/// it was given up.
+pub const LETTER_HEADERS: [&str; 6] = [
+    "__dlq.errors.topic",
+    "__dlq.errors.partition",
+    "__dlq.errors.offset",
+    "__dlq.errors.group",
+    "__dlq.errors.delivery.count",
+    "__dlq.errors.message",
+];
+
+/// The header of a dead letter with the id of its record's topic. Kafka's letters lack it.
+pub const TOPIC_ID_HEADER: &str = "millrace.topic-id";
+
+/// The longest delay: 366 days.
+pub const LONGEST_DELAY_MS: i64 = 366 * 86_400_000;
+
+/// Smaller numbers would be times before March 1973. They are seconds or a duration by mistake, and would not delay the record.
+const EARLIEST: i64 = 100_000_000_000;
+
+/// The header is not a time in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotATime;
+
+/// Returns the time in the last such header, if there is one.
+#[inline]
+pub fn deliver_at(headers: Headers<'_>) -> Option<Result<Timestamp, NotATime>> {
+    let value = headers.last(DELIVER_AT.as_bytes())?.value.unwrap_or_default();
+    let time = str::from_utf8(value).ok().and_then(|text| text.trim().parse().ok());
+    Some(time.filter(|time| *time >= EARLIEST).map(Timestamp::new).ok_or(NotATime))
+}

@@ -1,0 +1,70 @@
+//! What Millrace adds to Kafka's messages and records for its queues: tagged fields that Kafka and its clients skip, and a request
+//! between nodes.
+#![expect(missing_docs, reason = "the macro that declares the fields takes only plain comments")]
+
+use crate::codec::{self, since};
+use crate::declare::{api, structs};
+use crate::{ApiKey as Key, StrBytes, shape};
+use kafka_protocol::protocol;
+use uuid::Uuid;
+
+structs! {
+    // Kafka's struct for records that have the same state.
+    StateBatch {
+        first_offset, with_first_offset: i64 = 0, since(0);
+        last_offset, with_last_offset: i64 = 0, since(0);
+        delivery_state, with_delivery_state: i8 = 0, since(0);
+        delivery_count, with_delivery_count: i16 = 0, since(0);
+        // The time before which they are not delivered.
+        #10000 due, with_due: i64 = 0, since(0);
+    }
+    // The part of the state of a share-partition that Kafka does not have.
+    Progress {
+        // Orders the writes of a state. It is 0 in those of Kafka.
+        sequence, with_sequence: i64 = 0, since(0);
+        // The end of the offsets that the state describes, or -1 if only its batches tell.
+        end, with_end: i64 = -1, since(0);
+        // The number of records that were given up.
+        dead, with_dead: i64 = 0, since(0);
+        // The number of records that wait for the time in their header. Their batches call them acknowledged.
+        deferred, with_deferred: i64 = 0, since(0);
+        // No such record has a lower offset.
+        deferred_from, with_deferred_from: i64 = 0, since(0);
+        // Time and offset of the last record that has stopped waiting. They do so in this order.
+        released_time, with_released_time: i64 = 0, since(0);
+        released_offset, with_released_offset: i64 = 0, since(0);
+    }
+    // The records of a share-partition, by what happens to them.
+    QueueCounts {
+        // The first offset that is not done with. It is -1 if the counts are unknown.
+        start_offset, with_start_offset: i64 = -1, since(0);
+        available, with_available: i64 = 0, since(0);
+        in_flight, with_in_flight: i64 = 0, since(0);
+        // They wait for their time, for the end of a backoff, or for their dead letter.
+        waiting, with_waiting: i64 = 0, since(0);
+        dead, with_dead: i64 = 0, since(0);
+        // The age of the first record that is available or in flight, or -1.
+        oldest_ms, with_oldest_ms: i64 = -1, since(0);
+    }
+    // Asks the leader of a partition for the counts of a share group, after it has made the records at `reopen` available again.
+    QueueRequest {
+        group_id, with_group_id: StrBytes = <_>::default(), since(0);
+        topic_id, with_topic_id: Uuid = <_>::default(), since(0);
+        partition, with_partition: i32 = 0, since(0);
+        reopen, with_reopen: Vec<i64> = <_>::default(), since(0);
+    }
+    QueueResponse {
+        // Why the leader could not do it.
+        error, with_error: Option<StrBytes> = None, since(0).nullable(0);
+        counts, with_counts: QueueCounts = <_>::default(), since(0);
+    }
+}
+
+api!(Queue, QueueRequest, QueueResponse);
+
+impl QueueCounts {
+    /// Returns the number of records that are not done with.
+    pub const fn lag(&self) -> i64 {
+        self.available.saturating_add(self.in_flight).saturating_add(self.waiting)
+    }
+}

@@ -1,0 +1,18 @@
+//! Millrace's own request to the leader of a partition: counts the records of a share group, and makes dead ones available again.
+//! Only nodes get it served.
+
+use super::wire;
+use crate::api::{RequestContext, text};
+use millrace_coordinator::share_state::StateKey;
+use millrace_model::Offset;
+use millrace_protocol::queues::{QueueRequest, QueueResponse};
+
+pub(in crate::api) async fn handle(cx: RequestContext, request: QueueRequest) -> QueueResponse {
+    let key =
+        StateKey { group: request.group_id.as_str().into(), at: wire::partition(request.topic_id, request.partition) };
+    let reopen: Vec<_> = request.reopen.into_iter().map(Offset::new).collect();
+    match cx.server.queues.inspect_here(&key, &reopen).await {
+        Ok(counts) => QueueResponse::default().with_counts(counts),
+        Err(error) => QueueResponse::default().with_error(Some(text(error.to_string()))),
+    }
+}

@@ -1,0 +1,127 @@
+//! Converts between the deliveries and the state that the share coordinator stores.
+//!
+//! The stored batches cover all offsets from the start to the end. Locks are not stored, so a delivery that a failover interrupts does
+//! not count. A gap between batches, which Kafka leaves for such records, is available.
+
+use super::{Cause, Counts, Deliveries, State, common};
+use crate::timetable::Timetable;
+use millrace_config::kafka_keys::QueueSettings;
+use millrace_coordinator::runtime::machine::Tick;
+use millrace_coordinator::share_state::ShareState;
+use millrace_coordinator::share_state::delivery::{ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE};
+use millrace_model::{Offset, Timestamp};
+use millrace_protocol::queues::{Progress, StateBatch};
+use rangemap::{RangeMap, RangeSet};
+use std::ops::Range;
+
+/// What the share coordinator does not have yet.
+#[derive(Debug, Default)]
+pub(crate) struct Unstored {
+    pub(super) offsets: RangeSet<Offset>,
+    /// True if it should get it at once. Otherwise a new leader would only come to the same result again.
+    pub(super) is_urgent: bool,
+}
+
+impl Deliveries {
+    /// Continues with a stored state. What that says about offsets from `log_end` on belonged to records that the log has lost.
+    pub fn restore(stored: &ShareState, settings: QueueSettings, log_end: Offset, seed: u64) -> Self {
+        let Progress { dead, deferred, deferred_from, released_time, released_offset, end, .. } = stored.progress;
+        let ends = stored.batches.iter().map(|batch| batch.last_offset.saturating_add(1));
+        let stored_end = Offset::new(ends.fold(stored.start.max(end), i64::max));
+        let known = Offset::new(stored.start).min(log_end)..stored_end.min(log_end);
+        let released = (Timestamp::new(released_time), Offset::new(released_offset));
+        let mut deliveries = Self {
+            settings,
+            timetable: Timetable::new(released, Offset::new(deferred_from).min(log_end), deferred),
+            open: RangeMap::new(),
+            end: known.end,
+            delivered_end: known.end,
+            counts: Counts { dead, ..Counts::default() },
+            available: RangeSet::new(),
+            dying: RangeSet::new(),
+            dues: <_>::default(),
+            next_expiry: Tick::MAX,
+            batch_ends: <_>::default(),
+            unstored: Unstored::default(),
+            jitter: seed,
+        };
+        deliveries.set(known.clone(), Some(State::Available { count: 0 }));
+        for batch in &stored.batches {
+            let offsets = Offset::new(batch.first_offset)..Offset::new(batch.last_offset.saturating_add(1));
+            deliveries.set(common(&offsets, &known), deliveries.state_of(batch));
+        }
+        deliveries.unstored = Unstored { offsets: RangeSet::new(), is_urgent: known.end.get() != end };
+        deliveries
+    }
+
+    fn state_of(&self, batch: &StateBatch) -> Option<State> {
+        let count = batch.delivery_count.max(0);
+        Some(match batch.delivery_state {
+            ACKNOWLEDGED | ARCHIVED => return None,
+            ARCHIVING if count == 0 => State::Dying { count, cause: Cause::InvalidTime },
+            ARCHIVING if count >= self.settings.delivery_limit => State::Dying { count, cause: Cause::Exhausted },
+            ARCHIVING => State::Dying { count, cause: Cause::Rejected },
+            _ if batch.due > 0 => State::Waiting { count, due: Timestamp::new(batch.due) },
+            _ => State::Available { count },
+        })
+    }
+
+    /// Returns true if a change has to be stored at once.
+    pub const fn must_store(&self) -> bool {
+        self.unstored.is_urgent
+    }
+
+    /// Returns true if the stored state differs.
+    pub fn has_unstored(&self) -> bool {
+        self.unstored.is_urgent || !self.unstored.offsets.is_empty()
+    }
+
+    /// Returns the change since the last call, without epochs and sequence number. If it cannot be stored, the caller must hand the
+    /// second value to [`Self::not_stored`].
+    pub fn take_change(&mut self) -> (ShareState, Unstored) {
+        let (unstored, known) = (std::mem::take(&mut self.unstored), self.start()..self.end);
+        let mut batches = Vec::new();
+        for range in unstored.offsets.iter().map(|range| common(range, &known)).filter(|range| !range.is_empty()) {
+            batches
+                .extend(self.open.overlapping(&range).map(|(piece, state)| batch(&common(piece, &range), Some(state))));
+            batches.extend(self.open.gaps(&range).map(|gap| batch(&gap, None)));
+        }
+        let (Counts { available, held, waiting, dying, dead }, deferred) = (self.counts, self.timetable.len());
+        let complete = super::length(&known) - available - held - waiting - dying - deferred;
+        let (time, offset) = self.timetable.released();
+        let progress = Progress {
+            sequence: 0,
+            end: self.end.get(),
+            dead,
+            deferred,
+            deferred_from: self.timetable.first().min(self.end).get(),
+            released_time: time.get(),
+            released_offset: offset.get(),
+        };
+        let (start, complete) = (known.start.get(), i32::try_from(complete.max(0)).unwrap_or(i32::MAX));
+        (ShareState { start, complete, batches, progress, ..ShareState::default() }, unstored)
+    }
+
+    /// Makes the next change include one that may not have been stored.
+    pub fn not_stored(&mut self, unstored: Unstored) {
+        self.unstored.offsets.extend(unstored.offsets);
+        self.unstored.is_urgent = true;
+    }
+}
+
+fn batch(offsets: &Range<Offset>, state: Option<&State>) -> StateBatch {
+    let (delivery_state, delivery_count, due) = match state {
+        None => (ACKNOWLEDGED, 1, 0),
+        Some(State::Available { count }) => (AVAILABLE, *count, 0),
+        Some(State::Held { count, .. }) => (AVAILABLE, count - 1, 0),
+        Some(State::Waiting { count, due }) => (AVAILABLE, *count, due.get()),
+        Some(State::Dying { count, .. }) => (ARCHIVING, *count, 0),
+    };
+    StateBatch {
+        first_offset: offsets.start.get(),
+        last_offset: offsets.end.get() - 1,
+        delivery_state,
+        delivery_count,
+        due,
+    }
+}

@@ -1,0 +1,254 @@
+//! Random histories of a queue, compared with a model that has one entry for each record.
+
+use super::*;
+use crate::timetable::CAPACITY;
+use millrace_config::kafka_keys::DeadLetterSettings;
+use millrace_coordinator::share_state::ShareState;
+use millrace_protocol::queues::StateBatch;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const MEMBERS: [&str; 3] = ["a", "b", "c"];
+const WALL: i64 = 1_700_000_000_000;
+const BACKOFF_MS: i64 = 300;
+
+fn settings() -> QueueSettings {
+    let letters =
+        DeadLetterSettings { topic: "dlq".into(), copies_record: true, prefix: String::new(), creates_topic: false };
+    let (lock, dead_letters) = (Duration::from_secs(2), Some(letters));
+    QueueSettings { max_locks: 30, lock, backoff_ms: BACKOFF_MS, dead_letters, ..QueueSettings::default() }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fate {
+    /// It must not be delivered before this time.
+    Open(i64),
+    Held(&'static str, Tick),
+    /// It is accepted or has its letter.
+    Done,
+}
+
+struct World {
+    dice: u64,
+    tick: Tick,
+    queue: Deliveries,
+    /// `None` is an offset without a record.
+    log: Vec<Option<When>>,
+    log_start: i64,
+    /// What the share coordinator has, with one batch for each offset.
+    stored: (ShareState, BTreeMap<i64, StateBatch>),
+    /// The fates now, and at the last change that was stored.
+    fates: BTreeMap<i64, Fate>,
+    safe: BTreeMap<i64, Fate>,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let stored = ShareState { start: 0, ..ShareState::default() };
+        let queue = Deliveries::restore(&stored, settings(), Offset::ZERO, seed);
+        let (log, fates, safe) = Default::default();
+        Self { dice: seed, tick: 0, queue, log, log_start: 0, stored: (stored, BTreeMap::new()), fates, safe }
+    }
+
+    fn below(&mut self, limit: i64) -> i64 {
+        self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.dice >> 33) as i64 % limit
+    }
+
+    fn now(&self) -> Now {
+        Now::new(Timestamp::new(WALL + self.tick as i64), self.tick)
+    }
+
+    fn produce(&mut self) {
+        let (kind, now) = (self.below(12), self.now().wall);
+        for _ in 0..=self.below(12) {
+            let when = match kind {
+                0 => None,
+                1..6 => Some(When::At(now.plus_ms(self.below(40_000) - 1_000))),
+                _ => Some(When::AtOnce),
+            };
+            let due = if let Some(When::At(time)) = when { time.get() } else { 0 };
+            for fates in [&mut self.fates, &mut self.safe] {
+                fates.extend(when.map(|_| (self.log.len() as i64, Fate::Open(due))));
+            }
+            self.log.push(when);
+        }
+    }
+
+    /// Returns some records of the log from an offset on, and the offset after them.
+    fn read(&mut self, from: Offset) -> (Vec<(Range<Offset>, When)>, Offset) {
+        let next = (from.get() + 1 + self.below(60)).min(self.log.len() as i64);
+        let found = (from.get().max(self.log_start)..next)
+            .filter_map(|at| Some((Offset::new(at)..Offset::new(at + 1), self.log[at as usize]?)));
+        (found.collect(), Offset::new(next))
+    }
+
+    fn scan(&mut self) {
+        if self.queue.needs_records() {
+            let (found, next) = self.read(self.queue.end());
+            self.queue.admit(&found, &[next], next, self.now());
+        }
+        if let Some(offsets) = self.queue.timetable.search(self.now().wall, self.queue.end()) {
+            let (found, next) = self.read(offsets.start);
+            let timed = found
+                .into_iter()
+                .filter_map(|(it, when)| if let When::At(time) = when { Some((time, it.start)) } else { None });
+            self.queue.timetable.found(timed, next);
+        }
+    }
+
+    fn fetch(&mut self, member: &'static str) {
+        let (now, records) = (self.now(), 1 + self.below(12));
+        for acquired in
+            self.queue.acquire(&member.into(), Ration { records, to_batch_end: 20 }, Offset::new(i64::MAX), now)
+        {
+            assert!(acquired.count <= settings().delivery_limit);
+            for offset in acquired.offsets.start.get()..acquired.offsets.end.get() {
+                match self.fates.insert(offset, Fate::Held(member, now.tick + 2_000)) {
+                    Some(Fate::Open(due)) if due <= now.wall.get() => {}
+                    Some(Fate::Held(_, until)) if until + BACKOFF_MS as u64 <= now.tick => {}
+                    fate => panic!("offset {offset} is delivered at {now:?}, but was {fate:?}"),
+                }
+            }
+        }
+    }
+
+    fn acknowledge(&mut self, member: &str, may_fail: bool) {
+        let now = self.now();
+        let held = self
+            .fates
+            .iter()
+            .filter(|(_, it)| matches!(it, Fate::Held(holder, until) if *holder == member && *until > now.tick));
+        for offset in held.map(|(offset, _)| *offset).collect::<Vec<_>>() {
+            let (kind, fate) = match if may_fail { self.below(10) } else { 9 } {
+                0 => continue,
+                1..4 => (2, Fate::Open(now.wall.get() + BACKOFF_MS)),
+                // Only its letter ends it, and it must not be delivered again.
+                4 => (3, Fate::Open(i64::MAX)),
+                _ => (1, Fate::Done),
+            };
+            let one = Acknowledgement { first: Offset::new(offset), last: Offset::new(offset), types: vec![kind] };
+            self.queue.acknowledge(member, &[one], now).unwrap();
+            self.fates.insert(offset, fate);
+        }
+    }
+
+    fn write_letters(&mut self) {
+        for (offsets, ..) in self.queue.next_dying(Offset::ZERO, 7) {
+            self.queue.bury(&offsets);
+            for offset in offsets.start.get()..offsets.end.get() {
+                assert_ne!(self.fates.insert(offset, Fate::Done), Some(Fate::Done), "offset {offset}");
+            }
+        }
+    }
+
+    /// A write that fails may have taken effect.
+    fn store(&mut self, takes_effect: bool, fails: bool) {
+        let (change, unstored) = self.queue.take_change();
+        if takes_effect {
+            for batch in &change.batches {
+                let each = (batch.first_offset..=batch.last_offset)
+                    .map(|at| (at, batch.clone().with_first_offset(at).with_last_offset(at)));
+                self.stored.1.extend(each);
+            }
+            self.stored.1.retain(|offset, _| (change.start..change.progress.end).contains(offset));
+            (self.stored.0, self.safe) = (change, self.fates.clone());
+        }
+        if fails {
+            self.queue.not_stored(unstored);
+        }
+    }
+
+    fn fail_over(&mut self) {
+        let stored = ShareState { batches: self.stored.1.values().cloned().collect(), ..self.stored.0.clone() };
+        self.queue = Deliveries::restore(&stored, settings(), Offset::new(self.log.len() as i64), self.dice);
+        self.fates = self.safe.clone();
+        self.fates.values_mut().filter(|it| matches!(it, Fate::Held(..))).for_each(|it| *it = Fate::Open(0));
+        self.queue.trim(Offset::new(self.log_start));
+    }
+
+    fn step(&mut self) {
+        let member = MEMBERS[self.below(3) as usize];
+        match self.below(100) {
+            0..15 => self.produce(),
+            15..35 => self.scan(),
+            35..55 => self.fetch(member),
+            55..70 => self.acknowledge(member, true),
+            70..75 => self.write_letters(),
+            75..85 => self.store(true, false),
+            85..88 => self.store(member == "a", true),
+            88 => self.fail_over(),
+            89 => {
+                self.log_start = self.log_start.max(self.log.len() as i64 - 200 - self.below(2_000));
+                self.queue.trim(Offset::new(self.log_start));
+            }
+            _ => self.tick += self.below(900) as u64,
+        }
+        self.queue.advance(self.now());
+        assert!(
+            self.queue.open.len() as i64 <= MOST_RANGES + 2
+                && self.queue.timetable.due(Timestamp::new(i64::MAX)) <= CAPACITY as i64
+        );
+    }
+
+    fn drain(&mut self) {
+        for _ in 0..1_500 {
+            self.scan();
+            self.fetch("a");
+            self.acknowledge("a", false);
+            self.write_letters();
+            self.tick += 100;
+            self.queue.advance(self.now());
+        }
+        self.queue.trim(Offset::new(self.log_start));
+    }
+}
+
+#[test]
+fn through_failovers_and_failed_writes_no_record_is_lost_or_comes_early_or_after_its_end() {
+    for seed in 0..60 {
+        let mut world = World::new(seed);
+        (0..1_500).for_each(|_| world.step());
+        world.drain();
+        assert_eq!(world.fates.range(world.log_start..).find(|(_, fate)| **fate != Fate::Done), None, "seed {seed}");
+        let (start, counts) = (world.queue.start().get(), Counts { dead: 0, ..world.queue.counts() });
+        assert_eq!((start, counts), (world.log.len() as i64, Counts::default()), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_backoff_doubles_up_to_its_limit_and_varies() {
+    let mut world = World::new(1);
+    world.queue.settings =
+        QueueSettings { backoff_ms: 1_000, longest_backoff_ms: 10_000, delivery_limit: 10, ..settings() };
+    let (record, mut waits) = (Offset::ZERO..Offset::new(1), Vec::new());
+    world.queue.admit(&[(record.clone(), When::AtOnce)], &[], record.end, world.now());
+    for _ in 0..8 {
+        world.queue.acquire(&"a".into(), Ration { records: 1, to_batch_end: 1 }, record.end, world.now());
+        let (began, release) =
+            (world.tick, Acknowledgement { first: record.start, last: record.start, types: vec![2] });
+        world.queue.acknowledge("a", &[release], world.now()).unwrap();
+        while !world.queue.has_records() {
+            world.tick += world.queue.next_event_ms(world.now());
+            world.queue.advance(world.now());
+        }
+        waits.push(world.tick - began - 1);
+    }
+    let least = [1_000, 2_000, 4_000, 8_000, 8_000, 8_000, 8_000, 8_000];
+    assert!(waits.iter().zip(least).all(|(wait, least)| (least..=least * 5 / 4).contains(wait)), "{waits:?}");
+    assert_eq!(BTreeSet::from_iter(&waits).len(), 8, "{waits:?}");
+}
+
+#[test]
+fn a_record_that_fails_again_and_again_is_at_last_delivered_alone() {
+    let mut world = World::new(1);
+    let (all, mut sizes) = (Offset::ZERO..Offset::new(20), Vec::new());
+    world.queue.admit(&[(all.clone(), When::AtOnce)], &[], all.end, world.now());
+    // The first record crashes its consumer.
+    while world.queue.counts().dying == 0 {
+        let acquired = world.queue.acquire(&"a".into(), Ration { records: 20, to_batch_end: 20 }, all.end, world.now());
+        sizes.push(acquired.iter().map(|it| length(&it.offsets)).sum::<i64>());
+        world.queue.release_all("a");
+    }
+    assert_eq!((sizes, world.queue.counts().dying), (vec![20, 20, 20, 10, 1], 1));
+}

@@ -1,0 +1,263 @@
+//! A fetch of a member: waits in the lines of its queues, takes its share of their records, and reads them.
+
+use crate::deliveries::{Acquired, Ration, common, length};
+use crate::queue::{Place, Queue, Ticket};
+use crate::read::Collected;
+use crate::session::{Appetite, Session};
+use crate::{QueueError, Queues};
+use bytes::{Bytes, BytesMut};
+use futures::future::join_all;
+use millrace_access::Caller;
+use millrace_model::{TopicPartition, lock};
+use rangemap::RangeSet;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// The pause between two looks at whether a fetch would get its `min_bytes`.
+const MIN_BYTES_POLL: Duration = Duration::from_millis(5);
+
+/// What a fetch asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchLimits {
+    /// How long it waits for records.
+    pub max_wait: Duration,
+    /// It waits until about this many bytes are available.
+    pub min_bytes: u32,
+    /// It gets no further batch when it has this many bytes.
+    pub max_bytes: u32,
+    /// The number of records.
+    pub max_records: u32,
+    /// If false, it may get more records to complete a batch.
+    pub is_exact: bool,
+}
+
+/// The records that a member gets from one partition.
+#[derive(Debug, Default)]
+pub struct Delivered {
+    /// Batches that contain them, and possibly others.
+    pub records: Bytes,
+    /// Their offsets, in order.
+    pub acquired: Vec<Acquired>,
+}
+
+/// The results of a fetch. A partition without records and without an error has none.
+type Results = BTreeMap<TopicPartition, Result<Delivered, QueueError>>;
+
+/// A queue from which a fetch may get records.
+struct Source {
+    queue: Arc<Queue>,
+    /// The first exchange with the share coordinator that has begun after the request arrived.
+    ticket: Ticket,
+    /// True while the fetch has a place in its line.
+    is_in_line: bool,
+}
+
+struct Fetch<'a> {
+    queues: &'a Queues,
+    session: &'a Session,
+    caller: &'a Caller,
+    limits: FetchLimits,
+    place: Place,
+    sources: Vec<Source>,
+    results: Results,
+}
+
+impl Drop for Fetch<'_> {
+    fn drop(&mut self) {
+        self.leave_lines();
+    }
+}
+
+impl Queues {
+    /// Fetches from partitions of a session. Returns as soon as one has records, or another broker leads it.
+    pub async fn fetch(
+        &self,
+        session: &Session,
+        caller: &Caller,
+        partitions: &[TopicPartition],
+        limits: FetchLimits,
+    ) -> Results {
+        let (deadline, (number, mut appetite)) = (Instant::now() + limits.max_wait, session.begin_fetch());
+        let mut fetch = Fetch {
+            queues: self,
+            session,
+            caller,
+            limits,
+            place: Place::default(),
+            sources: Vec::new(),
+            results: Results::new(),
+        };
+        // Each fetch begins with another partition, so that none is starved.
+        let (last, first) = partitions.split_at(number.checked_rem(partitions.len()).unwrap_or(0));
+        first.iter().chain(last).for_each(|at| fetch.add(*at));
+        while fetch.lacks_min_bytes() && !fetch.is_urgent() && Instant::now() < deadline {
+            sleep_until(deadline.min(Instant::now() + MIN_BYTES_POLL)).await;
+        }
+        while !partitions.is_empty() && !session.is_closed() {
+            fetch.replace_closed();
+            let taken = fetch.acquire(appetite);
+            let acquired = taken.iter().flat_map(|(_, acquired)| acquired).map(|it| length(&it.offsets)).sum();
+            if acquired > 0 {
+                fetch.leave_lines();
+                let sent = fetch.deliver(taken).await;
+                appetite = session.served(acquired, sent);
+                if sent > 0 {
+                    break;
+                }
+                // A view may leave out a long run of records.
+                tokio::task::yield_now().await;
+            }
+            if fetch.is_urgent()
+                || Instant::now() >= deadline
+                || acquired == 0 && timeout_at(deadline, fetch.place.notified()).await.is_err()
+            {
+                break;
+            }
+        }
+        fetch.finish()
+    }
+}
+
+impl Fetch<'_> {
+    fn add(&mut self, at: TopicPartition) {
+        match self.session.queue(self.queues, at) {
+            Ok(queue) => self.sources.push(Source { ticket: queue.ticket(), queue, is_in_line: false }),
+            Err(error) => drop(self.results.insert(at, Err(error))),
+        }
+    }
+
+    fn replace_closed(&mut self) {
+        let closed: Vec<_> = self.sources.extract_if(.., |source| source.queue.is_closed()).collect();
+        for Source { queue, .. } in closed {
+            let end = queue.confirmation.borrow().end.clone();
+            match end {
+                // The share coordinator may know of another leader before this node does.
+                Some(QueueError::NotLeader) => drop(self.results.insert(queue.key.at, Err(QueueError::NotLeader))),
+                _ => self.add(queue.key.at),
+            }
+        }
+    }
+
+    /// Returns true if the client needs new metadata. It gets other errors when its time is over, so that it does not spin.
+    fn is_urgent(&self) -> bool {
+        let is_moved = |error: &QueueError| {
+            matches!(error, QueueError::NotLeader | QueueError::UnknownTopic | QueueError::UnknownPartition)
+        };
+        self.results.values().any(|result| result.as_ref().is_err_and(is_moved))
+    }
+
+    fn lacks_min_bytes(&self) -> bool {
+        let FetchLimits { min_bytes, max_records, .. } = self.limits;
+        let available = || self.sources.iter().map(|source| (&source.queue, source.queue.share().1));
+        min_bytes > 1
+            && available().map(|(queue, records)| queue.bytes_of(records)).sum::<i64>() < min_bytes.into()
+            && available().map(|(_, records)| records).sum::<i64>() < max_records.into()
+    }
+
+    /// Takes the member's share of the records. Returns them with the positions of their sources.
+    fn acquire(&mut self, appetite: Appetite) -> Vec<(usize, Vec<Acquired>)> {
+        let share = (self.sources.iter().map(|source| source.queue.share().0).sum::<i64>() + 999) / 1000;
+        let (mut fair, mut asked) = (appetite.records(share), i64::from(self.limits.max_records));
+        let (mut bytes, mut taken) = (i64::from(self.limits.max_bytes), Vec::new());
+        for (position, source) in self.sources.iter_mut().enumerate() {
+            let records = fair.min(asked).min((bytes / source.queue.bytes_of(1)).max(taken.is_empty().into()));
+            if records <= 0 {
+                break;
+            }
+            let ration = Ration { records, to_batch_end: if self.limits.is_exact { records } else { fair } };
+            let acquired = source.queue.acquire(&self.place, (&self.session.member, self.caller), ration);
+            source.is_in_line = true;
+            let count: i64 = acquired.iter().map(|it| length(&it.offsets)).sum();
+            (fair, asked, bytes) = (fair - count, asked - count, bytes - source.queue.bytes_of(count));
+            taken.extend((count > 0).then_some((position, acquired)));
+        }
+        taken
+    }
+
+    fn leave_lines(&mut self) {
+        for source in self.sources.iter_mut().filter(|source| source.is_in_line) {
+            source.is_in_line = false;
+            source.queue.leave(&self.place);
+        }
+    }
+
+    /// Reads acquired records, and takes back those that are not sent. Returns the number of the others.
+    async fn deliver(&mut self, taken: Vec<(usize, Vec<Acquired>)>) -> i64 {
+        let sources = || taken.iter().filter_map(|(position, acquired)| Some((self.sources.get(*position)?, acquired)));
+        sources().for_each(|(source, _)| source.queue.want(source.ticket));
+        let (mut room, mut read) = (self.limits.max_bytes as usize, Vec::new());
+        for (source, acquired) in sources() {
+            let wanted = acquired.iter().map(|it| it.offsets.clone()).collect();
+            let collected = Collected::read(self.queues.context(), &source.queue, self.caller, wanted, room).await;
+            room = room.saturating_sub(collected.bytes);
+            read.push(collected);
+        }
+        let confirmations = join_all(sources().map(|(source, _)| source.queue.confirmed(source.ticket))).await;
+        let outcomes =
+            sources().zip(read).zip(confirmations).map(|(((source, acquired), mut collected), confirmed)| {
+                // A session that has ended meanwhile would not release the records.
+                if confirmed.is_err() || self.session.is_closed() {
+                    (collected.present, collected.error) = (RangeSet::new(), confirmed.err());
+                }
+                (source.queue.key.at, settle(&source.queue, &self.session.member, acquired, collected))
+            });
+        let mut sent = 0;
+        for (at, outcome) in outcomes.collect::<Vec<_>>() {
+            match outcome {
+                Ok(delivered) if !delivered.acquired.is_empty() => {
+                    sent += delivered.acquired.iter().map(|it| length(&it.offsets)).sum::<i64>();
+                    self.results.insert(at, Ok(delivered));
+                }
+                Ok(_) | Err(QueueError::Replaced) => {}
+                Err(error) => {
+                    self.sources.retain(|source| source.queue.key.at != at);
+                    self.results.insert(at, Err(error));
+                }
+            }
+        }
+        sent
+    }
+
+    fn finish(mut self) -> Results {
+        for Source { queue, .. } in &self.sources {
+            if let Some(obstacle) = lock(&queue.state).obstacle.clone() {
+                self.results.insert(queue.key.at, Err(obstacle));
+            }
+        }
+        std::mem::take(&mut self.results)
+    }
+}
+
+/// Returns what a member gets of its acquired records. The queue gets back the others.
+fn settle(queue: &Queue, member: &str, acquired: &[Acquired], collected: Collected) -> Result<Delivered, QueueError> {
+    let Collected { batches, bytes, present, absent, error } = collected;
+    let unsent: Vec<_> = acquired.iter().flat_map(|it| present.gaps(&it.offsets)).collect();
+    if !unsent.is_empty() {
+        queue.update(|deliveries, _| {
+            absent.iter().for_each(|offsets| deliveries.withdraw(member, offsets, false));
+            unsent.iter().for_each(|offsets| deliveries.withdraw(member, offsets, true));
+        });
+    }
+    if present.is_empty() {
+        // The queue forgets records that retention has deleted at its next tick.
+        let deleted = acquired.first().is_some_and(|it| it.offsets.start < queue.source.log_start());
+        let error = error.or_else(|| deleted.then(|| QueueError::Unreadable("they were deleted".to_owned())));
+        return error.map_or_else(|| Ok(Delivered::default()), Err);
+    }
+    let sent = acquired.iter().flat_map(|Acquired { offsets, count }| {
+        present.overlapping(offsets).map(|range| Acquired { offsets: common(range, offsets), count: *count })
+    });
+    let records = match batches.as_slice() {
+        [batch] => batch.bytes().clone(),
+        _ => batches
+            .iter()
+            .fold(BytesMut::with_capacity(bytes), |mut all, batch| {
+                all.extend_from_slice(batch.bytes());
+                all
+            })
+            .freeze(),
+    };
+    Ok(Delivered { records, acquired: sent.collect() })
+}

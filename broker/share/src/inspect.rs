@@ -1,0 +1,115 @@
+//! What administrators do with a queue on any node: count its records, and make dead ones available again.
+
+use crate::queue::Queue;
+use crate::read::Stretch;
+use crate::{QueueError, Queues};
+use millrace_coordinator::share_state::StateKey;
+use millrace_model::{Offset, lock};
+use millrace_protocol::StrBytes;
+use millrace_protocol::queues::{QueueCounts, QueueRequest};
+use rangemap::RangeSet;
+use std::sync::Arc;
+
+/// The most offsets that one request reopens.
+const REOPENED_AT_ONCE: usize = 4_000;
+
+impl Queues {
+    /// Returns true if a queue has begun to read.
+    ///
+    /// # Errors
+    /// Fails with the reason why its share coordinator has not answered.
+    pub async fn has_begun(&self, key: &StateKey) -> Result<bool, String> {
+        self.context().states.summary(key).await.map(|stored| stored.start >= 0).map_err(|error| error.to_string())
+    }
+
+    /// Returns the counts of a queue that has begun to read. Starts it on its leader.
+    ///
+    /// # Errors
+    /// Fails with the reason why the leader has not counted.
+    pub async fn counts(&self, key: &StateKey) -> Result<QueueCounts, String> {
+        self.ask_leader(key, &[]).await
+    }
+
+    /// Makes records of a queue that has begun to read available again, for its group alone. Returns when that is stored.
+    ///
+    /// # Errors
+    /// Fails with the reason. Some of the records may be available.
+    pub async fn reopen(&self, key: &StateKey, offsets: &[Offset]) -> Result<(), String> {
+        for offsets in offsets.chunks(REOPENED_AT_ONCE) {
+            self.ask_leader(key, offsets).await?;
+        }
+        Ok(())
+    }
+
+    async fn ask_leader(&self, key: &StateKey, reopen: &[Offset]) -> Result<QueueCounts, String> {
+        let (context, node) = (self.context(), &self.context().node);
+        let image = node.cluster.image();
+        let partition =
+            image.topic_by_id(key.at.topic).and_then(|topic| image.source(topic).partition(key.at.partition));
+        let leader = partition.ok_or_else(|| QueueError::UnknownPartition.to_string())?.leader;
+        if leader == node.node {
+            return self.inspect_here(key, reopen).await.map_err(|error| error.to_string());
+        }
+        let request = QueueRequest {
+            group_id: StrBytes::from_string(key.group.to_string()),
+            topic_id: key.at.topic.get(),
+            partition: key.at.partition.get(),
+            reopen: reopen.iter().map(|offset| offset.get()).collect(),
+        };
+        let address = node.cluster.address_of(leader).ok_or("the partition has no leader")?;
+        let response = node.cluster.peers().ask((leader, &address), &request, 3 * context.options.write_timeout).await;
+        let response = response.map_err(|error| format!("broker {leader} has not answered: {error}"))?;
+        response.error.map_or(Ok(response.counts), |error| Err(error.to_string()))
+    }
+
+    /// Reopens records of a queue that this node leads, and counts them all.
+    ///
+    /// # Errors
+    /// Fails if another node leads it, or its state cannot be read or stored.
+    pub async fn inspect_here(&self, key: &StateKey, reopen: &[Offset]) -> Result<QueueCounts, QueueError> {
+        let queue = match self.present(key).await {
+            Err(QueueError::Replaced) => self.present(key).await?,
+            outcome => outcome?,
+        };
+        let valid = reopen.iter().filter(|offset| (0..i64::MAX).contains(&offset.get()));
+        let offsets: RangeSet<_> = valid.map(|offset| *offset..offset.next()).collect();
+        if !offsets.is_empty() {
+            if !queue.update(|deliveries, _| deliveries.reopen(&offsets)).ok_or(QueueError::NotLeader)? {
+                return Err(QueueError::Full);
+            }
+            queue.confirmed(queue.ticket()).await?;
+        }
+        count(&queue).await
+    }
+
+    /// Returns a queue that has the present state.
+    async fn present(&self, key: &StateKey) -> Result<Arc<Queue>, QueueError> {
+        let queue = self.open(key)?;
+        queue.update_state(|state, now| state.used = now.tick);
+        let outcome = queue.confirmed(queue.ticket()).await;
+        outcome.map_err(|error| lock(&queue.state).obstacle.clone().unwrap_or(error))?;
+        Ok(queue)
+    }
+}
+
+async fn count(queue: &Queue) -> Result<QueueCounts, QueueError> {
+    let counted = queue.update(|deliveries, now| {
+        let (counts, end, due) =
+            (deliveries.counts(), queue.readable_end(deliveries), deliveries.timetable.due(now.earliest));
+        let counts = QueueCounts {
+            start_offset: deliveries.start().get(),
+            available: counts.available + due + end.since(deliveries.end()).max(0),
+            in_flight: counts.held,
+            waiting: counts.waiting + counts.dying + deliveries.timetable.len() - due,
+            dead: counts.dead,
+            oldest_ms: -1,
+        };
+        (counts, deliveries.oldest().max(queue.source.log_start())..end, now.wall)
+    });
+    let (mut counts, offsets, now) = counted.ok_or(QueueError::NotLeader)?;
+    if !offsets.is_empty() {
+        let first = Stretch::read(queue, offsets, 1, false).await?.batches.into_iter().next();
+        counts.oldest_ms = first.map_or(-1, |(batch, _)| now.since(batch.header().max_timestamp).max(0));
+    }
+    Ok(counts)
+}

@@ -1,0 +1,306 @@
+//! Writes the records that a share group has given up to its dead-letter topic (KIP-1191).
+//!
+//! A letter is the record with all its headers, followed by those of [`LETTER_HEADERS`]. A record waits until its letter is committed, so after
+//! a failover it can get a second one.
+
+use crate::deliveries::Cause;
+use crate::read::Collected;
+use crate::task::Task;
+use millrace_access::Caller;
+use millrace_client::{Acks, Client, PartitionRef};
+use millrace_config::kafka_keys::{BrokerKeys, DeadLetterSettings, TopicSettings};
+use millrace_metadata::{Command, NewTopic, Placement, Topic};
+use millrace_model::delivery::{DELIVER_AT, LETTER_HEADERS, TOPIC_ID_HEADER};
+use millrace_model::record::Records;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{
+    Batch, BatchBuilder, Compression, Offset, PartitionId, Random, Timestamp, TopicId, lock, rewrite,
+};
+use millrace_problems::Code;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The timestamp of the record.
+const TIMESTAMP: &str = "millrace.timestamp";
+/// Says why the letter does not have the record.
+const OMITTED: &str = "millrace.omitted";
+/// The name of the record's header [`DELIVER_AT`] in the letter, where it must neither delay nor be refused.
+const FORMER_TIME: &str = "millrace.was-due-at";
+/// The config with which a topic accepts letters.
+const ENABLED: &str = "errors.deadletterqueue.group.enable";
+
+/// The most letters in one batch.
+const AT_ONCE: i64 = 256;
+/// The pause before letters that have failed are tried again.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Records that are given up, with the number of their deliveries.
+type Dying = Vec<(Range<Offset>, i16, Cause)>;
+
+/// Why letters cannot be written.
+#[derive(Debug)]
+pub struct Obstacle {
+    /// What is wrong.
+    pub cause: String,
+    /// What a person can do.
+    pub next_step: String,
+    /// True if other records may have more luck.
+    is_of_records: bool,
+}
+
+fn obstacle(cause: impl Into<String>, next_step: impl Into<String>) -> Obstacle {
+    Obstacle { cause: cause.into(), next_step: next_step.into(), is_of_records: false }
+}
+
+fn passing(cause: impl ToString) -> Obstacle {
+    obstacle(cause.to_string(), "if this lasts, look at the other problems of the two topics")
+}
+
+/// Writes letters whenever there are some.
+pub(crate) async fn write(task: &Task) -> Infallible {
+    let (queue, problem) = (&task.queue, task.slot(Code::LettersWaiting));
+    loop {
+        queue.signals.letters.notified().await;
+        match write_all(task).await {
+            None => problem.clear(),
+            Some(Obstacle { cause, next_step, .. }) => {
+                let records = queue.look(|deliveries| deliveries.counts().dying).unwrap_or(0);
+                problem.report(format!("{records} records wait for their dead letters: {cause}"), next_step);
+                tokio::time::sleep(PAUSE).await;
+                queue.signals.letters.notify_one();
+            }
+        }
+    }
+}
+
+/// Tries the letter of each record once. Returns the last obstacle.
+async fn write_all(task: &Task) -> Option<Obstacle> {
+    let (mut from, mut most, mut last) = (Offset::ZERO, AT_ONCE, None);
+    loop {
+        let (dying, settings) = task.queue.look(|it| (it.next_dying(from, most), it.settings.dead_letters.clone()))?;
+        let Some(first) = dying.first().map(|(offsets, ..)| offsets.start) else { return last };
+        let outcome = match &settings {
+            Some(settings) => write_some(task, settings, &dying).await,
+            // The group no longer has a topic for them.
+            None => Ok(Offset::new(i64::MAX)),
+        };
+        match outcome {
+            Ok(end) => {
+                let written =
+                    dying.iter().map(|(offsets, ..)| offsets.start..offsets.end.min(end)).filter(|it| !it.is_empty());
+                task.queue.update(|deliveries, _| written.for_each(|offsets| deliveries.bury(&offsets)));
+                (from, most) = (first.next(), AT_ONCE.min(2 * most));
+            }
+            Err(obstacle) if !obstacle.is_of_records => return Some(obstacle),
+            Err(_) if most > 1 => most = 1,
+            Err(obstacle) => (from, last) = (first.next(), Some(obstacle)),
+        }
+    }
+}
+
+/// Writes the letters of the first records. Returns the offset after these.
+async fn write_some(task: &Task, settings: &DeadLetterSettings, dying: &Dying) -> Result<Offset, Obstacle> {
+    let (context, queue) = (task.queues.context(), &task.queue);
+    let (topic, rules) = destination(task, settings).await?;
+    let is_view = queue.key.at.topic != queue.source.id().topic;
+    let reader = lock(&queue.state).reader.clone().or_else(|| (!is_view).then_some(Caller::Node(context.node.node)));
+    let reader = reader.ok_or_else(|| {
+        obstacle("the plugins of the view need a consumer to run for", "start a consumer of the group")
+    })?;
+    let wanted = dying.iter().filter(|_| settings.copies_record).map(|(offsets, ..)| offsets.clone()).collect();
+    let collected = Collected::read(context, queue, &reader, wanted, rules.max_message_bytes as usize / 2 + 1).await;
+    let log_start = queue.source.log_start();
+    let is_read = |offset: &Offset| {
+        !settings.copies_record
+            || *offset < log_start
+            || collected.present.contains(offset)
+            || collected.absent.contains(offset)
+    };
+    let each = dying.iter().flat_map(|(offsets, count, cause)| {
+        (offsets.start.get()..offsets.end.get()).map(|it| (Offset::new(it), *count, *cause))
+    });
+    let dying: Vec<_> = each.take_while(|(offset, ..)| is_read(offset)).collect();
+    let Some(&(last, ..)) = dying.last() else {
+        return Err(passing(collected.error.map(|it| it.to_string()).unwrap_or_default()));
+    };
+
+    let now = context.node.clock.now();
+    // A letter with an old timestamp would be refused, or deleted early.
+    let kept = rules.retention.map_or(i64::MAX, |it| i64::try_from(it.as_millis() / 2).unwrap_or(i64::MAX));
+    let times =
+        now.plus_ms(-kept.min(rules.timestamp_before_max_ms / 2))..now.plus_ms(rules.timestamp_after_max_ms.max(1));
+    let origin = [
+        task.topic.clone(),
+        queue.key.at.partition.to_string(),
+        queue.key.group.to_string(),
+        queue.key.at.topic.to_string(),
+    ];
+    let author = Author { origin, now, times, copies_record: settings.copies_record };
+    let batch = context.node.partitions.heavy().call(move || author.letters(&dying, &collected.batches)).await;
+    let batch = batch.flatten().ok_or_else(|| Obstacle {
+        is_of_records: true,
+        ..passing(format!("no letter can be made of offset {last}"))
+    })?;
+    let client = task.queues.client().ok_or_else(|| passing("the node is not ready"))?;
+    append(&client, &topic, queue.key.at.partition, &batch, last).await.map(|()| last.next())
+}
+
+async fn append(
+    client: &Client,
+    topic: &Topic,
+    source: PartitionId,
+    batch: &Batch,
+    last: Offset,
+) -> Result<(), Obstacle> {
+    let index = source.get().checked_rem(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)).unwrap_or(0);
+    match client.append(&PartitionRef::of(topic, PartitionId::new(index)), batch, Acks::ALL).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.response().is_some_and(|response| response.is_of_records()) => Err(Obstacle {
+            cause: format!("{} refuses the letter of offset {last}: {error}", topic.name),
+            next_step: format!("change the configs or the plugins of {}, for example max.message.bytes", topic.name),
+            is_of_records: true,
+        }),
+        Err(error) => Err(passing(format!("{} cannot be written: {error}", topic.name))),
+    }
+}
+
+/// Checks that the letters of a topic may go to a dead-letter topic, which is given if it exists.
+///
+/// The node writes with its own rights. So that topic must agree, and whoever configures a group cannot write to any other.
+///
+/// # Errors
+/// Fails with what has to change.
+pub fn check(settings: &DeadLetterSettings, source: &str, topic: Option<&Topic>) -> Result<(), Obstacle> {
+    let DeadLetterSettings { topic: name, prefix, .. } = settings;
+    let accepts =
+        |topic: &Topic| topic.config.get(ENABLED).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    if !name.starts_with(prefix) {
+        let next_step =
+            format!("name it {prefix}{name:.200}, or change the broker's errors.deadletterqueue.topic.name.prefix");
+        Err(obstacle(format!("the name of a dead-letter topic must begin with {prefix:?}"), next_step))
+    } else if name.starts_with("__") || name == source {
+        Err(obstacle(
+            format!("{name:.250} is an internal topic, or the one that the group reads"),
+            "name another dead-letter topic",
+        ))
+    } else if topic.is_some_and(|topic| !accepts(topic)) {
+        Err(obstacle(
+            format!("the topic {name} does not accept dead letters"),
+            format!("give it the config {ENABLED}=true"),
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns a dead-letter topic that is as safe as that of the records, and takes the largest of them.
+pub fn new_topic(name: &str, source: &Topic, broker: &BrokerKeys, random: &dyn Random) -> NewTopic {
+    let largest = TopicSettings::resolve(&source.config, broker).map_or(1 << 20, |it| i64::from(it.max_message_bytes));
+    let bytes = (largest + (64 << 10)).min(i32::MAX.into());
+    let config = [(ENABLED, "true".to_owned()), ("max.message.bytes", bytes.to_string())];
+    let factor = i16::try_from(source.replication_factor()).unwrap_or(1);
+    NewTopic {
+        id: TopicId::random(random),
+        name: name.to_owned(),
+        placement: Placement::Spread { partitions: 1, factor, seed: random.u64() },
+        config: BTreeMap::from(config.map(|(key, value)| (key.to_owned(), value))),
+        attachments: Vec::new(),
+    }
+}
+
+/// Returns the dead-letter topic with its settings, and creates it if that is allowed.
+async fn destination(task: &Task, settings: &DeadLetterSettings) -> Result<(Arc<Topic>, TopicSettings), Obstacle> {
+    let (node, name) = (&task.queues.context().node, &settings.topic);
+    let image = node.cluster.image();
+    let (broker, existing) = (task.queues.broker_keys(&image), image.topic(name));
+    check(settings, &task.topic, existing.map(|topic| &**topic))?;
+    if let Some(source) =
+        image.topic_by_id(task.queue.source.id().topic).filter(|_| settings.creates_topic && existing.is_none())
+    {
+        let topics = vec![new_topic(name, source, &broker, &*node.random)];
+        if let Err(error) = node.cluster.propose(Command::CreateTopics { topics }).await {
+            tracing::warn!(topic = ?name, %error, "a dead-letter topic could not be created");
+        }
+        node.partitions.opened(node.cluster.image().index(), &[name]).await;
+    }
+    let missing = || {
+        obstacle(format!("the topic {name:.250} does not exist"), format!("create it with the config {ENABLED}=true"))
+    };
+    let topic = node.cluster.image().topic(name).cloned().ok_or_else(missing)?;
+    check(settings, &task.topic, Some(&topic))?;
+    let rules = TopicSettings::resolve(&topic.config, &broker).map_err(passing)?;
+    Ok((topic, rules))
+}
+
+/// Makes the letters of one queue.
+struct Author {
+    /// The topic, the partition, the group and the id of the topic.
+    origin: [String; 4],
+    now: Timestamp,
+    /// The timestamps that a letter takes from its record.
+    times: Range<Timestamp>,
+    copies_record: bool,
+}
+
+impl Author {
+    fn letters(&self, dying: &[(Offset, i16, Cause)], batches: &[Batch]) -> Option<Batch> {
+        let sections: Vec<_> = batches
+            .iter()
+            .map(|it| (it.header(), rewrite::plain_records(it, DECOMPRESSED_LIMIT).unwrap_or_default()))
+            .collect();
+        let records = sections.iter().flat_map(|(header, plain)| {
+            Records::new(plain, header.records_count).map_while(Result::ok).map(move |record| {
+                let time = if header.attributes.is_log_append_time() {
+                    header.max_timestamp
+                } else {
+                    header.base_timestamp.plus_ms(record.timestamp_delta())
+                };
+                (header.base_offset.plus(record.offset_delta().into()), time, record)
+            })
+        });
+        let (mut records, mut builder) = (records.peekable(), BatchBuilder::new().compression(Compression::Lz4, None));
+        for &(offset, count, cause) in dying {
+            while records.next_if(|(at, ..)| *at < offset).is_some() {}
+            let found = records.next_if(|(at, ..)| *at == offset);
+            let added = self.headers(offset, count, cause, found.map(|(_, time, _)| time));
+            let own = found.iter().flat_map(|(.., record)| record.headers().iter());
+            let own =
+                own.map(|it| (if it.key == DELIVER_AT.as_bytes() { FORMER_TIME.as_bytes() } else { it.key }, it.value));
+            let headers: Vec<_> =
+                own.chain(added.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())))).collect();
+            let time = found.map(|(_, time, _)| time).filter(|time| self.times.contains(time)).unwrap_or(self.now);
+            let (key, value) = found.map_or((None, None), |(.., record)| (record.key(), record.value()));
+            builder.append(time, key, value, HeaderSource::Pairs(&headers)).ok()?;
+        }
+        builder.build().ok()
+    }
+
+    /// Returns the headers of a letter. Without a time, it has no record.
+    fn headers(
+        &self,
+        offset: Offset,
+        count: i16,
+        cause: Cause,
+        time: Option<Timestamp>,
+    ) -> Vec<(&'static str, String)> {
+        let message = match cause {
+            Cause::Rejected => "Offset rejected by client.".to_owned(),
+            Cause::Exhausted => "Offset delivery count exceeded the threshold.".to_owned(),
+            Cause::InvalidTime => {
+                format!("The header {DELIVER_AT} is not a time in milliseconds within the next 366 days.")
+            }
+        };
+        let [topic, partition, group, topic_id] = self.origin.clone();
+        let last = match time {
+            Some(time) => (TIMESTAMP, time.to_string()),
+            None if self.copies_record => (OMITTED, "the record is no longer in its topic, or is damaged".to_owned()),
+            None => (OMITTED, "errors.deadletterqueue.copy.record.enable is false".to_owned()),
+        };
+        let values = [topic, partition, offset.to_string(), group, count.to_string(), message];
+        LETTER_HEADERS.into_iter().zip(values).chain([(TOPIC_ID_HEADER, topic_id), last]).collect()
+    }
+}

@@ -1,0 +1,175 @@
+//! Queues: the leader of a partition hands its records to the members of a share group, and keeps track of each (KIP-932).
+//!
+//! ```text
+//! log ─scan─▶ Deliveries ─acquire─▶ read ─▶ member ─acknowledge─▶ Deliveries ─store─▶ share coordinator
+//!                 ▲  │                                                 │
+//!       Timetable ┴──┘ records with a time                             └─letters─▶ dead-letter topic
+//! ```
+//! A queue is one partition as one group reads it. It lives in memory while this node leads the partition and somebody uses it.
+//!
+//! Invariants:
+//! - The state in memory runs ahead of the stored one and is never rolled back. A change is written again until it is stored, or
+//!   until the queue ends.
+//! - An acknowledgement is confirmed when it is stored.
+//! - Records are sent only after the share coordinator has confirmed, since their request arrived, that this node has the present
+//!   state. So a former leader cannot deliver what its successor has had acknowledged.
+//! - A record that is given up is done with only after its dead letter is committed.
+//! - The memory of a queue is bounded, however many records wait.
+//!
+//! This crate knows no request of a client.
+
+mod deliveries;
+mod error;
+mod fetch;
+mod inspect;
+pub mod letters;
+mod queue;
+mod read;
+mod scan;
+mod session;
+mod task;
+mod timetable;
+
+pub use deliveries::{Acknowledgement, Acquired};
+pub use error::QueueError;
+pub use fetch::{Delivered, FetchLimits};
+pub use millrace_coordinator::share_state::StateKey;
+pub use session::{Session, SessionGuard};
+
+use futures::future::BoxFuture;
+use millrace_access::Caller;
+use millrace_client::{Client, LocalBroker};
+use millrace_config::kafka_keys::{BrokerKeys, ShareOptions};
+use millrace_coordinator::NodeContext;
+use millrace_coordinator::share_state::ShareStates;
+use millrace_metadata::Image;
+use millrace_model::lock;
+use millrace_partition::PartitionHandle;
+use millrace_view::Views;
+use queue::Queue;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use tokio::task::JoinSet;
+
+/// The parts of the node that queues use.
+#[derive(Debug)]
+pub struct QueueContext {
+    /// The node.
+    pub node: NodeContext,
+    /// The share coordinators.
+    pub states: ShareStates,
+    /// Runs the plugins of views.
+    pub views: Arc<Views>,
+    /// The broker's static configs, which have the defaults for groups.
+    pub keys: BrokerKeys,
+    /// The settings for all share groups.
+    pub options: ShareOptions,
+}
+
+/// The queues and the share sessions of a node. Clones refer to the same ones.
+#[derive(Clone, Debug)]
+pub struct Queues(Arc<Registry>);
+
+#[derive(Debug)]
+struct Registry {
+    context: QueueContext,
+    /// Takes the dead letters. It owns this registry.
+    broker: OnceLock<Weak<dyn LocalBroker>>,
+    queues: Mutex<BTreeMap<StateKey, Arc<Queue>>>,
+    sessions: Mutex<BTreeMap<session::SessionKey, Arc<Session>>>,
+    /// One task for each queue, or `None` after the node has stopped.
+    tasks: Mutex<Option<JoinSet<()>>>,
+}
+
+impl Queues {
+    /// Creates a node's queues. Each starts with its first request.
+    pub fn new(context: QueueContext) -> Self {
+        let (queues, sessions, tasks) = (Mutex::default(), Mutex::default(), Mutex::new(Some(JoinSet::new())));
+        Self(Arc::new(Registry { context, broker: OnceLock::new(), queues, sessions, tasks }))
+    }
+
+    /// Names the broker through which dead letters are written.
+    pub fn connect(&self, broker: Weak<dyn LocalBroker>) {
+        let _ = self.0.broker.set(broker);
+    }
+
+    /// Ends all queues.
+    pub async fn shutdown(&self) {
+        let tasks = lock(&self.0.tasks).take();
+        if let Some(mut tasks) = tasks {
+            tasks.shutdown().await;
+        }
+    }
+
+    /// Applies the acknowledgements of a member at once, or none of them. The future returns when they are stored.
+    ///
+    /// # Errors
+    /// Fails with [`QueueError::NotHeld`] or [`QueueError::Invalid`] if nothing has changed. After the future's error, they may
+    /// still take effect.
+    pub fn acknowledge(
+        &self,
+        key: &StateKey,
+        member: &str,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<BoxFuture<'static, Result<(), QueueError>>, QueueError> {
+        let Some(queue) = self.running(key) else {
+            return self.led_partition(key).and(Err(QueueError::UnknownPartition));
+        };
+        let ticket = queue.acknowledge(member, acknowledgements)?;
+        Ok(Box::pin(async move { queue.confirmed(ticket).await }))
+    }
+
+    /// Returns the configs of this broker, which have the defaults and the limits for groups.
+    pub fn broker_keys(&self, image: &Image) -> BrokerKeys {
+        let context = self.context();
+        context.keys.with_dynamic(image.cluster_config(), image.broker_config(context.node.node))
+    }
+
+    fn context(&self) -> &QueueContext {
+        &self.0.context
+    }
+
+    fn client(&self) -> Option<Client> {
+        let node = &self.context().node;
+        Some(Client::of_node(self.0.broker.get()?.upgrade()?, node.cluster.peers().clone(), Caller::Node(node.node)))
+    }
+
+    fn running(&self, key: &StateKey) -> Option<Arc<Queue>> {
+        lock(&self.0.queues).get(key).filter(|queue| !queue.is_closed()).cloned()
+    }
+
+    /// Returns the partition that has the records of a queue, if this node leads it.
+    fn led_partition(&self, key: &StateKey) -> Result<PartitionHandle, QueueError> {
+        let node = &self.context().node;
+        let image = node.cluster.image();
+        let source = image.source(image.topic_by_id(key.at.topic).ok_or(QueueError::UnknownTopic)?);
+        source.partition(key.at.partition).ok_or(QueueError::UnknownPartition)?;
+        let at = source.at(key.at.partition);
+        let epoch = node.leads(&image, at).filter(|_| !node.cluster.is_cut_off());
+        node.partitions.get(at).filter(|it| Some(it.leader_epoch()) == epoch).ok_or(QueueError::NotLeader)
+    }
+
+    /// Returns a queue, and starts it if it is not running.
+    fn open(&self, key: &StateKey) -> Result<Arc<Queue>, QueueError> {
+        let source = self.led_partition(key)?;
+        let mut queues = lock(&self.0.queues);
+        if let Some(queue) = queues.get(key).filter(|queue| !queue.is_closed()) {
+            return Ok(Arc::clone(queue));
+        }
+        let mut tasks = lock(&self.0.tasks);
+        let tasks = tasks.as_mut().ok_or(QueueError::NotLeader)?;
+        let queue = Arc::new(Queue::new(self.context(), key.clone(), source));
+        queues.insert(key.clone(), Arc::clone(&queue));
+        // Tasks that have ended need no memory any more.
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(task::run(self.clone(), Arc::clone(&queue)));
+        Ok(queue)
+    }
+
+    fn forget(&self, queue: &Arc<Queue>) {
+        let mut queues = lock(&self.0.queues);
+        if queues.get(&queue.key).is_some_and(|it| Arc::ptr_eq(it, queue)) {
+            queues.remove(&queue.key);
+        }
+    }
+}

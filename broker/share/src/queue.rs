@@ -1,0 +1,233 @@
+//! One queue: its deliveries, the fetches that wait for them, and its exchanges with the share coordinator.
+//!
+//! Requests change the deliveries under a lock that is held for microseconds. All that has to wait is done by the queue's
+//! [task](crate::task).
+
+use crate::deliveries::{Acknowledgement, Acquired, Deliveries, Ration};
+use crate::{QueueContext, QueueError};
+use millrace_access::Caller;
+use millrace_coordinator::runtime::machine::{Now, Tick};
+use millrace_coordinator::share_state::StateKey;
+use millrace_model::{Clock, LeaderEpoch, Offset, lock};
+use millrace_partition::PartitionHandle;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+/// The number of an exchange with the share coordinator.
+pub(crate) type Ticket = u64;
+
+/// The place of a fetch in the lines of its queues. It is notified when it is first and may get records.
+pub(crate) type Place = Arc<Notify>;
+
+#[derive(Debug, Default)]
+pub(crate) struct QueueState {
+    /// `None` until the stored state is read, and after the queue has ended.
+    pub deliveries: Option<Deliveries>,
+    /// Why the stored state could not be read so far.
+    pub obstacle: Option<QueueError>,
+    /// The fetches that wait for records. They get them in this order.
+    line: VecDeque<Place>,
+    /// The number of sessions that fetch from it.
+    pub members: usize,
+    /// The member that has fetched last. The plugins of a view run for it when they make a dead letter.
+    pub reader: Option<Caller>,
+    /// When a session or an administrator has last used it.
+    pub used: Tick,
+    /// The last exchange that has begun, and the last that somebody waits for.
+    pub begun: Ticket,
+    pub wanted: Ticket,
+    /// When the task looks at the clock again.
+    pub next_tick: Tick,
+}
+
+/// What the share coordinator has confirmed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Confirmation {
+    /// The last exchange that has succeeded.
+    pub ticket: Ticket,
+    /// Why the queue has ended.
+    pub end: Option<QueueError>,
+}
+
+/// Wakes the parts of the task.
+#[derive(Debug, Default)]
+pub(crate) struct Signals {
+    pub store: Notify,
+    pub scan: Notify,
+    pub search: Notify,
+    pub tick: Notify,
+    pub letters: Notify,
+}
+
+#[derive(Debug)]
+pub(crate) struct Queue {
+    pub key: StateKey,
+    /// The partition that has the records. For a view it is that of its source.
+    pub source: PartitionHandle,
+    pub epoch: LeaderEpoch,
+    pub state: Mutex<QueueState>,
+    pub confirmation: watch::Sender<Confirmation>,
+    pub signals: Signals,
+    /// The average size of the records that were scanned last.
+    pub record_bytes: AtomicU32,
+    clock: Arc<dyn Clock>,
+    timeout: Duration,
+}
+
+impl Queue {
+    pub fn new(context: &QueueContext, key: StateKey, source: PartitionHandle) -> Self {
+        let (epoch, clock) = (source.leader_epoch(), Arc::clone(&context.node.clock));
+        let state = Mutex::new(QueueState { used: clock.monotonic_ns() / 1_000_000, ..QueueState::default() });
+        let (confirmation, signals, timeout) = (<_>::default(), Signals::default(), context.options.write_timeout);
+        Self { key, source, epoch, state, confirmation, signals, record_bytes: AtomicU32::new(256), clock, timeout }
+    }
+
+    pub fn now(&self) -> Now {
+        Now { wall: self.clock.now(), earliest: self.clock.earliest(), tick: self.clock.monotonic_ns() / 1_000_000 }
+    }
+
+    /// Returns the offset before which records can be delivered.
+    pub fn readable_end(&self, deliveries: &Deliveries) -> Offset {
+        if deliveries.settings.reads_committed {
+            self.source.last_stable_offset()
+        } else {
+            self.source.high_watermark()
+        }
+    }
+
+    pub fn bytes_of(&self, records: i64) -> i64 {
+        records.saturating_mul(self.record_bytes.load(Ordering::Relaxed).into())
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.confirmation.borrow().end.is_some()
+    }
+
+    /// Ends the queue, and everything that waits for it.
+    pub fn close(&self, reason: QueueError) {
+        self.confirmation.send_modify(|it| it.end = it.end.take().or(Some(reason)));
+        let mut state = lock(&self.state);
+        state.deliveries = None;
+        state.line.drain(..).for_each(|place| place.notify_one());
+    }
+
+    /// Reads the deliveries. Returns `None` if the queue has none.
+    pub fn look<T>(&self, look: impl FnOnce(&Deliveries) -> T) -> Option<T> {
+        lock(&self.state).deliveries.as_ref().map(look)
+    }
+
+    /// Changes the deliveries, and wakes whoever can go on then. Returns `None` if the queue has none.
+    pub fn update<T>(&self, change: impl FnOnce(&mut Deliveries, Now) -> T) -> Option<T> {
+        self.update_state(|state, now| state.deliveries.as_mut().map(|deliveries| change(deliveries, now)))
+    }
+
+    pub fn update_state<T>(&self, change: impl FnOnce(&mut QueueState, Now) -> T) -> T {
+        let (mut state, now) = (lock(&self.state), self.now());
+        let result = change(&mut state, now);
+        let QueueState { deliveries: Some(deliveries), line, begun, wanted, next_tick, .. } = &mut *state else {
+            return result;
+        };
+        deliveries.advance(now);
+        let signals = &self.signals;
+        let due = [
+            (line.front().map(|place| &**place), deliveries.has_records()),
+            (Some(&signals.store), deliveries.must_store() || wanted > begun),
+            (Some(&signals.scan), deliveries.needs_records() && deliveries.end() < self.readable_end(deliveries)),
+            (Some(&signals.search), deliveries.timetable.needs_search(now.earliest)),
+            (Some(&signals.tick), now.tick.saturating_add(deliveries.next_event_ms(now)) < *next_tick),
+            (Some(&signals.letters), deliveries.counts().dying > 0),
+        ];
+        due.into_iter().filter_map(|(signal, is_due)| signal.filter(|_| is_due)).for_each(Notify::notify_one);
+        result
+    }
+
+    /// Returns the next exchange with the share coordinator, without asking for it.
+    pub fn ticket(&self) -> Ticket {
+        lock(&self.state).begun + 1
+    }
+
+    /// Asks for an exchange, unless it has begun.
+    pub fn want(&self, ticket: Ticket) {
+        let mut state = lock(&self.state);
+        state.wanted = state.wanted.max(ticket);
+        if state.wanted > state.begun {
+            self.signals.store.notify_one();
+        }
+    }
+
+    /// Returns when an exchange has succeeded: the urgent changes from before it are stored, and this node had the present state.
+    pub async fn confirmed(&self, ticket: Ticket) -> Result<(), QueueError> {
+        self.want(ticket);
+        let mut confirmations = self.confirmation.subscribe();
+        let decided = confirmations.wait_for(|it| it.ticket >= ticket || it.end.is_some());
+        match tokio::time::timeout(self.timeout, decided).await {
+            Ok(Ok(it)) => it.end.clone().filter(|_| it.ticket < ticket).map_or(Ok(()), Err),
+            _ => Err(QueueError::NotStored),
+        }
+    }
+
+    /// Applies acknowledgements, and returns the exchange that stores them.
+    pub fn acknowledge(&self, member: &str, acknowledgements: &[Acknowledgement]) -> Result<Ticket, QueueError> {
+        self.update_state(|state, now| {
+            let deliveries = state.deliveries.as_mut().ok_or(QueueError::NotHeld("The member holds no records."))?;
+            deliveries.acknowledge(member, acknowledgements, now)?;
+            Ok(state.begun + 1)
+        })
+    }
+
+    /// Returns a member's share of the records that can be in flight, in thousandths of a record, and the number of those that are
+    /// available.
+    pub fn share(&self) -> (i64, i64) {
+        let state = lock(&self.state);
+        let Some(deliveries) = &state.deliveries else { return (0, 0) };
+        let counts = deliveries.counts();
+        let all = (counts.available + counts.held).min(deliveries.settings.max_locks);
+        (1000 * all / state.members.max(1) as i64, counts.available)
+    }
+
+    /// Locks records for a member if no other fetch waits before it. Without records, the fetch keeps or gets a place in the line.
+    pub fn acquire(&self, place: &Place, (member, caller): (&Arc<str>, &Caller), ration: Ration) -> Vec<Acquired> {
+        let (mut state, now) = (lock(&self.state), self.now());
+        let is_first = state.line.front().is_none_or(|first| Arc::ptr_eq(first, place));
+        let acquired = match state.deliveries.as_mut().filter(|it| is_first && it.has_records()) {
+            Some(deliveries) => deliveries.acquire(member, ration, self.readable_end(deliveries), now),
+            None => Vec::new(),
+        };
+        if !acquired.is_empty() || state.reader.is_none() {
+            state.reader = Some(caller.clone());
+        }
+        if !state.line.iter().any(|other| Arc::ptr_eq(other, place)) {
+            state.line.push_back(Arc::clone(place));
+        }
+        if self.is_closed() {
+            place.notify_one();
+        }
+        acquired
+    }
+
+    /// Takes a fetch out of the line. The next one gets what it has left.
+    pub fn leave(&self, place: &Place) {
+        self.update_state(|state, _| state.line.retain(|other| !Arc::ptr_eq(other, place)));
+    }
+}
+
+/// Counts a session as a member of a queue until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Membership(pub Arc<Queue>);
+
+impl Membership {
+    /// Also has the stored state checked, because an administrator may have replaced it while the group had no members.
+    pub fn new(queue: Arc<Queue>) -> Self {
+        queue.update_state(|state, _| (state.members, state.wanted) = (state.members + 1, state.begun + 1));
+        Self(queue)
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.0.update_state(|state, now| (state.members, state.used) = (state.members - 1, now.tick));
+    }
+}

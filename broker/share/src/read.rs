@@ -1,0 +1,230 @@
+//! Reads the records of a queue as its group sees them: without markers and aborted transactions, and through the plugins of a view.
+
+use crate::deliveries::{common, length};
+use crate::queue::Queue;
+use crate::{QueueContext, QueueError};
+use millrace_access::Caller;
+use millrace_client::AbortedProducers;
+use millrace_model::builder::Section;
+use millrace_model::record::Records;
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{Batch, Compression, Offset, rewrite};
+use millrace_partition::ReadRequest;
+use millrace_view::{Reading, StoredBatch, ViewError};
+use rangemap::RangeSet;
+use std::ops::Range;
+
+/// The most bytes of one read, unless a batch is larger.
+const MOST_BYTES: i64 = 4 << 20;
+/// A batch of more bytes is cut to the wanted records if they are less than half of it.
+const WORTH_CUTTING: usize = 4 << 10;
+
+/// Consecutive batches of the log.
+#[derive(Debug)]
+pub(crate) struct Stretch {
+    /// The batches, each with whether it has records for the group.
+    pub batches: Vec<(Batch, bool)>,
+    /// The offset after them.
+    pub end: Offset,
+}
+
+impl Stretch {
+    /// Reads the first batches of committed offsets.
+    pub async fn read(
+        queue: &Queue,
+        offsets: Range<Offset>,
+        bytes: i64,
+        reads_committed: bool,
+    ) -> Result<Self, QueueError> {
+        let unreadable = |error: &dyn ToString| QueueError::Unreadable(error.to_string());
+        let request = ReadRequest::new(offsets.start, offsets.end, bytes.clamp(1, MOST_BYTES) as u32);
+        let read = queue.source.read(ReadRequest { lists_aborted: reads_committed, ..request });
+        let read = read.batches().await.map_err(|error| unreadable(&error))?;
+        let bytes = read.slice.to_bytes().map_err(|error| unreadable(&error))?;
+        // The log of a follower can have other records at these offsets.
+        if queue.source.leader_epoch() != queue.epoch {
+            return Err(QueueError::NotLeader);
+        }
+        let mut aborted =
+            AbortedProducers::new(read.aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect());
+        let is_empty = bytes.is_empty();
+        let batches = Batch::all(bytes).map_while(Result::ok).map(|batch| {
+            let is_visible =
+                aborted.admits(&batch) && !batch.header().attributes.is_control() && batch.header().records_count > 0;
+            (batch, is_visible)
+        });
+        let batches: Vec<_> = batches.collect();
+        match batches.last().map(|(batch, _)| batch.header().next_offset()) {
+            Some(end) => Ok(Self { batches, end }),
+            // Compaction has removed the records.
+            None if is_empty => Ok(Self { batches, end: offsets.end }),
+            None => Err(unreadable(&format!("the batch at offset {} is damaged", offsets.start))),
+        }
+    }
+}
+
+/// The result of reading some offsets. Those that are neither present nor absent were not read.
+#[derive(Debug, Default)]
+pub(crate) struct Collected {
+    /// Batches with the present records, and possibly others.
+    pub batches: Vec<Batch>,
+    pub bytes: usize,
+    pub present: RangeSet<Offset>,
+    /// The offsets at which the group has no record.
+    pub absent: RangeSet<Offset>,
+    /// Why the read has ended early.
+    pub error: Option<QueueError>,
+}
+
+impl Collected {
+    /// Reads the records at committed offsets for a member, until they have `most_bytes`.
+    pub async fn read(
+        context: &QueueContext,
+        queue: &Queue,
+        caller: &Caller,
+        wanted: RangeSet<Offset>,
+        most_bytes: usize,
+    ) -> Self {
+        let mut reader = Reader { context, queue, caller, wanted, most_bytes, collected: Self::default() };
+        reader.collected.error = reader.read().await.err();
+        reader.collected
+    }
+}
+
+struct Reader<'a> {
+    context: &'a QueueContext,
+    queue: &'a Queue,
+    caller: &'a Caller,
+    /// The offsets that are still to be read.
+    wanted: RangeSet<Offset>,
+    most_bytes: usize,
+    collected: Collected,
+}
+
+impl Reader<'_> {
+    fn next(&self) -> Option<Range<Offset>> {
+        self.wanted.first().cloned().filter(|_| self.collected.bytes < self.most_bytes)
+    }
+
+    async fn read(&mut self) -> Result<(), QueueError> {
+        let (queue, partitions) = (self.queue, &self.context.node.partitions);
+        let view = match queue.key.at.topic == queue.source.id().topic {
+            true => None,
+            false => {
+                Some(partitions.topic(queue.key.at.topic).and_then(|it| it.view()).ok_or(QueueError::UnknownTopic)?)
+            }
+        };
+        let reading =
+            view.as_ref().map(|view| Reading::new(view, &self.caller.with_roles(&self.context.node.cluster.image())));
+        let reads_committed = queue.look(|it| it.settings.reads_committed).ok_or(QueueError::NotLeader)?;
+        while let Some(range) = self.next() {
+            let (log_start, upto) = (queue.source.log_start(), queue.source.high_watermark());
+            if range.start < log_start {
+                self.wanted.remove(range.start..log_start);
+                continue;
+            } else if range.start >= upto {
+                return Err(QueueError::Unreadable("they are not committed yet".to_owned()));
+            }
+            let stretch =
+                Stretch::read(queue, range.start..upto, queue.bytes_of(length(&range)), reads_committed).await?;
+            if stretch.batches.is_empty() {
+                self.add(None, stretch.end, &RangeSet::new());
+            }
+            for (batch, is_visible) in stretch.batches {
+                let end = batch.header().next_offset();
+                // The result of a view can end before its batch does.
+                while let Some(from) = self.next().map(|range| range.start).filter(|from| *from < end) {
+                    match is_visible {
+                        true => self.add_visible(batch.clone(), from, reading.as_ref()).await?,
+                        false => self.add(None, end, &RangeSet::new()),
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_visible(
+        &mut self,
+        mut batch: Batch,
+        from: Offset,
+        reading: Option<&Reading<'_>>,
+    ) -> Result<(), QueueError> {
+        if let Some(reading) = reading {
+            let shown = self
+                .context
+                .views
+                .outcome(reading, (self.queue.key.at.partition, from), StoredBatch::Read(batch))
+                .await;
+            batch = shown.map_err(|error| match error {
+                ViewError::Halted => QueueError::Halted,
+                _ => QueueError::Unreadable("the plugins of the view cannot run at the moment".to_owned()),
+            })?;
+        }
+        let header = *batch.header();
+        let offsets = match (header.records_count > header.last_offset_delta, header.attributes.codec()) {
+            (true, _) => RangeSet::from_iter([header.base_offset..header.next_offset()]),
+            (false, 0) => offsets_of(&batch),
+            (false, _) => {
+                let batch = batch.clone();
+                self.context
+                    .node
+                    .partitions
+                    .heavy()
+                    .call(move || offsets_of(&batch))
+                    .await
+                    .ok_or(QueueError::NotLeader)?
+            }
+        };
+        self.add(Some(batch), header.next_offset().max(from.next()), &offsets);
+        Ok(())
+    }
+
+    /// Decides about all wanted offsets before `end`. The batch has records at `existing`.
+    fn add(&mut self, batch: Option<Batch>, end: Offset, existing: &RangeSet<Offset>) {
+        let (before, mut present) = (Offset::ZERO..end, RangeSet::new());
+        for wanted in self.wanted.overlapping(&before).map(|range| common(range, &before)) {
+            present.extend(existing.overlapping(&wanted).map(|range| common(range, &wanted)));
+            self.collected.absent.extend(existing.gaps(&wanted));
+        }
+        self.wanted.remove(before);
+        if let Some(batch) = batch.filter(|_| !present.is_empty()) {
+            let batch = cut(&batch, &present).unwrap_or(batch);
+            self.collected.bytes += batch.bytes().len();
+            self.collected.batches.push(batch);
+            self.collected.present.extend(present);
+        }
+    }
+}
+
+/// Returns the offsets of the records of a batch, or all of its offsets if it is damaged.
+fn offsets_of(batch: &Batch) -> RangeSet<Offset> {
+    let header = batch.header();
+    let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).unwrap_or_default();
+    let offsets = Records::new(&plain, header.records_count).map(|record| {
+        record.map(|record| header.base_offset.plus(record.offset_delta().into())).map(|offset| offset..offset.next())
+    });
+    offsets
+        .collect::<Result<_, _>>()
+        .unwrap_or_else(|_| RangeSet::from_iter([header.base_offset..header.next_offset()]))
+}
+
+/// Returns a batch with only these records, if that is much smaller. Damaged records must not get a correct checksum.
+fn cut(batch: &Batch, offsets: &RangeSet<Offset>) -> Option<Batch> {
+    let header = *batch.header();
+    let is_little = 2 * offsets.iter().map(length).sum::<i64>() < header.records_count.into();
+    if header.attributes.codec() != 0 || batch.bytes().len() <= WORTH_CUTTING || !is_little {
+        return None;
+    }
+    batch.check_crc().ok()?;
+    let (records, mut section, end) = (batch.records_section(), Section::with_capacity(0), offsets.last()?.end);
+    for record in Records::new(&records, header.records_count) {
+        let record = record.ok()?;
+        match header.base_offset.plus(record.offset_delta().into()) {
+            offset if offset >= end => break,
+            offset if offsets.contains(&offset) => section.copy(&record).ok()?,
+            _ => {}
+        }
+    }
+    section.seal(header, Compression::None, None).ok()
+}

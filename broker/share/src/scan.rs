@@ -1,0 +1,181 @@
+//! Looks at the records of the log before they are delivered, to find those that have a time.
+
+use crate::QueueError;
+use crate::deliveries::When;
+use crate::read::Stretch;
+use crate::task::{LISTED_FOR, Task, longer};
+use millrace_model::delivery::{DELIVER_AT, LONGEST_DELAY_MS, deliver_at};
+use millrace_model::record::Records;
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{Batch, Offset, Timestamp, rewrite};
+use millrace_partition::Waiter;
+use millrace_problems::{Code, Slot};
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The most bytes that one scan reads, unless a batch is larger.
+const BYTES: i64 = 256 << 10;
+/// The most entries in the result of one scan.
+const MOST_FOUND: usize = 1 << 16;
+
+/// What a part of the log has for a queue.
+#[derive(Debug, Default)]
+struct Scanned {
+    /// The offsets of records. One that has a time stands alone.
+    found: Vec<(Range<Offset>, When)>,
+    batch_ends: Vec<Offset>,
+    /// The offset at which the next scan begins.
+    next: Option<Offset>,
+}
+
+impl Scanned {
+    fn of(stretch: &Stretch, from: Offset, now: Timestamp) -> Self {
+        let mut scanned = Self::default();
+        for batch in stretch.batches.iter().filter(|(_, is_visible)| *is_visible).map(|(batch, _)| batch) {
+            scanned.add(batch, from, now.plus_ms(LONGEST_DELAY_MS));
+            if scanned.next.is_some() {
+                break;
+            }
+            scanned.batch_ends.push(batch.header().next_offset());
+        }
+        scanned
+    }
+
+    /// Adds the records of a batch. Consumers get those of a damaged one, and decide about them.
+    fn add(&mut self, batch: &Batch, from: Offset, latest: Timestamp) {
+        let header = batch.header();
+        let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).unwrap_or_default();
+        let records = Records::new(&plain, header.records_count).map_while(Result::ok);
+        let mut start = header.base_offset.max(from);
+        for (delta, time) in records.filter_map(|record| Some((record.offset_delta(), deliver_at(record.headers())?))) {
+            let offset = header.base_offset.plus(delta.into());
+            if !(start..header.next_offset()).contains(&offset) {
+                continue;
+            } else if self.found.len() >= MOST_FOUND {
+                self.next = Some(start);
+                return;
+            }
+            self.at_once(start..offset);
+            self.found
+                .push((offset..offset.next(), time.ok().filter(|it| *it <= latest).map_or(When::Never, When::At)));
+            start = offset.next();
+        }
+        self.at_once(start..header.next_offset());
+    }
+
+    fn at_once(&mut self, range: Range<Offset>) {
+        match self.found.last_mut() {
+            _ if range.is_empty() => {}
+            Some((last, When::AtOnce)) if last.end == range.start => last.end = range.end,
+            _ => self.found.push((range, When::AtOnce)),
+        }
+    }
+}
+
+/// Scans the next records from an offset on. Returns them with the offset after them.
+async fn scan(task: &Task, from: Offset, upto: Offset, reads_committed: bool) -> Result<(Scanned, Offset), QueueError> {
+    let (queue, node) = (&task.queue, &task.queues.context().node);
+    let (stretch, now) = (Stretch::read(queue, from..upto, BYTES, reads_committed).await?, node.clock.now());
+    let headers = || stretch.batches.iter().map(|(batch, _)| batch.header());
+    let (bytes, records) = headers()
+        .fold((0, 0), |(bytes, records), it| (bytes + it.total_len(), records + it.records_count.max(0) as usize));
+    if let Some(average) = bytes.checked_div(records) {
+        queue.record_bytes.store(u32::try_from(average + 1).unwrap_or(u32::MAX), Ordering::Relaxed);
+    }
+    let end = stretch.end;
+    let scanned = match headers().any(|header| header.attributes.codec() != 0) {
+        true => {
+            node.partitions.heavy().call(move || Scanned::of(&stretch, from, now)).await.ok_or(QueueError::NotLeader)?
+        }
+        false => Scanned::of(&stretch, from, now),
+    };
+    let next = scanned.next.unwrap_or(end);
+    Ok((scanned, next))
+}
+
+/// Waits after a scan that has failed.
+async fn recover(task: &Task, error: &QueueError, problem: &Slot, pause: &mut Duration) {
+    task.trim();
+    *pause = longer(*pause);
+    if *pause == longer(*pause) {
+        problem.report(error.to_string(), "`millrace problems` shows what is wrong with the disk or the partition");
+    }
+    tokio::time::sleep(*pause).await;
+}
+
+/// Opens the records of the log as far as the queue needs them.
+pub(crate) async fn follow_log(task: &Task) -> Infallible {
+    let (queue, waiter, mut pause) = (&task.queue, Waiter::new(), Duration::ZERO);
+    let (_waiting, unreadable, invalid) =
+        (queue.source.wait(&waiter), task.slot(Code::QueueStalled), task.slot(Code::DeliveryTimeInvalid));
+    loop {
+        let wanted =
+            queue.look(|it| (it.needs_records(), it.end()..queue.readable_end(it), it.settings.reads_committed));
+        let Some((true, offsets, reads_committed)) = wanted.filter(|(_, offsets, _)| !offsets.is_empty()) else {
+            tokio::select! {
+                biased;
+                () = queue.signals.scan.notified() => {}
+                // Restored records can be delivered when the high watermark has passed them.
+                () = waiter.woken() => drop(queue.update(|_, _| ())),
+            }
+            continue;
+        };
+        match scan(task, offsets.start, offsets.end, reads_committed).await {
+            Ok((Scanned { found, batch_ends, .. }, next)) => {
+                queue.update(|deliveries, now| deliveries.admit(&found, &batch_ends, next, now));
+                if let Some((offsets, _)) = found.iter().find(|(_, when)| *when == When::Never) {
+                    let cause = format!(
+                        "the record at offset {} was given up, because its header {DELIVER_AT} is invalid",
+                        offsets.start
+                    );
+                    invalid.report_for(
+                        LISTED_FOR,
+                        cause,
+                        "make its producer send milliseconds since 1970, at most 366 days ahead",
+                    );
+                }
+                if !std::mem::take(&mut pause).is_zero() {
+                    unreadable.clear();
+                }
+            }
+            Err(error) => recover(task, &error, &unreadable, &mut pause).await,
+        }
+        tokio::task::coop::consume_budget().await;
+        if queue.look(|it| it.needs_records() && it.end() < queue.readable_end(it)) == Some(true) {
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Finds the waiting records again for which the timetable had no room, or that it had before a failover.
+pub(crate) async fn search_delayed(task: &Task) -> Infallible {
+    let (queue, unreadable, mut pause) = (&task.queue, task.slot(Code::QueueStalled), Duration::ZERO);
+    loop {
+        let wanted =
+            queue.update(|it, now| Some((it.timetable.search(now.earliest, it.end())?, it.settings.reads_committed)));
+        let Some((offsets, reads_committed)) = wanted.flatten() else {
+            queue.signals.search.notified().await;
+            continue;
+        };
+        let scanned = match queue.source.high_watermark() {
+            _ if offsets.is_empty() => Ok((Scanned::default(), offsets.end)),
+            upto if upto > offsets.start => scan(task, offsets.start, upto, reads_committed).await,
+            _ => Err(QueueError::Unreadable("the records that wait are not committed yet".to_owned())),
+        };
+        match scanned {
+            Ok((scanned, next)) => {
+                let timed = scanned
+                    .found
+                    .iter()
+                    .filter_map(|(it, when)| if let When::At(time) = when { Some((*time, it.start)) } else { None });
+                task.report_lost(queue.update(|it, _| it.timetable.found(timed, next)).unwrap_or(0));
+                unreadable.clear();
+                pause = Duration::ZERO;
+                tokio::task::yield_now().await;
+            }
+            Err(error) => recover(task, &error, &unreadable, &mut pause).await,
+        }
+    }
+}

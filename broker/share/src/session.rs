@@ -1,0 +1,199 @@
+//! Share sessions: the partitions that a member fetches from this broker, and how much it gets at once.
+
+use crate::queue::{Membership, Queue};
+use crate::{QueueError, Queues};
+use millrace_coordinator::share_state::StateKey;
+use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The records of a member's first fetch. It is small, so that members that start together all get some of a backlog.
+const FIRST_RATION: i64 = 16;
+/// A member gets more than its share if it will be done with the records within this time.
+const QUICK: Duration = Duration::from_millis(100);
+
+/// A group and a member.
+pub(crate) type SessionKey = (Arc<str>, Arc<str>);
+
+/// The session of one member on this broker.
+#[derive(Debug)]
+pub struct Session {
+    /// The group.
+    pub group: Arc<str>,
+    /// The member.
+    pub member: Arc<str>,
+    state: Mutex<SessionState>,
+}
+
+#[derive(Debug)]
+struct SessionState {
+    /// The epoch of the next request.
+    epoch: i32,
+    /// Its partitions, each with its queue if that was found.
+    partitions: BTreeMap<TopicPartition, Option<Membership>>,
+    appetite: Appetite,
+    /// The time and the number of records of the last response that had some.
+    last: Option<(Instant, i64)>,
+    fetches: usize,
+    is_closed: bool,
+}
+
+/// How many records a member should get.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Appetite {
+    /// It gets no more than this of its share. The number grows with each fetch that reaches it.
+    ceiling: i64,
+    /// It may always get this many, because it works quickly.
+    quick: i64,
+}
+
+impl Appetite {
+    /// Returns the records for a member whose share of all is `share`.
+    pub fn records(self, share: i64) -> i64 {
+        share.min(self.ceiling).max(self.quick).max(1)
+    }
+}
+
+impl Session {
+    /// Returns its partitions.
+    pub fn partitions(&self) -> Vec<TopicPartition> {
+        lock(&self.state).partitions.keys().copied().collect()
+    }
+
+    /// Adds partitions, and removes others.
+    pub fn change(
+        &self,
+        added: impl IntoIterator<Item = TopicPartition>,
+        removed: impl IntoIterator<Item = TopicPartition>,
+    ) {
+        let partitions = &mut lock(&self.state).partitions;
+        for at in added {
+            partitions.entry(at).or_default();
+        }
+        removed.into_iter().for_each(|at| drop(partitions.remove(&at)));
+    }
+
+    /// Returns the share-partition of one of its partitions.
+    pub fn key(&self, at: TopicPartition) -> StateKey {
+        StateKey { group: Arc::clone(&self.group), at }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        lock(&self.state).is_closed
+    }
+
+    /// Returns the running queue of one of its partitions.
+    pub(crate) fn queue(&self, queues: &Queues, at: TopicPartition) -> Result<Arc<Queue>, QueueError> {
+        let mut state = lock(&self.state);
+        let known = state.partitions.get_mut(&at).ok_or(QueueError::UnknownPartition)?;
+        let membership = match known.take().filter(|it| !it.0.is_closed()) {
+            Some(membership) => membership,
+            None => Membership::new(queues.open(&self.key(at))?),
+        };
+        Ok(Arc::clone(&known.insert(membership).0))
+    }
+
+    /// Begins a fetch. Returns its number, and how much it should get.
+    pub(crate) fn begin_fetch(&self) -> (usize, Appetite) {
+        let mut state = lock(&self.state);
+        if let Some((sent, records)) = state.last.take() {
+            let quick = records as u128 * QUICK.as_micros() / sent.elapsed().as_micros().max(1);
+            // A client may ask again before its application has begun with the records, so this grows no faster than the ceiling.
+            state.appetite.quick = i64::try_from(quick).unwrap_or(i64::MAX).min(state.appetite.ceiling);
+        }
+        state.fetches = state.fetches.wrapping_add(1);
+        (state.fetches, state.appetite)
+    }
+
+    /// Notes that records were acquired, of which some are sent now. Returns how much the member should get next.
+    pub(crate) fn served(&self, acquired: i64, sent: i64) -> Appetite {
+        let mut state = lock(&self.state);
+        if acquired >= state.appetite.ceiling {
+            state.appetite.ceiling = state.appetite.ceiling.saturating_mul(4);
+        }
+        state.last = (sent > 0).then(|| (Instant::now(), sent));
+        state.appetite
+    }
+}
+
+/// Closes a session when it is dropped, unless another has replaced it. The connection that has opened the session keeps it.
+#[derive(Debug)]
+pub struct SessionGuard {
+    queues: Queues,
+    session: Arc<Session>,
+}
+
+impl SessionGuard {
+    /// Returns the session, unless it was closed or replaced.
+    pub fn session(&self) -> Option<&Arc<Session>> {
+        Some(&self.session).filter(|session| !session.is_closed())
+    }
+}
+
+impl Drop for SessionGuard {
+    fn drop(&mut self) {
+        self.queues.close_session(&self.session);
+    }
+}
+
+impl Queues {
+    /// Opens a session with no partitions. It replaces the member's former one, whose records the member keeps.
+    ///
+    /// # Errors
+    /// Fails with [`QueueError::SessionLimit`].
+    pub fn open_session(&self, group: &str, member: &str) -> Result<(Arc<Session>, SessionGuard), QueueError> {
+        let appetite = Appetite { ceiling: FIRST_RATION, quick: 0 };
+        let state =
+            SessionState { epoch: 1, partitions: BTreeMap::new(), appetite, last: None, fetches: 0, is_closed: false };
+        let session = Arc::new(Session { group: group.into(), member: member.into(), state: Mutex::new(state) });
+        let (mut sessions, key) = (lock(&self.0.sessions), (Arc::clone(&session.group), Arc::clone(&session.member)));
+        if sessions.len() >= self.context().options.max_sessions && !sessions.contains_key(&key) {
+            return Err(QueueError::SessionLimit);
+        }
+        if let Some(former) = sessions.insert(key, Arc::clone(&session)) {
+            end(&former);
+        }
+        Ok((Arc::clone(&session), SessionGuard { queues: self.clone(), session }))
+    }
+
+    /// Returns the session of a member for its next request. The last request of a session has no epoch.
+    ///
+    /// # Errors
+    /// Fails with [`QueueError::SessionNotFound`] and [`QueueError::SessionEpoch`], and then changes nothing.
+    pub fn session(&self, group: &str, member: &str, epoch: Option<i32>) -> Result<Arc<Session>, QueueError> {
+        let session =
+            lock(&self.0.sessions).get(&(group.into(), member.into())).cloned().ok_or(QueueError::SessionNotFound)?;
+        match (&mut lock(&session.state).epoch, epoch) {
+            (_, None) => {}
+            (next, Some(epoch)) if *next == epoch => *next = epoch.checked_add(1).unwrap_or(1),
+            _ => return Err(QueueError::SessionEpoch),
+        }
+        Ok(session)
+    }
+
+    /// Ends a session. The records that its member holds become available.
+    pub fn close_session(&self, session: &Arc<Session>) {
+        {
+            let (mut sessions, key) =
+                (lock(&self.0.sessions), (Arc::clone(&session.group), Arc::clone(&session.member)));
+            if !sessions.get(&key).is_some_and(|present| Arc::ptr_eq(present, session)) {
+                return;
+            }
+            sessions.remove(&key);
+        }
+        end(session);
+        let first = session.key(TopicPartition { topic: TopicId::NIL, partition: PartitionId::new(0) });
+        let queues = lock(&self.0.queues);
+        for (_, queue) in queues.range(first..).take_while(|(key, _)| key.group == session.group) {
+            queue.update(|deliveries, _| deliveries.release_all(&session.member));
+        }
+    }
+}
+
+fn end(session: &Session) {
+    let mut state = lock(&session.state);
+    state.is_closed = true;
+    state.partitions.clear();
+}

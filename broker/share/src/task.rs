@@ -1,0 +1,271 @@
+//! The task of a queue: reads the stored state, keeps it up to date, follows the clock and the metadata, and ends the queue.
+
+use crate::deliveries::Deliveries;
+use crate::queue::{Queue, QueueState, Ticket};
+use crate::{QueueError, Queues, letters, scan};
+use millrace_config::kafka_keys::{QueueSettings, QueueStart};
+use millrace_coordinator::share_state::{Operation, ShareState, StateError};
+use millrace_metadata::Image;
+use millrace_model::{Offset, lock};
+use millrace_partition::{OffsetQuery, Waiter};
+use millrace_problems::{Code, Slot};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The longest time between two looks at the clock and at the start of the log. No lock is shorter.
+const TICK: Duration = Duration::from_secs(1);
+/// The time after which a queue without changes asks whether its state is still the present one.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The time after which a queue that nobody uses ends.
+const IDLE_MS: u64 = 90_000;
+/// The time for which an event stays in the list of problems.
+pub(crate) const LISTED_FOR: Duration = Duration::from_secs(3600);
+
+/// What the parts of a queue's task share.
+pub(crate) struct Task {
+    pub queues: Queues,
+    pub queue: Arc<Queue>,
+    /// The name of the topic or of the view.
+    pub topic: String,
+    skipped: Slot,
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.queue.close(QueueError::NotLeader);
+        self.queues.forget(&self.queue);
+    }
+}
+
+fn subject(queue: &Queue, topic: &str) -> String {
+    format!("share group {:.250}, {topic}-{}", queue.key.group, queue.key.at.partition)
+}
+
+pub(crate) async fn run(queues: Queues, queue: Arc<Queue>) {
+    let cluster = queues.context().node.cluster.clone();
+    let topic = cluster.image().topic_by_id(queue.key.at.topic).map(|topic| topic.name.clone()).unwrap_or_default();
+    let skipped = cluster.problems().slot(Code::RecordsSkipped, subject(&queue, &topic));
+    let task = Task { queues, queue, topic, skipped };
+    let work = async {
+        let stored = task.load().await?;
+        tokio::select! {
+            biased;
+            end = task.store(stored) => end,
+            never = scan::follow_log(&task) => match never {},
+            never = scan::search_delayed(&task) => match never {},
+            never = letters::write(&task) => match never {},
+        }
+    };
+    let Err(end): Result<Infallible, _> = tokio::select! {
+        biased;
+        end = work => end,
+        end = task.follow_metadata() => end,
+        end = task.tick() => end,
+    };
+    tracing::debug!(group = ?task.queue.key.group, topic = task.topic, partition = %task.queue.key.at.partition, %end, "queue has ended");
+    task.queue.close(end);
+}
+
+/// Returns the next pause between attempts.
+pub(crate) fn longer(pause: Duration) -> Duration {
+    (2 * pause).clamp(Duration::from_millis(5), TICK)
+}
+
+impl Task {
+    pub fn slot(&self, code: Code) -> Slot {
+        self.queues.context().node.cluster.problems().slot(code, subject(&self.queue, &self.topic))
+    }
+
+    fn settings(&self, image: &Image) -> QueueSettings {
+        let broker = self.queues.broker_keys(image);
+        let resolved =
+            QueueSettings::resolve(image.group_config(&self.queue.key.group).unwrap_or(&BTreeMap::new()), &broker);
+        resolved
+            .inspect_err(|error| tracing::error!(%error, "a share group has invalid configs, and gets the defaults"))
+            .unwrap_or_default()
+    }
+
+    /// Reads the stored state until that succeeds. Returns it without its batches.
+    async fn load(&self) -> Result<ShareState, QueueError> {
+        let (context, queue, mut pause) = (self.queues.context(), &self.queue, Duration::ZERO);
+        let mut stored = loop {
+            let obstacle =
+                match context.states.run(&queue.key, Operation::Read { leader_epoch: queue.epoch.get() }).await {
+                    Ok(stored) if stored.start >= 0 => break stored,
+                    Ok(stored) => match self.first_offset().await {
+                        Ok(start) => break ShareState { start: start.get(), ..stored },
+                        Err(error) => Some(error),
+                    },
+                    Err(StateError::FencedLeaderEpoch) => return Err(QueueError::NotLeader),
+                    Err(error) => (!error.is_retriable()).then(|| QueueError::NoState(error.to_string())),
+                };
+            lock(&queue.state).obstacle = obstacle;
+            pause = longer(pause);
+            sleep(pause).await;
+        };
+        let (settings, log_end) = (self.settings(&context.node.cluster.image()), queue.source.log_end());
+        if stored.start.max(stored.progress.end) > log_end.get() {
+            tracing::warn!(group = ?queue.key.group, topic = self.topic, %log_end, "a share group was beyond the end of the log, and continues there");
+        }
+        let deliveries = Deliveries::restore(&stored, settings, log_end, context.node.random.u64());
+        queue.update_state(|state, _| (state.deliveries, state.obstacle) = (Some(deliveries), None));
+        stored.batches = Vec::new();
+        Ok(stored)
+    }
+
+    /// Returns the offset at which the group begins to read.
+    async fn first_offset(&self) -> Result<Offset, QueueError> {
+        let (node, source) = (&self.queues.context().node, &self.queue.source);
+        // A new leader learns only from its followers which of its records are committed.
+        let (waiter, end) = (Waiter::new(), source.log_end());
+        let _waiting = source.wait(&waiter);
+        while source.high_watermark() < end && timeout(TICK, waiter.woken()).await.is_ok() {}
+        let settings = self.settings(&node.cluster.image());
+        let end = if settings.reads_committed { source.last_stable_offset() } else { source.high_watermark() };
+        let since = match settings.start {
+            QueueStart::Earliest => return Ok(source.log_start()),
+            QueueStart::Latest => return Ok(end),
+            QueueStart::Before(age) => node.clock.now().plus_ms(-i64::try_from(age.as_millis()).unwrap_or(i64::MAX)),
+        };
+        let found = source.find_offset(OffsetQuery::Since(since), end).await;
+        Ok(found.map_err(|error| QueueError::Unreadable(error.to_string()))?.map_or(end, |found| found.offset))
+    }
+
+    /// Makes one exchange with the share coordinator after the other. `last` has the epochs and the last sequence number.
+    async fn store(&self, mut last: ShareState) -> Result<Infallible, QueueError> {
+        let (queue, stalled) = (&self.queue, self.slot(Code::QueueStalled));
+        let (mut succeeded, mut pause) = (Instant::now(), Duration::ZERO);
+        loop {
+            let is_idle = pause.is_zero() && timeout(TICK, queue.signals.store.notified()).await.is_err();
+            let began = Instant::now();
+            let is_due = !pause.is_zero() || succeeded.elapsed() >= CHECK_INTERVAL;
+            let Some(outcome) = self.exchange(&mut last, is_idle, is_due).await else { continue };
+            match outcome {
+                Ok(ticket) => {
+                    queue.confirmation.send_modify(|it| it.ticket = ticket);
+                    if !pause.is_zero() {
+                        stalled.clear();
+                    }
+                    (succeeded, pause) = (began, Duration::ZERO);
+                }
+                Err(StateError::FencedLeaderEpoch) => return Err(QueueError::NotLeader),
+                Err(error) if !error.is_retriable() => return Err(QueueError::Replaced),
+                Err(error) => {
+                    if pause >= TICK {
+                        let next = "`millrace problems` shows what is wrong with the partitions of __share_group_state";
+                        stalled
+                            .report(format!("it delivers nothing, because its state cannot be stored: {error}"), next);
+                    }
+                    pause = longer(pause);
+                    sleep(pause).await;
+                }
+            }
+        }
+    }
+
+    /// Writes the changes that are urgent, or all if the queue `is_idle`. Without any, checks that the state is the present one if
+    /// somebody waits for that or it `is_due`. Returns `None` if there is nothing to do.
+    async fn exchange(&self, last: &mut ShareState, is_idle: bool, is_due: bool) -> Option<Result<Ticket, StateError>> {
+        let (states, queue) = (&self.queues.context().states, &self.queue);
+        let (ticket, change) = {
+            let QueueState { deliveries, begun, wanted, .. } = &mut *lock(&queue.state);
+            let change = deliveries
+                .as_mut()
+                .filter(|it| it.must_store() || is_idle && it.has_unstored())
+                .map(Deliveries::take_change);
+            (change.is_some() || wanted > begun || is_due).then_some(())?;
+            *begun += 1;
+            (*begun, change)
+        };
+        let Some((mut change, unstored)) = change else {
+            return Some(states.run(&queue.key, Operation::Summary).await.and_then(|present| match present {
+                _ if present.state_epoch == last.state_epoch && present.leader_epoch == last.leader_epoch => Ok(ticket),
+                _ if present.leader_epoch > last.leader_epoch => Err(StateError::FencedLeaderEpoch),
+                _ => Err(StateError::FencedStateEpoch),
+            }));
+        };
+        last.progress.sequence += 1;
+        (change.state_epoch, change.leader_epoch) = (last.state_epoch, last.leader_epoch);
+        change.progress.sequence = last.progress.sequence;
+        let outcome = states.run(&queue.key, Operation::Write(change)).await;
+        if outcome.is_err() {
+            queue.update(|deliveries, _| deliveries.not_stored(unstored));
+        }
+        Some(outcome.map(|_| ticket))
+    }
+
+    /// Applies changed configs, and returns when the leadership or the topic has ended.
+    async fn follow_metadata(&self) -> Result<Infallible, QueueError> {
+        let (node, queue) = (&self.queues.context().node, &self.queue);
+        let mut images = node.cluster.watch();
+        let mut known = Arc::clone(&images.borrow_and_update());
+        loop {
+            known.topic_by_id(queue.key.at.topic).ok_or(QueueError::UnknownTopic)?;
+            if node.leads(&known, queue.source.id()) != Some(queue.epoch) {
+                return Err(QueueError::NotLeader);
+            }
+            images.changed().await.map_err(|_| QueueError::NotLeader)?;
+            let image = Arc::clone(&images.borrow_and_update());
+            if image.group_config(&queue.key.group) != known.group_config(&queue.key.group)
+                || image.cluster_config() != known.cluster_config()
+                || image.broker_config(node.node) != known.broker_config(node.node)
+            {
+                let settings = self.settings(&image);
+                queue.update(|deliveries, _| deliveries.settings = settings);
+            }
+            known = image;
+        }
+    }
+
+    /// Ends locks and waits at their time, and returns when nobody has used the queue for a while.
+    async fn tick(&self) -> Result<Infallible, QueueError> {
+        let (queue, full, mut trimmed) = (&self.queue, self.slot(Code::QueueStalled), Instant::now());
+        loop {
+            if trimmed.elapsed() >= TICK {
+                trimmed = Instant::now();
+                self.trim();
+                match queue.look(|it| it.is_full() && it.counts().available == 0) {
+                    Some(true) => full.report(
+                        "it takes no new records, because too many wait for the end of a backoff or for their dead letters",
+                        "find out why its consumers release or reject so many records, or shorten share.delivery.backoff.ms",
+                    ),
+                    _ => full.clear(),
+                }
+            }
+            let pause = queue.update_state(|state, now| {
+                let is_busy = |it: &Deliveries| it.has_unstored() || it.counts().held + it.counts().dying > 0;
+                let is_used = state.members > 0
+                    || now.tick < state.used + IDLE_MS
+                    || state.deliveries.as_ref().is_some_and(is_busy);
+                state.deliveries.iter_mut().for_each(|deliveries| deliveries.advance(now));
+                let next_ms = state.deliveries.as_ref().map_or(u64::MAX, |deliveries| deliveries.next_event_ms(now));
+                let pause = Duration::from_millis(next_ms.max(1)).min(TICK);
+                // A difference of one millisecond can come from the two clocks.
+                state.next_tick = now.tick + pause.as_millis() as u64 - 1;
+                is_used.then_some(pause)
+            });
+            drop(timeout(pause.ok_or(QueueError::Replaced)?, queue.signals.tick.notified()).await);
+        }
+    }
+
+    /// Forgets the records that retention has deleted.
+    pub fn trim(&self) {
+        let log_start = self.queue.source.log_start();
+        self.report_lost(self.queue.update(|deliveries, _| deliveries.trim(log_start)).unwrap_or(0));
+    }
+
+    pub fn report_lost(&self, records: i64) {
+        if records > 0 {
+            tracing::warn!(group = ?self.queue.key.group, topic = self.topic, records, "records were deleted before a share group had them done with");
+            let cause = format!("{records} offsets were deleted from the log before the group had them done with");
+            self.skipped.report_for(
+                LISTED_FOR,
+                cause,
+                "raise retention.ms or retention.bytes of the topic, or add consumers",
+            );
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! `millrace consume --queue`: prints records as a member of a share group, and accepts those that are printed.
+
+use super::consume::{ConsumeOptions, shown};
+use super::error::CliError;
+use super::kafka::{Kafka, Worker, describe};
+use super::output::Output;
+use millrace_client::ClientError;
+use std::time::Duration;
+
+/// The most records that it holds at once.
+const AT_ONCE: usize = 500;
+/// The pause after an error that may pass, and the most such errors in a row without `--follow`.
+const PAUSE: (Duration, u32) = (Duration::from_millis(500), 60);
+
+/// Prints records until none is available, or with `--follow` until stdout is closed.
+pub async fn consume(
+    kafka: &mut Kafka,
+    group: &str,
+    options: &ConsumeOptions,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    kafka.partition_count(&options.topic, None).await?;
+    let (mut worker, most) = (Worker::new(group, &options.topic), options.max.unwrap_or(usize::MAX));
+    let (mut left, mut failures) = (most, 0);
+    let outcome = loop {
+        match show_next(kafka, &mut worker, (group, options), &mut left, output).await {
+            Ok(true) => failures = 0,
+            Ok(false) => break Ok(()),
+            Err(error) if Worker::survives(&error) && (options.follow || failures < PAUSE.1) => {
+                if failures == 0 {
+                    output.note(format!(
+                        "note: {}; trying again, so some records may be printed twice",
+                        describe(&error)
+                    ));
+                }
+                failures += 1;
+                tokio::time::sleep(PAUSE.0).await;
+                drop(kafka.reconnect().await);
+            }
+            Err(error) => break Err(error),
+        }
+    };
+    worker.leave(kafka).await;
+    if outcome.is_ok() && left == most && most > 0 {
+        output.note(
+            "note: no record is available. A new group begins at the end of the topic, unless a topic file describes it as a \
+             [[queue]]; `millrace group describe` shows the records that wait",
+        );
+    }
+    Ok(outcome?)
+}
+
+/// Returns false if there is nothing more to print.
+async fn show_next(
+    kafka: &mut Kafka,
+    worker: &mut Worker<'_>,
+    (group, options): (&str, &ConsumeOptions),
+    left: &mut usize,
+    output: &mut Output,
+) -> Result<bool, ClientError> {
+    if *left == 0 {
+        return Ok(false);
+    }
+    let Some(delivery) = worker.fetch(kafka, AT_ONCE.min(*left)).await? else {
+        if options.follow {
+            return Ok(true);
+        }
+        let mut counts = kafka.queue_counts(group).await?;
+        counts.retain(|(topic, _), _| *topic == options.topic);
+        return Ok(counts.values().any(|it| it.start_offset < 0 || it.available > 0));
+    };
+    let bytes: Vec<u8> = delivery.records.iter().flat_map(|record| shown(record, options, output)).collect();
+    if !output.write(&bytes) {
+        return Ok(false);
+    }
+    *left = left.saturating_sub(delivery.records.len());
+    worker.accept(kafka, delivery).await.map(|()| true)
+}
