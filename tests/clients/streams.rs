@@ -13,11 +13,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use millrace_protocol::messages::{GroupId, StreamsGroupDescribeRequest};
 use millrace_tests::application::Application;
-use millrace_tests::broker::Broker;
+use millrace_tests::broker::{Broker, Options};
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::librdkafka::{Context, Reports, config};
-use millrace_tests::patience::Closing;
+use millrace_tests::patience::{Closing, until};
+use millrace_tests::queue::ask_coordinator;
 use millrace_tests::seed::Seed;
 use millrace_tests::{flights, segments, session, tools};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -164,9 +166,9 @@ fn follow(bootstrap: &str, read: &AtomicU64, stop: &AtomicBool) -> Model {
     counts
 }
 
-fn application(bootstrap: &str, dir: &Path) -> Option<Application> {
+fn application(bootstrap: &str, dir: &Path, protocol: &str) -> Option<Application> {
     let mut command = tools::java()?.application("Counts");
-    command.arg(bootstrap).arg(dir.join("state"));
+    command.arg(bootstrap).arg(dir.join("state")).arg(protocol);
     Some(Application::start("the Streams application", dir, command))
 }
 
@@ -180,9 +182,13 @@ pub struct Counting {
 impl Counting {
     /// Returns when the first flights are counted, or `None` without Java. The topic [`FLIGHTS`] must exist.
     pub fn start(bootstrap: &str, dir: &Path, seed: &mut Seed) -> Option<Self> {
+        Self::with_protocol(bootstrap, dir, seed, "classic")
+    }
+
+    fn with_protocol(bootstrap: &str, dir: &Path, seed: &mut Seed, protocol: &str) -> Option<Self> {
         session::open(Library::Librdkafka, bootstrap)?
             .must(json!({"op": "create", "topic": COUNTS, "partitions": PARTITIONS}));
-        let mut application = application(bootstrap, dir)?;
+        let mut application = application(bootstrap, dir, protocol)?;
         let (source, follower) = (Source::start(bootstrap, Seed::new(seed.number())), Follower::start(bootstrap));
         follower.reaches(100, &mut application);
         Some(Self { application, source, follower })
@@ -226,9 +232,53 @@ fn kill_in_turn(
     }
 }
 
+fn kills() -> u64 {
+    std::env::var("MILLRACE_STREAMS_KILLS").map_or(2, |text| text.parse().expect("a number of kills"))
+}
+
+#[test]
+fn a_streams_group_counts_every_flight_once_through_kills_and_moves_its_tasks_to_a_second_process() {
+    let times = [("session.timeout.ms", "6000"), ("heartbeat.interval.ms", "500")];
+    let times = times
+        .iter()
+        .flat_map(|(key, value)| ["", "min."].map(|it| (format!("group.streams.{it}{key}"), (*value).to_owned())));
+    let standbys = ("group.streams.num.standby.replicas".to_owned(), "1".to_owned());
+    let mut broker = Broker::with(Options { config: times.chain([standbys]).collect(), ..Options::default() });
+    let (mut seed, [dir, other], bootstrap) =
+        (Seed::from_environment("streams"), [(); 2].map(|()| tempfile::tempdir().unwrap()), broker.bootstrap());
+    let mut client = session::open(Library::Librdkafka, &bootstrap).expect("always there");
+    client.create(FLIGHTS, PARTITIONS, json!({}));
+    let Some(mut counting) = Counting::with_protocol(&bootstrap, dir.path(), &mut seed, "streams") else { return };
+    kill_in_turn(kills(), &mut seed, &mut broker, &mut counting.application, (&counting.source, &counting.follower));
+    assert_eq!(client.must(json!({"op": "configs", "topic": CHANGELOG}))["configs"]["cleanup.policy"], "compact");
+
+    let tool = |line: &str| {
+        let mut command = tools::java().unwrap().tool("org.apache.kafka.tools.streams.StreamsGroupCommand");
+        tools::stdout(command.args(["--bootstrap-server", &bootstrap]).args(line.split(' ')))
+    };
+    let mut second = application(&bootstrap, other.path(), "streams").unwrap();
+    second.wait("each of the four members has tasks", PATIENCE, || {
+        let request = StreamsGroupDescribeRequest::default().with_group_ids(vec![GroupId("flight-counts".into())]);
+        let group = ask_coordinator(&bootstrap, "flight-counts", &request)?.groups.pop()?;
+        let tasks = || group.members.iter().map(|member| &member.assignment);
+        let standbys: usize = tasks().flat_map(|it| &it.standby_tasks).map(|it| it.partitions.len()).sum();
+        let is_spread = tasks().filter(|it| !it.active_tasks.is_empty() && it.warmup_tasks.is_empty()).count() == 4;
+        (is_spread && standbys == 3 && group.group_state.as_str() == "Stable").then_some(())
+    });
+    let members = tool("--describe --group flight-counts --members");
+    assert!(members.matches("ACTIVE").count() == 4 && members.contains("STANDBY"), "{members}");
+    assert!(tool("--describe --group flight-counts --offsets").contains(REPARTITION));
+    std::mem::replace(&mut counting.application, second).kill();
+    let flights = counting.finish();
+    until(|| tool("--list --state"), |listed| listed.contains("Empty"));
+    let deleted = tool("--delete --group flight-counts --delete-all-internal-topics");
+    assert!(deleted.contains("was successful"), "{deleted}");
+    eprintln!("streams group: {} kills, {flights} flights", kills() + 1);
+}
+
 #[test]
 fn a_streams_application_counts_every_flight_once_though_it_and_its_broker_are_killed() {
-    let kills = std::env::var("MILLRACE_STREAMS_KILLS").map_or(2, |text| text.parse().expect("a number of kills"));
+    let kills = kills();
     let mut seed = Seed::from_environment("streams");
     let mut broker = Broker::start();
     let dir = tempfile::tempdir().expect("a temporary directory");

@@ -30,6 +30,7 @@ pub mod paths;
 pub mod patience;
 pub mod ports;
 pub mod postmortem;
+pub mod queue;
 pub mod record;
 pub mod relay;
 pub mod rest;

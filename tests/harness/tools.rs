@@ -165,7 +165,15 @@ pub fn prometheus() -> Option<&'static str> {
 fn prepare_java() -> Result<Java, String> {
     project(
         "java",
-        &["Driver.java", "Counts.java", "Job.java", "Transform.java", "AppInfoParser.java", "Sanitizer.java"],
+        &[
+            "Driver.java",
+            "Counts.java",
+            "Job.java",
+            "Transform.java",
+            "AppInfoParser.java",
+            "Sanitizer.java",
+            "Worker.java",
+        ],
     )
 }
 
@@ -211,13 +219,18 @@ fn prepare_go() -> Result<PathBuf, String> {
     found("go")?;
     let source = paths::root().join("tests/clients/go");
     let mut files = vec![source.join("go.mod"), source.join("go.sum")];
-    for package in ["lines", "franz", "sarama"] {
+    for package in ["lines", "franz", "sarama", "worker", "drain"] {
         let sources = fs::read_dir(source.join(package)).map_err(|error| error.to_string())?;
         files.extend(sources.filter_map(|entry| entry.ok().map(|entry| entry.path())));
     }
     files.sort();
     built("go", &files, |dir| {
-        run(Command::new("go").current_dir(&source).arg("build").arg("-o").arg(dir).args(["./franz", "./sarama"]))
+        run(Command::new("go")
+            .current_dir(&source)
+            .arg("build")
+            .arg("-o")
+            .arg(dir)
+            .args(["./franz", "./sarama", "./worker", "./drain"]))
     })
 }
 

@@ -55,8 +55,14 @@ fn a_client_without_rights_gets_nothing_from_any_request() {
         assert!(case != "by id" || api.key != ApiKey::DeleteTopics || !response.contains("doomed"), "{response}");
     };
     each_request(&mut Walk { broker: &mut broker, host: 2, judge });
-    // These come before a client has a principal.
-    let open = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+    // The first three come before a client has a principal. The others concern only the client itself.
+    let open = [
+        ApiKey::ApiVersions,
+        ApiKey::SaslHandshake,
+        ApiKey::SaslAuthenticate,
+        ApiKey::GetTelemetrySubscriptions,
+        ApiKey::PushTelemetry,
+    ];
     for api in TABLE.iter().filter(|api| !open.contains(&api.key)) {
         assert!(asked.contains(&api.key.to_string()), "tests/harness/rights/requests.rs has no {}", api.key);
     }

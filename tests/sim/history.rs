@@ -16,6 +16,10 @@ impl History {
         Self { time, lines: Arc::default() }
     }
 
+    pub fn ms(&self) -> u64 {
+        self.time.ms()
+    }
+
     pub fn note(&self, line: impl AsRef<str>) {
         self.lines.lock().unwrap().push(format!("{:>6} ms  {}", self.time.ms(), line.as_ref()));
     }

@@ -31,6 +31,7 @@ mod node;
 mod operator;
 mod probes;
 mod producers;
+mod queues;
 mod referee;
 mod revocations;
 mod scale;

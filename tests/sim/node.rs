@@ -7,6 +7,7 @@ use crate::history::History;
 use crate::machine::Machine;
 use crate::names::{machine, name_for_clients, name_for_nodes};
 use crate::network::{Network, Stop, Uplink};
+use crate::queues::{JOBS, QUEUE};
 use crate::seeded::Seeded;
 use millrace_api::ApplyRequest;
 use millrace_cluster::{ClusterHandle, StartProgress};
@@ -61,6 +62,8 @@ pub struct Setup {
     /// True if every batch is synced before its acknowledgement. A single node then loses no acknowledged record with
     /// its power.
     pub flush: bool,
+    /// True if there is a topic with a share group.
+    pub has_queue: bool,
     /// True if a plugin copies records of the topic to another one.
     pub copies: bool,
     pub has_two_disks: bool,
@@ -97,6 +100,9 @@ impl Setup {
         let mut config = "[config]\n\"log.segment.bytes\" = 1048576\n\"log.index.interval.bytes\" = 256\n".to_owned();
         if self.flush {
             config.push_str("\"log.flush.interval.messages\" = 1\n");
+        }
+        if self.has_queue {
+            config.push_str("'group.share.min.record.lock.duration.ms' = 1000\n'share.coordinator.state.topic.num.partitions' = 2\n");
         }
         if self.has_authorizer {
             writeln!(config, "\"authorizer.class.name\" = {STANDARD_AUTHORIZER:?}").unwrap();
@@ -188,6 +194,10 @@ impl Setup {
                 files.push(SourceFile { file: format!("{output}.toml"), text });
             }
             text.push_str(&plugin);
+        }
+        if self.has_queue {
+            let text = format!("[topic]\nname = '{JOBS}'\npartitions = 1\nreplication-factor = {replicas}\n{QUEUE}");
+            files.push(SourceFile { file: "jobs.toml".to_owned(), text });
         }
         files.push(SourceFile { file: "cards.toml".to_owned(), text });
         Ok(Bundle { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() })

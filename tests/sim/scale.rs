@@ -87,6 +87,7 @@ pub fn run(partitions: usize) -> Outcome<()> {
         has_two_disks: false,
         is_operated: false,
         has_authorizer: false,
+        has_queue: false,
         has_names: false,
         lists_problems: false,
         network: network.clone(),

@@ -25,6 +25,8 @@ pub enum Work {
     Clean,
     /// The nodes have an authorizer, and rights are granted and revoked.
     Revoke,
+    /// The first client produces records, and the others are the members of a share group.
+    Share,
     /// Each client has different work.
     Everything,
     /// The same, while two more nodes join and leave.
@@ -99,6 +101,13 @@ const SCENARIOS: &[Scenario] = &[
     together("cluster-emptied-disk", 3, Work::Everything, &[&[Fault::EmptiedDisk], DISTURBANCES]),
     together("cluster-power-loss", 3, Work::Produce, &[&[Fault::PowerLoss]]),
     together("cluster-acls", 3, Work::Revoke, &[STOPS, &[Fault::CutFromNodes, Fault::Pause, Fault::CutLink]]),
+    alone("queues-crash", Work::Share, &[&[Fault::Crash]]),
+    together(
+        "queues-cluster",
+        3,
+        Work::Share,
+        &[STOPS, &[Fault::CutLink, Fault::CutFromNodes, Fault::Pause, Fault::Reset, Fault::SlowDisk]],
+    ),
     together("operated-cluster", 3, Work::Operate, CLUSTER),
     together("large-cluster", 5, Work::Everything, CLUSTER),
     Scenario { copies: true, ..alone("copies-crash", Work::Transact, &[&[Fault::Crash]]) },

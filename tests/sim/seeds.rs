@@ -140,6 +140,16 @@ fn a_cluster_loses_and_duplicates_nothing_whatever_happens_to_its_nodes_and_link
 }
 
 #[test]
+fn a_queue_ends_every_record_once_when_its_node_crashes() {
+    every_seed_passes("queues-crash", 10);
+}
+
+#[test]
+fn a_queue_ends_every_record_once_whatever_happens_to_its_nodes_and_links() {
+    every_seed_passes("queues-cluster", 10);
+}
+
+#[test]
 fn every_kind_of_fault_does_harm() {
     do_harm("cluster", vec!["CutLink", "Reset", "Pause", "FullDisk", "FailedDisk", "SlowDisk", "WrongClock"]);
     do_harm("live-one-way", vec!["CutFromClients"]);

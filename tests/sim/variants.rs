@@ -37,6 +37,24 @@ const fn edit(file: &'static str, old: &'static str, new: &'static str) -> Edit 
 
 pub const VARIANTS: &[Variant] = &[
     Variant {
+        name: "an acknowledgement of a share group is confirmed before it is stored",
+        scenario: "queues-cluster",
+        edits: &[edit(
+            "broker/share/src/lib.rs",
+            "async move { queue.confirmed(ticket).await }",
+            "async move { if BROKEN { Ok(()) } else { queue.confirmed(ticket).await } }",
+        )],
+    },
+    Variant {
+        name: "a record of a share group is done with although its letter has failed",
+        scenario: "queues-cluster",
+        edits: &[edit(
+            "broker/share/src/letters.rs",
+            "        Ok(_) => Ok(()),\n",
+            "        Ok(_) => Ok(()),\n        Err(_) if BROKEN => Ok(()),\n",
+        )],
+    },
+    Variant {
         name: "a node without a lease serves by its old ACLs",
         scenario: "cluster-acls",
         edits: &[edit(

@@ -13,6 +13,7 @@ use crate::node::{Server, Setup, TOPIC, View};
 use crate::operator::{Operator, resume_again};
 use crate::probes::{self, Probe, Progress, READERS, WRITERS};
 use crate::producers::produce_and_check;
+use crate::queues;
 use crate::referee::Referee;
 use crate::revocations::revoke_and_check;
 use crate::scenario::{EVERYTHING, Scenario, Work};
@@ -64,6 +65,7 @@ impl World {
             has_two_disks: scenario.has(Fault::EmptiedDisk) || scenario.nodes > 1 && seed.is_multiple_of(3),
             is_operated: scenario.work == Work::Operate,
             has_authorizer: scenario.work == Work::Revoke,
+            has_queue: scenario.work == Work::Share,
             has_names: scenario.checks_liveness() && !seed.is_multiple_of(4),
             lists_problems: scenario.checks_liveness(),
             network: Network::new(random.branch()),
@@ -188,8 +190,9 @@ impl World {
     /// Starts one to three clients for a single node, and four to seven for a cluster. The seed determines the number.
     fn start_clients(&mut self) {
         let is_cluster = self.scenario.nodes > 1;
-        let count = if is_cluster { 4 + self.random.below(4) } else { 1 + self.random.below(3) };
-        let committed = Committed::default();
+        let count =
+            if is_cluster || self.setup.has_queue { 4 + self.random.below(4) } else { 1 + self.random.below(3) };
+        let (committed, ledger) = (Committed::default(), queues::Ledger::default());
         let addresses = (0..u8::try_from(count).unwrap()).map(|n| Ipv4Addr::new(10, 0, 1, n).into());
         // A paused plugin would not advance.
         let redeploys = self.scenario.copies && !self.scenario.checks_liveness();
@@ -220,6 +223,8 @@ impl World {
                 }
                 Work::Operate => Machine::start(Operator { client, nodes }.run()),
                 Work::Revoke => Machine::start(revoke_and_check(client)),
+                Work::Share if n == 0 => Machine::start(queues::feed_and_check(client, ledger.clone())),
+                Work::Share => Machine::start(queues::work(client, ledger.clone())),
                 Work::Clean => Machine::start(clean_and_check(client)),
                 _ => Machine::start(produce_and_check(client)),
             };

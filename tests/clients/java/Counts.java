@@ -19,7 +19,7 @@ import org.apache.kafka.streams.state.KeyValueStore;
 
 /**
  * A Kafka Streams application that counts flights by carrier with exactly-once processing. Its arguments are the bootstrap
- * address and the state directory.
+ * address, the state directory, and the group protocol.
  *
  * <p>The carrier is in the value, so every record goes through a repartition topic. The counts are in a store on disk with a
  * changelog topic. The cache is disabled, so that every count is sent.
@@ -39,7 +39,7 @@ public final class Counts {
                 .toStream()
                 .mapValues(String::valueOf)
                 .to("flights-by-carrier", Produced.with(Serdes.String(), Serdes.String()));
-        KafkaStreams streams = new KafkaStreams(builder.build(), config(args[0], args[1]));
+        KafkaStreams streams = new KafkaStreams(builder.build(), config(args[0], args[1], args[2]));
         CountDownLatch over = new CountDownLatch(1);
         // Replaces threads that fail because the broker was killed, so that the application continues.
         streams.setUncaughtExceptionHandler(error -> {
@@ -66,7 +66,7 @@ public final class Counts {
         return matcher.group(1);
     }
 
-    private static Properties config(String bootstrap, String directory) {
+    private static Properties config(String bootstrap, String directory, String protocol) {
         Properties config = new Properties();
         config.put(StreamsConfig.APPLICATION_ID_CONFIG, "flight-counts");
         config.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, bootstrap);
@@ -79,9 +79,12 @@ public final class Counts {
         // Streams deletes the processed records of the repartition topic with DeleteRecords, by default every 30 seconds.
         config.put(StreamsConfig.REPARTITION_PURGE_INTERVAL_MS_CONFIG, 1_000);
         config.put(StreamsConfig.consumerPrefix(ConsumerConfig.AUTO_OFFSET_RESET_CONFIG), "earliest");
-        // The shortest allowed session timeout. After it, others get the partitions of a killed application.
-        config.put(StreamsConfig.consumerPrefix(ConsumerConfig.SESSION_TIMEOUT_MS_CONFIG), 6_000);
-        config.put(StreamsConfig.consumerPrefix(ConsumerConfig.HEARTBEAT_INTERVAL_MS_CONFIG), 1_000);
+        config.put(StreamsConfig.GROUP_PROTOCOL_CONFIG, protocol);
+        if (protocol.equals("classic")) {
+            // The shortest allowed session timeout. After it, others get the partitions of a killed application.
+            config.put(StreamsConfig.consumerPrefix(ConsumerConfig.SESSION_TIMEOUT_MS_CONFIG), 6_000);
+            config.put(StreamsConfig.consumerPrefix(ConsumerConfig.HEARTBEAT_INTERVAL_MS_CONFIG), 1_000);
+        }
         config.put(CommonClientConfigs.RECONNECT_BACKOFF_MAX_MS_CONFIG, 500);
         return config;
     }

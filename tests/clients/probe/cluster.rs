@@ -18,16 +18,20 @@ use millrace_protocol::messages::*;
 use millrace_tests::broker::{Kind, Options};
 use millrace_tests::cluster::{Cluster, Layout};
 use millrace_tests::patience::until;
-use millrace_tests::wire::ask;
+use millrace_tests::queue::{Member, Worker};
+use millrace_tests::wire::{Wire, ask};
 use rustix::process::Signal;
 use uuid::Uuid;
 
 use super::batch::Raw;
 use super::data::produce_to;
+use super::script::without;
 use super::topics::name;
-use super::{Comparison, answer, frame, text};
+use super::{Comparison, answer, frame, read, text};
 
 const TOPIC: &str = "replicated";
+/// The fields of share fetches that are not compared. The two brokers begin to read at different moments.
+const HIDDEN: &[&str] = &["error_message", "acknowledge_error_message", "records", "acquired_records"];
 
 struct Script {
     cluster: Cluster,
@@ -42,6 +46,7 @@ impl Script {
         let config = [
             ("auto.leader.rebalance.enable", "false"),
             ("log.retention.ms", "-1"),
+            ("share.coordinator.state.topic.num.partitions", "3"),
             ("broker.session.timeout.ms", "9000"),
         ];
         let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
@@ -86,6 +91,8 @@ impl Script {
             self.ask(3, &format!("CreateTopics, {factor} replicas on {nodes:?}"), &request(factor, nodes), |_| {});
         }
         self.topic = ask(self.cluster.address(3), &request(-1, &[1, 2])).expect("an answer").topics[0].topic_id;
+        Worker::join(&self.cluster.bootstrap(), "shared", TOPIC).leave();
+        self.cluster.wait_until_in_sync();
     }
 
     /// Waits until these nodes know the leader and the number of in-sync replicas, and then asks each of them.
@@ -127,6 +134,7 @@ impl Script {
             };
             [-1, 0, 9].into_iter().for_each(|epoch| self.read(node, role, epoch));
             self.write(node);
+            self.share(node);
         }
     }
 
@@ -162,6 +170,25 @@ impl Script {
         let topic = describe_producers_request::TopicRequest::default().with_name(name(TOPIC));
         let request = DescribeProducersRequest::default().with_topics(vec![topic.with_partition_indexes(vec![0])]);
         self.ask(node, "DescribeProducers", &request, |_| {});
+    }
+
+    /// Fetches and acknowledges as a member of a share group that has nothing to read.
+    fn share(&mut self, node: usize) {
+        let member = Member { group: "shared".to_owned(), id: "m".to_owned(), topic: self.topic, partition: 0 };
+        let (port, mut epoch) = (self.cluster.port(node), 0);
+        let mut wire = Wire::connect(port, Duration::from_secs(20)).expect("a connection");
+        for version in [1, 2] {
+            let fetch = member.fetch(epoch, 1, 1_000).with_share_acquire_mode(0);
+            wire.send_frame(&frame(&fetch, version).unwrap()).unwrap();
+            let fetched = read::<ShareFetchRequest>(&mut wire, version);
+            wire.send_frame(&frame(&member.acknowledge(epoch + 1, &[(900, 900, &[1])]), version).unwrap()).unwrap();
+            let shown = format!("{fetched:#?}\n{:#?}", read::<ShareAcknowledgeRequest>(&mut wire, version));
+            self.answers.insert(
+                (format!("ShareFetch and ShareAcknowledge; {}", self.situation), version),
+                without(&shown, HIDDEN),
+            );
+            epoch += 2;
+        }
     }
 
     /// The in-sync set becomes smaller than `min.insync.replicas` while a batch waits for its commit.
@@ -208,6 +235,66 @@ impl Script {
         self.ask(of_id, "EndTxn", &EndTxnRequest::default().with_transactional_id(id()), |_| {});
         let describe = DescribeTransactionsRequest::default().with_transactional_ids(vec![id()]);
         self.ask(of_id, "DescribeTransactions", &describe, |_| {});
+        self.share_coordinators(of_group);
+    }
+
+    fn share_coordinators(&mut self, other: usize) {
+        let (member, ids) =
+            (Member { group: "it".to_owned(), id: "m".to_owned(), ..Member::default() }, || vec![GroupId(text("it"))]);
+        self.ask(other, "ShareGroupHeartbeat", &member.heartbeat(0, TOPIC), |it| it.error_message = None);
+        self.ask(other, "ShareGroupDescribe", &ShareGroupDescribeRequest::default().with_group_ids(ids()), |it| {
+            it.groups[0].error_message = None
+        });
+        self.ask(other, "StreamsGroupHeartbeat", &super::streams::join("it"), |it| it.error_message = None);
+        self.ask(other, "StreamsGroupDescribe", &StreamsGroupDescribeRequest::default().with_group_ids(ids()), |it| {
+            it.groups[0].error_message = None
+        });
+        let update = StreamsGroupTopologyDescriptionUpdateRequest::default()
+            .with_group_id(GroupId(text("it")))
+            .with_member_id(text("m"));
+        self.ask(other, "StreamsGroupTopologyDescriptionUpdate", &update, |it| it.error_message = None);
+        let wanted = describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
+            group_id: GroupId(text("it")),
+            topics: None,
+        };
+        self.ask(
+            other,
+            "DescribeShareGroupOffsets",
+            &DescribeShareGroupOffsetsRequest { groups: vec![wanted] },
+            |it| it.groups[0].error_message = None,
+        );
+        let partitions = vec![<_>::default()];
+        let topics = vec![alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
+            topic_name: name(TOPIC),
+            partitions,
+        }];
+        let alter = AlterShareGroupOffsetsRequest { group_id: GroupId(text("it")), topics };
+        self.ask(other, "AlterShareGroupOffsets", &alter, |it| it.error_message = None);
+        let topics =
+            vec![delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic { topic_name: name(TOPIC) }];
+        let delete = DeleteShareGroupOffsetsRequest { group_id: GroupId(text("it")), topics };
+        self.ask(other, "DeleteShareGroupOffsets", &delete, |it| it.error_message = None);
+
+        let key =
+            format!("it:{}:0", base64::Engine::encode(&base64::engine::general_purpose::URL_SAFE_NO_PAD, self.topic));
+        let request = FindCoordinatorRequest::default().with_key_type(2).with_coordinator_keys(vec![text(&key)]);
+        let find = || usize::try_from(ask(self.cluster.address(1), &request).ok()?.coordinators.pop()?.node_id.0).ok();
+        let other = until(find, Option::is_some).expect("a coordinator") % 3 + 1;
+        self.cluster.wait_until_in_sync();
+        macro_rules! ask {
+            ($($module:ident::$request:ident::$topic:ident),*) => {$(
+                let topics = vec![$module::$topic { topic_id: self.topic, partitions: vec![<_>::default()] }];
+                let request = $request { group_id: text("it"), topics };
+                self.ask(other, stringify!($request), &request, |it| it.results[0].partitions[0].error_message = None);
+            )*};
+        }
+        ask!(
+            initialize_share_group_state_request::InitializeShareGroupStateRequest::InitializeStateData,
+            read_share_group_state_request::ReadShareGroupStateRequest::ReadStateData,
+            write_share_group_state_request::WriteShareGroupStateRequest::WriteStateData,
+            read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest::ReadStateSummaryData,
+            delete_share_group_state_request::DeleteShareGroupStateRequest::DeleteStateData
+        );
     }
 }
 

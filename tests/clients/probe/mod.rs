@@ -17,14 +17,16 @@ use millrace_tests::tools;
 use millrace_tests::wire::Wire;
 
 mod acls;
-mod admin;
+pub mod admin;
 mod cluster;
 pub mod data;
 mod edges;
 mod frames;
 mod group_scripts;
 mod groups;
+mod queues;
 mod script;
+mod streams;
 pub mod topics;
 mod transactions;
 mod txn_scripts;
@@ -91,6 +93,9 @@ impl Pair {
             ("group.initial.rebalance.delay.ms", "0"),
             // Target assignments are computed immediately, so that they do not depend on the time.
             ("group.consumer.assignment.interval.ms", "0"),
+            ("group.share.assignment.interval.ms", "0"),
+            ("group.streams.assignment.interval.ms", "0"),
+            ("group.streams.initial.rebalance.delay.ms", "0"),
             ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "500"),
         ];
         let config: Vec<_> =
@@ -337,6 +342,23 @@ fn millrace_answers_as_kafka_does_field_by_field() {
     group_scripts::all(&mut pair);
     topics::delete(&mut pair);
     frames::malformed(&mut pair);
+    pair.comparison.conclude_all_cases();
+}
+
+#[test]
+#[ignore = "run by .ci/campaign kafka probe: it needs Apache Kafka"]
+fn share_groups_and_streams_groups_answer_as_in_kafka_field_by_field() {
+    let Some(mut pair) = Pair::start(&[("share.coordinator.state.topic.num.partitions", "1")]) else { return };
+    pair.comparison = Comparison::new(include_str!("known-queues.md"));
+    let listed = [&pair.ours, &pair.kafka].map(|broker| {
+        let mut tool =
+            tools::java().expect("it has started Kafka").tool("org.apache.kafka.tools.BrokerApiVersionsCommand");
+        tools::stdout(tool.args(["--bootstrap-server", &broker.bootstrap()])).replace(&broker.bootstrap(), "")
+    });
+    pair.comparison.compare("BrokerApiVersionsCommand", 0, &listed[0], &listed[1]);
+    groups::coordinators(&mut pair);
+    queues::all(&mut pair);
+    streams::all(&mut pair);
     pair.comparison.conclude_all_cases();
 }
 

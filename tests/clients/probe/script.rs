@@ -30,7 +30,7 @@ pub struct Side {
     pub epochs: BTreeMap<String, i32>,
     /// The assignments of the members, by the same names.
     pub assigned: BTreeMap<String, Vec<(Uuid, Vec<i32>)>>,
-    /// Connections with an outstanding response, by name.
+    /// Connections that stay open, by name.
     waiting: BTreeMap<String, Wire>,
 }
 
@@ -53,6 +53,8 @@ impl Side {
 pub struct Script<'a> {
     pair: &'a mut Pair,
     name: String,
+    /// The fields that are not compared.
+    hidden: &'static [&'static str],
     ours: Side,
     kafka: Side,
 }
@@ -62,11 +64,16 @@ impl Pair {
     pub fn script(&mut self, name: impl Into<String>) -> Script<'_> {
         let side = |port| Side { port, producer: (-1, -1), before: (-1, -1), ..Side::default() };
         let (ours, kafka) = (side(self.ours.port()), side(self.kafka.port()));
-        Script { pair: self, name: name.into(), ours, kafka }
+        Script { pair: self, name: name.into(), hidden: &[], ours, kafka }
     }
 }
 
 impl Script<'_> {
+    /// Leaves these fields out of the comparisons.
+    pub fn without(self, hidden: &'static [&'static str]) -> Self {
+        Self { hidden, ..self }
+    }
+
     /// Sends a request to both brokers and compares the responses. Before that, `keep` stores values of each response
     /// and can sort it.
     pub fn step<R>(
@@ -79,10 +86,27 @@ impl Script<'_> {
         R: Request,
         R::Response: Debug,
     {
+        self.step_on("", step, version, build, keep);
+    }
+
+    /// Does the same on a connection that stays open, unless its name is empty.
+    pub fn step_on<R: Request<Response: Debug>>(
+        &mut self,
+        connection: &str,
+        step: &str,
+        version: i16,
+        build: impl Fn(&Side) -> R,
+        keep: impl Fn(&mut Side, &mut R::Response),
+    ) {
         let each = |side: &mut Side| {
             let frame =
                 frame(&build(side), version).unwrap_or_else(|| panic!("{step}: version {version} cannot say it"));
-            shown(answer::<R>(side.port, &frame, version), |answer| keep(side, answer))
+            let connect = || Wire::connect(side.port, Duration::from_secs(10)).expect("a connection");
+            let mut wire = side.waiting.remove(connection).unwrap_or_else(connect);
+            let answer = wire.send_frame(&frame).map_err(|error| format!("cannot send: {:?}", error.kind()));
+            let answer = answer.and_then(|()| read::<R>(&mut wire, version));
+            side.waiting.extend((answer.is_ok() && !connection.is_empty()).then(|| (connection.to_owned(), wire)));
+            without(&shown(answer, |answer| keep(side, answer)), self.hidden)
         };
         let (ours, kafkas) = (each(&mut self.ours), each(&mut self.kafka));
         self.pair.comparison.compare(&format!("{}: {step}", self.name), version, &ours, &kafkas);
@@ -185,4 +209,18 @@ fn shown<T: Debug>(answer: Result<T, String>, keep: impl FnOnce(&mut T)) -> Stri
         }
         Err(error) => error,
     }
+}
+
+/// Removes fields from the text of a response.
+pub fn without(text: &str, fields: &[&str]) -> String {
+    let mut depth = None;
+    let is_kept = |line: &&str| {
+        let (indent, rest) = (line.len() - line.trim_start().len(), line.trim_start());
+        if depth.is_some_and(|depth| indent > depth || indent == depth && rest.starts_with([')', ']', '}'])) {
+            return false;
+        }
+        depth = rest.split_once(": ").filter(|(name, _)| fields.contains(name)).map(|_| indent);
+        depth.is_none()
+    };
+    text.lines().filter(is_kept).collect::<Vec<_>>().join("\n")
 }

@@ -24,20 +24,11 @@ pub fn name(name: &str) -> TopicName {
 }
 
 /// The features that Millrace supports. Kafka lists more.
-const FEATURES: [&str; 3] = ["group.version", "metadata.version", "transaction.version"];
+const FEATURES: [&str; 5] =
+    ["group.version", "metadata.version", "share.version", "streams.version", "transaction.version"];
 
-/// ApiVersions: for every API key that Millrace supports, the versions must be Kafka's. The same holds for the
-/// features.
+/// ApiVersions: the keys, their versions and the features must be Kafka's.
 pub fn versions(pair: &mut Pair) {
-    let served: Vec<i16> = super::answer::<ApiVersionsRequest>(
-        pair.ours.port(),
-        &super::frame(&ApiVersionsRequest::default(), 0).expect("version 0 needs nothing"),
-        0,
-    )
-    .map_or_else(
-        |error| panic!("ApiVersions: {error}"),
-        |answer| answer.api_keys.iter().map(|key| key.api_key).collect(),
-    );
     for (case, software) in [("named", "probe"), ("nameless", ""), ("ill named", "p r o b e!")] {
         let request = |_| {
             ApiVersionsRequest::default()
@@ -45,7 +36,6 @@ pub fn versions(pair: &mut Pair) {
                 .with_client_software_version(text("1"))
         };
         pair.ask_tidy::<ApiVersionsRequest>(&format!("ApiVersions, {case}"), request, |answer| {
-            answer.api_keys.retain(|key| served.contains(&key.api_key));
             answer.api_keys.sort_by_key(|key| key.api_key);
             answer.supported_features.retain(|feature| FEATURES.contains(&feature.name.as_str()));
             answer.finalized_features.retain(|feature| FEATURES.contains(&feature.name.as_str()));

@@ -18,10 +18,11 @@ use crate::patience;
 use crate::wire::Wire;
 
 /// The configs of the broker. It is open until [`Guarded::prepare`] has given every resource an ACL.
-pub const CONFIG: [(&str, &str); 4] = [
+pub const CONFIG: [(&str, &str); 5] = [
     ("authorizer.class.name", millrace_config::kafka_keys::STANDARD_AUTHORIZER),
     ("allow.everyone.if.no.acl.found", "true"),
     ("offsets.topic.num.partitions", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
 ];
 /// The names of a topic, a classic group, a consumer group and a transactional id that exist.
@@ -106,6 +107,12 @@ impl Guarded {
             || self.administer(1, &join).assignment,
             |it| it.as_ref().is_some_and(|it| !it.topic_partitions.is_empty()),
         );
+        let join = requests::sharer(self, "member").heartbeat(0, "guarded");
+        patience::until(
+            || self.administer(1, &join).assignment.is_some_and(|it| !it.topic_partitions.is_empty()),
+            |is_assigned| *is_assigned,
+        );
+        self.until_done(0, &requests::streams_join());
     }
 
     /// Sends a request from 127.0.0.`host`. Returns `None` if the version cannot encode it.

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::Guarded;
 use crate::batch::Raw;
+use crate::queue::Member;
 
 /// Sends requests and judges their responses.
 pub trait Ask {
@@ -45,6 +46,8 @@ pub fn each_request(to: &mut impl Ask) {
     topics(to);
     configs(to);
     groups(to);
+    queues(to);
+    streams(to);
     offsets(to);
     transactions(to);
     cluster(to);
@@ -231,6 +234,82 @@ fn groups(to: &mut impl Ask) {
     to.ask("stranger", |_, _| heartbeat(5));
     to.ask("existing", |_, _| {
         new!(ConsumerGroupDescribeRequest { group_ids: vec![group("group-b")], include_authorized_operations: true })
+    });
+}
+
+pub(super) fn sharer(it: &Guarded, id: &str) -> Member {
+    Member { group: "group-c".to_owned(), id: id.to_owned(), topic: it.topic, partition: 0 }
+}
+
+fn queues(to: &mut impl Ask) {
+    to.ask("stranger", |it, _| sharer(it, "stranger").heartbeat(0, "guarded").with_member_epoch(5));
+    to.ask("existing", |_, _| {
+        new!(ShareGroupDescribeRequest { group_ids: vec![group("group-c")], include_authorized_operations: true })
+    });
+    to.ask("opens", |it, _| sharer(it, "member").fetch(0, 0, 0).with_share_acquire_mode(0));
+    // Each version uses the next epoch of that session.
+    to.ask("not held", |it, version| sharer(it, "member").acknowledge(version.into(), &[(0, 0, &[1])]));
+    let partitions = vec![describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic {
+        topic_name: topic("guarded"),
+        partitions: vec![0],
+    }];
+    let wanted = describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
+        group_id: group("group-c"),
+        topics: Some(partitions),
+    };
+    to.ask("existing", |_, _| DescribeShareGroupOffsetsRequest { groups: vec![wanted.clone()] });
+    let wanted = alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
+        topic_name: topic("guarded"),
+        partitions: vec![<_>::default()],
+    };
+    to.ask("without members", |_, _| AlterShareGroupOffsetsRequest {
+        group_id: group("group-d"),
+        topics: vec![wanted.clone()],
+    });
+    let wanted =
+        delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic { topic_name: topic("guarded") };
+    to.ask("without members", |_, _| DeleteShareGroupOffsetsRequest {
+        group_id: group("group-d"),
+        topics: vec![wanted.clone()],
+    });
+    macro_rules! states {
+        ($($module:ident::$request:ident::$topic:ident),*) => {$(
+            to.ask("own", |it, _| $request { group_id: "raw".into(), topics: vec![$module::$topic { topic_id: it.topic, partitions: vec![<_>::default()] }] });
+        )*};
+    }
+    states!(
+        initialize_share_group_state_request::InitializeShareGroupStateRequest::InitializeStateData,
+        read_share_group_state_request::ReadShareGroupStateRequest::ReadStateData,
+        write_share_group_state_request::WriteShareGroupStateRequest::WriteStateData,
+        read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest::ReadStateSummaryData,
+        delete_share_group_state_request::DeleteShareGroupStateRequest::DeleteStateData
+    );
+}
+
+pub(super) fn streams_join() -> StreamsGroupHeartbeatRequest {
+    let subtopology = new!(streams_group_heartbeat_request::Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec![topic("guarded")]
+    });
+    new!(StreamsGroupHeartbeatRequest {
+        group_id: group("group-e"),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 60_000,
+        process_id: Some("process".into()),
+        topology: Some(streams_group_heartbeat_request::Topology { epoch: 0, subtopologies: vec![subtopology] }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+    })
+}
+
+fn streams(to: &mut impl Ask) {
+    to.ask("joins", |_, _| streams_join());
+    to.ask("existing", |_, _| {
+        new!(StreamsGroupDescribeRequest { group_ids: vec![group("group-e")], include_authorized_operations: true })
+    });
+    to.ask("existing", |_, _| {
+        new!(StreamsGroupTopologyDescriptionUpdateRequest { group_id: group("group-e"), member_id: "member".into() })
     });
 }
 

@@ -1,0 +1,127 @@
+//! The measurements of `.ci/campaign measure queues`.
+
+use super::*;
+use millrace_tests::application::Application;
+use millrace_tests::broker::Kind;
+use millrace_tests::cluster::Usage;
+use millrace_tests::patience::until;
+use millrace_tests::{ports, tools};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+const CONSUMERS: [usize; 3] = [1, 8, 64];
+
+/// A broker under the load of `go/drain`.
+struct Subject {
+    name: &'static str,
+    address: String,
+    pid: u32,
+    /// The records of a run. Each takes a few seconds.
+    records: usize,
+}
+
+impl Subject {
+    fn drain(&self, arguments: &str) -> String {
+        let mut command = Command::new(tools::go().unwrap().join("drain"));
+        command.args([if self.name == "RabbitMQ" { "amqp" } else { "kafka" }, &self.address]);
+        tools::stdout(command.args(arguments.split(' ')))
+    }
+
+    fn fill(&self, queue: &str) {
+        self.drain(&format!("{queue} fill {}", self.records));
+    }
+
+    /// Returns records a second, CPU-seconds for a million, and the share of the consumer that got the fewest.
+    fn take(&self, queue: &str, consumers: usize) -> [f64; 3] {
+        let printed = self.drain(&format!("{queue} take {} {consumers} {}", self.records, self.pid));
+        let numbers: Vec<f64> = printed.split_whitespace().map(|number| number.parse().unwrap()).collect();
+        [numbers[0] / numbers[1], numbers[2] * 1e4 / numbers[0], numbers[3]]
+    }
+}
+
+fn rounds() -> usize {
+    std::env::var("MILLRACE_ROUNDS").map_or(3, |text| text.parse().unwrap())
+}
+
+/// Starts Debian's RabbitMQ on loopback, with its own port mapper.
+fn rabbit(dir: &Path) -> (Subject, [Application; 2]) {
+    let [port, mapper, distribution] = [(); 3].map(|()| ports::free().to_string());
+    let mut command = Command::new("epmd");
+    command.args(["-port", &mapper, "-address", "127.0.0.1"]);
+    let epmd = Application::start("epmd", dir, command);
+    let mut command = Command::new("/usr/lib/rabbitmq/bin/rabbitmq-server");
+    command.env("HOME", dir).env("ERL_EPMD_PORT", mapper).env("RABBITMQ_NODENAME", "rabbit@localhost");
+    command.envs([
+        ("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1"),
+        ("RABBITMQ_NODE_PORT", &port),
+        ("RABBITMQ_DIST_PORT", &distribution),
+    ]);
+    command.env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}");
+    // With input allowed, the script becomes the server.
+    command.env("RABBITMQ_ALLOW_INPUT", "1").env("RABBITMQ_SERVER_START_ARGS", "-noinput").env("RABBITMQ_LOGS", "-");
+    command.envs(
+        ["MNESIA_BASE", "LOG_BASE", "ENABLED_PLUGINS_FILE"].map(|name| (format!("RABBITMQ_{name}"), dir.join(name))),
+    );
+    let (mut server, address) = (Application::start("RabbitMQ", dir, command), format!("127.0.0.1:{port}"));
+    server.wait("its port is open", Duration::from_secs(120), || std::net::TcpStream::connect(&address).ok());
+    (Subject { name: "RabbitMQ", address, pid: server.pid().unwrap(), records: 200_000 }, [server, epmd])
+}
+
+#[test]
+#[ignore = "run by .ci/campaign measure queues"]
+fn the_cost_of_a_queue_beside_kafka_and_rabbitmq() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut brokers = [Kind::Kafka, Kind::Millrace].map(|kind| Broker::of(kind, Options::default()));
+    let named = brokers.iter_mut().zip(["Kafka", "Millrace"]);
+    let mut subjects: Vec<_> = named
+        .map(|(it, name)| Subject { name, address: it.bootstrap(), pid: it.pid().unwrap(), records: 4_000_000 })
+        .collect();
+    let (rabbit, _running) = rabbit(dir.path());
+    subjects.push(rabbit);
+    // Round 0 warms Kafka up.
+    for (round, consumers) in (0..=rounds()).flat_map(|round| CONSUMERS.map(|consumers| (round, consumers))) {
+        for subject in subjects.iter().filter(|it| round > 0 || it.name == "Kafka") {
+            let queue = format!("queue-{round}-{consumers}");
+            if subject.name != "RabbitMQ" {
+                create(&subject.address, (&queue, 1), &queue, &[]);
+            }
+            subject.fill(&queue);
+            let [rate, cpu, least] = subject.take(&queue, consumers);
+            let (name, mib) = (subject.name, Usage::of(subject.pid).resident_kb >> 10);
+            eprintln!(
+                "round {round}, {consumers} consumers, {name}: {rate:.0} records/s, {cpu:.3} CPU-s per million, {mib} MiB; the least got {least:.2} of the mean"
+            );
+        }
+    }
+}
+
+#[test]
+#[ignore = "run by .ci/campaign measure queues"]
+fn the_cost_of_a_million_records_that_wait() {
+    let mut broker = Broker::start();
+    let subject =
+        Subject { name: "Millrace", address: broker.bootstrap(), pid: broker.pid().unwrap(), records: 4_000_000 };
+    for (round, waiting) in (0..rounds()).flat_map(|round| [0, 1_000_000].map(|waiting| (round, waiting))) {
+        let queue = format!("queue-{round}-{waiting}");
+        create(&subject.address, (&queue, 1), &queue, &[]);
+        for first in (0..waiting).step_by(5_000) {
+            // The times are scattered over a day.
+            let times = (first..first + 5_000)
+                .map(|n: i64| ("later".to_owned(), Some((now() + 3_600_000 + n * 7_919 % 86_400_000).to_string())));
+            assert_eq!(produce_batch(broker.port(), &queue, 0, batch(times)).error, 0);
+        }
+        let (before, mut worker) = (Usage::of(subject.pid), Worker::join(&subject.address, &queue, &queue));
+        assert_eq!(worker.fetch(1, 100), Ok(Vec::new()));
+        until(|| counts(&broker, &queue), |counts| counts[2] == waiting);
+        let after = Usage::of(subject.pid);
+        let (megabytes, seconds) =
+            ((after.heap_kb as f64 - before.heap_kb as f64) / 1e3, (after.cpu - before.cpu).as_secs_f64());
+        worker.leave();
+        subject.fill(&queue);
+        let [rate, cpu, _] = subject.take(&queue, 8);
+        eprintln!(
+            "round {round}, {waiting} wait: {megabytes:+.1} MB and {seconds:.2} CPU-s to find them; the others {rate:.0} records/s, {cpu:.3} CPU-s per million"
+        );
+    }
+}

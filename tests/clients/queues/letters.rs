@@ -1,0 +1,97 @@
+//! The dead letters of share groups, and their way back.
+
+use super::*;
+use crate::commands::run;
+use crate::problems::await_problem;
+use millrace_tests::patience::until;
+use millrace_tests::queue::{ACCEPT, REJECT, RELEASE};
+use serde_json::json;
+
+const LETTERS: &str = "dlq.jobs";
+
+#[test]
+fn a_letter_has_the_whole_record_and_goes_back_to_its_group_alone() {
+    let queues = "deliveries = 2\ndead-letter-topic = 'dlq.jobs'\n[[queue]]\ngroup = 'others'";
+    let Some(mut broker) = start(queues) else { return };
+    done(&broker, &["produce", TOPIC, "--key", "k", "--header", "trace=7"], "fine\nbad\nflaky\n");
+    let (mut worker, mut other) = (join(&broker), Worker::join(&broker.bootstrap(), "others", TOPIC));
+    let first = other.take(3);
+    other.settle(&first, ACCEPT).unwrap();
+    worker.take(3);
+    worker.acknowledge(&[(0, 2, &[ACCEPT, REJECT, RELEASE])]).unwrap();
+    let last = worker.take(1);
+    worker.settle(&last, RELEASE).unwrap();
+    until(|| counts(&broker, GROUP), |counts| *counts == [0, 0, 0, 2]);
+
+    let listed = done(&broker, &["dead-letters", "list", LETTERS], "");
+    let expected = "0:0\tjobs 0:1\tworkers\tOffset rejected by client.\n\
+                    0:1\tjobs 0:2\tworkers\tOffset delivery count exceeded the threshold.\n";
+    assert_eq!(listed, expected);
+    let parse = |line: &[&str]| serde_json::from_str::<Value>(&done(&broker, line, "")).unwrap();
+    let letter = parse(&["dead-letters", "show", LETTERS, "0:1", "--json"]);
+    let record = parse(&["consume", TOPIC, "--from", "2", "--json"]);
+    assert!(["key", "value", "timestamp"].iter().all(|part| letter[part] == record[part]), "{letter} of {record}");
+    let headers = letter["headers"].as_array().unwrap();
+    assert_eq!(headers[0], record["headers"][0]);
+    assert_eq!(headers[5], json!({"key": "__dlq.errors.delivery.count", "value": "2"}));
+
+    let report = done(&broker, &["dead-letters", "redrive", LETTERS, "--dry-run"], "");
+    done(&broker, &["dead-letters", "redrive", LETTERS], "");
+    assert!(report.contains("the share group workers of jobs"), "{report}");
+    broker.kill();
+    broker.restart();
+    let mut worker = join(&broker);
+    let again = worker.take(2);
+    assert_eq!((deliveries(&again), again[0].value.as_str()), (vec![(1, 1), (2, 1)], "bad"));
+    worker.settle(&again, ACCEPT).unwrap();
+    done(&broker, &["dead-letters", "redrive", LETTERS], "");
+    assert_eq!([GROUP, "others"].map(|group| counts(&broker, group)), [[0; 4]; 2]);
+}
+
+#[test]
+fn a_record_stays_until_its_letter_is_written() {
+    let Some(mut broker) = start("dead-letter-topic = 'dlq.jobs'") else { return };
+    done(&broker, &["topic", "delete", LETTERS], "");
+    produce(&broker, 0..3);
+    let mut worker = join(&broker);
+    worker.take(2);
+    worker.acknowledge(&[(0, 1, &[REJECT, ACCEPT])]).unwrap();
+    broker.kill();
+    broker.restart();
+    let mut worker = join(&broker);
+    assert_eq!(deliveries(&worker.take(1)), [(2, 1)]);
+    let says = |text: &str| {
+        let problem = || await_problem(broker.http(), "letters-waiting", "share group workers, jobs-0").to_string();
+        until(problem, |problem| problem.contains(text));
+    };
+    says("dlq.jobs does not exist");
+    let set = |config: &str| {
+        done(&broker, &["topic", "create", LETTERS, "--config", config, "--config", "max.message.bytes=70"], "")
+    };
+    set("errors.deadletterqueue.group.enable=true");
+    says("refuses the letter of offset 0");
+    assert_eq!(counts(&broker, GROUP), [0, 1, 1, 0]);
+    crate::aggregates::apply(&broker, &[(LETTERS, "config.'errors.deadletterqueue.group.enable' = true")]);
+    until(|| counts(&broker, GROUP), |counts| *counts == [0, 1, 0, 1]);
+    assert_eq!(done(&broker, &["consume", LETTERS, "--values"], ""), "0\n");
+}
+
+#[test]
+fn a_letter_whose_record_is_gone_stops_a_redrive_unless_all_readers_may_get_it() {
+    let Some(broker) = start("dead-letter-topic = 'dlq.jobs'") else { return };
+    produce(&broker, 7..8);
+    let mut worker = join(&broker);
+    let got = worker.take(1);
+    worker.settle(&got, REJECT).unwrap();
+    until(|| counts(&broker, GROUP), |counts| counts[3] == 1);
+    done(&broker, &["topic", "delete", TOPIC], "");
+    done(&broker, &["topic", "create", TOPIC], "");
+    produce(&broker, 0..1);
+    let mut worker = join(&broker);
+    let got = worker.take(1);
+    worker.settle(&got, ACCEPT).unwrap();
+    let (code, out, err) = run(&broker, &["dead-letters", "redrive", LETTERS], "");
+    assert!(code == 1 && (out + &err).contains("jobs no longer has the record"), "{err}");
+    done(&broker, &["dead-letters", "redrive", LETTERS, "--reprocess"], "");
+    assert_eq!(worker.take(1), [Got { offset: 1, count: 1, value: "7".to_owned() }]);
+}
