@@ -84,7 +84,10 @@ fn the_rights_that_a_row_of_the_table_states_are_needed_and_suffice() {
         let others = TYPES.into_iter().filter(|it| *it == kind || *it != TYPES[2]);
         acls.extend(others.map(|kind| acl(host, Permission::Allow, Operation::All, kind)));
         acls.push(acl(host, Permission::Deny, operation, kind));
-        acls.extend((kind == TYPES[2]).then(|| acl(host, Permission::Deny, Operation::ClusterAction, kind)));
+        acls.extend(
+            (kind == TYPES[2] && operation != Operation::ClusterAction)
+                .then(|| acl(host, Permission::Deny, Operation::ClusterAction, kind)),
+        );
     }
     let mut broker = Guarded::prepare(node.port("kafka"), acls);
     for (host, rights) in needs {
@@ -145,6 +148,24 @@ fn the_mode_that_only_logs_refuses_nothing_and_logs_each_request_that_lacks_a_ri
     };
     let silent: Vec<_> = apart.needy.iter().filter(|(host, _)| !is_logged(*host)).collect();
     assert!(silent.is_empty() && apart.needy.len() > 50, "{silent:?}");
+}
+
+#[test]
+fn the_configs_of_a_group_name_only_topics_on_which_their_author_has_rights() {
+    use millrace_protocol::messages::incremental_alter_configs_request::*;
+    let (node, [topic, group, ..]) = (node(), TYPES);
+    let rights = [(2, Operation::All, group), (3, Operation::All, group), (3, Operation::All, topic)];
+    let mut broker = Guarded::prepare(
+        node.port("kafka"),
+        rights.map(|(host, operation, kind)| acl(host, Permission::Allow, operation, kind)).into(),
+    );
+    for key in ["errors.deadletterqueue.topic.name", "millrace.topics"] {
+        let configs = vec![AlterableConfig::default().with_name(key.into()).with_value(Some("dlq.other".into()))];
+        let resource = AlterConfigsResource::default().with_resource_type(32).with_resource_name("own".into());
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource.with_configs(configs)]);
+        let codes = [2, 3].map(|host| broker.ask(host, 1, &request).unwrap().unwrap().responses[0].error_code);
+        assert_eq!(codes, [29, 0], "{key}");
+    }
 }
 
 #[test]

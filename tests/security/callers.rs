@@ -188,6 +188,29 @@ fn two_users_read_one_view_at_the_same_time_and_each_gets_only_its_rows() {
 }
 
 #[test]
+fn two_users_cannot_share_a_queue_on_a_view_that_asks_who_calls() {
+    let node = Node::with(&node_file(""));
+    apply_manual(&node, "");
+    let settings = tempfile::NamedTempFile::new().unwrap();
+    let login = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"admin-password\";";
+    fs::write(&settings, format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}\n"))
+        .unwrap();
+    let producer = client(&node, "alice").create().unwrap();
+    for (view, is_refused) in [("orders-masked", false), ("my-orders", true)] {
+        let mut worker = millrace_tests::queue::Worker::join(&node.address("open"), view, view);
+        for number in [1, 2] {
+            worker.fetch(1, 1_000).unwrap();
+            assert_eq!(produce(&producer, "orders", &[order("alice", number)]), [Ok(())]);
+        }
+        let mut other = std::process::Command::new(millrace_tests::broker::millrace());
+        other.args(["consume", view, "--queue", view, "--kafka", &node.address("sasl"), "--command-config"]);
+        let output = other.arg(settings.path()).output().unwrap();
+        let says_why = String::from_utf8_lossy(&output.stderr).contains("another user reads it");
+        assert_eq!((says_why, output.stdout.is_empty()), (is_refused, is_refused), "{output:?}");
+    }
+}
+
+#[test]
 fn a_forged_tenant_is_refused_and_a_forged_header_is_replaced() {
     let node = Node::with(&node_file(""));
     apply_manual(&node, "");

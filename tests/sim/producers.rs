@@ -113,7 +113,7 @@ pub async fn read_from(client: &mut Client, start: i64) -> Outcome<Vec<(i64, Str
             // The last batch may be incomplete.
             let Ok(batch) = batch else { break };
             batch.check_crc().map_err(|error| error.to_string())?;
-            let (header, section) = (batch.header(), batch.records_section());
+            let (header, section) = (batch.header(), millrace_model::rewrite::plain_records(&batch, 1 << 24).unwrap());
             for record in Records::new(&section, header.records_count) {
                 let record = record.map_err(|error| error.to_string())?;
                 let offset = header.base_offset.get() + i64::from(record.offset_delta());

@@ -12,13 +12,11 @@
 //! ```
 
 use super::document::{Located, Section};
+use super::kafka_keys::DEAD_LETTER_TOPIC;
 use super::topic::check_topic_name;
 use super::units;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The config that names the dead-letter topic of a group.
-pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 type Reader = fn(&Section<'_, '_>, &'static str) -> Option<Located<String>>;
 
@@ -68,8 +66,11 @@ pub(super) fn read(root: &Section<'_, '_>) -> Vec<Queue> {
             KEYS.iter().filter_map(|(key, name, read)| Some((*name, read(&section, key)?))).collect();
         // Whoever declares a queue expects its records to wait for the first consumer.
         configs.entry(KEYS[0].1).or_insert_with(|| Located { value: "earliest".to_owned(), place: section.place() });
-        if section.has("max-backoff") && !section.has("backoff") {
-            section.complain("max-backoff", "it limits a backoff that doubles: add backoff = \"1s\"");
+        let ms = |name| configs.get(name).and_then(|it| it.value.parse::<u64>().ok());
+        if let Some(longest) = ms("share.delivery.backoff.max.ms")
+            && ms("share.delivery.backoff.ms").is_none_or(|first| first > longest)
+        {
+            section.complain("max-backoff", "it limits a backoff that doubles: add backoff with a shorter time");
         }
         section.finish();
         Some(Queue { group: group?, configs })
@@ -86,7 +87,7 @@ fn count(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>
 }
 
 fn milliseconds(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>> {
-    Some(text(section.quantity(key, units::duration, ["0ms", "7d"])?, |time: Duration| time.as_millis().to_string()))
+    Some(text(section.quantity(key, units::duration, ["1ms", "7d"])?, |time: Duration| time.as_millis().to_string()))
 }
 
 fn start(text: &str) -> Result<String, String> {

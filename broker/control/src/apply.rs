@@ -62,7 +62,8 @@ impl Control {
     /// With [`ControlError::NotInForce`] and [`ControlError::ConnectorsDoNotRun`], the files are applied. With [`ProposeError::TimedOut`], they may be. With any
     /// other error nothing has changed.
     pub async fn apply(&self, caller: &Caller, request: &ApplyRequest) -> Result<Plan, ControlError> {
-        let plan = self.change(caller, request).await?;
+        let mut plan = self.change(caller, request).await?;
+        plan.warnings.extend(self.wait_for_queues(request).await);
         self.wait_for_connectors(request).await.map_err(ControlError::ConnectorsDoNotRun)?;
         let change = tracing::info_span!("change", ?caller);
         tracing::info!(parent: &change, differences = plan.differences.len(), "files applied");

@@ -91,6 +91,11 @@ impl PartitionHandle {
         self.0.reader()
     }
 
+    /// Notes that a share group reads it. From then on, the delivery times in compressed batches are checked, too.
+    pub fn expect_delivery_times(&self) {
+        self.0.has_queue.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Returns the high watermark. Records before it are committed, and consumers see only these.
     pub fn high_watermark(&self) -> Offset {
         self.0.high_watermark()

@@ -130,6 +130,8 @@ pub(super) struct PartitionState {
     flushed: AtomicI64,
     /// The log start offset after the deletion that is under way, or 0.
     pub(super) planned_start: AtomicI64,
+    /// True once a share group has read it on this node.
+    pub(super) has_queue: std::sync::atomic::AtomicBool,
     disk_failures: LogLimiter,
     grown: LogLimiter,
     refused: LogLimiter,
@@ -187,6 +189,7 @@ impl PartitionState {
             last_stable: AtomicI64::new(stable.get()),
             flushed: AtomicI64::new(log.recovery_point().get()),
             planned_start: AtomicI64::new(0),
+            has_queue: false.into(),
             disk_failures: LogLimiter::default(),
             grown: LogLimiter::default(),
             refused: LogLimiter::default(),

@@ -2,7 +2,7 @@
 
 use super::error::AppendError;
 use super::stage::RecordRejection;
-use super::state::TopicRules;
+use super::state::{PartitionState, TopicRules};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::builder::BuildError;
 use millrace_model::codec::CodecError;
@@ -11,6 +11,7 @@ use millrace_model::validate::{self, Fault, Invalid, RecordFault, Rules, Timesta
 use millrace_model::{Batch, Timestamp, rewrite};
 use millrace_peer::LARGEST_RESPONSE;
 use millrace_storage::StorageError;
+use std::sync::atomic::Ordering;
 
 /// The largest batch that the produce stage can create, unless `max.message.bytes` is larger. Only the batch as
 /// produced must respect `max.message.bytes`, because producers cannot know what plugins add. Consumers and followers
@@ -44,7 +45,7 @@ pub(super) fn within<T>(limit: usize, checked: Result<T, AppendError>) -> Result
 /// Fails with the reason why the batch cannot be appended.
 pub(super) fn produced(
     batch: &Batch,
-    partition: &str,
+    partition: &PartitionState,
     rules: &TopicRules,
     now: Timestamp,
     limit: usize,
@@ -56,9 +57,12 @@ pub(super) fn produced(
         return Err(StorageError::TooLarge { bytes: bytes as u64, segment_bytes }.into());
     }
     let keys_required = settings.compact && rules.stage.is_none();
-    match validate::batch(batch, &Rules { keys_required, ..record_rules(settings, batch, limit) }, now) {
+    let mut rules = Rules { keys_required, ..record_rules(settings, batch, limit) };
+    // A queue would have to give up a record whose delivery time is invalid.
+    rules.open_compressed |= partition.has_queue.load(Ordering::Relaxed);
+    match validate::batch(batch, &rules, now) {
         Ok(checked) => Ok(checked.restamp),
-        Err(invalid) => Err(refusal(invalid, partition)),
+        Err(invalid) => Err(refusal(invalid, &partition.name)),
     }
 }
 

@@ -95,7 +95,7 @@ impl Candidate {
         let (settings, batch) = (&rules.settings, &self.produced);
         self.rules = rules.version;
         self.needs_stage = rules.stage.is_some();
-        let checked = validate::produced(batch, &partition.name, rules, self.now, limit).and_then(|restamp| {
+        let checked = validate::produced(batch, partition, rules, self.now, limit).and_then(|restamp| {
             let rewritten = match self.needs_stage {
                 true => None,
                 false => validate::as_stored(batch, restamp, settings, self.now, false, limit)?,

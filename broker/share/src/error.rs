@@ -35,6 +35,11 @@ pub enum QueueError {
     /// A plugin of the view refuses the next record.
     #[error("a plugin of the view has failed on the next record; `millrace problems` shows why")]
     Halted,
+    /// The plugins of the view give each user other records, and the group has a member of another user.
+    #[error(
+        "the view shows each user other records, and another user reads it with this share group; use a group of your own"
+    )]
+    OtherReader,
     /// The queue cannot take more records.
     #[error("too many records of the share group are not done with; let its consumers catch up, and try again")]
     Full,

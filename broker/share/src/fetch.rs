@@ -56,7 +56,7 @@ struct Source {
 
 struct Fetch<'a> {
     queues: &'a Queues,
-    session: &'a Session,
+    session: &'a Arc<Session>,
     caller: &'a Caller,
     limits: FetchLimits,
     place: Place,
@@ -74,7 +74,7 @@ impl Queues {
     /// Fetches from partitions of a session. Returns as soon as one has records, or another broker leads it.
     pub async fn fetch(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         caller: &Caller,
         partitions: &[TopicPartition],
         limits: FetchLimits,
@@ -166,11 +166,18 @@ impl Fetch<'_> {
             if records <= 0 {
                 break;
             }
-            let ration = Ration { records, to_batch_end: if self.limits.is_exact { records } else { fair } };
-            let acquired = source.queue.acquire(&self.place, (&self.session.member, self.caller), ration);
+            let (to_batch_end, has_others) = (if self.limits.is_exact { records } else { fair }, !taken.is_empty());
+            let acquired =
+                source.queue.acquire(&self.place, &self.session.member, Ration { records, to_batch_end, has_others });
             source.is_in_line = true;
             let count: i64 = acquired.iter().map(|it| length(&it.offsets)).sum();
             (fair, asked, bytes) = (fair - count, asked - count, bytes - source.queue.bytes_of(count));
+            if acquired
+                .first()
+                .is_some_and(|first| first.count > 1 && source.queue.look(|it| it.is_suspect(first)) == Some(true))
+            {
+                fair = 0;
+            }
             taken.extend((count > 0).then_some((position, acquired)));
         }
         taken
@@ -190,7 +197,13 @@ impl Fetch<'_> {
         let (mut room, mut read) = (self.limits.max_bytes as usize, Vec::new());
         for (source, acquired) in sources() {
             let wanted = acquired.iter().map(|it| it.offsets.clone()).collect();
-            let collected = Collected::read(self.queues.context(), &source.queue, self.caller, wanted, room).await;
+            let mut collected = Collected::read(self.queues.context(), &source.queue, self.caller, wanted, room).await;
+            if let Some(is_personal) =
+                collected.is_personal.filter(|_| !collected.present.is_empty() || !collected.absent.is_empty())
+                && let Err(error) = source.queue.admit(self.caller, self.session, is_personal)
+            {
+                collected = Collected { error: Some(error), ..Collected::default() };
+            }
             room = room.saturating_sub(collected.bytes);
             read.push(collected);
         }
@@ -232,7 +245,10 @@ impl Fetch<'_> {
 
 /// Returns what a member gets of its acquired records. The queue gets back the others.
 fn settle(queue: &Queue, member: &str, acquired: &[Acquired], collected: Collected) -> Result<Delivered, QueueError> {
-    let Collected { batches, bytes, present, absent, error } = collected;
+    let Collected { batches, bytes, present, absent, error, .. } = collected;
+    // A slow read can outlast the lock.
+    let held = queue.look(|it| RangeSet::from_iter(acquired.iter().flat_map(|one| it.held_by(member, &one.offsets))));
+    let present = &present & &held.unwrap_or_default();
     let unsent: Vec<_> = acquired.iter().flat_map(|it| present.gaps(&it.offsets)).collect();
     if !unsent.is_empty() {
         queue.update(|deliveries, _| {

@@ -10,8 +10,8 @@ use millrace_protocol::queues::{QueueCounts, QueueRequest};
 use rangemap::RangeSet;
 use std::sync::Arc;
 
-/// The most offsets that one request reopens.
-const REOPENED_AT_ONCE: usize = 4_000;
+/// The most offsets that [`Queues::reopen`] takes.
+pub const REOPENED_AT_ONCE: usize = 4_000;
 
 impl Queues {
     /// Returns true if a queue has begun to read.
@@ -33,12 +33,9 @@ impl Queues {
     /// Makes records of a queue that has begun to read available again, for its group alone. Returns when that is stored.
     ///
     /// # Errors
-    /// Fails with the reason. Some of the records may be available.
+    /// Fails with the reason. All of the records may be available, or none.
     pub async fn reopen(&self, key: &StateKey, offsets: &[Offset]) -> Result<(), String> {
-        for offsets in offsets.chunks(REOPENED_AT_ONCE) {
-            self.ask_leader(key, offsets).await?;
-        }
-        Ok(())
+        self.ask_leader(key, offsets).await.map(drop)
     }
 
     async fn ask_leader(&self, key: &StateKey, reopen: &[Offset]) -> Result<QueueCounts, String> {

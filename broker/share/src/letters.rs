@@ -11,8 +11,8 @@ use millrace_client::{Acks, Client, PartitionRef};
 use millrace_config::kafka_keys::{BrokerKeys, DeadLetterSettings, TopicSettings};
 use millrace_metadata::{Command, NewTopic, Placement, Topic};
 use millrace_model::delivery::{DELIVER_AT, LETTER_HEADERS, TOPIC_ID_HEADER};
-use millrace_model::record::Records;
 use millrace_model::record::encode::HeaderSource;
+use millrace_model::record::{RecordView, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{
     Batch, BatchBuilder, Compression, Offset, PartitionId, Random, Timestamp, TopicId, lock, rewrite,
@@ -35,6 +35,8 @@ const ENABLED: &str = "errors.deadletterqueue.group.enable";
 
 /// The most letters in one batch.
 const AT_ONCE: i64 = 256;
+/// No further letter joins a batch that has this many bytes before its compression.
+const MOST_BYTES: usize = 4 << 20;
 /// The pause before letters that have failed are tried again.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -97,6 +99,8 @@ async fn write_all(task: &Task) -> Option<Obstacle> {
             }
             Err(obstacle) if !obstacle.is_of_records => return Some(obstacle),
             Err(_) if most > 1 => most = 1,
+            // Each letter that is passed over needs an entry.
+            Err(obstacle) if task.queue.look(|it| it.is_full())? => return Some(obstacle),
             Err(obstacle) => (from, last) = (first.next(), Some(obstacle)),
         }
     }
@@ -107,7 +111,11 @@ async fn write_some(task: &Task, settings: &DeadLetterSettings, dying: &Dying) -
     let (context, queue) = (task.queues.context(), &task.queue);
     let (topic, rules) = destination(task, settings).await?;
     let is_view = queue.key.at.topic != queue.source.id().topic;
-    let reader = lock(&queue.state).reader.clone().or_else(|| (!is_view).then_some(Caller::Node(context.node.node)));
+    let reader = lock(&queue.state)
+        .reader
+        .as_ref()
+        .map(|(caller, _)| caller.clone())
+        .or_else(|| (!is_view).then_some(Caller::Node(context.node.node)));
     let reader = reader.ok_or_else(|| {
         obstacle("the plugins of the view need a consumer to run for", "start a consumer of the group")
     })?;
@@ -141,7 +149,7 @@ async fn write_some(task: &Task, settings: &DeadLetterSettings, dying: &Dying) -
     ];
     let author = Author { origin, now, times, copies_record: settings.copies_record };
     let batch = context.node.partitions.heavy().call(move || author.letters(&dying, &collected.batches)).await;
-    let batch = batch.flatten().ok_or_else(|| Obstacle {
+    let (batch, last) = batch.flatten().ok_or_else(|| Obstacle {
         is_of_records: true,
         ..passing(format!("no letter can be made of offset {last}"))
     })?;
@@ -247,36 +255,70 @@ struct Author {
 }
 
 impl Author {
-    fn letters(&self, dying: &[(Offset, i16, Cause)], batches: &[Batch]) -> Option<Batch> {
-        let sections: Vec<_> = batches
-            .iter()
-            .map(|it| (it.header(), rewrite::plain_records(it, DECOMPRESSED_LIMIT).unwrap_or_default()))
-            .collect();
-        let records = sections.iter().flat_map(|(header, plain)| {
-            Records::new(plain, header.records_count).map_while(Result::ok).map(move |record| {
-                let time = if header.attributes.is_log_append_time() {
-                    header.max_timestamp
-                } else {
-                    header.base_timestamp.plus_ms(record.timestamp_delta())
-                };
-                (header.base_offset.plus(record.offset_delta().into()), time, record)
-            })
-        });
-        let (mut records, mut builder) = (records.peekable(), BatchBuilder::new().compression(Compression::Lz4, None));
-        for &(offset, count, cause) in dying {
-            while records.next_if(|(at, ..)| *at < offset).is_some() {}
-            let found = records.next_if(|(at, ..)| *at == offset);
-            let added = self.headers(offset, count, cause, found.map(|(_, time, _)| time));
-            let own = found.iter().flat_map(|(.., record)| record.headers().iter());
-            let own =
-                own.map(|it| (if it.key == DELIVER_AT.as_bytes() { FORMER_TIME.as_bytes() } else { it.key }, it.value));
-            let headers: Vec<_> =
-                own.chain(added.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())))).collect();
-            let time = found.map(|(_, time, _)| time).filter(|time| self.times.contains(time)).unwrap_or(self.now);
-            let (key, value) = found.map_or((None, None), |(.., record)| (record.key(), record.value()));
-            builder.append(time, key, value, HeaderSource::Pairs(&headers)).ok()?;
+    /// Returns the letters of the first records, and the offset of the last of these. They have the codec of the first batch, so that one
+    /// letter is about as large as its record was.
+    fn letters(&self, mut dying: &[(Offset, i16, Cause)], batches: &[Batch]) -> Option<(Batch, Offset)> {
+        let codec =
+            batches.first().and_then(|it| Compression::of(it.header().attributes).ok()).unwrap_or(Compression::None);
+        let (mut builder, mut bytes, mut last) = (BatchBuilder::new().compression(codec, None), 0, None);
+        // Only one batch is decompressed at a time. The records after the last one are not in the log.
+        for batch in batches.iter().map(Some).chain([None]) {
+            let plain = batch
+                .filter(|_| bytes < MOST_BYTES)
+                .and_then(|it| rewrite::plain_records(it, DECOMPRESSED_LIMIT).ok())
+                .unwrap_or_default();
+            let records = batch.into_iter().map(Batch::header).flat_map(|header| {
+                Records::new(&plain, header.records_count).map_while(Result::ok).map(move |record| {
+                    let time = match header.attributes.is_log_append_time() {
+                        true => header.max_timestamp,
+                        false => header.base_timestamp.plus_ms(record.timestamp_delta()),
+                    };
+                    (header.base_offset.plus(record.offset_delta().into()), (time, record))
+                })
+            });
+            let mut records = records.peekable();
+            while let [one @ (offset, ..), rest @ ..] = dying
+                && bytes < MOST_BYTES
+                && batch.is_none_or(|it| *offset < it.header().next_offset())
+            {
+                while records.next_if(|(at, _)| at < offset).is_some() {}
+                let found = records.next_if(|(at, _)| at == offset).map(|(_, found)| found);
+                // The parts of a batch that was cut all have its header.
+                if found.is_none() && batch.is_some() && records.peek().is_none() {
+                    break;
+                }
+                bytes += self.append(&mut builder, *one, found)?;
+                (dying, last) = (rest, Some(*offset));
+            }
         }
-        builder.build().ok()
+        builder.build().ok().zip(last)
+    }
+
+    /// Adds a letter. Returns about how many bytes it has.
+    fn append(
+        &self,
+        builder: &mut BatchBuilder,
+        (offset, count, cause): (Offset, i16, Cause),
+        found: Option<(Timestamp, RecordView<'_>)>,
+    ) -> Option<usize> {
+        let added = self.headers(offset, count, cause, found.map(|(time, _)| time));
+        let own = found.iter().flat_map(|(_, record)| record.headers().iter());
+        let own =
+            own.map(|it| (if it.key == DELIVER_AT.as_bytes() { FORMER_TIME.as_bytes() } else { it.key }, it.value));
+        let headers: Vec<_> =
+            own.chain(added.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())))).collect();
+        let time = found.map(|(time, _)| time).filter(|time| self.times.contains(time)).unwrap_or(self.now);
+        let (key, value) = found.map_or((None, None), |(_, record)| (record.key(), record.value()));
+        builder.append(time, key, value, HeaderSource::Pairs(&headers)).ok()?;
+        Some(
+            headers
+                .iter()
+                .flat_map(|(key, value)| [Some(*key), *value])
+                .chain([key, value])
+                .flatten()
+                .map(<[u8]>::len)
+                .sum(),
+        )
     }
 
     /// Returns the headers of a letter. Without a time, it has no record.

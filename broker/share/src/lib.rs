@@ -5,7 +5,8 @@
 //!                 ▲  │                                                 │
 //!       Timetable ┴──┘ records with a time                             └─letters─▶ dead-letter topic
 //! ```
-//! A queue is one partition as one group reads it. It lives in memory while this node leads the partition and somebody uses it.
+//! A queue is one partition as one group reads it. It lives in memory while this node leads the partition and somebody uses it, or a topic
+//! file describes it.
 //!
 //! Invariants:
 //! - The state in memory runs ahead of the stored one and is never rolled back. A change is written again until it is stored, or
@@ -18,6 +19,7 @@
 //!
 //! This crate knows no request of a client.
 
+mod declared;
 mod deliveries;
 mod error;
 mod fetch;
@@ -33,6 +35,7 @@ mod timetable;
 pub use deliveries::{Acknowledgement, Acquired};
 pub use error::QueueError;
 pub use fetch::{Delivered, FetchLimits};
+pub use inspect::REOPENED_AT_ONCE;
 pub use millrace_coordinator::share_state::StateKey;
 pub use session::{Session, SessionGuard};
 
@@ -88,9 +91,12 @@ impl Queues {
         Self(Arc::new(Registry { context, broker: OnceLock::new(), queues, sessions, tasks }))
     }
 
-    /// Names the broker through which dead letters are written.
+    /// Names the broker through which dead letters are written, and starts the queues of topic files.
     pub fn connect(&self, broker: Weak<dyn LocalBroker>) {
         let _ = self.0.broker.set(broker);
+        if let Some(tasks) = lock(&self.0.tasks).as_mut() {
+            tasks.spawn(declared::keep_running(self.clone()));
+        }
     }
 
     /// Ends all queues.
@@ -158,6 +164,7 @@ impl Queues {
         }
         let mut tasks = lock(&self.0.tasks);
         let tasks = tasks.as_mut().ok_or(QueueError::NotLeader)?;
+        source.expect_delivery_times();
         let queue = Arc::new(Queue::new(self.context(), key.clone(), source));
         queues.insert(key.clone(), Arc::clone(&queue));
         // Tasks that have ended need no memory any more.

@@ -4,7 +4,7 @@
 //! [task](crate::task).
 
 use crate::deliveries::{Acknowledgement, Acquired, Deliveries, Ration};
-use crate::{QueueContext, QueueError};
+use crate::{QueueContext, QueueError, Session};
 use millrace_access::Caller;
 use millrace_coordinator::runtime::machine::{Now, Tick};
 use millrace_coordinator::share_state::StateKey;
@@ -12,7 +12,7 @@ use millrace_model::{Clock, LeaderEpoch, Offset, lock};
 use millrace_partition::PartitionHandle;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -32,8 +32,8 @@ pub(crate) struct QueueState {
     line: VecDeque<Place>,
     /// The number of sessions that fetch from it.
     pub members: usize,
-    /// The member that has fetched last. The plugins of a view run for it when they make a dead letter.
-    pub reader: Option<Caller>,
+    /// The member for which the plugins of a view run, also when they make a dead letter.
+    pub reader: Option<(Caller, Weak<Session>)>,
     /// When a session or an administrator has last used it.
     pub used: Tick,
     /// The last exchange that has begun, and the last that somebody waits for.
@@ -189,16 +189,13 @@ impl Queue {
     }
 
     /// Locks records for a member if no other fetch waits before it. Without records, the fetch keeps or gets a place in the line.
-    pub fn acquire(&self, place: &Place, (member, caller): (&Arc<str>, &Caller), ration: Ration) -> Vec<Acquired> {
+    pub fn acquire(&self, place: &Place, member: &Arc<str>, ration: Ration) -> Vec<Acquired> {
         let (mut state, now) = (lock(&self.state), self.now());
         let is_first = state.line.front().is_none_or(|first| Arc::ptr_eq(first, place));
         let acquired = match state.deliveries.as_mut().filter(|it| is_first && it.has_records()) {
             Some(deliveries) => deliveries.acquire(member, ration, self.readable_end(deliveries), now),
             None => Vec::new(),
         };
-        if !acquired.is_empty() || state.reader.is_none() {
-            state.reader = Some(caller.clone());
-        }
         if !state.line.iter().any(|other| Arc::ptr_eq(other, place)) {
             state.line.push_back(Arc::clone(place));
         }
@@ -206,6 +203,21 @@ impl Queue {
             place.notify_one();
         }
         acquired
+    }
+
+    /// Makes a member the reader of a view. If the plugins ask who calls, it fails while a member with another principal is: what they
+    /// hide from one member is done with for all.
+    pub fn admit(&self, caller: &Caller, session: &Arc<Session>, is_personal: bool) -> Result<(), QueueError> {
+        let principal = |caller: &Caller| caller.as_consumer().map(|it| it.principal.clone());
+        let present = lock(&self.state).reader.clone();
+        match present.filter(|(_, session)| session.upgrade().is_some_and(|it| !it.is_closed())) {
+            Some((other, _)) if is_personal && principal(&other) != principal(caller) => {
+                return Err(QueueError::OtherReader);
+            }
+            Some(_) => {}
+            None => lock(&self.state).reader = Some((caller.clone(), Arc::downgrade(session))),
+        }
+        Ok(())
     }
 
     /// Takes a fetch out of the line. The next one gets what it has left.

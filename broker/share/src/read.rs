@@ -72,6 +72,8 @@ pub(crate) struct Collected {
     pub present: RangeSet<Offset>,
     /// The offsets at which the group has no record.
     pub absent: RangeSet<Offset>,
+    /// If they come from a view: whether its plugins ask who calls.
+    pub is_personal: Option<bool>,
     /// Why the read has ended early.
     pub error: Option<QueueError>,
 }
@@ -116,6 +118,14 @@ impl Reader<'_> {
         };
         let reading =
             view.as_ref().map(|view| Reading::new(view, &self.caller.with_roles(&self.context.node.cluster.image())));
+        let outcome = self.read_through(reading.as_ref()).await;
+        // Plugins can tell only when they have started.
+        self.collected.is_personal = view.as_ref().map(|view| view.stage.may_use_caller());
+        outcome
+    }
+
+    async fn read_through(&mut self, reading: Option<&Reading<'_>>) -> Result<(), QueueError> {
+        let queue = self.queue;
         let reads_committed = queue.look(|it| it.settings.reads_committed).ok_or(QueueError::NotLeader)?;
         while let Some(range) = self.next() {
             let (log_start, upto) = (queue.source.log_start(), queue.source.high_watermark());
@@ -135,7 +145,7 @@ impl Reader<'_> {
                 // The result of a view can end before its batch does.
                 while let Some(from) = self.next().map(|range| range.start).filter(|from| *from < end) {
                     match is_visible {
-                        true => self.add_visible(batch.clone(), from, reading.as_ref()).await?,
+                        true => self.add_visible(batch.clone(), from, reading).await?,
                         false => self.add(None, end, &RangeSet::new()),
                     }
                 }

@@ -145,8 +145,10 @@ impl Queues {
     /// Fails with [`QueueError::SessionLimit`].
     pub fn open_session(&self, group: &str, member: &str) -> Result<(Arc<Session>, SessionGuard), QueueError> {
         let appetite = Appetite { ceiling: FIRST_RATION, quick: 0 };
+        // Short sessions must not all begin with the same partition.
+        let fetches = self.context().node.random.u64() as usize;
         let state =
-            SessionState { epoch: 1, partitions: BTreeMap::new(), appetite, last: None, fetches: 0, is_closed: false };
+            SessionState { epoch: 1, partitions: BTreeMap::new(), appetite, last: None, fetches, is_closed: false };
         let session = Arc::new(Session { group: group.into(), member: member.into(), state: Mutex::new(state) });
         let (mut sessions, key) = (lock(&self.0.sessions), (Arc::clone(&session.group), Arc::clone(&session.member)));
         if sessions.len() >= self.context().options.max_sessions && !sessions.contains_key(&key) {

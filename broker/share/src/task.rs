@@ -4,7 +4,7 @@ use crate::deliveries::Deliveries;
 use crate::queue::{Queue, QueueState, Ticket};
 use crate::{QueueError, Queues, letters, scan};
 use millrace_config::kafka_keys::{QueueSettings, QueueStart};
-use millrace_coordinator::share_state::{Operation, ShareState, StateError};
+use millrace_coordinator::share_state::{FROM_BEGINNING, Operation, ShareState, StateError};
 use millrace_metadata::Image;
 use millrace_model::{Offset, lock};
 use millrace_partition::{OffsetQuery, Waiter};
@@ -21,6 +21,8 @@ const TICK: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The time after which a queue that nobody uses ends.
 const IDLE_MS: u64 = 90_000;
+/// The same for one without a stored state. Its group may not exist.
+const STATELESS_IDLE_MS: u64 = 6_000;
 /// The time for which an event stays in the list of problems.
 pub(crate) const LISTED_FOR: Duration = Duration::from_secs(3600);
 
@@ -95,6 +97,9 @@ impl Task {
             let obstacle =
                 match context.states.run(&queue.key, Operation::Read { leader_epoch: queue.epoch.get() }).await {
                     Ok(stored) if stored.start >= 0 => break stored,
+                    Ok(stored) if stored.start == FROM_BEGINNING => {
+                        break ShareState { start: queue.source.log_start().get(), ..stored };
+                    }
                     Ok(stored) => match self.first_offset().await {
                         Ok(start) => break ShareState { start: start.get(), ..stored },
                         Err(error) => Some(error),
@@ -227,6 +232,7 @@ impl Task {
             if trimmed.elapsed() >= TICK {
                 trimmed = Instant::now();
                 self.trim();
+                queue.update(Deliveries::shorten_backoffs);
                 match queue.look(|it| it.is_full() && it.counts().available == 0) {
                     Some(true) => full.report(
                         "it takes no new records, because too many wait for the end of a backoff or for their dead letters",
@@ -238,7 +244,7 @@ impl Task {
             let pause = queue.update_state(|state, now| {
                 let is_busy = |it: &Deliveries| it.has_unstored() || it.counts().held + it.counts().dying > 0;
                 let is_used = state.members > 0
-                    || now.tick < state.used + IDLE_MS
+                    || now.tick < state.used + if state.obstacle.is_some() { STATELESS_IDLE_MS } else { IDLE_MS }
                     || state.deliveries.as_ref().is_some_and(is_busy);
                 state.deliveries.iter_mut().for_each(|deliveries| deliveries.advance(now));
                 let next_ms = state.deliveries.as_ref().map_or(u64::MAX, |deliveries| deliveries.next_event_ms(now));

@@ -217,8 +217,8 @@ pub fn main() -> ExitCode {
 /// Runs a command. Writes an error as text to stderr, or with `--json` as JSON to stdout.
 fn run(arguments: &ArgMatches, output: &mut Output) -> ExitCode {
     let Arguments { command } = Arguments::from_arg_matches(arguments).unwrap_or_else(|error| error.exit());
-    execute(command, output).unwrap_or_else(|error| {
-        if !wants_json(arguments) || output.json(&error).is_err() {
+    execute(command, output).and_then(|code| output.check().map(|()| code)).unwrap_or_else(|error| {
+        if !wants_json(arguments) || output.json(&error).is_err() || output.check().is_err() {
             output.error(&error);
         }
         ExitCode::FAILURE

@@ -21,6 +21,8 @@ pub struct Output {
     colour_err: bool,
     /// The number of columns, if stdout is a terminal.
     width: Option<u16>,
+    /// Why stdout has had no room.
+    loss: Option<std::io::Error>,
 }
 
 /// The colours, by their meaning.
@@ -49,19 +51,19 @@ impl Output {
             colour_out: !plain && std::io::stdout().is_terminal(),
             colour_err: !plain && std::io::stderr().is_terminal(),
             width: terminal_size_of(std::io::stdout()).map(|(width, _)| width.0),
+            loss: None,
         }
     }
 
     /// Writes to `out` and `err` without colours.
     #[cfg(test)]
     pub fn plain(out: Box<dyn Write>, err: Box<dyn Write>) -> Self {
-        Self { out, err, colour_out: false, colour_err: false, width: None }
+        Self { out, err, colour_out: false, colour_err: false, width: None, loss: None }
     }
 
-    /// Writes a line to stdout. Ignores errors, because the reader of a pipe can end first.
+    /// Writes a line to stdout. The reader of a pipe can end first.
     pub fn line(&mut self, text: impl fmt::Display) {
-        let _ = writeln!(self.out, "{text}");
-        let _ = self.out.flush();
+        self.write(format!("{text}\n").as_bytes());
     }
 
     /// Writes an empty line and a bold one to stdout.
@@ -73,7 +75,19 @@ impl Output {
     /// Writes bytes to stdout without changing them. Returns false if that fails, usually because the reader of a pipe
     /// has ended.
     pub fn write(&mut self, bytes: &[u8]) -> bool {
-        self.out.write_all(bytes).and_then(|()| self.out.flush()).is_ok()
+        use std::io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+        let Err(error) = self.out.write_all(bytes).and_then(|()| self.out.flush()) else { return true };
+        if matches!(error.kind(), FileTooLarge | QuotaExceeded | StorageFull) {
+            self.loss = Some(error);
+        }
+        false
+    }
+
+    /// Fails if a part of the output has had no room.
+    pub fn check(&mut self) -> Result<(), CliError> {
+        self.loss.take().map_or(Ok(()), |error| {
+            Err(CliError::new(format!("the output is incomplete: {error}")).next("make room for it"))
+        })
     }
 
     /// Writes a line to stderr.

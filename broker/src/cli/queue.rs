@@ -20,6 +20,8 @@ pub async fn consume(
     output: &mut Output,
 ) -> Result<(), CliError> {
     kafka.partition_count(&options.topic, None).await?;
+    let is_new =
+        kafka.queue_counts(group).await.is_ok_and(|counts| counts.keys().all(|(topic, _)| *topic != options.topic));
     let (mut worker, most) = (Worker::new(group, &options.topic), options.max.unwrap_or(usize::MAX));
     let (mut left, mut failures) = (most, 0);
     let outcome = loop {
@@ -41,11 +43,8 @@ pub async fn consume(
         }
     };
     worker.leave(kafka).await;
-    if outcome.is_ok() && left == most && most > 0 {
-        output.note(
-            "note: no record is available. A new group begins at the end of the topic, unless a topic file describes it as a \
-             [[queue]]; `millrace group describe` shows the records that wait",
-        );
+    if outcome.is_ok() && left == most && is_new {
+        output.note(format!("note: {group} had not read this topic. It begins at its end, unless a topic file describes it as a [[queue]]"));
     }
     Ok(outcome?)
 }

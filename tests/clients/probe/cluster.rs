@@ -30,7 +30,7 @@ use super::topics::name;
 use super::{Comparison, answer, frame, read, text};
 
 const TOPIC: &str = "replicated";
-/// The fields of share fetches that are not compared. The two brokers begin to read at different moments.
+/// The fields of share fetches that are not compared. Kafka completes batches, and Millrace gives a fair share.
 const HIDDEN: &[&str] = &["error_message", "acknowledge_error_message", "records", "acquired_records"];
 
 struct Script {
@@ -91,6 +91,9 @@ impl Script {
             self.ask(3, &format!("CreateTopics, {factor} replicas on {nodes:?}"), &request(factor, nodes), |_| {});
         }
         self.topic = ask(self.cluster.address(3), &request(-1, &[1, 2])).expect("an answer").topics[0].topic_id;
+        let earliest = vec![super::admin::altered(32, "shared", &[("share.auto.offset.reset", 0, Some("earliest"))])];
+        ask(self.cluster.address(3), &IncrementalAlterConfigsRequest::default().with_resources(earliest))
+            .expect("an answer");
         Worker::join(&self.cluster.bootstrap(), "shared", TOPIC).leave();
         self.cluster.wait_until_in_sync();
     }
@@ -172,7 +175,7 @@ impl Script {
         self.ask(node, "DescribeProducers", &request, |_| {});
     }
 
-    /// Fetches and acknowledges as a member of a share group that has nothing to read.
+    /// Fetches and acknowledges as a member of a share group.
     fn share(&mut self, node: usize) {
         let member = Member { group: "shared".to_owned(), id: "m".to_owned(), topic: self.topic, partition: 0 };
         let (port, mut epoch) = (self.cluster.port(node), 0);

@@ -65,7 +65,7 @@ fn rabbit(dir: &Path) -> (Subject, [Application; 2]) {
     );
     let (mut server, address) = (Application::start("RabbitMQ", dir, command), format!("127.0.0.1:{port}"));
     server.wait("its port is open", Duration::from_secs(120), || std::net::TcpStream::connect(&address).ok());
-    (Subject { name: "RabbitMQ", address, pid: server.pid().unwrap(), records: 200_000 }, [server, epmd])
+    (Subject { name: "RabbitMQ", address, pid: server.pid().unwrap(), records: 400_000 }, [server, epmd])
 }
 
 #[test]
@@ -75,7 +75,12 @@ fn the_cost_of_a_queue_beside_kafka_and_rabbitmq() {
     let mut brokers = [Kind::Kafka, Kind::Millrace].map(|kind| Broker::of(kind, Options::default()));
     let named = brokers.iter_mut().zip(["Kafka", "Millrace"]);
     let mut subjects: Vec<_> = named
-        .map(|(it, name)| Subject { name, address: it.bootstrap(), pid: it.pid().unwrap(), records: 4_000_000 })
+        .map(|(it, name)| Subject {
+            name,
+            address: it.bootstrap(),
+            pid: it.pid().unwrap(),
+            records: if name == "Kafka" { 800_000 } else { 5_000_000 },
+        })
         .collect();
     let (rabbit, _running) = rabbit(dir.path());
     subjects.push(rabbit);

@@ -180,7 +180,60 @@ fn a_delivery_time_that_is_none_or_too_far_is_refused_with_the_reason() {
             "{time}: {response:?}"
         );
     }
+    let (code, _, err) =
+        crate::commands::run(&broker, &["produce", TOPIC, "--header", "millrace.deliver-at=soon"], &"job\n".repeat(99));
+    assert!(code == 1 && err.contains("millrace.deliver-at"), "a compressed batch: {err}");
     assert_eq!(join(&broker).fetch(1, 100), Ok(Vec::new()));
+}
+
+#[test]
+fn a_partition_that_is_added_is_read_from_its_beginning() {
+    use millrace_protocol::messages::CreatePartitionsRequest;
+    let Some(mut broker) = start("") else { return };
+    produce(&broker, 0..1);
+    let mut worker = Worker::join(&broker.bootstrap(), "late", TOPIC);
+    assert_eq!(worker.fetch(1, 500), Ok(Vec::new()));
+    let topics = vec![crate::probe::admin::grow(TOPIC, 2, None)];
+    ask(&broker.bootstrap(), &CreatePartitionsRequest::default().with_topics(topics).with_timeout_ms(9_000)).unwrap();
+    done(&broker, &["produce", TOPIC, "new", "--partition", "1"], "");
+    Worker::join(&broker.bootstrap(), "late", TOPIC).leave();
+    broker.kill();
+    broker.restart();
+    assert_eq!(done(&broker, &["consume", TOPIC, "--queue", "late", "--values"], ""), "new\n");
+}
+
+#[test]
+fn the_last_delivery_of_a_record_is_without_those_of_any_partition() {
+    use millrace_protocol::messages::share_fetch_request::FetchPartition;
+    let Some(broker) = start("") else { return };
+    crate::aggregates::apply(&broker, &[(TOPIC, "partitions = 2\n[[queue]]\ngroup = 'workers'\ndeliveries = 2")]);
+    ["0", "1"].into_iter().for_each(|it| drop(done(&broker, &["produce", TOPIC, "--partition", it], "a\nb\n")));
+    until(|| counts(&broker, GROUP), |counts| counts[0] == 2);
+    let (mut worker, mut sizes) = (join(&broker), Vec::new());
+    while sizes.iter().sum::<i64>() < 8 {
+        let mut request = worker.member.fetch(0, 10, 5_000);
+        request.topics[0].partitions.push(FetchPartition::default().with_partition_index(1));
+        let response = worker.ask(&request).unwrap();
+        let ranges = response.responses.iter().flat_map(|it| &it.partitions).flat_map(|it| &it.acquired_records);
+        let (size, last) = ranges.fold((0, 0), |(size, last), it| {
+            (size + it.last_offset + 1 - it.first_offset, it.delivery_count.max(last))
+        });
+        assert!(last < 2 || size == 1, "{response:?}");
+        sizes.push(size);
+        worker.ask(&worker.member.acknowledge(-1, &[])).unwrap();
+        worker.crash();
+    }
+}
+
+#[test]
+fn a_shorter_backoff_also_holds_for_the_records_that_wait() {
+    let Some(broker) = start("backoff = '1h'") else { return };
+    produce(&broker, 0..1);
+    let mut worker = join(&broker);
+    worker.take(1);
+    worker.acknowledge(&[(0, 0, &[RELEASE])]).unwrap();
+    crate::aggregates::apply(&broker, &[(TOPIC, "[[queue]]\ngroup = 'workers'\nbackoff = '10ms'")]);
+    assert_eq!(deliveries(&worker.take(1)), [(0, 2)]);
 }
 
 #[test]

@@ -95,3 +95,36 @@ fn a_letter_whose_record_is_gone_stops_a_redrive_unless_all_readers_may_get_it()
     done(&broker, &["dead-letters", "redrive", LETTERS, "--reprocess"], "");
     assert_eq!(worker.take(1), [Got { offset: 1, count: 1, value: "7".to_owned() }]);
 }
+
+#[test]
+fn records_that_fit_their_topic_only_with_its_codec_get_their_letters() {
+    let Some(broker) = start("dead-letter-topic = 'dlq.jobs'") else { return };
+    let mut seed = millrace_tests::seed::Seed::new(1);
+    for _ in 0..5 {
+        let value = String::from_iter(seed.noise(750_000).iter().map(|byte| format!("{byte:02x}")));
+        let mut builder = BatchBuilder::new().compression(millrace_model::Compression::Zstd, None);
+        builder.append(Timestamp::new(now()), None, Some(value.as_bytes()), HeaderSource::None).unwrap();
+        assert_eq!(produce_batch(broker.port(), TOPIC, 0, builder.build().unwrap().bytes().clone()).error, 0);
+    }
+    let mut worker = join(&broker);
+    let got = worker.take(5);
+    worker.settle(&got, REJECT).unwrap();
+    until(|| counts(&broker, GROUP), |counts| *counts == [0, 0, 0, 5]);
+    assert!(done(&broker, &["consume", LETTERS, "--values"], "").lines().eq(got.iter().map(|it| &it.value)));
+}
+
+#[test]
+fn many_scattered_letters_of_large_batches_are_whole_and_go_back_once() {
+    let Some(broker) = start("dead-letter-topic = 'dlq.jobs'") else { return };
+    produce(&broker, 0..30_000);
+    let mut worker = join(&broker);
+    for first in (0..30_000).step_by(1_500) {
+        worker.take(1_500);
+        worker.acknowledge(&[(first, first + 1_499, &[REJECT, ACCEPT, ACCEPT].repeat(500))]).unwrap();
+    }
+    until(|| counts(&broker, GROUP), |counts| *counts == [0, 0, 0, 10_000]);
+    let expected = String::from_iter((0..30_000).step_by(3).map(|n| format!("{n}\n")));
+    assert!(done(&broker, &["consume", LETTERS, "--values"], "") == expected);
+    done(&broker, &["dead-letters", "redrive", LETTERS], "");
+    assert!(done(&broker, &["consume", TOPIC, "--queue", GROUP, "--values"], "") == expected);
+}

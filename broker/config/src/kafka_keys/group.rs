@@ -61,6 +61,8 @@ const LONGEST_BACKOFF: i64 = 7 * 86_400_000;
 /// Millrace's own configs, and those that Kafka does not list. DescribeConfigs has them only if they are set.
 #[rustfmt::skip]
 static UNLISTED: &[Key] = &[
+    key("millrace.topics", List, "", Any, Acts, &[],
+        "The topics whose files describe this share group. It reads them even while it has no members."),
     key("share.delivery.backoff.max.ms", Long, "0", Between(0, LONGEST_BACKOFF), Acts, &[],
         "If it is longer than `share.delivery.backoff.ms`, the backoff doubles with each delivery up to this, and varies by a fifth."),
     key("share.delivery.backoff.ms", Long, "0", Between(0, LONGEST_BACKOFF), Acts, &[],

@@ -43,7 +43,9 @@ pub use group::{
 pub use keys::{BrokerKeys, Source};
 pub use oauth::{KeySource, OAuthSettings};
 pub use options::{GroupOptions, ReplicationOptions, TxnOptions};
-pub use queue::{DeadLetterSettings, QueueSettings, QueueStart, ShareOptions};
+pub use queue::{
+    DEAD_LETTER_TOPIC, DECLARED_TOPICS, DeadLetterSettings, QueueSettings, QueueStart, ShareOptions, declared_topics,
+};
 pub use quotas::{QuotaSettings, QuotaWindows};
 pub use sasl::{Mechanism, MechanismSettings, SaslSettings};
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};

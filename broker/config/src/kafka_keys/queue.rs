@@ -7,6 +7,21 @@ use super::{KeyError, options::of_defaults};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The group config that names its dead-letter topic.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The group config that lists the topics whose files describe it.
+pub const DECLARED_TOPICS: &str = "millrace.topics";
+
+/// Returns the topics that the configs of a group list in [`DECLARED_TOPICS`].
+pub fn declared_topics(configs: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
+    configs
+        .get(DECLARED_TOPICS)
+        .into_iter()
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+}
+
 /// Where a share group begins to read a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueStart {
@@ -68,7 +83,7 @@ impl QueueSettings {
             }
         };
         let dead_letters = DeadLetterSettings {
-            topic: values.text("errors.deadletterqueue.topic.name")?,
+            topic: values.text(DEAD_LETTER_TOPIC)?,
             copies_record: values.flag("errors.deadletterqueue.copy.record.enable")?,
             prefix: broker.text("errors.deadletterqueue.topic.name.prefix")?,
             creates_topic: broker.flag("errors.deadletterqueue.auto.create.topics.enable")?,

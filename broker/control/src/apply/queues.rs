@@ -3,102 +3,216 @@
 use crate::plan::{Desired, Differences, Plan};
 use crate::{Control, ControlError, Operation, Resource};
 use millrace_access::Caller;
-use millrace_config::kafka_keys::{BrokerKeys, QueueSettings, validate_group};
-use millrace_config::queue::{DEAD_LETTER_TOPIC, Queue};
-use millrace_config::topic::TopicFile;
+use millrace_api::ApplyRequest;
+use millrace_config::kafka_keys::{
+    BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, KeyError, QueueSettings, declared_topics, validate_group,
+};
+use millrace_config::queue::Queue;
+use millrace_config::topic::{TopicFile, parse_all};
 use millrace_config::{Problem, Problems};
 use millrace_metadata::{Command, Feature, Image};
-use millrace_share::letters;
-use std::collections::BTreeMap;
+use millrace_share::{StateKey, letters};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long an apply waits until its queues run.
+const START_LIMIT: Duration = Duration::from_secs(10);
+
+type Changes = BTreeMap<String, Option<String>>;
+
+/// The plan for the queues so far.
+struct Planner<'a> {
+    control: &'a Control,
+    caller: &'a Caller,
+    keys: BrokerKeys,
+    before: &'a Image,
+    /// The metadata after the commands of the plan.
+    image: Image,
+    plan: &'a mut Plan,
+}
 
 impl Control {
     pub(super) fn plan_queues(
         &self,
         caller: &Caller,
         desired: &[Desired],
-        image: &Image,
+        before: &Image,
         plan: &mut Plan,
     ) -> Result<(), ControlError> {
-        if desired.iter().all(|topic| topic.file.queues.is_empty()) {
+        if before.group_configs().next().is_none() && desired.iter().all(|topic| topic.file.queues.is_empty()) {
             return Ok(());
         }
-        let keys = self.services.as_ref().map_or_else(BrokerKeys::default, |it| it.queues.broker_keys(image));
-        let mut planned = image.apply(image.index() + 1, &Command::All(plan.commands.clone())).0;
-        let (mut seen, mut problems) = (BTreeMap::<&str, &Queue>::new(), Vec::new());
-        for (file, queue) in desired.iter().flat_map(|it| it.file.queues.iter().map(|queue| (&it.file, queue))) {
-            let group = Resource::group(&queue.group.value);
-            self.authorize(caller, Operation::DescribeConfigs, group)?;
-            let first = *seen.entry(&queue.group.value).or_insert(queue);
-            let mut differences = Differences::of(&file.name.value);
-            match self.queue_commands((file, queue), first, (&planned, &keys), &mut differences) {
-                Ok(commands) => {
-                    for command in &commands {
-                        match command {
-                            Command::CreateTopics { topics } => {
-                                topics
-                                    .iter()
-                                    .try_for_each(|it| self.authorizer.require_creation(image, caller, &it.name))?;
-                            }
-                            _ => self.authorize(caller, Operation::AlterConfigs, group)?,
-                        }
-                    }
-                    planned = planned.apply(planned.index() + 1, &Command::All(commands.clone())).0;
-                    plan.differences.extend(differences.all);
-                    plan.commands.extend(commands);
+        let keys = self.services.as_ref().map_or_else(BrokerKeys::default, |it| it.queues.broker_keys(before));
+        let image = before.apply(before.index() + 1, &Command::All(plan.commands.clone())).0;
+        let (mut planner, mut seen) = (Planner { control: self, caller, keys, before, image, plan }, BTreeMap::new());
+        for Desired { file, .. } in desired {
+            for queue in &file.queues {
+                let first: &Queue = seen.entry(&queue.group.value).or_insert(queue);
+                if first.changes() != queue.changes() {
+                    let reason = format!(
+                        "{} gives this group other settings; they hold for all its topics",
+                        first.group.place.file
+                    );
+                    return Err(refused(queue.group.place.problem(reason)));
                 }
-                Err(problem) => problems.push(problem),
+                planner.declare(file, queue, |topic| desired.iter().any(|it| it.file.name.value == topic))?;
             }
+            planner.remove_others(file)?;
         }
-        Ok(Problems::check(problems)?)
+        Ok(())
     }
 
-    /// `first` is the first queue of the files that has the same group.
-    fn queue_commands(
-        &self,
-        (file, queue): (&TopicFile, &Queue),
-        first: &Queue,
-        (image, keys): (&Image, &BrokerKeys),
-        differences: &mut Differences<'_>,
-    ) -> Result<Vec<Command>, Problem> {
-        let (group, set) = (&queue.group.value, queue.changes());
-        let place = |config: &str| queue.configs.get(config).map_or(&queue.group.place, |it| &it.place);
-        if image.level(Feature::Share) == 0 {
-            let reason = "this cluster has no share groups; `kafka-features.sh describe` shows millrace.metadata.version, \
-                          which must be 11, and share.version";
-            return Err(queue.group.place.problem(reason));
-        } else if first.changes() != set {
-            let other = &first.group.place.file;
-            return Err(queue
-                .group
-                .place
-                .problem(format!("{other} gives this group other settings; they hold for all its topics")));
-        }
-        let before = image.group_config(group).cloned().unwrap_or_default();
-        let mut after = before.clone();
-        for (name, value) in &set {
-            after.remove(name);
-            after.extend(value.clone().map(|value| (name.clone(), value)));
-            let [old, new] = [&before, &after].map(|configs| configs.get(name).map(|text| text.as_str().into()));
-            differences.compare(format!("queue[{group}].{name}"), old, new);
-        }
-        let settings = validate_group(&after, keys).and_then(|()| QueueSettings::resolve(&after, keys));
-        let settings = settings.map_err(|error| place(error.key()).problem(error.to_string()))?;
-        let mut commands = Vec::from_iter((after != before).then(|| Command::SetGroupConfig {
-            group: group.clone(),
-            set,
-            replace: false,
-        }));
-        let Some((letters, topic)) = settings.dead_letters.zip(image.topic(&file.name.value)) else {
-            return Ok(commands);
+    /// Waits until the queues of files run, so that they get the records that are produced next. Returns warnings about the others.
+    pub(super) async fn wait_for_queues(&self, request: &ApplyRequest) -> Vec<String> {
+        let (image, until, mut warnings) = (self.image(), tokio::time::Instant::now() + START_LIMIT, Vec::new());
+        let Some(services) = self.services.as_ref().filter(|_| image.group_configs().next().is_some()) else {
+            return warnings;
         };
-        let existing = image.topic(&letters.topic);
-        letters::check(&letters, &topic.name, existing.map(|it| &**it))
-            .map_err(|it| place(DEAD_LETTER_TOPIC).problem(format!("{}; {}", it.cause, it.next_step)))?;
-        if existing.is_none() {
-            differences.push(format!("queue[{group}].dead-letter-topic"), None, Some(letters.topic.as_str().into()));
-            let topics = vec![letters::new_topic(&letters.topic, image.source(topic), keys, &*self.random)];
-            commands.push(Command::CreateTopics { topics });
+        for file in parse_all(&request.files).unwrap_or_default() {
+            let Some(topic) = image.topic(&file.name.value) else { continue };
+            for group in file.queues.iter().map(|queue| &queue.group.value) {
+                let all_run = async {
+                    for (index, _) in image.source(topic).numbered() {
+                        while services
+                            .queues
+                            .counts(&StateKey { group: group.as_str().into(), at: topic.at(index) })
+                            .await
+                            .is_err()
+                        {
+                            tokio::time::sleep(Duration::from_millis(20)).await;
+                        }
+                    }
+                };
+                if tokio::time::timeout_at(until, all_run).await.is_err() {
+                    warnings.push(format!(
+                        "the queue {group} of {} does not run yet; `millrace problems` shows why",
+                        topic.name
+                    ));
+                }
+            }
         }
-        Ok(commands)
+        warnings
+    }
+}
+
+fn refused(problem: Problem) -> ControlError {
+    Problems::from(problem).into()
+}
+
+impl Planner<'_> {
+    fn push(&mut self, command: Command) {
+        self.image = self.image.apply(self.image.index() + 1, &command).0;
+        self.plan.commands.push(command);
+    }
+
+    /// Returns the topics for which files have described a group.
+    fn topics_of(&self, group: &str) -> BTreeSet<String> {
+        self.image.group_config(group).into_iter().flat_map(declared_topics).map(str::to_owned).collect()
+    }
+
+    /// Changes the configs of a group for the file of a topic. Returns the names of those that differ.
+    fn set(
+        &mut self,
+        topic: &str,
+        group: &str,
+        mut set: Changes,
+        topics: &BTreeSet<String>,
+    ) -> Result<Vec<String>, ControlError> {
+        set.insert(
+            DECLARED_TOPICS.to_owned(),
+            Some(Vec::from_iter(topics.iter().cloned()).join(",")).filter(|it| !it.is_empty()),
+        );
+        let (present, mut differences) =
+            (self.image.group_config(group).cloned().unwrap_or_default(), Differences::of(topic));
+        set.retain(|name, value| present.get(name) != value.as_ref());
+        for (name, value) in &set {
+            differences.push(
+                format!("queue[{group}].{name}"),
+                present.get(name).cloned().map(Into::into),
+                value.clone().map(Into::into),
+            );
+        }
+        let names = Vec::from_iter(set.keys().cloned());
+        if !set.is_empty() {
+            self.control.authorize(self.caller, Operation::AlterConfigs, Resource::group(group))?;
+            if self.before.topic(topic).is_some() {
+                self.control.authorize_topic(self.caller, Operation::AlterConfigs, topic)?;
+            }
+            self.plan.differences.extend(differences.all);
+            self.push(Command::SetGroupConfig { group: group.to_owned(), set, replace: false });
+        }
+        Ok(names)
+    }
+
+    fn declare(
+        &mut self,
+        file: &TopicFile,
+        queue: &Queue,
+        has_file: impl Fn(&str) -> bool,
+    ) -> Result<(), ControlError> {
+        let (topic, group) = (&file.name.value, &queue.group.value);
+        let problem = |config: &str, reason: String| {
+            refused(queue.configs.get(config).map_or(&queue.group.place, |it| &it.place).problem(reason))
+        };
+        self.control.authorize(self.caller, Operation::DescribeConfigs, Resource::group(group))?;
+        if self.image.level(Feature::Share) == 0 {
+            let reason = "this cluster has no share groups; `kafka-features.sh describe` shows millrace.metadata.version, which must be 11, \
+                          and share.version";
+            return Err(problem("", reason.to_owned()));
+        }
+        let mut topics = self.topics_of(group);
+        topics.insert(topic.clone());
+        let changed = self.set(topic, group, queue.changes(), &topics)?;
+        if let Some(other) =
+            topics.iter().find(|it| !has_file(it)).filter(|_| changed.iter().any(|name| name != DECLARED_TOPICS))
+        {
+            self.plan.warnings.push(format!(
+                "the settings of the queue {group} also change for {other}, whose file is not among these"
+            ));
+        }
+        let configs = self.image.group_config(group).cloned().unwrap_or_default();
+        let settings = validate_group(&configs, &self.keys).and_then(|()| QueueSettings::resolve(&configs, &self.keys));
+        let settings = settings.map_err(|error| problem(error.key(), with_hint(&error)))?;
+        let Some((letters, source)) = settings.dead_letters.zip(self.image.topic(topic)) else { return Ok(()) };
+        if changed.iter().any(|name| name == DEAD_LETTER_TOPIC) {
+            self.control.authorize(self.caller, Operation::Write, Resource::topic(&letters.topic))?;
+        }
+        let existing = self.image.topic(&letters.topic);
+        letters::check(&letters, topic, existing.map(|it| &**it))
+            .map_err(|it| problem(DEAD_LETTER_TOPIC, format!("{}; {}", it.cause, it.next_step)))?;
+        if existing.is_none() {
+            self.control.authorizer.require_creation(self.before, self.caller, &letters.topic)?;
+            let new = letters::new_topic(&letters.topic, self.image.source(source), &self.keys, &*self.control.random);
+            let mut differences = Differences::of(&letters.topic);
+            differences.push("partitions", None, Some(1.into()));
+            differences.configs(&BTreeMap::new(), &new.config);
+            self.plan.differences.extend(differences.all);
+            self.push(Command::CreateTopics { topics: vec![new] });
+        }
+        Ok(())
+    }
+
+    /// Ends the declarations that a file no longer has. The groups keep their settings and their states.
+    fn remove_others(&mut self, file: &TopicFile) -> Result<(), ControlError> {
+        let (topic, before) = (&file.name.value, self.before);
+        for (group, _) in
+            before.group_configs().filter(|(group, _)| file.queues.iter().all(|it| it.group.value != **group))
+        {
+            let mut topics = self.topics_of(group);
+            if topics.remove(topic) {
+                self.set(topic, group, Changes::new(), &topics)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds the configs of the broker that determine a range.
+fn with_hint(error: &KeyError) -> String {
+    match error.key().strip_prefix("share.").filter(|_| error.to_string().contains("in the range")) {
+        Some(rest) => {
+            format!("{error} The broker's group.share.min.{rest} and group.share.max.{rest} change that range")
+        }
+        None => error.to_string(),
     }
 }

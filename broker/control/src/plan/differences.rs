@@ -22,7 +22,7 @@ impl<'a> Differences<'a> {
         self.all.push(Difference { topic: self.topic.to_owned(), action, what: what.into(), before, after });
     }
 
-    pub fn compare(&mut self, what: String, before: Option<Value>, after: Option<Value>) {
+    fn compare(&mut self, what: String, before: Option<Value>, after: Option<Value>) {
         if before != after {
             self.push(what, before, after);
         }

@@ -10,7 +10,7 @@ use millrace_connect::Connectors;
 use millrace_metadata::{Topic, redrive_group};
 use millrace_model::{Compression, Offset, PartitionId};
 use millrace_plugin_host::RoutePartition;
-use millrace_share::{Queues, StateKey};
+use millrace_share::{Queues, REOPENED_AT_ONCE, StateKey};
 use millrace_writers::letter::{Letter, OwnedRecord};
 use millrace_writers::output::{Batches, Output};
 use millrace_writers::{TopicError, TopicIo, inbox};
@@ -22,6 +22,9 @@ const MOST_REASONS: usize = 20;
 
 /// The records for one recipient, each with the position of its letter among those of the transaction, and with its partition.
 type Parcel = Vec<(usize, PartitionId, OwnedRecord)>;
+
+/// A queue, and the offsets that become available in it.
+type Reopened = (StateKey, Vec<Offset>);
 
 /// Sends the letters of a survey, and adds those that are committed to a report.
 pub(super) async fn all(
@@ -71,7 +74,9 @@ impl Courier<'_> {
         let image = self.io.cluster.image();
         let topic = image.topic_by_id(self.topic.id).ok_or(TopicError::Deleted)?;
         let chunk = self.io.read(topic, partition, from..surveyed.range.end).await?;
-        let letters = OwnedRecord::all(&chunk)?;
+        let mut letters = OwnedRecord::all(&chunk)?;
+        let (reopened, taken) = self.first_of_queue(&letters, surveyed)?;
+        let next = letters.split_off(taken).first().map_or(chunk.next, |(offset, _)| *offset);
         let (mut batches, mut refused) = (Batches::new(Compression::Lz4), BTreeMap::new());
         for (target, parcel) in self.parcels(&letters, surveyed).await? {
             self.pack(&target, parcel, &mut batches, &mut refused).await?;
@@ -86,8 +91,10 @@ impl Courier<'_> {
         if let Some(refused) = self.io.produce(&mut self.producer, again.close()?).await?.first() {
             return Err(RedriveError::LetterRefused(refused.reason.clone()));
         }
-        self.reopen(&letters, surveyed).await?;
-        let progress = GroupOffset::new(&topic.name, partition, chunk.next, String::new());
+        if let Some((key, offsets)) = reopened {
+            self.queues.reopen(&key, &offsets).await.map_err(RedriveError::Queue)?;
+        }
+        let progress = GroupOffset::new(&topic.name, partition, next, String::new());
         self.producer.commit_with(&redrive_group(&topic.name), &[progress]).await?;
         for (position, (offset, _)) in letters.iter().enumerate() {
             match refused.remove(&position) {
@@ -98,7 +105,7 @@ impl Courier<'_> {
                 None => surveyed.verdicts.get(offset).into_iter().for_each(|verdict| verdict.count(self.report)),
             }
         }
-        Ok(chunk.next)
+        Ok(next)
     }
 
     /// Returns the records of the letters that are sent, by their recipients.
@@ -128,23 +135,29 @@ impl Courier<'_> {
         Ok(parcels)
     }
 
-    /// Makes the records of the letters of share groups available again.
-    async fn reopen(&self, letters: &[(Offset, OwnedRecord)], surveyed: &Surveyed) -> Result<(), RedriveError> {
-        let (image, mut queues) = (self.io.cluster.image(), BTreeMap::<_, Vec<_>>::new());
-        for (offset, stored) in letters {
+    /// Returns the first records for a queue, and the number of letters that this transaction takes. A queue gets all of these or none, so
+    /// the progress never stays before records that are available again.
+    fn first_of_queue(
+        &self,
+        letters: &[(Offset, OwnedRecord)],
+        surveyed: &Surveyed,
+    ) -> Result<(Option<Reopened>, usize), RedriveError> {
+        let (image, mut first) = (self.io.cluster.image(), None);
+        for (position, (offset, stored)) in letters.iter().enumerate() {
             if let Some(Verdict::Send(target, _)) = surveyed.verdicts.get(offset)
                 && let Reader::Queue { group } = &target.reader
             {
                 let found = Letter::read(stored.clone()).zip(image.topic(&target.topic));
                 let (letter, topic) = found.ok_or(RedriveError::RecordDeleted(*offset))?;
                 let key = StateKey { group: group.as_str().into(), at: topic.at(letter.partition) };
-                queues.entry(key).or_default().push(letter.offset);
+                let (queue, offsets) = first.get_or_insert_with(|| (key.clone(), Vec::new()));
+                if *queue != key || offsets.len() == REOPENED_AT_ONCE {
+                    return Ok((first, position));
+                }
+                offsets.push(letter.offset);
             }
         }
-        for (key, offsets) in queues {
-            self.queues.reopen(&key, &offsets).await.map_err(RedriveError::Queue)?;
-        }
-        Ok(())
+        Ok((first, letters.len()))
     }
 
     /// Adds records to the batches for their recipient. Adds those that a transform refuses to `refused`.

@@ -7,7 +7,7 @@ use crate::group::{
     ConsumerHeartbeatReply, ExplainedError, GroupError, ShareGroupDescription, ShareHeartbeat, ShareHeartbeatReply,
     SharePartitions,
 };
-use crate::share_state::{Operation, ShareStates, StateError, StateKey};
+use crate::share_state::{FROM_BEGINNING, Operation, ShareStates, StateError, StateKey};
 use millrace_model::{Offset, PartitionId, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,19 +41,22 @@ impl GroupCoordinator {
         else {
             return Err(GroupError::NotAvailable.into());
         };
-        let ShareHeartbeatReply { mut reply, uninitialized, has_all_topics } = outcome?;
-        if !self.initialize(&group, uninitialized).await || !has_all_topics {
+        let ShareHeartbeatReply { mut reply, uninitialized, added, has_all_topics } = outcome?;
+        if !self.initialize(&group, uninitialized, &added).await || !has_all_topics {
             reply.heartbeat_interval_ms = reply.heartbeat_interval_ms.min(SOON_MS);
         }
         Ok(reply)
     }
 
     /// Creates the states that are missing. Returns false unless all exist afterwards.
-    async fn initialize(&self, group: &Arc<str>, partitions: Partitions) -> bool {
+    async fn initialize(&self, group: &Arc<str>, partitions: Partitions, added: &Partitions) -> bool {
         if partitions.is_empty() {
             return true;
         }
-        let create = |key: StateKey| async move { self.share_states.initialize(&key, None).await };
+        let create = |key: StateKey| async move {
+            let is_added = added.get(&key.at.topic).is_some_and(|it| it.contains(&key.at.partition.get()));
+            self.share_states.initialize(&key, if is_added { FROM_BEGINNING } else { -1 }).await
+        };
         match each(state_keys(group, &partitions), create).await {
             Ok(()) => self.share_partitions(group, SharePartitions::Initialized(partitions)).await.is_ok(),
             Err(error) => {
@@ -105,7 +108,7 @@ impl GroupCoordinator {
         self.share_partitions(group, SharePartitions::Add(partitions)).await?;
         let replace = |key: StateKey| async move {
             match starts.get(&key.at).filter(|start| **start >= Offset::ZERO) {
-                Some(start) => self.share_states.initialize(&key, Some(*start)).await,
+                Some(start) => self.share_states.initialize(&key, start.get()).await,
                 // The group begins anew, where `share.auto.offset.reset` says.
                 None => self.share_states.run_with_retries(&key, Operation::Delete).await.map(drop),
             }

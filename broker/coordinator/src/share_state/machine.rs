@@ -227,7 +227,7 @@ fn initialize(
         _ if state_epoch < 0 => invalid("The state epoch cannot be a negative number."),
         Some(stored) if state_epoch < stored.head.state_epoch => Err(StateError::FencedStateEpoch),
         Some(_) if start < 0 => Ok(None),
-        _ => Ok(Some(state::initial(state_epoch, start.max(-1), now.wall))),
+        _ => Ok(Some(state::initial(state_epoch, start.max(super::FROM_BEGINNING), now.wall))),
     }
 }
 

@@ -10,7 +10,7 @@ mod state;
 mod tests;
 mod types;
 
-pub use types::{Operation, ShareState, StateError, StateKey, delivery};
+pub use types::{FROM_BEGINNING, Operation, ShareState, StateError, StateKey, delivery};
 
 use crate::group::machine::Images;
 use crate::runtime::shards::{NodeContext, Setup, Shards, StateTopic};
@@ -123,14 +123,13 @@ impl ShareStates {
         }
     }
 
-    /// Creates a state with this start offset, or replaces it. Without an offset, an existing state stays as it is.
+    /// Creates a state with this start offset, or replaces it. With a negative one, an existing state stays as it is.
     ///
     /// The first state epoch is random. So a leader that still has the state of a deleted group cannot write to that of a new one.
-    pub(crate) async fn initialize(&self, key: &StateKey, start: Option<Offset>) -> Result<(), StateError> {
-        let present = if start.is_some() { self.summary(key).await?.state_epoch } else { 0 };
+    pub(crate) async fn initialize(&self, key: &StateKey, start: i64) -> Result<(), StateError> {
+        let present = if start >= 0 { self.summary(key).await?.state_epoch } else { 0 };
         let random = || i32::try_from(self.shards.node_context().random.u64() % (1 << 30)).unwrap_or(0);
         let state_epoch = if present > 0 { present } else { random() }.saturating_add(1);
-        let start = start.map_or(-1, Offset::get);
         match self.run_with_retries(key, Operation::Initialize { state_epoch, start }).await {
             Err(StateError::FencedStateEpoch) if start < 0 => Ok(()),
             outcome => outcome.map(drop),

@@ -22,6 +22,9 @@ pub mod delivery {
     pub const ARCHIVED: i8 = 4;
 }
 
+/// The start of a state whose partition was added while its group read the topic. All its records are new for the group.
+pub const FROM_BEGINNING: i64 = -2;
+
 /// A share-partition: a partition as one share group reads it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateKey {
@@ -45,7 +48,7 @@ pub struct ShareState {
     pub state_epoch: i32,
     /// The epoch of the last leader of the partition that has read it.
     pub leader_epoch: i32,
-    /// All records before this offset are done with. It is -1 until the group has begun to read.
+    /// All records before this offset are done with. It is negative until the group has begun to read.
     pub start: i64,
     /// The number of later records that are done with, or -1 if it is unknown.
     pub complete: i32,
@@ -64,7 +67,7 @@ impl Default for ShareState {
 /// What to do with a state.
 #[derive(Clone, Debug)]
 pub enum Operation {
-    /// Creates it, or replaces it. With the start -1, an existing state stays as it is.
+    /// Creates it, or replaces it. With a negative start, an existing state stays as it is.
     Initialize {
         /// Its epoch, which must not be lower than the present one.
         state_epoch: i32,

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use millrace_access::{Operation, Resource};
 use millrace_cluster::ProposeError;
 use millrace_config::kafka_keys::{
-    CORDONED_DIRS, Cordon, Key, KeyError, Kind, SubscriptionSettings, broker_key, check_dynamic, check_length,
+    self, CORDONED_DIRS, Cordon, Key, KeyError, Kind, SubscriptionSettings, broker_key, check_dynamic, check_length,
     group_key, subscription_keys, topic_key, validate_group, validate_topic,
 };
 use millrace_metadata::{ApplyError, Command, ConfigOf, Image, MetadataVersion, check_topic_name, is_changelog};
@@ -85,6 +85,23 @@ pub(super) fn authorize(cx: &RequestContext, operation: Operation, kind: i8, nam
     if cx.allows(operation, resource) { Ok(()) } else { Err((code, Some(reason.to_owned()))) }
 }
 
+/// Checks the rights on the topics that a config of a group names. The broker acts on them with its own.
+fn authorize_topics(cx: &RequestContext, op: &ConfigOp) -> Result<(), Refused> {
+    let (operation, right) = match op.key.as_str() {
+        kafka_keys::DEAD_LETTER_TOPIC => (Operation::Write, "WRITE"),
+        kafka_keys::DECLARED_TOPICS => (Operation::AlterConfigs, "ALTER_CONFIGS"),
+        _ => return Ok(()),
+    };
+    let mut topics = op.value.iter().flat_map(|list| list.split(',')).map(str::trim).filter(|name| !name.is_empty());
+    match topics.find(|topic| !cx.allows(operation, Resource::topic(topic))) {
+        Some(topic) => Err((
+            ErrorCode::TopicAuthorizationFailed,
+            Some(format!("{} needs {right} on the topic {topic:.250}.", op.key.as_str())),
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Makes the changes. Returns one outcome for each.
 async fn make(cx: &RequestContext, changes: &[Change], validate_only: bool) -> Vec<Result<(), Refused>> {
     let context = &cx.server;
@@ -100,6 +117,7 @@ async fn make(cx: &RequestContext, changes: &[Change], validate_only: bool) -> V
     let (image, times) = (&image, &times);
     let proposed = changes.iter().map(|change| async move {
         authorize(cx, Operation::AlterConfigs, change.kind, &change.name)?;
+        change.ops.iter().filter(|_| change.kind == GROUP).try_for_each(|op| authorize_topics(cx, op))?;
         match times.get(&(change.kind, change.name.as_str())) {
             Some(1) if validate_only => command(context, image, change).map(drop),
             Some(1) => make_one(cx, change).await,

@@ -234,6 +234,7 @@ async fn create(cx: &RequestContext, names: &[String]) {
         let created = match name.as_str() {
             CONSUMER_OFFSETS => context.groups.coordinator_of("").await.map_err(|error| error.to_string()),
             TRANSACTION_STATE => context.transactions.coordinator_of("").await.map_err(|error| error.to_string()),
+            millrace_metadata::SHARE_GROUP_STATE if cx.require(millrace_metadata::Feature::Share).is_err() => continue,
             millrace_metadata::SHARE_GROUP_STATE => {
                 context.groups.share_states().coordinator_of("").await.map_err(|error| error.to_string())
             }

@@ -139,6 +139,18 @@ impl Deliveries {
         least + (self.jitter >> 24) as i64 % (most - least + 1)
     }
 
+    /// Ends no backoff later than one that begins now. The settings may have changed, or the clock was ahead.
+    pub fn shorten_backoffs(&mut self, now: Now) {
+        let due = now.wall.plus_ms(self.settings.backoff_ms.max(self.settings.longest_backoff_ms) + 1);
+        let late = self.open.iter().filter_map(|(range, state)| match *state {
+            State::Waiting { count: count @ 1.., due: present } if present > due => Some((range.clone(), count)),
+            _ => None,
+        });
+        for (range, count) in late.collect::<Vec<_>>() {
+            self.set(range, Some(State::Waiting { count, due }));
+        }
+    }
+
     pub(super) fn give_up(&mut self, range: Range<Offset>, count: i16, cause: Cause) {
         let has_letters = self.settings.dead_letters.is_some();
         self.counts.dead += if has_letters { 0 } else { length(&range) };
@@ -170,6 +182,11 @@ impl Deliveries {
         for (range, count) in self.held(&(Offset::ZERO..self.end), |holder, _| holder == member) {
             self.fail(range, count, None);
         }
+    }
+
+    /// Returns the offsets among these that a member holds.
+    pub fn held_by(&self, member: &str, offsets: &Range<Offset>) -> impl Iterator<Item = Range<Offset>> + use<> {
+        self.held(offsets, |holder, _| holder == member).into_iter().map(|(range, _)| range)
     }
 
     /// Takes back records that were acquired and not sent. If they do not exist for the group, they are done with.

@@ -93,6 +93,8 @@ pub(crate) struct Ration {
     pub records: i64,
     /// It gets up to this many if that completes a batch of the log.
     pub to_batch_end: i64,
+    /// True if its fetch has records of other partitions.
+    pub has_others: bool,
 }
 
 #[derive(Debug)]
@@ -239,7 +241,8 @@ impl Deliveries {
             && let Some((range, count)) = self.next_available(entries > 0).filter(|(range, _)| range.start < upto)
         {
             if let Some(most) = self.limit_after_failures(count, ration.records) {
-                (room, spare) = (if taken.is_empty() { room.min(most).min(length(&range)) } else { 0 }, 0);
+                (room, spare) =
+                    (if taken.is_empty() && !ration.has_others { room.min(most).min(length(&range)) } else { 0 }, 0);
             }
             let (last, mut end) = (range.end.min(upto), range.start.plus(room));
             while self.batch_ends.pop_front_if(|it| *it < end.min(last)).is_some() {}
@@ -272,8 +275,13 @@ impl Deliveries {
     /// does not take its neighbours with it.
     fn limit_after_failures(&self, count: i16, records: i64) -> Option<i64> {
         let limit = self.settings.delivery_limit;
-        let beyond_half = count - (limit / 2 + limit % 2).max(2);
+        let beyond_half = count - (limit / 2 + limit % 2).max(2).min(limit - 1);
         (beyond_half >= 0).then(|| if count >= limit - 1 { 1 } else { (records >> (beyond_half + 1).min(62)).max(1) })
+    }
+
+    /// Returns true if these records are not to be delivered together with others.
+    pub fn is_suspect(&self, acquired: &Acquired) -> bool {
+        self.limit_after_failures(acquired.count - 1, 1).is_some()
     }
 
     /// Ends the locks and the waits that are over.

@@ -99,9 +99,12 @@ impl World {
 
     fn fetch(&mut self, member: &'static str) {
         let (now, records) = (self.now(), 1 + self.below(12));
-        for acquired in
-            self.queue.acquire(&member.into(), Ration { records, to_batch_end: 20 }, Offset::new(i64::MAX), now)
-        {
+        for acquired in self.queue.acquire(
+            &member.into(),
+            Ration { records, to_batch_end: 20, has_others: false },
+            Offset::new(i64::MAX),
+            now,
+        ) {
             assert!(acquired.count <= settings().delivery_limit);
             for offset in acquired.offsets.start.get()..acquired.offsets.end.get() {
                 match self.fates.insert(offset, Fate::Held(member, now.tick + 2_000)) {
@@ -224,7 +227,12 @@ fn a_backoff_doubles_up_to_its_limit_and_varies() {
     let (record, mut waits) = (Offset::ZERO..Offset::new(1), Vec::new());
     world.queue.admit(&[(record.clone(), When::AtOnce)], &[], record.end, world.now());
     for _ in 0..8 {
-        world.queue.acquire(&"a".into(), Ration { records: 1, to_batch_end: 1 }, record.end, world.now());
+        world.queue.acquire(
+            &"a".into(),
+            Ration { records: 1, to_batch_end: 1, has_others: false },
+            record.end,
+            world.now(),
+        );
         let (began, release) =
             (world.tick, Acknowledgement { first: record.start, last: record.start, types: vec![2] });
         world.queue.acknowledge("a", &[release], world.now()).unwrap();
@@ -246,7 +254,12 @@ fn a_record_that_fails_again_and_again_is_at_last_delivered_alone() {
     world.queue.admit(&[(all.clone(), When::AtOnce)], &[], all.end, world.now());
     // The first record crashes its consumer.
     while world.queue.counts().dying == 0 {
-        let acquired = world.queue.acquire(&"a".into(), Ration { records: 20, to_batch_end: 20 }, all.end, world.now());
+        let acquired = world.queue.acquire(
+            &"a".into(),
+            Ration { records: 20, to_batch_end: 20, has_others: false },
+            all.end,
+            world.now(),
+        );
         sizes.push(acquired.iter().map(|it| length(&it.offsets)).sum::<i64>());
         world.queue.release_all("a");
     }

@@ -51,6 +51,10 @@ impl From<ClientError> for CliError {
                 "a new leader waits for enough in-sync replicas; `millrace topic describe NAME` shows them"
             }
             Some(ErrorCode::RequestTimedOut) => "look whether it took effect before you repeat the command",
+            Some(ErrorCode::GroupIdNotFound) => {
+                "`millrace group list` shows the kinds of the groups; `consume` reads a share group with --queue, and others with --group"
+            }
+            Some(ErrorCode::UnknownTopicId) => "the topic has been deleted; `millrace topics` lists the others",
             Some(ErrorCode::UnknownMemberId) => "the group has active members; choose another --group, or stop them",
             _ => return Self::new(describe(&error)),
         };

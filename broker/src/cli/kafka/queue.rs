@@ -82,7 +82,17 @@ impl<'a> Worker<'a> {
     pub fn new(group: &'a str, topic: &'a str) -> Self {
         let (id, next_heartbeat) = (SystemRandom.uuid().to_string(), Instant::now());
         let (partitions, sessions) = (Vec::new(), BTreeMap::new());
-        Self { group, topic, id, epoch: 0, next_heartbeat, topic_id: TopicId::NIL, partitions, sessions, turn: 0 }
+        Self {
+            group,
+            topic,
+            id,
+            epoch: 0,
+            next_heartbeat,
+            topic_id: TopicId::NIL,
+            partitions,
+            sessions,
+            turn: SystemRandom.u64() as u16 as usize,
+        }
     }
 
     async fn heartbeat(&mut self, kafka: &mut Kafka) -> Result<(), ClientError> {

@@ -33,6 +33,8 @@ struct Thread {
     tasks: [BTreeSet<i32>; 3],
     /// The offsets that its copies lack, if it reports them.
     lag: Option<i64>,
+    /// The number of active partitions in each entry of the last list of endpoints.
+    endpoints: Vec<usize>,
 }
 
 impl Thread {
@@ -64,6 +66,7 @@ impl Thread {
             instance_id: self.instance.map(text),
             rebalance_timeout_ms: 60_000,
             topology: (self.epoch == 0).then(|| Topology { epoch: 0, subtopologies: vec![subtopology] }),
+            user_endpoint: Some(Endpoint { host: text(self.process), port: 80 }),
             process_id: Some(text(self.process)),
             client_tags: Some(vec![KeyValue { key: text("zone"), value: text(self.process % 2) }]),
             task_offsets: self.lag.map(|lag| offsets(1_000_000 - lag)),
@@ -81,6 +84,12 @@ impl Thread {
         let Some(Reply::StreamsHeartbeat(reply)) = stage.replies.remove(&token) else { panic!("another reply") };
         let response = reply.map_err(|refusal| refusal.error)?.response;
         self.epoch = response.member_epoch;
+        self.endpoints = response
+            .partitions_by_user_endpoint
+            .iter()
+            .flatten()
+            .map(|it| it.active_partitions.iter().map(|it| it.partitions.len()).sum())
+            .collect();
         for (own, told) in
             self.tasks.iter_mut().zip([response.active_tasks, response.standby_tasks, response.warmup_tasks])
         {
@@ -219,4 +228,31 @@ fn whatever_members_and_coordinators_do_no_task_runs_twice_and_in_the_end_all_ar
             "seed {seed}: {counts:?}"
         );
     }
+}
+
+#[test]
+fn the_threads_of_a_process_have_one_entry_in_the_list_of_endpoints() {
+    let mut threads = [Thread::new("a", 1), Thread::new("b", 1), Thread::new("c", 2)];
+    settle(&mut stage(|_| {}), &mut threads);
+    assert_eq!(threads[0].endpoints, [8, 4]);
+}
+
+#[test]
+fn a_topology_with_billions_of_tasks_is_refused() {
+    let (mut stage, mut request) = (stage(|_| {}), Thread::new("a", 1).request());
+    let huge = vec![TopicInfo::default().with_name(TopicName(text("changelog"))).with_partitions(i32::MAX)];
+    request
+        .topology
+        .as_mut()
+        .unwrap()
+        .subtopologies
+        .insert(0, Subtopology::default().with_repartition_source_topics(huge));
+    let token = stage.ask(Request::StreamsHeartbeat(Box::new(StreamsHeartbeat {
+        request,
+        client_id: String::new(),
+        client_host: String::new(),
+    })));
+    assert!(
+        matches!(&stage.replies[&token], Reply::StreamsHeartbeat(Err(it)) if it.error == GroupError::InvalidTopology)
+    );
 }

@@ -1,7 +1,7 @@
 //! Describes share groups, and keeps the list of the partitions for which the share coordinator has their states.
 
 use super::heartbeat::store;
-use super::{ShareGroup, add, epoch_record, partitions_record};
+use super::{ShareGroup, add, all_partitions, epoch_record, partitions_record};
 use crate::group::classic::Token;
 use crate::group::machine::{Group, GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{Partitions, ShareRecord};
@@ -73,13 +73,16 @@ impl GroupMachine {
                 return Err(ExplainedError::new(GroupError::NonEmptyGroup, "The group is not empty."));
             }
             SharePartitions::Add(added) => {
-                [epoch_record(group.epoch)].into_iter().chain(group.with_partitions(&added, &image)).collect()
+                // Otherwise the other partitions of these topics would later seem to have been added.
+                let whole =
+                    added.keys().filter_map(|id| Some(all_partitions(&image, image.topic_by_id(*id)?))).collect();
+                [epoch_record(group.epoch)].into_iter().chain(group.with_partitions(&whole, &image)).collect()
             }
             SharePartitions::Remove(topics) if topics.is_empty() => Vec::new(),
             SharePartitions::Remove(topics) => {
                 let mut rest = group.partitions.clone();
                 rest.retain(|topic, _| !topics.contains(topic));
-                vec![partitions_record(&rest, &image)]
+                vec![partitions_record(&rest, &group.added, &image)]
             }
         };
         let mut partitions = group.partitions.clone();

@@ -1,6 +1,6 @@
 //! ShareGroupHeartbeat: members join, get their partitions, keep their sessions alive, and leave.
 
-use super::{ShareGroup, ShareMember, epoch_record, without};
+use super::{ShareGroup, ShareMember, all_partitions, epoch_record, without};
 use crate::group::classic::Token;
 use crate::group::machine::{GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{GroupRecord, Partitions, ShareRecord};
@@ -68,7 +68,7 @@ impl GroupMachine {
             let current = current(epoch, before.current.member_epoch, &assignment);
             records.push(ShareRecord::Current(Arc::clone(&beat.member_id), Some(current)));
         }
-        let uninitialized = without(&assignment, &group.initialized);
+        let (uninitialized, added) = (without(&assignment, &group.initialized), group.added_of(&assignment));
         // A member with its previous epoch has not got the last response.
         let is_needed = is_changed || beat.topics.is_some() || beat.epoch != before.current.member_epoch;
         let configs = image.group_config(&beat.group);
@@ -77,7 +77,7 @@ impl GroupMachine {
         self.expect_share_member(&beat.group, &beat.member_id, now);
         let (member_id, assignment) = (beat.member_id.to_string(), is_needed.then_some(assignment));
         let reply = ConsumerHeartbeatReply { member_id, epoch, heartbeat_interval_ms, assignment };
-        Ok((records, ShareHeartbeatReply { reply, uninitialized, has_all_topics }))
+        Ok((records, ShareHeartbeatReply { reply, uninitialized, added, has_all_topics }))
     }
 
     fn share_leave(
@@ -90,7 +90,12 @@ impl GroupMachine {
         tracing::info!(group = ?beat.group, member = ?beat.member_id, "member leaves");
         let member_id = beat.member_id.to_string();
         let reply = ConsumerHeartbeatReply { member_id, epoch: LEFT, heartbeat_interval_ms: 0, assignment: None };
-        let reply = ShareHeartbeatReply { reply, uninitialized: Partitions::new(), has_all_topics: true };
+        let reply = ShareHeartbeatReply {
+            reply,
+            uninitialized: Partitions::new(),
+            added: Partitions::new(),
+            has_all_topics: true,
+        };
         Ok((self.remove_share_member(&beat.group, &beat.member_id), reply))
     }
 
@@ -189,8 +194,7 @@ fn updated(before: &ShareGroupMemberMetadataValue, beat: &ShareHeartbeat) -> Sha
 /// Returns all partitions of a member's topics, and whether all of these topics exist.
 fn assign(member: &ShareGroupMemberMetadataValue, image: &Image) -> (Partitions, bool) {
     let topics = member.subscribed_topic_names.iter().filter_map(|name| image.topic(name));
-    let partitions = topics.map(|topic| (topic.id, (0..).take(image.source(topic).partitions.len()).collect()));
-    let partitions: Partitions = partitions.collect();
+    let partitions: Partitions = topics.map(|topic| all_partitions(image, topic)).collect();
     let has_all = partitions.len() == member.subscribed_topic_names.len();
     (partitions, has_all)
 }

@@ -11,7 +11,7 @@ mod heartbeat;
 
 use super::records::{Partitions, ShareRecord};
 use super::types::ShareMemberDescription;
-use millrace_metadata::Image;
+use millrace_metadata::{Image, Topic};
 use millrace_model::TopicId;
 use millrace_protocol::StrBytes;
 use millrace_protocol::stored::share_group_state_partition_metadata_value::TopicPartitionsInfo;
@@ -19,7 +19,7 @@ use millrace_protocol::stored::{
     ShareGroupCurrentMemberAssignmentValue, ShareGroupMemberMetadataValue, ShareGroupMetadataValue,
     ShareGroupStatePartitionMetadataValue,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A share group.
@@ -29,6 +29,8 @@ pub(super) struct ShareGroup {
     members: BTreeMap<Arc<str>, ShareMember>,
     /// The partitions for which the share coordinator may have a state.
     partitions: Partitions,
+    /// Those that their topics have got while the group read them. They are stored as Kafka's initializing ones.
+    added: Partitions,
     /// Those for which it certainly has one. This is not stored.
     initialized: Partitions,
 }
@@ -74,10 +76,13 @@ impl ShareGroup {
             ShareRecord::Partitions(value) => {
                 let ShareGroupStatePartitionMetadataValue { initializing_topics, initialized_topics, .. } =
                     value.unwrap_or_default();
-                self.partitions.clear();
-                for topic in initializing_topics.into_iter().chain(initialized_topics) {
-                    self.partitions.entry(TopicId::new(topic.topic_id)).or_default().extend(topic.partitions);
-                }
+                let read = |topics: Vec<TopicPartitionsInfo>| {
+                    Partitions::from_iter(
+                        topics.into_iter().map(|it| (TopicId::new(it.topic_id), it.partitions.into_iter().collect())),
+                    )
+                };
+                (self.added, self.partitions) = (read(initializing_topics), read(initialized_topics));
+                add(&mut self.partitions, &self.added);
             }
             ShareRecord::Member(id, Some(value)) => self.members.entry(id).or_default().metadata = value,
             ShareRecord::Member(id, None) => drop(self.members.remove(&id)),
@@ -92,12 +97,20 @@ impl ShareGroup {
         [ShareRecord::TargetEpoch(None), ShareRecord::Partitions(None), ShareRecord::Group(None)]
     }
 
-    /// Returns the record that adds partitions to those of the group, unless it has them all.
-    fn with_partitions(&self, added: &Partitions, image: &Image) -> Option<ShareRecord> {
-        (!without(added, &self.partitions).is_empty()).then(|| {
+    /// Returns the partitions among these that their topics have got while the group read them.
+    fn added_of(&self, partitions: &Partitions) -> Partitions {
+        let mut added = without(partitions, &self.partitions);
+        added.retain(|topic, _| self.partitions.contains_key(topic));
+        add(&mut added, &self.added);
+        added
+    }
+
+    /// Returns the record that adds all partitions of some topics to those of the group, unless it has them.
+    fn with_partitions(&self, more: &Partitions, image: &Image) -> Option<ShareRecord> {
+        (!without(more, &self.partitions).is_empty()).then(|| {
             let mut all = self.partitions.clone();
-            add(&mut all, added);
-            partitions_record(&all, image)
+            add(&mut all, more);
+            partitions_record(&all, &self.added_of(more), image)
         })
     }
 }
@@ -107,16 +120,23 @@ fn epoch_record(epoch: i32) -> ShareRecord {
 }
 
 /// Leaves out deleted topics.
-fn partitions_record(partitions: &Partitions, image: &Image) -> ShareRecord {
-    let existing = partitions.iter().filter(|(id, _)| !image.was_deleted(**id));
-    let topics = existing.map(|(id, partitions)| TopicPartitionsInfo {
-        topic_id: id.get(),
-        topic_name: StrBytes::from_string(image.topic_by_id(*id).map(|topic| topic.name.clone()).unwrap_or_default()),
-        partitions: partitions.iter().copied().collect(),
-    });
-    ShareRecord::Partitions(Some(
-        ShareGroupStatePartitionMetadataValue::default().with_initialized_topics(topics.collect()),
-    ))
+fn partitions_record(all: &Partitions, added: &Partitions, image: &Image) -> ShareRecord {
+    let stored = |partitions: &Partitions| {
+        let existing = partitions.iter().filter(|(id, _)| all.contains_key(*id) && !image.was_deleted(**id));
+        Vec::from_iter(existing.map(|(id, partitions)| TopicPartitionsInfo {
+            topic_id: id.get(),
+            topic_name: StrBytes::from_string(
+                image.topic_by_id(*id).map(|topic| topic.name.clone()).unwrap_or_default(),
+            ),
+            partitions: partitions.iter().copied().collect(),
+        }))
+    };
+    let value = ShareGroupStatePartitionMetadataValue::default().with_initializing_topics(stored(added));
+    ShareRecord::Partitions(Some(value.with_initialized_topics(stored(&without(all, added)))))
+}
+
+fn all_partitions(image: &Image, topic: &Topic) -> (TopicId, BTreeSet<i32>) {
+    (topic.id, (0..).take(image.source(topic).partitions.len()).collect())
 }
 
 fn add(partitions: &mut Partitions, added: &Partitions) {

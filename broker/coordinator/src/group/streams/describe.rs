@@ -11,7 +11,7 @@ use millrace_protocol::StrBytes;
 use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::streams_group_describe_response::{self as wire, Assignment, DescribedGroup};
 use millrace_protocol::messages::streams_group_heartbeat_request::{TaskOffset, TopicInfo};
-use millrace_protocol::messages::streams_group_heartbeat_response::{EndpointToPartitions, TopicPartition};
+use millrace_protocol::messages::streams_group_heartbeat_response::{Endpoint, EndpointToPartitions, TopicPartition};
 use millrace_protocol::stored::StreamsGroupTopologyValue;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,12 +107,22 @@ pub(super) fn endpoints(group: &StreamsGroup, image: &Image) -> (i32, Vec<Endpoi
         }
         all
     };
-    let endpoints = group.members.values().filter_map(|member| {
-        let (user_endpoint, tasks) = (member.metadata.user_endpoint.clone()?, &member.current.assigned);
-        let standby_partitions = partitions(&tasks.copies().cloned().collect());
-        Some(EndpointToPartitions { user_endpoint, active_partitions: partitions(&tasks.active), standby_partitions })
-    });
-    let endpoints: Vec<_> = endpoints.collect();
+    // The threads of a process have the same endpoint, and clients keep only one entry for each.
+    let mut tasks = BTreeMap::<_, [BTreeSet<Task>; 2]>::new();
+    for member in group.members.values() {
+        let (Some(Endpoint { host, port }), own) = (member.metadata.user_endpoint.clone(), &member.current.assigned)
+        else {
+            continue;
+        };
+        let [active, copies] = tasks.entry((host, port)).or_default();
+        active.extend(own.active.iter().cloned());
+        copies.extend(own.copies().cloned());
+    }
+    let endpoints = Vec::from_iter(tasks.into_iter().map(|((host, port), [active, copies])| EndpointToPartitions {
+        user_endpoint: Endpoint { host, port },
+        active_partitions: partitions(&active),
+        standby_partitions: partitions(&copies),
+    }));
     let epoch =
         if endpoints.is_empty() { 0 } else { (crc(format!("{endpoints:?}").as_bytes()) >> 1).cast_signed() | 1 };
     (epoch, endpoints)

@@ -12,6 +12,9 @@ const MISSING_SOURCE_TOPICS: i8 = 1;
 const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 
+/// The most tasks of a group.
+const MOST_TASKS: i64 = 100_000;
+
 /// The tasks of a subtopology.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
@@ -119,6 +122,9 @@ impl<'a> Planner<'a> {
             self.decided.extend(subtopology.state_changelog_topics.iter().map(|topic| (topic.name.as_str(), tasks)));
             plan.shapes.insert(id.clone(), Shape { tasks, has_state: !subtopology.state_changelog_topics.is_empty() });
         }
+        if plan.shapes.values().map(|shape| i64::from(shape.tasks.max(0))).sum::<i64>() > MOST_TASKS {
+            return Err(Failure::Invalid(format!("The topology has more than {MOST_TASKS} tasks.")));
+        }
         let internal = self.subtopologies.iter().flat_map(internal_topics).map(|topic| (topic.name.as_str(), topic));
         for (name, topic) in internal.collect::<BTreeMap<_, _>>() {
             let wanted = self.partitions(name).unwrap_or_default();
@@ -147,24 +153,22 @@ impl<'a> Planner<'a> {
         let read = || self.subtopologies.iter().flat_map(|it| &it.repartition_source_topics);
         self.decided =
             read().filter(|topic| topic.partitions != 0).map(|topic| (topic.name.as_str(), topic.partitions)).collect();
-        let mut open: Vec<_> = self.subtopologies.iter().filter(|it| !it.repartition_sink_topics.is_empty()).collect();
+        let external =
+            |it: &Subtopology| it.source_topics.iter().filter_map(|name| partitions_of(self.image, name)).max();
+        let writers = self.subtopologies.iter().filter(|it| !it.repartition_sink_topics.is_empty());
+        let mut open: Vec<_> = writers.map(|it| (it, external(it))).collect();
         while !open.is_empty() {
-            let external =
-                |it: &Subtopology| it.source_topics.iter().filter_map(|name| partitions_of(self.image, name)).max();
-            let internal = |it: &Subtopology| {
-                it.repartition_source_topics
-                    .iter()
-                    .map(|topic| self.decided.get(topic.name.as_str()).copied())
-                    .collect::<Vec<_>>()
-            };
-            let known = open.iter().enumerate().filter_map(|(at, it)| {
-                Some((at, internal(it).into_iter().flatten().chain(external(it)).max()?, internal(it).contains(&None)))
+            let known = open.iter().enumerate().filter_map(|(at, (it, external))| {
+                let internal = Vec::from_iter(
+                    it.repartition_source_topics.iter().map(|topic| self.decided.get(topic.name.as_str()).copied()),
+                );
+                Some((at, internal.iter().chain([external]).flatten().copied().max()?, internal.contains(&None)))
             });
             // A writer whose inputs are all known goes first. In a cycle there is none.
             let (at, count, _) = known.min_by_key(|(.., lacks_inputs)| *lacks_inputs).ok_or_else(|| {
                 Failure::Invalid("Failed to compute number of partitions for all repartition topics. There may be loops in the topology that cannot be resolved.".to_owned())
             })?;
-            for topic in &open.remove(at).repartition_sink_topics {
+            for topic in &open.remove(at).0.repartition_sink_topics {
                 self.decided.entry(topic.as_str()).or_insert(count);
             }
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// The longest id that fits into the key of a record.
 const LONGEST: usize = i16::MAX as usize;
-/// The most subtopologies. Each heartbeat derives the topics from them.
+/// The most subtopologies, and the most repartition topics that they read. Each heartbeat derives the topics from them.
 const MOST_SUBTOPOLOGIES: usize = 1_000;
 
 pub(super) fn request(beat: &StreamsGroupHeartbeatRequest) -> Result<(), ExplainedError> {
@@ -59,8 +59,10 @@ fn topology(subtopologies: &[Subtopology]) -> Result<(), ExplainedError> {
     }
     match subtopologies.iter().map(|it| &it.subtopology_id).collect::<BTreeSet<_>>().len() {
         ids if ids < subtopologies.len() => invalid("Two subtopologies have the same id.".to_owned()),
-        ids if ids > MOST_SUBTOPOLOGIES => {
-            invalid(format!("The topology has more than {MOST_SUBTOPOLOGIES} subtopologies."))
+        ids if ids.max(subtopologies.iter().map(|it| it.repartition_source_topics.len()).sum())
+            > MOST_SUBTOPOLOGIES =>
+        {
+            invalid(format!("The topology has more than {MOST_SUBTOPOLOGIES} subtopologies or repartition topics."))
         }
         _ => Ok(()),
     }

@@ -33,6 +33,8 @@ pub struct ShareHeartbeatReply {
     pub reply: ConsumerHeartbeatReply,
     /// Its partitions for which the share coordinator may have no state yet.
     pub uninitialized: Partitions,
+    /// The partitions that their topics have got while the group read them.
+    pub added: Partitions,
     /// False if it subscribes to a topic that does not exist.
     pub has_all_topics: bool,
 }

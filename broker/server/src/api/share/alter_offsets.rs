@@ -25,7 +25,7 @@ pub(in crate::api) async fn handle(
 }
 
 async fn alter(cx: &RequestContext, request: AlterShareGroupOffsetsRequest) -> Result<Vec<Topic>, Refusal> {
-    cx.admit_to_share_group(Operation::Read, &request.group_id)?;
+    cx.admit_to_share_group(Operation::Read, &request.group_id).map_err(super::wire::with_message)?;
     let (image, mut starts, mut topics) = (cx.server.cluster.image(), BTreeMap::new(), Vec::new());
     for (topic_name, wanted) in
         merge_topics(request.topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)))

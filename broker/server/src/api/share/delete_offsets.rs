@@ -21,7 +21,7 @@ pub(in crate::api) async fn handle(
 }
 
 async fn delete(cx: &RequestContext, request: DeleteShareGroupOffsetsRequest) -> Result<Vec<Topic>, Refusal> {
-    cx.admit_to_share_group(Operation::Delete, &request.group_id)?;
+    cx.admit_to_share_group(Operation::Delete, &request.group_id).map_err(super::wire::with_message)?;
     let image = cx.server.cluster.image();
     let found = once(request.topics.into_iter().map(|topic| topic.topic_name)).into_iter().map(|name| {
         let id = match cx.allows(Operation::Read, Resource::topic(&name)) {

@@ -5,7 +5,7 @@
 use super::wire::Refusal;
 use crate::api::group_wire::explained;
 use crate::api::once::{each_topic_once, first_of_each};
-use crate::api::{RequestContext, text};
+use crate::api::{RequestContext, errors, text};
 use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::{GroupError, SharePartitions};
 use millrace_coordinator::groups::a_few_at_a_time;
@@ -71,7 +71,9 @@ async fn describe(cx: &RequestContext, wanted: Wanted) -> Result<Vec<DescribedTo
             match topic {
                 Some(topic) => partition(cx, group, topic, unknown).await,
                 None if is_allowed => unknown,
-                None => unknown.with_error_code(ErrorCode::TopicAuthorizationFailed.code()),
+                None => unknown
+                    .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
+                    .with_error_message(Some(text(errors::TOPIC_AUTHORIZATION_FAILED))),
             }
         });
         let partitions = a_few_at_a_time(each).await;

@@ -1,7 +1,7 @@
 //! Shared by the requests of share groups: who may send them, their acknowledgements, and their errors.
 
 use crate::api::leaders::CurrentLeaders;
-use crate::api::{RequestContext, text};
+use crate::api::{RequestContext, errors, text};
 use futures::future::join_all;
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{Feature, Image};
@@ -31,11 +31,17 @@ pub(super) fn refusal(error: QueueError) -> Refusal {
         QueueError::NotStored => ErrorCode::CoordinatorNotAvailable,
         QueueError::Unreadable(_) => ErrorCode::KafkaStorageError,
         QueueError::NoState(_) | QueueError::Halted | QueueError::Full => ErrorCode::UnknownServerError,
+        QueueError::OtherReader => ErrorCode::TopicAuthorizationFailed,
         QueueError::SessionNotFound => ErrorCode::ShareSessionNotFound,
         QueueError::SessionEpoch => ErrorCode::InvalidShareSessionEpoch,
         QueueError::SessionLimit => ErrorCode::ShareSessionLimitReached,
     };
     (code, Some(text(error.to_string())))
+}
+
+/// Gives a refusal by ACLs the message that Kafka has in some responses.
+pub(super) fn with_message((code, message): Refusal) -> Refusal {
+    (code, message.or(Some(text(errors::GROUP_AUTHORIZATION_FAILED))))
 }
 
 pub(super) fn invalid(message: &'static str) -> Refusal {
@@ -127,10 +133,12 @@ pub(super) fn acknowledgements(
 
 /// Returns the leader of a partition if the error says that the client knows another one.
 pub(super) fn leader(leaders: &mut CurrentLeaders<'_>, at: TopicPartition, error: i16) -> LeaderIdAndEpoch {
-    let Some(error @ ErrorCode::NotLeaderOrFollower) = ErrorCode::from_code(error) else {
-        return LeaderIdAndEpoch::default();
+    let found = match ErrorCode::from_code(error) {
+        Some(ErrorCode::None) => return LeaderIdAndEpoch::default(),
+        Some(error @ ErrorCode::NotLeaderOrFollower) => leaders.for_error(error, (at.topic, ""), at.partition),
+        // Kafka leaves 0 here. With that, franz-go moves the partition to a broker 0 and stalls.
+        _ => None,
     };
-    let found = leaders.for_error(error, (at.topic, ""), at.partition);
     let (leader_id, leader_epoch) = found.map_or((-1, -1), |(node, epoch)| (node.get(), epoch.get()));
     LeaderIdAndEpoch { leader_id, leader_epoch }
 }

@@ -1,0 +1,93 @@
+//! Keeps the queues of topic files running, also without consumers.
+//!
+//! So their records are counted from the start, their letters are written, and producers learn of invalid delivery times. A group names
+//! such topics in its config `millrace.topics`.
+
+use crate::task::longer;
+use crate::{Queues, StateKey};
+use millrace_client::{ClientError, CoordinatorKind, check_with, group_id, text, topic_name};
+use millrace_config::kafka_keys::declared_topics;
+use millrace_metadata::{Feature, Image, Topic};
+use millrace_model::lock;
+use millrace_problems::{Code, Slot};
+use millrace_protocol::messages::ShareGroupHeartbeatRequest;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The time between two looks at queues that run. Those that nobody looks at end after a longer time.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+fn declared(image: &Image) -> impl Iterator<Item = (&String, &Arc<Topic>)> {
+    let groups = image.group_configs().filter(|_| image.level(Feature::Share) > 0);
+    groups.flat_map(move |(group, configs)| {
+        declared_topics(configs).filter_map(move |name| Some((group, image.topic(name)?)))
+    })
+}
+
+pub(crate) async fn keep_running(queues: Queues) {
+    let cluster = queues.context().node.cluster.clone();
+    let (mut images, mut pause, mut problems) = (cluster.watch(), Duration::ZERO, BTreeMap::<String, Slot>::new());
+    loop {
+        let (image, mut all_run, mut before) =
+            (Arc::clone(&images.borrow_and_update()), true, std::mem::take(&mut problems));
+        for (group, topic) in declared(&image) {
+            let (runs, lacks_state) = open(&queues, &image, group, topic);
+            all_run &= runs;
+            if lacks_state
+                && let Err(error) = join_and_leave(&queues, group, &topic.name).await
+                && !error.is_of_failover()
+            {
+                let subject = format!("share group {group:.250}, {}", topic.name);
+                let slot = before
+                    .remove(&subject)
+                    .unwrap_or_else(|| cluster.problems().slot(Code::QueueStalled, subject.clone()));
+                slot.report(
+                    format!("it cannot begin: {error}"),
+                    "if another kind of group has its name, delete that group or rename the queue",
+                );
+                problems.insert(subject, slot);
+            }
+        }
+        drop(before);
+        // Partitions open a moment after the metadata has them.
+        pause = if all_run { Duration::ZERO } else { longer(pause) };
+        if !all_run {
+            sleep(pause).await;
+        } else if matches!(timeout(INTERVAL, images.changed()).await, Ok(Err(_))) {
+            return;
+        }
+    }
+}
+
+/// Starts the queues of the partitions that this node leads. Returns whether all of them run, and whether one has no stored state.
+fn open(queues: &Queues, image: &Image, group: &str, topic: &Topic) -> (bool, bool) {
+    let (node, mut all_run, mut lacks_state) = (queues.context().node.node, true, false);
+    for (index, _) in image.source(topic).numbered().filter(|(_, partition)| partition.leader == node) {
+        let Ok(queue) = queues.open(&StateKey { group: group.into(), at: topic.at(index) }) else {
+            all_run = false;
+            continue;
+        };
+        let mut state = lock(&queue.state);
+        state.used = queue.now().tick;
+        (all_run, lacks_state) = (all_run && state.deliveries.is_some(), lacks_state || state.obstacle.is_some());
+    }
+    (all_run, lacks_state)
+}
+
+/// Makes the coordinator of a group create it, and the states of a topic's partitions.
+async fn join_and_leave(queues: &Queues, group: &str, topic: &str) -> Result<(), ClientError> {
+    let Some(client) = queues.client() else { return Ok(()) };
+    let coordinator = client.coordinator(CoordinatorKind::Group, group).await?;
+    let member = ShareGroupHeartbeatRequest::default()
+        .with_group_id(group_id(group))
+        .with_member_id(text(&format!("millrace-{}", queues.context().node.node)));
+    for request in
+        [member.clone().with_subscribed_topic_names(Some(vec![topic_name(topic)])), member.with_member_epoch(-1)]
+    {
+        let response = client.ask(coordinator, &request).await?;
+        check_with("ShareGroupHeartbeat", response.error_code, response.error_message.as_ref())?;
+    }
+    Ok(())
+}
