@@ -77,6 +77,27 @@ fn becomes(cluster: &mut Cluster, topic: &str, leader: i32, offline: usize) {
 }
 
 #[test]
+fn a_cordoned_directory_gets_no_new_replicas_and_neither_does_a_node_whose_directories_all_are() {
+    use millrace_protocol::messages::IncrementalAlterConfigsRequest;
+    let Some(cluster) = start_without_topics() else { return };
+    let cordon = |dirs: &str| {
+        let resources = vec![crate::probe::admin::altered(4, "1", &[("cordoned.log.dirs", 0, Some(dirs))])];
+        let response = ask(cluster.address(1), &IncrementalAlterConfigsRequest::default().with_resources(resources));
+        assert_eq!(response.unwrap().responses[0].error_code, 0);
+    };
+    cordon(cluster.data_dir(1).to_str().unwrap());
+    ["a", "b"].into_iter().for_each(|topic| drop(run(&cluster, 1, &["topic", "create", topic])));
+    until(|| directories(&cluster), |found| *found == ["", "a b"]);
+    cordon("*");
+    let file = cluster.file(1).with_file_name("t.toml");
+    fs::write(&file, "[topic]\nname = 'c'\nreplica-assignment = [[1]]").unwrap();
+    let planned = || tools::everything(&millrace_at(&cluster, 1, &["plan", file.to_str().unwrap()]).output().unwrap());
+    until(planned, |printed| printed.contains("all its log directories are cordoned"));
+    run(&cluster, 1, &["topic", "create", "c", "--partitions", "6", "--replication-factor", "2"]);
+    assert_eq!(directories(&cluster), ["", "a b"]);
+}
+
+#[test]
 fn a_failed_directory_takes_only_its_own_replicas_offline_until_it_returns() {
     let Some(cluster) = start_without_topics() else { return };
     let (dir, away) = (cluster.second_dir(1), cluster.second_dir(9));

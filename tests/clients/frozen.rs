@@ -177,8 +177,13 @@ fn a_node_continues_with_the_data_directory_of_the_second_release() {
     done(&broker, &["plugin", "resume", "calls"], "");
     until(|| read(&broker.bootstrap(), "limited").len(), |passed| *passed == 300);
 
-    // The window stays open when the plugin is upgraded, and the letter goes back to its router.
+    let take = || crate::commands::run(&broker, &["consume", "clicks", "--queue", "workers"], "");
+    let (code, _, err) = take();
+    assert!(code == 1 && err.contains("metadata version 11"), "{err}");
     raise_the_metadata_version(&broker);
+    assert_eq!(take().0, 0);
+
+    // The window stays open when the plugin is upgraded, and the letter goes back to its router.
     apply(&broker, &[("clicks", COUNT), ("orders", &router("us"))]);
     done(&broker, &["produce", "clicks", "c", "--key", "k"], "");
     expect_values(&broker, "counts", &format!("{} {} {}", count(1), count(2), count(3)));

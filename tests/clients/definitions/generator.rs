@@ -243,6 +243,7 @@ fn module(file: &str, definition: &Value, shared: &mut BTreeMap<String, String>)
     let mut it = Module { definition, path, shared, known: Vec::new(), elements: Vec::new(), imports, structs };
     it.declare(name, definition["fields"].as_array().unwrap());
     let Module { imports, structs, elements, .. } = it;
+    let imports = String::from_iter(std::collections::BTreeSet::from_iter(imports.split_inclusive('\n')));
     let is_weighed = name.ends_with("Request") && !elements.is_empty();
     let elements = if is_weighed { format!("    elements!({});\n", elements.join(", ")) } else { String::new() };
     format!(
@@ -256,7 +257,10 @@ pub fn generate(definition: impl Fn(&str) -> Value) -> [(&'static str, String); 
     let title = "//! The messages of kafka-protocol. Those of which it lacks a version are replaced here.";
     let mut messages = format!("{title}\n{HEAD}{MESSAGES_IMPORTS}");
     for api in MESSAGES {
-        writeln!(messages, "\napi!({api}, {api}Request, {api}Response);").unwrap();
+        let line = format!("api!({api}, {api}Request, {api}Response);");
+        // The file must be as rustfmt leaves it.
+        let broken = || line.replace('(', "(\n    ").replace(", ", ",\n    ").replace(')', "\n)");
+        writeln!(messages, "\n{}", if line.len() > 120 { broken() } else { line.clone() }).unwrap();
         messages
             .extend(["Request", "Response"].map(|it| module("messages", &definition(&format!("{api}{it}")), shared)));
     }

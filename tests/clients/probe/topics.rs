@@ -23,9 +23,8 @@ pub fn name(name: &str) -> TopicName {
     TopicName(text(name))
 }
 
-/// The features that Millrace supports. Kafka lists more.
-const FEATURES: [&str; 5] =
-    ["group.version", "metadata.version", "share.version", "streams.version", "transaction.version"];
+/// The features that are not compared. The Kafka of the tests has fixed voters, and so `kraft.version` 0.
+const OWN_FEATURES: [&str; 2] = ["kraft.version", "millrace.metadata.version"];
 
 /// ApiVersions: the keys, their versions and the features must be Kafka's.
 pub fn versions(pair: &mut Pair) {
@@ -37,8 +36,8 @@ pub fn versions(pair: &mut Pair) {
         };
         pair.ask_tidy::<ApiVersionsRequest>(&format!("ApiVersions, {case}"), request, |answer| {
             answer.api_keys.sort_by_key(|key| key.api_key);
-            answer.supported_features.retain(|feature| FEATURES.contains(&feature.name.as_str()));
-            answer.finalized_features.retain(|feature| FEATURES.contains(&feature.name.as_str()));
+            answer.supported_features.retain(|feature| !OWN_FEATURES.contains(&feature.name.as_str()));
+            answer.finalized_features.retain(|feature| !OWN_FEATURES.contains(&feature.name.as_str()));
             answer.supported_features.sort_by(|a, b| a.name.cmp(&b.name));
             answer.finalized_features.sort_by(|a, b| a.name.cmp(&b.name));
             answer.finalized_features_epoch = -1;

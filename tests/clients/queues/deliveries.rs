@@ -267,3 +267,41 @@ fn a_queue_on_a_view_gets_only_what_its_plugins_let_through() {
     done(&broker, &["dead-letters", "redrive", "dlq.urgent"], "");
     assert_eq!(worker.take(3), got);
 }
+
+#[test]
+fn a_member_over_its_quota_is_throttled_and_gets_no_records_meanwhile() {
+    let Some(broker) = start("") else { return };
+    use millrace_protocol::messages::alter_client_quotas_request::*;
+    let entity =
+        vec![EntityData::default().with_entity_type("client-id".into()).with_entity_name(Some("worker".into()))];
+    let ops = vec![OpData::default().with_key("consumer_byte_rate".into()).with_value(100.0)];
+    let entries = vec![EntryData::default().with_entity(entity).with_ops(ops)];
+    ask(&broker.bootstrap(), &AlterClientQuotasRequest::default().with_entries(entries)).unwrap();
+    assert_eq!(produce_batch(broker.port(), TOPIC, 0, batch(vec![("x".repeat(9_000), None); 9])).error, 0);
+    let (mut first, mut second) = (join(&broker), join(&broker));
+    let throttled = |worker: &mut Worker| {
+        let response = worker.ask(&worker.member.fetch(worker.epoch, 1, 500)).unwrap();
+        (response.throttle_time_ms > 0, millrace_tests::queue::delivered(response).unwrap().len())
+    };
+    until(|| throttled(&mut first), |(is_throttled, _)| *is_throttled);
+    assert_eq!(throttled(&mut second), (true, 0));
+}
+
+#[test]
+fn share_groups_can_be_switched_off_and_continue_when_they_are_on_again() {
+    use millrace_protocol::messages::update_features_request::*;
+    let Some(broker) = start("") else { return };
+    produce(&broker, 0..2);
+    let consume = || crate::commands::run(&broker, &["consume", TOPIC, "--queue", GROUP, "--values", "-n", "1"], "");
+    let set = |level, upgrade_type| {
+        let update = FeatureUpdateKey::default().with_feature("share.version".into()).with_max_version_level(level);
+        let request =
+            UpdateFeaturesRequest::default().with_feature_updates(vec![update.with_upgrade_type(upgrade_type)]);
+        ask(&broker.bootstrap(), &request).unwrap().error_code
+    };
+    assert_eq!(consume().1, "0\n");
+    assert_eq!([set(0, 1), set(3, 1), set(0, 2)], [95, 95, 0]);
+    let (code, _, err) = consume();
+    assert!(code == 1 && err.contains("share.version has the level 0"), "{err}");
+    assert_eq!((set(2, 1), consume().1), (0, "1\n".to_owned()));
+}

@@ -81,13 +81,25 @@ async fn features_that_may_be_at_level_0_are_kept_from_clients_that_break_off_at
         .with_client_software_version(StrBytes::from_static_str("1"));
     for (version, expected) in [
         (3, &["metadata.version", "millrace.metadata.version"][..]),
-        (4, &["group.version", "metadata.version", "transaction.version", "millrace.metadata.version"]),
+        (
+            4,
+            &[
+                "eligible.leader.replicas.version",
+                "group.version",
+                "kraft.version",
+                "metadata.version",
+                "transaction.version",
+                "share.version",
+                "streams.version",
+                "millrace.metadata.version",
+            ],
+        ),
     ] {
         let sent = client.send_version(version, &request).await.unwrap();
         let response: ApiVersionsResponse = client.receive(sent).await.unwrap();
         let supported: Vec<_> = response.supported_features.iter().map(|feature| feature.name.as_str()).collect();
         assert_eq!(supported, expected, "version {version}");
-        assert_eq!(response.finalized_features.len(), 4, "version {version}");
+        assert_eq!(response.finalized_features.len(), 8, "version {version}");
     }
 }
 
@@ -622,7 +634,7 @@ async fn api_versions_lists_the_table_and_answers_unknown_versions_in_version_0(
         }
         let sent = client.send_version(version, &request).await.unwrap();
         let answer = client.receive(sent).await.unwrap();
-        assert_eq!(answer.api_keys.len(), TABLE.len());
+        assert_eq!(answer.api_keys.len(), TABLE.len() - 2, "all but the two for the metrics of clients");
         for line in &answer.api_keys {
             let api = TABLE.iter().find(|api| api.key.code() == line.api_key).unwrap();
             assert_eq!((line.min_version, line.max_version), (api.key.versions().min, api.key.versions().max));
