@@ -29,6 +29,8 @@ const BATCHES: u64 = 15;
 struct Job {
     /// It must not be delivered before this time.
     due: u64,
+    /// When its last release was confirmed, and when that backoff ends at the earliest.
+    backoff: (u64, u64),
     may_be_accepted: bool,
     /// When its acceptance was confirmed.
     confirmed: Option<u64>,
@@ -163,6 +165,10 @@ impl Worker {
                     Err(format!("record {value} was confirmed at {at}, and is delivered to a request of {asked}"))
                 }
                 _ if now < job.due => Err(format!("record {value} is due at {}, and delivered at {now}", job.due)),
+                // The response to an earlier request may come from a node that has crashed since.
+                _ if job.backoff.0 < asked && now < job.backoff.1 => {
+                    Err(format!("record {value} is delivered during its backoff"))
+                }
                 _ => Ok(()),
             })?;
         }
@@ -192,8 +198,7 @@ impl Worker {
                     self.ledger
                         .with(it, |job| (job.confirmed, job.may_be_accepted) = (job.confirmed.or(Some(now)), true))
                 });
-                // A delivery can overtake this response, and is then not checked.
-                of_kind(RELEASE).for_each(|it| self.ledger.with(it, |job| job.due = job.due.max(asked + BACKOFF_MS)));
+                of_kind(RELEASE).for_each(|it| self.ledger.with(it, |job| job.backoff = (now, asked + BACKOFF_MS)));
             }
             Err(NOT_HELD) => {
                 let refused = of_kind(ACCEPT).zip(before);
