@@ -1,6 +1,6 @@
 //! `millrace consume` and the bytes that `millrace produce` reads from stdin.
 
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka};
@@ -111,4 +111,18 @@ fn consume_with_follow_continues_after_a_restart_of_the_broker() {
 
     let (code, _, err) = run(&broker, &["consume", "missing", "--follow"], "");
     assert!(code == 1 && err.contains("there is no topic missing"), "{err}");
+}
+
+#[test]
+fn consume_with_follow_waits_for_a_topic_that_is_about_to_be_created() {
+    let Some(broker) = broker() else { return };
+    let mut command = Command::new(millrace());
+    command.args(["consume", "late", "--values", "--follow", "--broker", &format!("127.0.0.1:{}", broker.http())]);
+    let mut consumer = Leashed::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let first = |from: &mut dyn std::io::Read| BufReader::new(from).lines().next().unwrap().unwrap();
+    let note = first(consumer.child().stderr.as_mut().unwrap());
+    assert_eq!(note, "note: the topic late does not exist; waiting 15 s for it");
+    done(&broker, &["topic", "create", "late"], "");
+    done(&broker, &["produce", "late", "first"], "");
+    assert_eq!(first(consumer.child().stdout.as_mut().unwrap()), "first");
 }

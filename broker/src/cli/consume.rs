@@ -20,6 +20,8 @@ const SEARCH: i64 = 1_000_000;
 const RECONNECT: Duration = Duration::from_millis(500);
 /// The number of attempts for which the group's coordinator may be unavailable after a restart of the broker.
 const REFUSED: u32 = 60;
+/// The time for which `--follow` waits for its topic. A source creates that only with its first record.
+const CREATION: Duration = Duration::from_secs(15);
 
 /// `millrace consume`
 #[derive(Clone, Debug, Args)]
@@ -36,7 +38,7 @@ pub struct ConsumeOptions {
     /// Read as a member of this share group, and accept the printed records, so that no other member gets them
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["from", "group", "partition", "uncommitted"])]
     pub queue: Option<String>,
-    /// Continue with new records after the last one
+    /// Continue with new records after the last one. A topic that does not exist gets 15 s to be created
     #[arg(long, short)]
     pub follow: bool,
     /// End after this many records
@@ -93,6 +95,9 @@ fn start_position(text: &str) -> Result<StartPosition, String> {
 /// `millrace consume TOPIC`
 pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError> {
     options.connection.run(async |mut kafka| {
+        if options.follow {
+            await_topic(&mut kafka, &options.topic, output).await;
+        }
         if let Some(group) = &options.queue {
             return super::queue::consume(&mut kafka, group, options, output).await;
         } else if !options.uncommitted {
@@ -113,6 +118,18 @@ pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError
             }
         }
     })
+}
+
+/// Waits until a topic exists, or for [`CREATION`].
+async fn await_topic(kafka: &mut Kafka, topic: &str, output: &mut Output) {
+    let (end, mut is_first) = (tokio::time::Instant::now() + CREATION, true);
+    let is_missing = |error: ClientError| error.code() == Some(ErrorCode::UnknownTopicOrPartition);
+    while kafka.partitions(topic).await.is_err_and(is_missing) && tokio::time::Instant::now() < end {
+        if std::mem::take(&mut is_first) {
+            output.note(format!("note: the topic {topic} does not exist; waiting {} s for it", CREATION.as_secs()));
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 struct Consumer<'a> {
