@@ -48,7 +48,8 @@ pub struct Entry {
 /// # Errors
 /// Fails like [`super::TopicSettings::resolve`].
 pub fn describe_topic(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -> Result<Vec<Entry>, KeyError> {
-    topic_keys().iter().map(|key| own_entry(key, Source::Topic, configs, broker)).collect()
+    let unlisted = super::schema_keys().iter().filter(|key| configs.contains_key(key.name));
+    topic_keys().iter().chain(unlisted).map(|key| own_entry(key, Source::Topic, configs, broker)).collect()
 }
 
 /// Returns all configs of a group, sorted by name. `configs` are those that the group itself sets.

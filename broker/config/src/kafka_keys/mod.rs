@@ -21,6 +21,7 @@ mod options;
 mod queue;
 mod quotas;
 mod sasl;
+mod schemas;
 mod settings;
 mod subscription;
 #[cfg(test)]
@@ -48,6 +49,9 @@ pub use queue::{
 };
 pub use quotas::{QuotaSettings, QuotaWindows};
 pub use sasl::{Mechanism, MechanismSettings, SaslSettings};
+pub use schemas::{
+    PartSchemas, RecordFormat, SubjectName, TopicSchemas, VIEW_KEYS, Validation, is_schema_key, schema_keys,
+};
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
 pub use subscription::{SubscriptionSettings, subscription_keys};
 pub use tls::{ClientAuth, Store, TlsSettings};
@@ -260,7 +264,7 @@ pub fn broker_keys() -> &'static [Key] {
 
 /// Returns the topic config with this name.
 pub fn topic_key(name: &str) -> Option<&'static Key> {
-    find(topic::TOPIC, name)
+    find(topic::TOPIC, name).or_else(|| find(schemas::SCHEMAS, name))
 }
 
 /// Returns the broker config with this name. A key of a listener's security may have the prefix `listener.name.NAME.`, and after that
@@ -304,5 +308,6 @@ pub fn validate_topic(configs: &BTreeMap<String, String>) -> Result<(), KeyError
             parse(key, text)?;
         }
     }
+    TopicSchemas::check(configs)?;
     settings::TopicSettings::check_lags(configs)
 }

@@ -1,0 +1,1 @@
+//! The schema registry of the cluster, and the registries outside of it.

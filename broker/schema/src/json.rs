@@ -1,0 +1,162 @@
+//! Writes and reads the scalars of JSON, in the forms that [`crate::Type`] describes.
+
+#![allow(dead_code, reason = "the formats are not read yet")]
+
+use crate::ValueError;
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT};
+use json_scan::{Json, Kind};
+
+/// Appends a string with its quotes. `text` is UTF-8.
+#[inline]
+pub(crate) fn write_text(text: &[u8], out: &mut Vec<u8>) {
+    out.reserve(text.len() + 2);
+    out.push(b'"');
+    // Without an early exit, the compiler compares many bytes at once.
+    match text.iter().fold(false, |found, byte| found | needs_escape(*byte)) {
+        false => out.extend_from_slice(text),
+        true => write_escaped(text, out),
+    }
+    out.push(b'"');
+}
+
+const fn needs_escape(byte: u8) -> bool {
+    (byte < 0x20) | (byte == b'"') | (byte == b'\\')
+}
+
+fn write_escaped(text: &[u8], out: &mut Vec<u8>) {
+    for byte in text {
+        match byte {
+            b'"' | b'\\' => out.extend([b'\\', *byte]),
+            b'\n' => out.extend(br"\n"),
+            b'\r' => out.extend(br"\r"),
+            b'\t' => out.extend(br"\t"),
+            ..0x20 => out.extend(format!("\\u{byte:04x}").bytes()),
+            _ => out.push(*byte),
+        }
+    }
+}
+
+/// Appends an integer.
+#[inline]
+pub(crate) fn write_integer(number: impl itoa::Integer, out: &mut Vec<u8>) {
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+}
+
+/// Appends the shortest number that reads as the same `f32` or `f64`, or the name of one that is not finite.
+#[inline]
+pub(crate) fn write_float(number: impl zmij::Float + Into<f64> + Copy, out: &mut Vec<u8>) {
+    match number.into() {
+        wide if wide.is_finite() => out.extend_from_slice(zmij::Buffer::new().format_finite(number).as_bytes()),
+        f64::INFINITY => out.extend(br#""Infinity""#),
+        f64::NEG_INFINITY => out.extend(br#""-Infinity""#),
+        _ => out.extend(br#""NaN""#),
+    }
+}
+
+/// Appends bytes as a string in Base64.
+pub(crate) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    out.push(b'"');
+    out.extend_from_slice(STANDARD.encode(bytes).as_bytes());
+    out.push(b'"');
+}
+
+/// Returns the error for JSON of another kind than `expected`, which is a name with its article.
+#[cold]
+pub(crate) fn mismatch(expected: &str, found: Kind) -> ValueError {
+    let found = match found {
+        Kind::Object => "an object",
+        Kind::Array => "an array",
+        Kind::String => "a string",
+        Kind::Number => "a number",
+        Kind::True | Kind::False => "a boolean",
+        Kind::Null => "null",
+    };
+    ValueError::new(format!("expected {expected}, found {found}"))
+}
+
+/// Reads an integer. `7.0` and `7e2` are integers, because JavaScript and Python write them so.
+#[inline]
+pub(crate) fn read_integer<T: TryFrom<i128>>(value: Json<'_>, expected: &str) -> Result<T, ValueError> {
+    if value.kind != Kind::Number {
+        return Err(mismatch(expected, value.kind));
+    }
+    let digits = value.text.strip_prefix(b"-").unwrap_or(value.text);
+    let plain = digits.iter().try_fold(0_u64, |sum, digit| {
+        sum.checked_mul(10)?.checked_add(Some(digit.wrapping_sub(b'0')).filter(|digit| *digit < 10)?.into())
+    });
+    let magnitude = plain.or_else(|| whole(digits)).map(i128::from);
+    let number = magnitude.map(|it| if digits.len() < value.text.len() { -it } else { it });
+    number.and_then(|number| T::try_from(number).ok()).ok_or_else(|| {
+        ValueError::new(format!("expected {expected}, found a number that has a fraction or is out of its range"))
+    })
+}
+
+/// Returns the value of a number with a point or an exponent and without a sign, if it is an integer.
+#[cold]
+fn whole(number: &[u8]) -> Option<u64> {
+    let number = str::from_utf8(number).ok()?;
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = format!("{integer}{fraction}");
+    let significant = digits.trim_end_matches('0');
+    if significant.is_empty() {
+        return Some(0);
+    }
+    let shift = i64::try_from(integer.len()).ok()? - i64::try_from(significant.len()).ok()?;
+    let zeros = u32::try_from(exponent.parse::<i64>().ok()?.checked_add(shift)?).ok()?;
+    significant.parse::<u64>().ok()?.checked_mul(10_u64.checked_pow(zeros)?)
+}
+
+/// Reads an `f32` or an `f64`. A number becomes the nearest one, unless it is beyond the largest.
+#[inline]
+pub(crate) fn read_float<T: std::str::FromStr + Into<f64> + Copy>(
+    value: Json<'_>,
+    expected: &str,
+) -> Result<T, ValueError> {
+    let parsed = |text: &[u8]| str::from_utf8(text).ok()?.parse::<T>().ok();
+    match (value.kind, value.text) {
+        (Kind::Number, text) => parsed(text)
+            .filter(|number| (*number).into().is_finite())
+            .ok_or_else(|| ValueError::new(format!("expected {expected}, found a number out of its range"))),
+        (kind, br#""NaN""# | br#""Infinity""# | br#""-Infinity""#) => {
+            parsed(&value.content_bytes()).ok_or_else(|| mismatch(expected, kind))
+        }
+        (kind, _) => Err(mismatch(expected, kind)),
+    }
+}
+
+/// Reads a string in Base64, with either alphabet.
+pub(crate) fn read_bytes(value: Json<'_>) -> Result<Vec<u8>, ValueError> {
+    if value.kind != Kind::String {
+        return Err(mismatch("bytes in Base64", value.kind));
+    }
+    let text = value.content_bytes();
+    let bytes = STANDARD_PAD_INDIFFERENT.decode(&text).or_else(|_| URL_SAFE_PAD_INDIFFERENT.decode(&text));
+    bytes.map_err(|_| ValueError::new("expected bytes in Base64, found another string"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_integer_is_read_exactly_or_not_at_all() {
+        let read = |text: &str| read_integer::<i64>(Json::parse(text.as_bytes()).unwrap(), "a long").ok();
+        for (text, expected) in
+            [("-9223372036854775808", i64::MIN), ("7.0", 7), ("1.25e2", 125), ("-0.0", 0), ("50e-1", 5)]
+        {
+            assert_eq!(read(text), Some(expected), "{text}");
+        }
+        for text in ["9223372036854775808", "7.5", "1e19", "1e-1", "1e99999999999999999999", "\"7\"", "null"] {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn every_text_is_written_as_json_that_reads_the_same() {
+        let (text, mut out) = (String::from_iter((0..200).filter_map(char::from_u32)), Vec::new());
+        write_text(text.as_bytes(), &mut out);
+        assert_eq!(serde_json::from_slice::<String>(&out).unwrap(), text);
+    }
+}

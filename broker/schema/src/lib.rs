@@ -1,0 +1,32 @@
+//! Schemas of Avro, Protobuf and JSON Schema: parses and compares them, and converts their values to JSON and back.
+//!
+//! ```text
+//! text ─Schema::parse─▶ Schema      bytes of a record ─Lookups::open─▶ Datum ─decode─▶ JSON ─encode─▶ bytes of a record
+//! ```
+//!
+//! Invariants:
+//! - Time, memory and stack are bounded by the [`limits`], whatever a schema or a value claims.
+//! - Nothing is read from a file or a URL. A schema can use only the references that it is given.
+//! - Encoding the JSON of a value, with that value as the original, gives an equal value.
+//! - An error names the field, and never contains a value, because it is logged.
+//!
+//! This crate does not know topics, or where schemas are stored: that is behind [`Catalog`].
+
+mod avro;
+mod catalog;
+mod error;
+mod json;
+mod json_schema;
+pub mod limits;
+mod lookups;
+mod protobuf;
+mod schema;
+mod types;
+pub mod wire;
+
+pub use catalog::{Cached, Catalog, CatalogError, Catalogs, Fetch, Query, Registered};
+pub use error::{SchemaError, ValueError};
+pub use lookups::{Datum, Lookups, ReadError, Writer};
+pub use schema::{Format, Incompatibility, Reference, Schema};
+pub use types::{Field, TimeUnit, Type, TypeId, Types};
+pub use wire::{Part, SchemaId};

@@ -1,0 +1,291 @@
+//! Reads and writes keys and values in the wire format, with the schemas of a catalog.
+//!
+//! The methods do not wait, so they can run on any thread. One that lacks an answer fails with [`ReadError::Pending`]. The caller then awaits
+//! [`Lookups::fetch`] and repeats it, as [`Lookups::until_known`] does.
+
+use crate::{Cached, Catalog, CatalogError, Format, Part, Query, Registered, SchemaId, Type, TypeId, ValueError};
+use crate::{json, wire};
+use json_scan::Json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use thiserror::Error;
+
+/// The most unknown ids about which the registry is asked for one batch.
+const MOST_ABSENT: usize = 16;
+
+/// The reason why a key or a value cannot be read or written.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ReadError {
+    /// [`Lookups::fetch`] has to be awaited first.
+    #[error("the schema is not loaded yet")]
+    Pending,
+    /// The registry gives no answer.
+    #[error("the schema registry gives no answer: {0}")]
+    Catalog(#[from] CatalogError),
+    /// It has no frame.
+    #[error("it does not begin with a zero and the id of a schema")]
+    NoFrame,
+    /// The registry has no schema with its id.
+    #[error("the registry has no schema with the id {0}")]
+    UnknownId(SchemaId),
+    /// The subject has no version.
+    #[error("the registry has no schema under the subject {0}")]
+    UnknownSubject(Arc<str>),
+    /// It does not match its schema.
+    #[error("it does not match the schema {id}: {error}")]
+    Mismatch {
+        /// The id of the schema.
+        id: i32,
+        /// The field and the reason.
+        error: ValueError,
+    },
+}
+
+/// A schema, and the frame that names it and one of its messages.
+#[derive(Debug)]
+pub struct Writer {
+    /// The schema.
+    pub registered: Arc<Registered>,
+    /// The type of the whole value.
+    pub root: TypeId,
+    frame: Box<[u8]>,
+    /// Whether all values are strings or null.
+    is_text: bool,
+}
+
+impl Writer {
+    /// Creates the writer for a schema. `message` is the full name of a Protobuf message; the default is the first one.
+    ///
+    /// # Errors
+    /// Fails if the schema has no such message.
+    pub fn new(registered: Arc<Registered>, message: Option<&str>) -> Result<Self, ReadError> {
+        let (id, is_protobuf) = (registered.id, registered.schema.format() == Format::Protobuf);
+        let indexes = match message.filter(|_| is_protobuf) {
+            None => vec![0],
+            Some(name) => registered.schema.indexes(name).ok_or_else(|| ReadError::Mismatch {
+                id,
+                error: ValueError::new(format!("it has no message {name}")),
+            })?,
+        };
+        let indexes = Some(&indexes[..]).filter(|_| is_protobuf);
+        Self::with_frame(registered, indexes.unwrap_or_default(), wire::frame(id, indexes).into())
+    }
+
+    fn with_frame(registered: Arc<Registered>, indexes: &[i32], frame: Box<[u8]>) -> Result<Self, ReadError> {
+        let root = registered.schema.root(indexes).map_err(|error| ReadError::Mismatch { id: registered.id, error })?;
+        let branches = registered.schema.types().branches(root);
+        let is_text = branches.iter().all(|it| matches!(it, Type::Text | Type::Uuid | Type::Enum(_) | Type::Null));
+        Ok(Self { registered, root, frame, is_text })
+    }
+
+    /// Returns the bytes that precede each payload.
+    pub fn frame(&self) -> &[u8] {
+        &self.frame
+    }
+
+    fn mismatch(&self, error: ValueError) -> ReadError {
+        ReadError::Mismatch { id: self.registered.id, error }
+    }
+
+    /// Appends the frame and the payload for JSON. A key whose schema is a string is its text, without quotes.
+    ///
+    /// # Errors
+    /// Fails if the JSON does not fit. `out` then has a part of the result.
+    pub fn encode(&self, part: Part, json: &[u8], out: &mut Vec<u8>) -> Result<(), ReadError> {
+        out.extend_from_slice(&self.frame);
+        self.payload(part, json, None, out)
+    }
+
+    fn payload(&self, part: Part, json: &[u8], original: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        let mut quoted = Vec::new();
+        if part == Part::Key && self.is_text {
+            json::write_text(json, &mut quoted);
+        }
+        let json = if quoted.is_empty() { json } else { &quoted };
+        self.registered.schema.encode(self.root, json, original, out).map_err(|error| self.mismatch(error))
+    }
+}
+
+/// A key or a value whose schema is known.
+#[derive(Clone, Debug)]
+pub struct Datum<'a> {
+    /// Its schema and frame.
+    pub writer: Arc<Writer>,
+    /// The id in its frame.
+    pub id: SchemaId,
+    /// Its bytes without the frame.
+    pub payload: &'a [u8],
+    /// True if its frame is in a header.
+    pub is_in_header: bool,
+}
+
+impl Datum<'_> {
+    /// Checks the payload.
+    ///
+    /// # Errors
+    /// Fails if it does not match the schema.
+    pub fn validate(&self) -> Result<(), ReadError> {
+        let Writer { registered, root, .. } = &*self.writer;
+        registered.schema.validate(*root, self.payload).map_err(|error| self.writer.mismatch(error))
+    }
+
+    /// Appends its JSON. A key whose schema is a string is its text, without quotes, as the key of a topic without a schema is.
+    ///
+    /// # Errors
+    /// Fails if the payload does not match the schema. `json` then has a part of the result.
+    pub fn decode(&self, part: Part, json: &mut Vec<u8>) -> Result<(), ReadError> {
+        let (Writer { registered, root, is_text, .. }, start) = (&*self.writer, json.len());
+        registered.schema.decode(*root, self.payload, json).map_err(|error| self.writer.mismatch(error))?;
+        if part == Part::Key && *is_text {
+            let quoted = json.split_off(start);
+            let text = Json::parse(&quoted).map_err(|error| self.writer.mismatch(error.into()))?;
+            json.extend_from_slice(&text.content_bytes());
+        }
+        Ok(())
+    }
+
+    /// Appends what replaces it if its JSON has changed to this. The frame stays where it was.
+    ///
+    /// # Errors
+    /// Fails if the JSON does not fit the schema. `out` then has a part of the result.
+    pub fn encode(&self, part: Part, json: &[u8], out: &mut Vec<u8>) -> Result<(), ReadError> {
+        if !self.is_in_header {
+            out.extend_from_slice(&self.writer.frame);
+        }
+        self.writer.payload(part, json, Some(self.payload), out)
+    }
+}
+
+/// The answers of a catalog for one batch. They do not change while it exists.
+#[derive(Debug)]
+pub struct Lookups {
+    catalog: Arc<dyn Catalog>,
+    context: Arc<str>,
+    answers: BTreeMap<Query, Option<Arc<Registered>>>,
+    wanted: BTreeSet<Query>,
+    /// The frames of the last key and value.
+    recent: [Option<(SchemaId, Arc<Writer>)>; 2],
+}
+
+impl Lookups {
+    /// Creates the lookups for records whose ids belong to a context, such as `.`.
+    pub fn new(catalog: Arc<dyn Catalog>, context: Arc<str>) -> Self {
+        Self { catalog, context, answers: BTreeMap::new(), wanted: BTreeSet::new(), recent: [None, None] }
+    }
+
+    /// Returns the answer. If it is `None`, the registry was asked after these lookups were created.
+    ///
+    /// # Errors
+    /// Fails with [`ReadError::Pending`].
+    pub fn get(&mut self, query: Query) -> Result<Option<Arc<Registered>>, ReadError> {
+        self.answer(query, true)
+    }
+
+    /// Like [`Self::get`], but `None` can be a moment old. This is for a schema whose absence is normal.
+    ///
+    /// # Errors
+    /// Fails with [`ReadError::Pending`].
+    pub fn get_recent(&mut self, query: Query) -> Result<Option<Arc<Registered>>, ReadError> {
+        self.answer(query, false)
+    }
+
+    fn answer(&mut self, query: Query, confirms_absence: bool) -> Result<Option<Arc<Registered>>, ReadError> {
+        if let Some(answer) = self.answers.get(&query) {
+            return Ok(answer.clone());
+        }
+        match self.catalog.cached(&query) {
+            Cached::Found(found) => Ok(self.answers.entry(query).or_insert(Some(found)).clone()),
+            Cached::Absent if !confirms_absence => Ok(None),
+            Cached::Absent | Cached::Unknown => {
+                self.wanted.insert(query);
+                Err(ReadError::Pending)
+            }
+        }
+    }
+
+    /// Returns true if a method has failed with [`ReadError::Pending`] since the last fetch.
+    pub fn is_pending(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
+    /// Asks for the answers that are pending. After 16 schemas that do not exist, the others count as absent unless they are cached, so a batch of
+    /// random bytes causes few requests.
+    ///
+    /// # Errors
+    /// Fails if the registry gives no answer.
+    pub async fn fetch(&mut self) -> Result<(), CatalogError> {
+        let mut absent = self.answers.values().filter(|answer| answer.is_none()).count();
+        while let Some(query) = self.wanted.pop_first() {
+            let is_futile = absent >= MOST_ABSENT && !matches!(query, Query::Latest { .. });
+            let answer = if is_futile { None } else { self.catalog.fetch(&query).await? };
+            absent += usize::from(answer.is_none());
+            self.answers.insert(query, answer);
+        }
+        Ok(())
+    }
+
+    /// Repeats a step until it has the answers that it needs.
+    ///
+    /// # Errors
+    /// Fails like the step, or if the registry gives no answer. Never fails with [`ReadError::Pending`].
+    pub async fn until_known<T>(
+        &mut self,
+        mut step: impl FnMut(&mut Self) -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        loop {
+            match step(self) {
+                Err(ReadError::Pending) => self.fetch().await?,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Finds the schema of a key or a value. `header` is the value of the record's last header with the name [`Part::header`].
+    ///
+    /// # Errors
+    /// Fails if it names no schema of the registry, or with [`ReadError::Pending`].
+    #[inline]
+    pub fn open<'a>(&mut self, part: Part, bytes: &'a [u8], header: Option<&[u8]>) -> Result<Datum<'a>, ReadError> {
+        let (framed, [key, value]) = (header.unwrap_or(bytes), &self.recent);
+        let (id, writer) = match part.of(key, value) {
+            Some((id, writer)) if framed.starts_with(&writer.frame) => (*id, Arc::clone(writer)),
+            _ => self.read_frame(part, framed)?,
+        };
+        let payload = if header.is_some() { bytes } else { bytes.get(writer.frame.len()..).unwrap_or_default() };
+        Ok(Datum { writer, id, payload, is_in_header: header.is_some() })
+    }
+
+    fn read_frame(&mut self, part: Part, framed: &[u8]) -> Result<(SchemaId, Arc<Writer>), ReadError> {
+        let (id, rest) = wire::read_id(framed).ok_or(ReadError::NoFrame)?;
+        let registered = self.get(Query::Id { context: Arc::clone(&self.context), id })?;
+        let registered = registered.ok_or(ReadError::UnknownId(id))?;
+        let (indexes, rest) = match registered.schema.format() {
+            Format::Protobuf => {
+                wire::read_indexes(rest).map_err(|error| ReadError::Mismatch { id: registered.id, error })?
+            }
+            Format::Avro | Format::Json => (Vec::new(), rest),
+        };
+        let frame = framed.get(..framed.len() - rest.len()).unwrap_or_default();
+        let found = (id, Arc::new(Writer::with_frame(registered, &indexes, frame.into())?));
+        let [key, value] = &mut self.recent;
+        Ok(part.of(key, value).insert(found).clone())
+    }
+
+    /// Returns the writer for the latest version of a subject. `message` is that of [`Writer::new`].
+    ///
+    /// # Errors
+    /// Fails if the subject has no version, or with [`ReadError::Pending`].
+    pub fn latest(&mut self, subject: &Arc<str>, message: Option<&str>) -> Result<Writer, ReadError> {
+        let latest = self.get(Query::Latest { subject: Arc::clone(subject) })?;
+        Writer::new(latest.ok_or_else(|| ReadError::UnknownSubject(Arc::clone(subject)))?, message)
+    }
+
+    /// Returns the JSON of a key or a value, like [`Self::open`] and [`Datum::decode`].
+    ///
+    /// # Errors
+    /// Fails like those, or if the registry gives no answer.
+    pub async fn json_of(&mut self, part: Part, bytes: &[u8], header: Option<&[u8]>) -> Result<Vec<u8>, ReadError> {
+        let (datum, mut json) = (self.until_known(|it| it.open(part, bytes, header)).await?, Vec::new());
+        datum.decode(part, &mut json).map(|()| json)
+    }
+}
