@@ -60,6 +60,7 @@ use millrace_plugin_host::{
     Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, Plugin, Runtime,
 };
 use millrace_problems::Problems;
+use millrace_schema::Catalogs;
 use millrace_storage::io::Disk;
 use refusals::RecentRefusals;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,6 +109,7 @@ struct PluginsInner {
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
     dead_letters: OnceLock<Weak<dyn DeadLetterWriter>>,
+    catalogs: OnceLock<Arc<dyn Catalogs>>,
     authority: owners::Authority,
     /// A permit for each shadow that may run.
     shadows: Semaphore,
@@ -145,6 +147,7 @@ impl Plugins {
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
             dead_letters: OnceLock::new(),
+            catalogs: OnceLock::new(),
             authority: Arc::default(),
             shadows: Semaphore::new(shadow::AT_ONCE),
         })))
@@ -153,6 +156,16 @@ impl Plugins {
     /// Sets the writer for the dead letters of the stage produce, once. Without it, batches with dead letters get a retriable error.
     pub fn set_dead_letter_writer(&self, writer: &Arc<dyn DeadLetterWriter>) {
         self.0.dead_letters.get_or_init(|| Arc::downgrade(writer));
+    }
+
+    /// Sets the registries of typed topics, once. Until then, their batches get a retriable error.
+    pub fn set_catalogs(&self, catalogs: Arc<dyn Catalogs>) {
+        self.0.catalogs.get_or_init(|| catalogs);
+    }
+
+    /// Returns the registries of typed topics, if they are set.
+    pub fn catalogs(&self) -> Option<&Arc<dyn Catalogs>> {
+        self.0.catalogs.get()
     }
 
     /// Sets what decides about the owners of attachments, once. Until then, no plugin with an owner runs.
