@@ -128,6 +128,12 @@ pub fn confluent() -> Option<&'static Path> {
     once(&CELL, "Python", || prepare_python("confluent", "confluent.txt")).map(PathBuf::as_path)
 }
 
+/// Does the same with Confluent's serializers for Avro, Protobuf and JSON Schema, and with `grpc_tools.protoc`.
+pub fn serializers() -> Option<&'static Path> {
+    static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
+    once(&CELL, "Python", || prepare_python("serializers", "serializers.txt")).map(PathBuf::as_path)
+}
+
 /// Returns Java with the jars of mock-oauth2-server.
 pub fn mock_oauth() -> Option<&'static Java> {
     static CELL: OnceLock<Option<Java>> = OnceLock::new();
