@@ -12,6 +12,7 @@ mod plan;
 mod plugins;
 mod records;
 mod redrive;
+mod schemas;
 mod shadow;
 mod topics;
 
@@ -27,5 +28,6 @@ pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequ
 pub use plugins::{Effect, LogsAnswer, LogsQuery, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
 pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
+pub use schemas::{SchemaAnswer, SchemaQuery};
 pub use shadow::{PluginTotals, ShadowReport, ShadowRequest};
 pub use topics::{AttachmentInfo, GenerationInfo, TopicInfo};

@@ -19,6 +19,7 @@ pub mod paths;
 mod problem;
 pub mod properties;
 pub mod queue;
+pub mod registries;
 mod repartition;
 pub mod secret_file;
 pub mod secrets;

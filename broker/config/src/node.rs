@@ -18,6 +18,7 @@
 //! state-budget = "2GiB"                # for all states and tables
 //! threads = 2                          # that run guest code; the default is the number of cores
 //! clock = false                        # or random: no plugin gets this grant on this node
+//! [[schema-registry]]                  # see `config/registries.rs`
 //! [config]                             # Kafka's broker keys, by their names
 //! "log.retention.hours" = 24
 //! ```
@@ -32,6 +33,7 @@ use super::kafka_keys::{self, BrokerKeys, BrokerSettings, KeyError};
 use super::listeners::{Listener, Ports};
 use super::paths::Paths;
 use super::problem::{Place, Problem, Problems};
+use super::registries::Registries;
 use super::security::SecurityTable;
 use super::suggest::did_you_mean;
 use super::units;
@@ -161,6 +163,8 @@ pub struct NodeOptions {
     pub plugins: PluginsTable,
     /// The `[connectors]` table.
     pub connectors: ConnectorPolicy,
+    /// The schema registries outside of the cluster.
+    pub registries: Registries,
     /// Kafka's broker configs, as the file sets them.
     pub keys: BrokerKeys,
     /// The settings that follow from the keys.
@@ -256,6 +260,7 @@ struct Raw {
     cluster: Option<(Place, Option<ClusterTable>)>,
     plugins: PluginsTable,
     connectors: ConnectorPolicy,
+    registries: Registries,
     security: SecurityTable,
     keys: BTreeMap<String, Located<String>>,
     key_problems: Vec<Problem>,
@@ -264,8 +269,10 @@ struct Raw {
 impl Raw {
     fn read(root: &Section<'_, '_>, base: &Path) -> Self {
         let plugins = root.table("plugins").map_or(PluginsTable::DEFAULT, plugins_section);
-        let (keys, key_problems) =
+        let (keys, mut key_problems) =
             root.table("config").map(|section| kafka_section(&section, base)).unwrap_or_default();
+        let mut registries = Registries::read(root, base);
+        key_problems.extend(registries.add_confluent(&keys).err());
         let has_listeners = keys.contains_key("listeners");
         let security = root.table("security").map(|section| SecurityTable::read(section, base, has_listeners));
         let security = security.unwrap_or_default();
@@ -280,6 +287,7 @@ impl Raw {
             cluster: root.table("cluster").map(|section| (section.place(), ClusterTable::read(section))),
             plugins,
             connectors: root.table("connectors").map(ConnectorPolicy::read).unwrap_or_default(),
+            registries,
             security,
             keys,
             key_problems,
@@ -367,6 +375,7 @@ impl Raw {
             cluster: self.cluster.and_then(|(_, table)| table),
             plugins: self.plugins,
             connectors: self.connectors,
+            registries: self.registries,
             keys,
             settings,
         })
@@ -455,7 +464,7 @@ fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Lo
 }
 
 /// Replaces the references in a value that has passwords. One that stayed as it is would be a password that anybody can guess.
-fn with_secrets(text: &str) -> Result<String, String> {
+pub(crate) fn with_secrets(text: &str) -> Result<String, String> {
     let references = text.split("${").skip(1).filter(|rest| rest.contains('}'));
     if references.count() > crate::secrets::references(text).count() {
         return Err(

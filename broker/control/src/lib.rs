@@ -28,6 +28,7 @@ mod redrive;
 mod registry;
 mod start;
 mod state;
+mod topic_schemas;
 mod visible;
 
 pub use connectors::{Restart, Validation};
@@ -62,6 +63,8 @@ pub struct Services {
     pub queues: millrace_share::Queues,
     /// Limits the records that clients post.
     pub quotas: Arc<millrace_access::quotas::Quotas>,
+    /// The schema registries outside of the cluster.
+    pub outside: Arc<millrace_registry::outside::OutsideRegistries>,
 }
 
 /// The operations of a node on its cluster.

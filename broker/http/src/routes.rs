@@ -46,6 +46,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics", get(to(Each, topics)))
         .route("/v1/topics/{name}/refusals", get(to(Topic(Read), refusals)))
         .route("/v1/topics/{name}/logs", get(to(Topic(Read), plugin_logs)))
+        .route("/v1/topics/{name}/schema", get(to(Each, topic_schema)))
         .route("/v1/connectors/{name}/logs", get(to(Connector(Read), connector_logs)))
         .route("/v1/topics/{name}/plugins/{plugin}", post(to(Topic(Alter), control_follower)))
         .route("/v1/topics/{name}/plugins/{plugin}/state", get(to(Topic(Read), state)))
@@ -149,6 +150,11 @@ async fn refusals(call: Call) -> Answer {
 async fn plugin_logs(call: Call) -> Answer {
     let query = call.query()?;
     Ok(json(&call.control().plugin_logs(&call.caller, call.name(), query).await?))
+}
+
+async fn topic_schema(call: Call) -> Answer {
+    let query = call.query()?;
+    Ok(json(&call.control().topic_schema(&call.caller, call.name(), &query).await?))
 }
 
 async fn connector_logs(call: Call) -> Answer {

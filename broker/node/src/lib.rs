@@ -52,6 +52,7 @@ use millrace_partition::{CleanerOptions, Intervals, Partitions};
 use millrace_plugin_host::{Runtime, RuntimeOptions};
 use millrace_plugins::{DeadLetterWriter, Plugins};
 use millrace_problems::Problem;
+use millrace_registry::outside::OutsideRegistries;
 use millrace_replication::report_lost_records;
 use millrace_server::api::{Context, KafkaApi};
 use millrace_server::context::Subsystems;
@@ -167,6 +168,7 @@ impl Node {
 
         seams.progress.set("opening the logs of its partitions");
         let plugins = open_plugins(options, &seams, &cluster, &metrics).await?;
+        let outside = Arc::new(OutsideRegistries::new(&options.registries, &seams.offload, cluster.problems()));
         let counts = Arc::new(counters::Appends::new(&metrics));
         let partitions = open_partitions(&dirs, options, &seams, &cluster, &plugins, counts).await?;
         report_lost_records(&cluster, |topic, at| {
@@ -180,6 +182,7 @@ impl Node {
         let limits = Arc::new(limits);
         let mut tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
         tasks.push(keep_running("clocks", (clock, cluster.clone()), |(clock, cluster)| clock::watch(clock, cluster)));
+        tasks.push(keep_running("outside schema registries", Arc::clone(&outside), OutsideRegistries::watch));
 
         let node_context = NodeContext {
             node: options.node_id,
@@ -289,6 +292,7 @@ impl Node {
                 connectors: connectors.clone(),
                 queues: queues.clone(),
                 quotas,
+                outside,
             }),
         );
         // The logs are open and other nodes are served, so this broker can lead partitions.
@@ -405,7 +409,8 @@ impl Node {
 /// Returns the files and directories of a node that no connector may reach.
 fn private_paths(options: &NodeOptions) -> impl Iterator<Item = PathBuf> {
     let own = [&options.data_dir].into_iter().chain(&options.further_data_dirs).chain(&options.http_token_file);
-    own.cloned().chain(gates::files(options))
+    let of_registries = options.registries.named.values().flat_map(|registry| registry.tls.files());
+    own.cloned().chain(gates::files(options)).chain(of_registries)
 }
 
 /// Starts the background tasks of a node.

@@ -59,6 +59,8 @@ codes! {
     AclsNotEnforced = "acls-not-enforced",
     /// The keys of an identity provider cannot be loaded.
     ProviderUnavailable = "provider-unavailable",
+    /// An outside schema registry does not answer.
+    RegistryUnavailable = "registry-unavailable",
     /// The owner of a plugin lacks a right that the plugin needs.
     RightMissing = "right-missing",
     /// The topic of the audit log cannot be written.

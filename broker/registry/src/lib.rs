@@ -1,1 +1,3 @@
 //! The schema registry of the cluster, and the registries outside of it.
+
+pub mod outside;

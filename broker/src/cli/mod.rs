@@ -26,6 +26,7 @@ pub mod quickstart;
 mod remote;
 mod run;
 mod runtime;
+pub mod schema;
 mod security;
 mod target;
 #[cfg(test)]

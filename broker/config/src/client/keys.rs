@@ -113,7 +113,7 @@ pub fn is_shown(key: &str, text: &str) -> bool {
 }
 
 /// Returns the reason why a setting is refused. Ignoring it would leave the client with other security than its user expects.
-pub(super) fn refusal(key: &str, text: &str) -> Option<String> {
+pub(crate) fn refusal(key: &str, text: &str) -> Option<String> {
     let is_ignored = IGNORED.iter().any(|start| key == *start || start.ends_with('.') && key.starts_with(start));
     if !is_security_key(key) || text.is_empty() || is_ignored || acting().any(|known| known == key) {
         return None;

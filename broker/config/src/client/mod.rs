@@ -10,6 +10,7 @@ mod login;
 mod tests;
 
 pub use file::{BOOTSTRAP, ClientFile, HTTP_URL, TOKEN_FILE};
+pub(crate) use keys::refusal;
 pub use keys::{ALLOW_PLAINTEXT, SECRET_KEYS, is_security_key, is_shown};
 pub use login::{Account, HttpUrl, Login, TokenEndpoint, TokenSource};
 
