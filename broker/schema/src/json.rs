@@ -10,18 +10,53 @@ use json_scan::{Json, Kind};
 /// Appends a string with its quotes. `text` is UTF-8.
 #[inline]
 pub(crate) fn write_text(text: &[u8], out: &mut Vec<u8>) {
+    write_quoted(text, survey(text).needs_escapes, out);
+}
+
+/// Like [`write_text`], but appends nothing and returns false unless `text` is UTF-8.
+#[inline]
+pub(crate) fn write_if_utf8(text: &[u8], out: &mut Vec<u8>) -> bool {
+    let Survey { needs_escapes, is_ascii } = survey(text);
+    let is_valid = is_ascii || str::from_utf8(text).is_ok();
+    if is_valid {
+        write_quoted(text, needs_escapes, out);
+    }
+    is_valid
+}
+
+#[inline]
+fn write_quoted(text: &[u8], needs_escapes: bool, out: &mut Vec<u8>) {
     out.reserve(text.len() + 2);
     out.push(b'"');
-    // Without an early exit, the compiler compares many bytes at once.
-    match text.iter().fold(false, |found, byte| found | needs_escape(*byte)) {
+    match needs_escapes {
         false => out.extend_from_slice(text),
         true => write_escaped(text, out),
     }
     out.push(b'"');
 }
 
-const fn needs_escape(byte: u8) -> bool {
-    (byte < 0x20) | (byte == b'"') | (byte == b'\\')
+struct Survey {
+    needs_escapes: bool,
+    is_ascii: bool,
+}
+
+/// Looks at eight bytes at a time.
+#[inline]
+fn survey(text: &[u8]) -> Survey {
+    const ONES: u64 = 0x0101_0101_0101_0101;
+    const HIGH: u64 = ONES * 0x80;
+    // Sets a high bit if any byte is below the limit.
+    let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word;
+    let add = |(special, all): (u64, u64), word: u64| {
+        let (quotes, backslashes) = (word ^ (ONES * u64::from(b'"')), word ^ (ONES * u64::from(b'\\')));
+        (special | below(word, 0x20) | below(quotes, 1) | below(backslashes, 1), all | word)
+    };
+    let last = match text.last_chunk() {
+        Some(last) => u64::from_le_bytes(*last),
+        None => text.iter().fold(ONES * u64::from(b' '), |word, byte| word << 8 | u64::from(*byte)),
+    };
+    let (special, all) = text.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).fold(add((0, 0), last), add);
+    Survey { needs_escapes: special & HIGH != 0, is_ascii: all & HIGH == 0 }
 }
 
 fn write_escaped(text: &[u8], out: &mut Vec<u8>) {
@@ -57,7 +92,10 @@ pub(crate) fn write_float(number: impl zmij::Float + Into<f64> + Copy, out: &mut
 /// Appends bytes as a string in Base64.
 pub(crate) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
-    out.extend_from_slice(STANDARD.encode(bytes).as_bytes());
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    let written = STANDARD.encode_slice(bytes, out.get_mut(start..).unwrap_or_default());
+    debug_assert_eq!(written.ok(), Some(out.len() - start));
     out.push(b'"');
 }
 
@@ -128,12 +166,21 @@ pub(crate) fn read_float<T: std::str::FromStr + Into<f64> + Copy>(
 
 /// Reads a string in Base64, with either alphabet.
 pub(crate) fn read_bytes(value: Json<'_>) -> Result<Vec<u8>, ValueError> {
+    let mut bytes = Vec::new();
+    append_bytes(value, &mut bytes).map(|()| bytes)
+}
+
+/// Like [`read_bytes`], but appends them.
+pub(crate) fn append_bytes(value: Json<'_>, out: &mut Vec<u8>) -> Result<(), ValueError> {
     if value.kind != Kind::String {
         return Err(mismatch("bytes in Base64", value.kind));
     }
-    let text = value.content_bytes();
-    let bytes = STANDARD_PAD_INDIFFERENT.decode(&text).or_else(|_| URL_SAFE_PAD_INDIFFERENT.decode(&text));
-    bytes.map_err(|_| ValueError::new("expected bytes in Base64, found another string"))
+    let (text, start) = (value.content_bytes(), out.len());
+    let outcome = STANDARD_PAD_INDIFFERENT.decode_vec(&text, out).or_else(|_| {
+        out.truncate(start);
+        URL_SAFE_PAD_INDIFFERENT.decode_vec(&text, out)
+    });
+    outcome.map_err(|_| ValueError::new("expected bytes in Base64, found another string"))
 }
 
 #[cfg(test)]
@@ -158,5 +205,17 @@ mod tests {
         let (text, mut out) = (String::from_iter((0..200).filter_map(char::from_u32)), Vec::new());
         write_text(text.as_bytes(), &mut out);
         assert_eq!(serde_json::from_slice::<String>(&out).unwrap(), text);
+    }
+
+    #[test]
+    fn every_byte_is_noticed_at_every_place_of_a_text() {
+        for (length, at) in (1..18).flat_map(|length| (0..length).map(move |at| (length, at))) {
+            for byte in 0..=u8::MAX {
+                let mut text = vec![b'a'; length];
+                text[at] = byte;
+                let Survey { needs_escapes, is_ascii } = survey(&text);
+                assert_eq!((needs_escapes, is_ascii), (matches!(byte, ..0x20 | b'"' | b'\\'), byte < 0x80), "{text:?}");
+            }
+        }
     }
 }

@@ -1,40 +1,123 @@
-//! The interface of a format that is not read yet.
+//! Apache Avro. `broker/docs/schemas/avro.md` describes it for users.
+//!
+//! ```text
+//! text ─tree─▶ JSON ─parse─▶ Model ─▶ print, compatibility, decode, encode
+//! ```
+//!
+//! A registry must accept, compare and return schemas as Confluent's does, so these modules follow Java's Avro 1.12. The crate `apache-avro` cannot
+//! do that: it sorts properties, and accepts other names, unions and references. The tests use it as a second implementation of the binary encoding.
+
+mod binary;
+mod compatibility;
+mod decimal;
+mod decode;
+mod defaults;
+mod encode;
+mod logical;
+mod model;
+mod parse;
+mod print;
+#[cfg(test)]
+mod tests;
+mod tree;
 
 use crate::schema::Codec;
-use crate::{Incompatibility, Reference, SchemaError, TypeId, Types, ValueError};
+use crate::{Format, Incompatibility, Reference, Schema, SchemaError, TypeId, Types, ValueError, limits};
+use model::{Model, Shape};
+use print::Form;
 
-pub(crate) struct AvroSchema(Types);
+pub(crate) struct AvroSchema {
+    model: Model,
+    types: Types,
+}
 
 impl AvroSchema {
-    pub fn parse(_: &str, _: &[Reference<'_>]) -> Result<Self, SchemaError> {
-        Err(SchemaError("this format is not supported".to_owned()))
+    pub fn parse(text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
+        let mut model = parse::parse(text, references)?;
+        // The stored text is parsed again later. It can be deeper and longer, because it defines each type where that is first used.
+        let (length, limit) =
+            (print::print(&model, Form::Canonical).ok_or_else(tree::too_deep)?.len(), limits::SCHEMA_BYTES);
+        if length > limit {
+            return Err(SchemaError(format!(
+                "the schema has {length} bytes as it is stored, and the limit is {limit}"
+            )));
+        }
+        prepare(&mut model)?;
+        Ok(Self { types: model.types(), model })
     }
 
-    pub fn incompatibilities(&self, _writer: &Self) -> Vec<Incompatibility> {
-        Vec::new()
+    pub fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
+        compatibility::incompatibilities(&self.model, &writer.model)
+    }
+
+    /// Returns a type that the caller has given, which could be one of another schema.
+    fn own(&self, id: TypeId) -> Result<TypeId, ValueError> {
+        if id.0 < self.model.nodes.len() { Ok(id) } else { Err(ValueError::new("the schema has no such type")) }
+    }
+}
+
+/// Adds what the encoder needs, and what is known only once all names are defined.
+fn prepare(model: &mut Model) -> Result<(), SchemaError> {
+    let mut fallbacks = defaults::fallbacks(model)?.into_iter();
+    let kinds: Vec<_> = model.nodes.iter().map(model::Node::kinds).collect();
+    for node in &mut model.nodes {
+        match &mut node.shape {
+            Shape::Record(record) => record.fields.iter_mut().for_each(|it| it.fallback = fallbacks.next().flatten()),
+            Shape::Union(union) => {
+                for (slot, candidates) in union.by_kind.iter_mut().enumerate() {
+                    let has_kind =
+                        |id: &TypeId| kinds.get(id.0).is_some_and(|all| all.iter().any(|it| *it as usize == slot));
+                    candidates.extend(union.branches.iter().copied().enumerate().filter(|(_, id)| has_kind(id)));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+impl Schema {
+    /// Checks what Confluent's registry demands of a schema that is registered, but not of one that is imported or stored: the names and namespaces
+    /// of Avro have only ASCII letters, digits and `_`, and defaults have the types of their fields. Other formats have no such rules.
+    ///
+    /// # Errors
+    /// Fails if an Avro schema is invalid, or breaks these rules.
+    pub fn check_new(format: Format, text: &str, references: &[Reference<'_>]) -> Result<(), SchemaError> {
+        if format != Format::Avro {
+            return Ok(());
+        }
+        let model = parse::parse(text.strip_prefix('\u{feff}').unwrap_or(text), references)?;
+        parse::check_ascii_names(&model)?;
+        defaults::check(&model)
     }
 }
 
 impl Codec for AvroSchema {
     fn canonical(&self) -> String {
-        String::new()
+        print::print(&self.model, Form::Canonical).unwrap_or_default()
     }
+
     fn normalized(&self) -> String {
-        String::new()
+        print::print(&self.model, Form::Normalized).unwrap_or_default()
     }
+
     fn types(&self) -> &Types {
-        &self.0
+        &self.types
     }
+
     fn root(&self, _: &[i32]) -> Result<TypeId, ValueError> {
-        Ok(TypeId(0))
+        Ok(self.model.root)
     }
-    fn validate(&self, _: TypeId, _: &[u8]) -> Result<(), ValueError> {
-        Ok(())
+
+    fn validate(&self, root: TypeId, payload: &[u8]) -> Result<(), ValueError> {
+        decode::read::<false>(&self.model, self.own(root)?, payload, &mut Vec::new())
     }
-    fn decode(&self, _: TypeId, _: &[u8], _: &mut Vec<u8>) -> Result<(), ValueError> {
-        Ok(())
+
+    fn decode(&self, root: TypeId, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
+        decode::read::<true>(&self.model, self.own(root)?, payload, json)
     }
-    fn encode(&self, _: TypeId, _: &[u8], _: Option<&[u8]>, _: &mut Vec<u8>) -> Result<(), ValueError> {
-        Ok(())
+
+    fn encode(&self, root: TypeId, json: &[u8], original: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), ValueError> {
+        encode::write(&self.model, self.own(root)?, json, original, out)
     }
 }

@@ -1,0 +1,240 @@
+//! Reads a payload in one pass, and checks it or writes its JSON. Both are the same code, so they accept the same bytes.
+
+use super::binary::{Blocks, Input};
+use super::decimal::Stored;
+use super::logical::Logical;
+use super::model::{Model, Node, Record, Shape};
+use crate::{TypeId, ValueError, json, limits};
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+/// Reads a whole payload. With `WRITES`, it appends the JSON.
+pub(super) fn read<const WRITES: bool>(
+    model: &Model,
+    root: TypeId,
+    payload: &[u8],
+    json: &mut Vec<u8>,
+) -> Result<(), ValueError> {
+    let mut reader = Reader::<WRITES>::new(model, Input(payload), json);
+    match &model[root] {
+        // Confluent's serializers write such a value without its length, whatever its logical type is.
+        node @ Node { shape: Shape::Bytes, .. } => {
+            let bytes = reader.input.take(payload.len())?;
+            binary::<WRITES>(node, bytes, reader.json)?;
+        }
+        _ => reader.value(root, 0)?,
+    }
+    match reader.input.0.len() {
+        0 => reader.check_size(),
+        left => Err(ValueError::new(format!("{left} bytes follow the end of the value"))),
+    }
+}
+
+/// Returns the bytes after a value, if it is valid.
+pub(super) fn skip<'a>(model: &Model, id: TypeId, input: Input<'a>) -> Option<Input<'a>> {
+    let mut unused = Vec::new();
+    let mut reader = Reader::<false>::new(model, input, &mut unused);
+    reader.value(id, 0).ok().map(|()| reader.input)
+}
+
+/// Reads the content of bytes or of a fixed.
+pub(super) fn binary<const WRITES: bool>(node: &Node, bytes: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
+    let decimal = match node.logical {
+        Some(Logical::Decimal { scale, .. }) => Some(Stored::new(bytes, scale.into())?),
+        Some(Logical::BigDecimal) => Some(Stored::big(bytes)?),
+        _ => None,
+    };
+    match decimal {
+        _ if !WRITES => {}
+        Some(decimal) => decimal.write_json(json),
+        None if let (Some(Logical::Uuid), Ok(uuid)) = (node.logical, bytes.try_into()) => {
+            json::write_text(Uuid::from_bytes(uuid).hyphenated().encode_lower(&mut [0; 36]).as_bytes(), json);
+        }
+        None => json::write_bytes(bytes, json),
+    }
+    Ok(())
+}
+
+/// Returns the depth of the values in a record, an array or a map.
+#[inline]
+pub(super) fn deeper(depth: usize) -> Result<usize, ValueError> {
+    if depth < limits::DEPTH {
+        return Ok(depth + 1);
+    }
+    Err(ValueError::new(format!("the value is nested deeper than {} levels", limits::DEPTH)))
+}
+
+#[cold]
+pub(super) fn too_many_empty() -> ValueError {
+    ValueError::new(format!("the value has more than {} elements that take no bytes", limits::EMPTY_ELEMENTS))
+}
+
+#[cold]
+pub(super) fn too_large() -> ValueError {
+    ValueError::new(format!("the value has more than {} bytes once it is converted", limits::JSON_BYTES))
+}
+
+struct Reader<'a, 'r, const WRITES: bool> {
+    model: &'r Model,
+    input: Input<'a>,
+    json: &'r mut Vec<u8>,
+    /// The length of `json` before the value.
+    start: usize,
+    /// Without `WRITES`, the bytes of names and punctuation that the JSON would have. Their limit bounds the time.
+    unwritten: usize,
+    /// How many more elements and records may take no bytes.
+    empty: usize,
+}
+
+impl<'a, 'r, const WRITES: bool> Reader<'a, 'r, WRITES> {
+    fn new(model: &'r Model, input: Input<'a>, json: &'r mut Vec<u8>) -> Self {
+        Self { model, input, start: json.len(), json, unwritten: 0, empty: limits::EMPTY_ELEMENTS }
+    }
+
+    #[inline(always)]
+    fn put(&mut self, bytes: &[u8]) {
+        if WRITES { self.json.extend_from_slice(bytes) } else { self.unwritten += bytes.len() }
+    }
+
+    #[inline(always)]
+    fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        if WRITES {
+            write(self.json);
+        }
+    }
+
+    #[inline]
+    fn check_size(&self) -> Result<(), ValueError> {
+        let size = if WRITES { self.json.len() - self.start } else { self.unwritten };
+        if size > limits::JSON_BYTES { Err(too_large()) } else { Ok(()) }
+    }
+
+    fn count_empty(&mut self) -> Result<(), ValueError> {
+        self.empty = self.empty.checked_sub(1).ok_or_else(too_many_empty)?;
+        Ok(())
+    }
+
+    fn value(&mut self, id: TypeId, depth: usize) -> Result<(), ValueError> {
+        let node = &self.model[id];
+        match &node.shape {
+            Shape::Null => self.put(b"null"),
+            Shape::Boolean => match self.input.fixed()? {
+                [0] => self.put(b"false"),
+                [1] => self.put(b"true"),
+                _ => return Err(ValueError::new("a boolean is neither 0 nor 1")),
+            },
+            Shape::Int => self.input.int().map(|it| self.write(|json| json::write_integer(it, json)))?,
+            Shape::Long => self.input.long().map(|it| self.write(|json| json::write_integer(it, json)))?,
+            Shape::Float => {
+                let number = f32::from_le_bytes(self.input.fixed()?);
+                self.write(|json| json::write_float(number, json));
+            }
+            Shape::Double => {
+                let number = f64::from_le_bytes(self.input.fixed()?);
+                self.write(|json| json::write_float(number, json));
+            }
+            Shape::String => self.string().map(drop)?,
+            Shape::Bytes => binary::<WRITES>(node, self.input.prefixed()?, self.json)?,
+            Shape::Fixed(size) => binary::<WRITES>(node, self.input.take(*size)?, self.json)?,
+            Shape::Enum(choice) => {
+                let symbol = choice.symbols.get(self.input.length()?);
+                let symbol = symbol.ok_or_else(|| ValueError::new("the enum has no symbol with this index"))?;
+                self.put(b"\"");
+                self.put(symbol.as_bytes());
+                self.put(b"\"");
+            }
+            Shape::Array(items) => return self.array(*items, deeper(depth)?),
+            Shape::Map(values) => return self.map(*values, deeper(depth)?),
+            Shape::Record(record) => return self.record(record, deeper(depth)?),
+            Shape::Union(union) => {
+                let branch = union.branches.get(self.input.length()?);
+                let branch = branch.ok_or_else(|| ValueError::new("the union has no branch with this index"))?;
+                return self.value(*branch, depth);
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn string(&mut self) -> Result<&'a [u8], ValueError> {
+        let text = self.input.prefixed()?;
+        let is_valid = match WRITES {
+            true => json::write_if_utf8(text, self.json),
+            false => text.is_ascii() || str::from_utf8(text).is_ok(),
+        };
+        if is_valid { Ok(text) } else { Err(ValueError::new("a string is not valid UTF-8")) }
+    }
+
+    #[inline(never)]
+    fn record(&mut self, record: &Record, depth: usize) -> Result<(), ValueError> {
+        let before = self.input.0.len();
+        self.put(b"{");
+        for field in &record.fields {
+            self.put(&field.key);
+            self.value(field.of, depth).and_then(|()| self.check_size()).map_err(|it| it.in_field(&field.name))?;
+        }
+        self.put(b"}");
+        if self.input.0.len() == before { self.count_empty() } else { Ok(()) }
+    }
+
+    #[inline(never)]
+    fn array(&mut self, items: TypeId, depth: usize) -> Result<(), ValueError> {
+        // A record counts itself.
+        let is_empty = matches!(self.model[items].shape, Shape::Null | Shape::Fixed(0));
+        let (mut blocks, mut index) = (Blocks::default(), 0);
+        self.put(b"[");
+        while blocks.next(&mut self.input, self.empty)? {
+            if index > 0 {
+                self.put(b",");
+            }
+            if is_empty {
+                self.count_empty()?;
+            }
+            self.value(items, depth).and_then(|()| self.check_size()).map_err(|error| error.in_element(index))?;
+            index += 1;
+        }
+        self.put(b"]");
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn map(&mut self, values: TypeId, depth: usize) -> Result<(), ValueError> {
+        let (mut blocks, mut keys, mut index) = (Blocks::default(), Keys::default(), 0);
+        self.put(b"{");
+        while blocks.next(&mut self.input, 0)? {
+            if index > 0 {
+                self.put(b",");
+            }
+            let mut entry = || {
+                if !keys.insert(index, self.string()?) {
+                    return Err(ValueError::new("the map has this key twice"));
+                }
+                self.put(b":");
+                self.value(values, depth).and_then(|()| self.check_size())
+            };
+            entry().map_err(|error| error.in_element(index))?;
+            index += 1;
+        }
+        self.put(b"}");
+        Ok(())
+    }
+}
+
+/// The keys of a map. A small one needs no allocation.
+#[derive(Default)]
+struct Keys<'a> {
+    first: [&'a [u8]; 16],
+    others: BTreeSet<&'a [u8]>,
+}
+
+impl<'a> Keys<'a> {
+    /// Adds the key that follows `count` others. Returns false if it is one of them.
+    fn insert(&mut self, count: usize, key: &'a [u8]) -> bool {
+        let is_new = !self.first.iter().take(count).any(|earlier| *earlier == key);
+        match self.first.get_mut(count) {
+            Some(place) => *place = key,
+            None => return is_new && self.others.insert(key),
+        }
+        is_new
+    }
+}

@@ -1,0 +1,259 @@
+//! Writes the payload for JSON, in one pass if the fields are in the order of the schema.
+//!
+//! The encoder reads the original payload alongside. Each method that writes a value also moves [`Encoder::original`] past the value at the same
+//! place: the same field, the same key, or the same index. Where the original has no such place, it is `None` meanwhile.
+
+mod scalars;
+mod unions;
+
+use super::binary::{Blocks, Input, Prefix, write_length};
+use super::decode::{self, deeper, too_large, too_many_empty};
+use super::model::{Field, Model, Node, Record, Shape};
+use crate::{TypeId, ValueError, json, limits};
+use json_scan::{Kind, Name, Scanner};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// Appends a whole payload.
+pub(super) fn write(
+    model: &Model,
+    root: TypeId,
+    json: &[u8],
+    original: Option<&[u8]>,
+    out: &mut Vec<u8>,
+) -> Result<(), ValueError> {
+    if json.len() > limits::JSON_BYTES {
+        return Err(ValueError::new(format!("the JSON has more than {} bytes", limits::JSON_BYTES)));
+    }
+    let mut scanner = Scanner::new(json)?;
+    let (start, fuel) = (out.len(), json.len().min(2 << 20) * 128 + (16 << 20));
+    let original = original.map(Input);
+    let mut encoder = Encoder { model, out, start, original, fuel, trials: 0, liberties: 0, choices: BTreeMap::new() };
+    match &model[root] {
+        // Confluent's serializers write such a value without its length, whatever its logical type is.
+        node @ Node { shape: Shape::Bytes, .. } => encoder.binary(node, scanner.value()?, original.map(|it| it.0))?,
+        _ => encoder.value(root, &mut scanner, 0)?,
+    }
+    Ok(scanner.end()?)
+}
+
+struct Encoder<'a> {
+    model: &'a Model,
+    out: &'a mut Vec<u8>,
+    /// The length of `out` before the payload.
+    start: usize,
+    /// The original from the place of the next value on.
+    original: Option<Input<'a>>,
+    /// What is left for work that is not in proportion to the JSON: trying branches, and filling in fields. Its unit is about one byte of JSON.
+    fuel: usize,
+    /// The number of unions around this value whose branch is being tried.
+    trials: usize,
+    /// Grows during a trial for each value that fits, but not exactly: decoding would not give the same JSON.
+    liberties: usize,
+    /// The outcomes of the trials within the outermost one.
+    choices: BTreeMap<unions::Place, Result<(usize, TypeId), ValueError>>,
+}
+
+impl<'a> Encoder<'a> {
+    /// Reads from the original, if there is one.
+    #[inline(always)]
+    fn follow<T>(&mut self, read: impl FnOnce(&mut Input<'a>) -> Result<T, ValueError>) -> Option<T> {
+        let value = read(self.original.as_mut()?).ok();
+        if value.is_none() {
+            self.original = None;
+        }
+        value
+    }
+
+    /// Passes a value of the original.
+    fn skip(&mut self, id: TypeId) {
+        self.original = self.original.and_then(|original| decode::skip(self.model, id, original));
+    }
+
+    /// Passes the header of a block of the original. Returns true if an element follows.
+    #[inline]
+    fn has_element(&mut self, blocks: &mut Blocks) -> bool {
+        self.follow(|original| blocks.next(original, limits::EMPTY_ELEMENTS)) == Some(true)
+    }
+
+    fn spend(&mut self, fuel: usize) -> Result<(), ValueError> {
+        self.fuel = self.fuel.saturating_sub(fuel);
+        let reason = "it takes too many steps to choose the branches of unions and to fill in missing fields";
+        if self.fuel == 0 { Err(ValueError::new(reason)) } else { Ok(()) }
+    }
+
+    /// Must precede the writing of bytes that the JSON does not have.
+    fn allow(&mut self, bytes: usize) -> Result<(), ValueError> {
+        if self.out.len() - self.start + bytes > limits::JSON_BYTES { Err(too_large()) } else { self.spend(bytes + 1) }
+    }
+
+    fn value(&mut self, id: TypeId, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
+        let node = &self.model[id];
+        match &node.shape {
+            Shape::Union(union) => self.union(id, union, scanner, depth),
+            Shape::Record(record) => self.record(record, enter(scanner, Kind::Object, "an object")?, deeper(depth)?),
+            Shape::Map(values) => self.map(*values, enter(scanner, Kind::Object, "an object")?, deeper(depth)?),
+            Shape::Array(items) => self.array(*items, enter(scanner, Kind::Array, "an array")?, deeper(depth)?),
+            _ => self.scalar(node, scanner.value()?),
+        }
+    }
+
+    #[inline(never)]
+    fn record(&mut self, record: &Record, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
+        for (done, field) in record.fields.iter().enumerate() {
+            match scanner.next_field()? {
+                Some(name) if *name.plain == *field.name.as_bytes() => {
+                    self.value(field.of, scanner, depth).map_err(|error| error.in_field(&field.name))?;
+                }
+                other => return self.unordered(record, done, other, scanner, depth),
+            }
+        }
+        scanner.next_field()?.map_or(Ok(()), |name| Err(unexpected(record, &name)))
+    }
+
+    /// Writes the fields after the first `done` ones, in the order of the JSON from `next` on, and then sorts their bytes.
+    #[inline(never)]
+    fn unordered<'j>(
+        &mut self,
+        record: &Record,
+        done: usize,
+        mut next: Option<Name<'j>>,
+        scanner: &mut Scanner<'j>,
+        depth: usize,
+    ) -> Result<(), ValueError> {
+        let fields = record.fields.get(done..).unwrap_or_default();
+        self.spend(fields.len())?;
+        // Each field with its value in the original, and its bytes after `start`.
+        let mut places: Vec<(_, _, Option<Range<usize>>)> = Vec::with_capacity(fields.len());
+        for field in fields {
+            places.push((field, self.original, None));
+            self.skip(field.of);
+        }
+        let (after, start) = (self.original, self.out.len());
+        while let Some(name) = next {
+            let place = record.positions.get(&*name.plain).and_then(|at| places.get_mut(at.checked_sub(done)?));
+            let Some((field, original, bytes @ None)) = place else { return Err(unexpected(record, &name)) };
+            let from = self.out.len() - start;
+            self.original = *original;
+            self.value(field.of, scanner, depth).map_err(|error| error.in_field(&field.name))?;
+            *bytes = Some(from..self.out.len() - start);
+            next = scanner.next_field()?;
+        }
+        self.original = after;
+        let written = self.out.split_off(start);
+        for (field, _, bytes) in places {
+            match bytes.and_then(|range| written.get(range)) {
+                Some(bytes) => self.out.extend_from_slice(bytes),
+                None => self.missing(field).map_err(|error| error.in_field(&field.name))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn missing(&mut self, field: &Field) -> Result<(), ValueError> {
+        let reason = if field.default.is_some() { "its default does not have its type" } else { "it has no default" };
+        let bytes = field.fallback.as_ref().ok_or_else(|| ValueError::new(format!("it is missing, and {reason}")))?;
+        self.allow(bytes.len())?;
+        self.out.extend_from_slice(bytes);
+        self.liberties += 1;
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn array(&mut self, items: TypeId, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
+        let (prefix, mut count, mut blocks) = (Prefix::reserve(self.out), 0, Blocks::default());
+        // Once the original's array has ended, this has what follows it.
+        let mut after = None;
+        while scanner.next_element()? {
+            if self.original.is_some() && !self.has_element(&mut blocks) {
+                after = self.original.take();
+            }
+            self.value(items, scanner, depth).map_err(|error| error.in_element(count))?;
+            count += 1;
+        }
+        while self.has_element(&mut blocks) {
+            self.skip(items);
+        }
+        self.original = self.original.or(after);
+        if count > limits::EMPTY_ELEMENTS && prefix.following(self.out) == 0 {
+            return Err(too_many_empty());
+        }
+        self.end_block(prefix, count);
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn map(&mut self, values: TypeId, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
+        let (prefix, mut count, mut blocks) = (Prefix::reserve(self.out), 0, Blocks::default());
+        // Once the keys differ from the original's, this has its other entries and what follows them.
+        let mut rest = None;
+        while let Some(name) = scanner.next_field()? {
+            if rest.is_none() && self.original.is_some() {
+                let key = self.next_key(&mut blocks);
+                if key != Some(&name.plain) {
+                    rest = Some((self.entries(key, values, &mut blocks), self.original));
+                }
+            }
+            if let Some((entries, _)) = &rest {
+                self.original = entries.get(&*name.plain).copied();
+            }
+            write_length(name.plain.len(), self.out);
+            self.out.extend_from_slice(&name.plain);
+            self.value(values, scanner, depth).map_err(|error| error.in_element(count))?;
+            count += 1;
+        }
+        if let Some((_, after)) = rest {
+            self.original = after;
+        } else {
+            while self.next_key(&mut blocks).is_some() {
+                self.skip(values);
+            }
+        }
+        self.end_block(prefix, count);
+        Ok(())
+    }
+
+    fn next_key(&mut self, blocks: &mut Blocks) -> Option<&'a [u8]> {
+        if self.has_element(blocks) { self.follow(Input::prefixed) } else { None }
+    }
+
+    /// Passes the entries of the original's map from the one whose key was just read, and returns their values.
+    fn entries(
+        &mut self,
+        mut key: Option<&'a [u8]>,
+        values: TypeId,
+        blocks: &mut Blocks,
+    ) -> BTreeMap<&'a [u8], Input<'a>> {
+        let mut entries = BTreeMap::new();
+        while let Some((found, value)) = key.zip(self.original) {
+            entries.insert(found, value);
+            self.skip(values);
+            key = self.next_key(blocks);
+        }
+        entries
+    }
+
+    #[inline]
+    fn end_block(&mut self, prefix: Prefix, count: usize) {
+        if count > 0 {
+            prefix.set(count, self.out);
+            self.out.push(0);
+        }
+    }
+}
+
+#[inline]
+fn enter<'s, 'j>(scanner: &'s mut Scanner<'j>, kind: Kind, expected: &str) -> Result<&'s mut Scanner<'j>, ValueError> {
+    match scanner.kind()? {
+        found if found == kind => scanner.enter()?,
+        found => return Err(json::mismatch(expected, found)),
+    }
+    Ok(scanner)
+}
+
+#[cold]
+fn unexpected(record: &Record, name: &Name<'_>) -> ValueError {
+    let is_known = record.positions.contains_key(&*name.plain);
+    ValueError::new(if is_known { "the JSON has it twice" } else { "the schema has no such field" })
+        .in_field(&String::from_utf8_lossy(&name.plain))
+}

@@ -1,0 +1,238 @@
+//! A parsed schema: a list of types that name each other by position. It has what reading and writing values needs at hand.
+
+use super::logical::Logical;
+use super::tree::{Members, Tree, member};
+use crate::{Type, TypeId, Types};
+use json_scan::Kind;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The types of a schema and its references.
+#[derive(Debug)]
+pub(super) struct Model {
+    pub nodes: Vec<Node>,
+    pub root: TypeId,
+    /// The outermost types of the references.
+    pub referenced: BTreeSet<TypeId>,
+}
+
+impl std::ops::Index<TypeId> for Model {
+    type Output = Node;
+
+    #[inline]
+    #[expect(clippy::indexing_slicing, reason = "the parser gives out only positions of nodes")]
+    fn index(&self, id: TypeId) -> &Node {
+        &self.nodes[id.0]
+    }
+}
+
+/// One type.
+#[derive(Debug)]
+pub(super) struct Node {
+    pub shape: Shape,
+    pub logical: Option<Logical>,
+    /// A record, an enum and a fixed have one.
+    pub title: Option<Box<Title>>,
+    /// The attributes that Avro does not reserve, in their order.
+    pub properties: Members,
+}
+
+/// What decides the bytes of a type.
+#[derive(Debug)]
+#[repr(u8)]
+pub(super) enum Shape {
+    Null,
+    Boolean,
+    Int,
+    Long,
+    Float,
+    Double,
+    Bytes,
+    String,
+    Fixed(usize),
+    Enum(Box<Enum>),
+    Array(TypeId),
+    Map(TypeId),
+    Record(Box<Record>),
+    Union(Box<Union>),
+}
+
+pub(super) const PRIMITIVES: [Shape; 8] =
+    [Shape::Null, Shape::Boolean, Shape::Int, Shape::Long, Shape::Float, Shape::Double, Shape::Bytes, Shape::String];
+
+/// The names and the description of a named type.
+#[derive(Debug)]
+pub(super) struct Title {
+    pub name: Name,
+    pub aliases: Vec<Name>,
+    pub doc: Option<String>,
+}
+
+/// A full name. It does not begin with the dot of an empty namespace.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Name(pub String);
+
+#[derive(Debug)]
+pub(super) struct Enum {
+    pub symbols: Vec<String>,
+    pub positions: Positions,
+    pub default: Option<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct Record {
+    pub fields: Vec<Field>,
+    pub positions: Positions,
+    /// True if its type is written as `error`.
+    pub is_error: bool,
+}
+
+/// The positions of fields or symbols by their names.
+pub(super) type Positions = BTreeMap<Box<[u8]>, usize>;
+
+#[derive(Debug)]
+pub(super) struct Field {
+    pub name: String,
+    pub of: TypeId,
+    /// What precedes its value in JSON: a comma unless it is the first field, the name in quotes, and a colon.
+    pub key: Box<[u8]>,
+    /// The bytes that are written if the JSON lacks the field.
+    pub fallback: Option<Box<[u8]>>,
+    pub default: Option<Tree>,
+    pub doc: Option<String>,
+    /// The sort order, unless it is `ascending`.
+    pub order: Option<&'static str>,
+    pub aliases: Vec<String>,
+    pub properties: Members,
+}
+
+#[derive(Debug)]
+pub(super) struct Union {
+    pub branches: Vec<TypeId>,
+    /// For each kind of JSON, the branches that can have it, with their positions.
+    pub by_kind: [Vec<(usize, TypeId)>; 7],
+}
+
+impl Union {
+    /// Returns the branches that can have a kind of JSON.
+    #[inline]
+    pub fn candidates(&self, kind: Kind) -> &[(usize, TypeId)] {
+        self.by_kind.get(kind as usize).map_or(&[], Vec::as_slice)
+    }
+}
+
+impl Name {
+    pub fn namespace(&self) -> Option<&str> {
+        self.0.rsplit_once('.').map(|(namespace, _)| namespace)
+    }
+
+    /// Returns the name without its namespace.
+    pub fn simple(&self) -> &str {
+        self.0.rsplit_once('.').map_or(&self.0, |(_, simple)| simple)
+    }
+}
+
+impl Title {
+    /// Returns an alias as Java compares and sorts it: with a leading dot if only the alias has no namespace.
+    pub fn spell(&self, alias: &Name) -> String {
+        let dot = if alias.namespace().is_none() && self.name.namespace().is_some() { "." } else { "" };
+        format!("{dot}{}", alias.0)
+    }
+}
+
+impl Shape {
+    /// Returns its name in a schema.
+    pub const fn keyword(&self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Boolean => "boolean",
+            Self::Int => "int",
+            Self::Long => "long",
+            Self::Float => "float",
+            Self::Double => "double",
+            Self::Bytes => "bytes",
+            Self::String => "string",
+            Self::Fixed(_) => "fixed",
+            Self::Enum(_) => "enum",
+            Self::Array(_) => "array",
+            Self::Map(_) => "map",
+            Self::Record(_) => "record",
+            Self::Union(_) => "union",
+        }
+    }
+}
+
+impl Node {
+    /// Creates a type without a name and properties.
+    pub const fn plain(shape: Shape) -> Self {
+        Self { shape, logical: None, title: None, properties: Vec::new() }
+    }
+
+    /// Returns its full name, or else its keyword.
+    pub fn name(&self) -> &str {
+        self.title.as_ref().map_or(self.shape.keyword(), |title| &title.name.0)
+    }
+
+    pub const fn is_decimal(&self) -> bool {
+        matches!(self.logical, Some(Logical::Decimal { .. } | Logical::BigDecimal))
+    }
+
+    /// Returns the kinds of JSON that can be its values.
+    pub const fn kinds(&self) -> &'static [Kind] {
+        match self.shape {
+            Shape::Null => &[Kind::Null],
+            Shape::Boolean => &[Kind::True, Kind::False],
+            Shape::Int | Shape::Long => &[Kind::Number],
+            Shape::Float | Shape::Double => &[Kind::Number, Kind::String],
+            _ if self.is_decimal() => &[Kind::Number, Kind::String],
+            Shape::Bytes | Shape::String | Shape::Fixed(_) | Shape::Enum(_) => &[Kind::String],
+            Shape::Array(_) => &[Kind::Array],
+            Shape::Map(_) | Shape::Record(_) => &[Kind::Object],
+            Shape::Union(_) => &[],
+        }
+    }
+
+    fn common_type(&self) -> Type {
+        match &self.shape {
+            _ if let Some(logical) = self.logical => logical.common_type(),
+            Shape::Null => Type::Null,
+            Shape::Boolean => Type::Boolean,
+            Shape::Int => Type::Integer { bits: 32, is_signed: true },
+            Shape::Long => Type::Integer { bits: 64, is_signed: true },
+            Shape::Float => Type::Float { bits: 32 },
+            Shape::Double => Type::Float { bits: 64 },
+            Shape::Bytes | Shape::Fixed(_) => Type::Bytes,
+            Shape::String => Type::Text,
+            Shape::Enum(choice) => Type::Enum(choice.symbols.clone()),
+            Shape::Array(items) => Type::Array(*items),
+            Shape::Map(values) => Type::Map(*values),
+            Shape::Record(record) => {
+                let fields = record.fields.iter().map(Field::common_field).collect();
+                Type::Record { name: self.name().to_owned(), fields, is_open: false }
+            }
+            Shape::Union(union) => Type::Union(union.branches.clone()),
+        }
+    }
+}
+
+impl Field {
+    fn common_field(&self) -> crate::Field {
+        let tags = member(&self.properties, "confluent:tags").and_then(Tree::elements).unwrap_or_default();
+        let tags = tags.iter().map(|tag| tag.text().map_or_else(|| tag.to_string(), str::to_owned)).collect();
+        crate::Field { name: self.name.clone(), of: self.of, is_required: self.fallback.is_none(), tags }
+    }
+}
+
+impl Model {
+    /// Returns its types in the terms of all formats, at the same positions.
+    pub fn types(&self) -> Types {
+        Types(self.nodes.iter().map(Node::common_type).collect())
+    }
+
+    /// Returns the fields of all records, each with its record.
+    pub fn fields(&self) -> impl Iterator<Item = (&Node, &Field)> {
+        self.nodes.iter().flat_map(|node| {
+            let fields = if let Shape::Record(record) = &node.shape { &record.fields[..] } else { &[] };
+            fields.iter().map(move |field| (node, field))
+        })
+    }
+}
