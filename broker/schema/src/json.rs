@@ -6,6 +6,7 @@ use crate::ValueError;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT};
 use json_scan::{Json, Kind};
+use std::borrow::Cow;
 
 /// Appends a string with its quotes. `text` is UTF-8.
 #[inline]
@@ -113,6 +114,15 @@ pub(crate) fn mismatch(expected: &str, found: Kind) -> ValueError {
     ValueError::new(format!("expected {expected}, found {found}"))
 }
 
+/// Like [`Json::content_bytes`], but faster for the short strings of most records.
+#[inline(always)]
+pub(crate) fn content(value: Json<'_>) -> Cow<'_, [u8]> {
+    match value.text {
+        [b'"', raw @ .., _] if !survey(raw).needs_escapes => raw.into(),
+        _ => value.content_bytes(),
+    }
+}
+
 /// Reads an integer. `7.0` and `7e2` are integers, because JavaScript and Python write them so.
 #[inline]
 pub(crate) fn read_integer<T: TryFrom<i128>>(value: Json<'_>, expected: &str) -> Result<T, ValueError> {
@@ -120,17 +130,17 @@ pub(crate) fn read_integer<T: TryFrom<i128>>(value: Json<'_>, expected: &str) ->
         return Err(mismatch(expected, value.kind));
     }
     let digits = value.text.strip_prefix(b"-").unwrap_or(value.text);
-    let plain = digits.iter().try_fold(0_u64, |sum, digit| {
-        sum.checked_mul(10)?.checked_add(Some(digit.wrapping_sub(b'0')).filter(|digit| *digit < 10)?.into())
+    let (sum, is_plain) = digits.iter().fold((0_u64, digits.len() < 20), |(sum, is_plain), digit| {
+        (sum.wrapping_mul(10).wrapping_add(u64::from(digit & 0xf)), is_plain & digit.is_ascii_digit())
     });
-    let magnitude = plain.or_else(|| whole(digits)).map(i128::from);
+    let magnitude = if is_plain { Some(sum) } else { whole(digits) }.map(i128::from);
     let number = magnitude.map(|it| if digits.len() < value.text.len() { -it } else { it });
     number.and_then(|number| T::try_from(number).ok()).ok_or_else(|| {
         ValueError::new(format!("expected {expected}, found a number that has a fraction or is out of its range"))
     })
 }
 
-/// Returns the value of a number with a point or an exponent and without a sign, if it is an integer.
+/// Returns the value of any number without a sign, if it is an integer.
 #[cold]
 fn whole(number: &[u8]) -> Option<u64> {
     let number = str::from_utf8(number).ok()?;

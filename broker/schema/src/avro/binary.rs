@@ -102,7 +102,7 @@ impl Blocks {
     }
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn write_long(number: i64, out: &mut Vec<u8>) {
     let mut zigzag = (number << 1 ^ number >> 63).cast_unsigned();
     while zigzag >= 0x80 {
@@ -113,7 +113,7 @@ pub(super) fn write_long(number: i64, out: &mut Vec<u8>) {
 }
 
 /// Appends a length, or the position of a symbol or a branch.
-#[inline]
+#[inline(always)]
 pub(super) fn write_length(length: usize, out: &mut Vec<u8>) {
     write_long(length as i64, out);
 }

@@ -10,7 +10,7 @@ use super::binary::{Blocks, Input, Prefix, write_length};
 use super::decode::{self, deeper, too_large, too_many_empty};
 use super::model::{Field, Model, Node, Record, Shape};
 use crate::{TypeId, ValueError, json, limits};
-use json_scan::{Kind, Name, Scanner};
+use json_scan::{Json, Kind, Name, Scanner};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -26,7 +26,7 @@ pub(super) fn write(
         return Err(ValueError::new(format!("the JSON has more than {} bytes", limits::JSON_BYTES)));
     }
     let mut scanner = Scanner::new(json)?;
-    let (start, fuel) = (out.len(), json.len().min(2 << 20) * 128 + (16 << 20));
+    let (start, fuel) = (out.len(), (json.len() + original.map_or(0, <[u8]>::len)).min(2 << 20) * 128 + (16 << 20));
     let original = original.map(Input);
     let mut encoder = Encoder { model, out, start, original, fuel, trials: 0, liberties: 0, choices: BTreeMap::new() };
     match &model[root] {
@@ -67,7 +67,10 @@ impl<'a> Encoder<'a> {
 
     /// Passes a value of the original.
     fn skip(&mut self, id: TypeId) {
-        self.original = self.original.and_then(|original| decode::skip(self.model, id, original));
+        let Some(original) = self.original else { return };
+        self.original = decode::skip(self.model, id, original);
+        // Each trial passes the same bytes again.
+        self.fuel = self.fuel.saturating_sub(original.0.len() - self.original.map_or(0, |rest| rest.0.len()));
     }
 
     /// Passes the header of a block of the original. Returns true if an element follows.
@@ -94,7 +97,12 @@ impl<'a> Encoder<'a> {
             Shape::Record(record) => self.record(record, enter(scanner, Kind::Object, "an object")?, deeper(depth)?),
             Shape::Map(values) => self.map(*values, enter(scanner, Kind::Object, "an object")?, deeper(depth)?),
             Shape::Array(items) => self.array(*items, enter(scanner, Kind::Array, "an array")?, deeper(depth)?),
-            _ => self.scalar(node, scanner.value()?),
+            _ => {
+                // This is `Scanner::value`, without a further call for each field.
+                let (kind, from) = (scanner.kind()?, scanner.offset());
+                scanner.skip()?;
+                self.scalar(node, Json { kind, text: scanner.text().get(from..scanner.offset()).unwrap_or_default() })
+            }
         }
     }
 
@@ -102,7 +110,7 @@ impl<'a> Encoder<'a> {
     fn record(&mut self, record: &Record, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
         for (done, field) in record.fields.iter().enumerate() {
             match scanner.next_field()? {
-                Some(name) if *name.plain == *field.name.as_bytes() => {
+                Some(name) if is_same(&name.plain, field.name.as_bytes()) => {
                     self.value(field.of, scanner, depth).map_err(|error| error.in_field(&field.name))?;
                 }
                 other => return self.unordered(record, done, other, scanner, depth),
@@ -239,6 +247,18 @@ impl<'a> Encoder<'a> {
             prefix.set(count, self.out);
             self.out.push(0);
         }
+    }
+}
+
+/// Compares names. Those of up to 16 bytes need no call.
+#[inline(always)]
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    match one.len() {
+        length if length != other.len() => false,
+        1..4 => one.iter().zip(other).all(|(one, other)| one == other),
+        4..8 => one.first_chunk::<4>() == other.first_chunk() && one.last_chunk::<4>() == other.last_chunk(),
+        8..=16 => one.first_chunk::<8>() == other.first_chunk() && one.last_chunk::<8>() == other.last_chunk(),
+        _ => one == other,
     }
 }
 

@@ -31,9 +31,9 @@ impl Encoder<'_> {
                 let same = original.filter(|bits| number.is_nan() && f64::from_le_bytes(*bits).is_nan());
                 self.out.extend_from_slice(&same.unwrap_or(number.to_le_bytes()));
             }
-            (Shape::String, Kind::String) => self.string(node, &value.content_bytes())?,
+            (Shape::String, Kind::String) => self.string(node, &json::content(value))?,
             (Shape::Enum(choice), Kind::String) => {
-                let position = choice.positions.get(&*value.content_bytes());
+                let position = choice.positions.get(&*json::content(value));
                 self.long(*position.ok_or_else(|| ValueError::new("the enum has no such symbol"))? as i64);
             }
             (Shape::Bytes, _) => {
@@ -93,13 +93,13 @@ impl Encoder<'_> {
             Some(Logical::Decimal { precision, scale }) => {
                 let size = if let Shape::Fixed(size) = node.shape { Some(size) } else { None };
                 self.allow(size.unwrap_or_default())?;
-                let text = value.content_bytes();
+                let text = json::content(value);
                 Written::parse(&text).ok_or_else(no_decimal)?.write(precision, scale.into(), size, self.out)
             }
             Some(Logical::BigDecimal) => {
-                Written::parse(&value.content_bytes()).ok_or_else(no_decimal)?.write_big(self.out)
+                Written::parse(&json::content(value)).ok_or_else(no_decimal)?.write_big(self.out)
             }
-            Some(Logical::Uuid) => uuid(&value.content_bytes()).map(|uuid| self.out.extend_from_slice(uuid.as_bytes())),
+            Some(Logical::Uuid) => uuid(&json::content(value)).map(|uuid| self.out.extend_from_slice(uuid.as_bytes())),
             _ => json::append_bytes(value, self.out),
         }
     }
@@ -153,7 +153,7 @@ fn is_exact(node: &Node, value: Json<'_>) -> bool {
         }
         _ if node.is_decimal() => value.kind == Kind::String,
         Shape::Bytes | Shape::Fixed(_) if node.logical != Some(Logical::Uuid) => {
-            let content = value.content_bytes();
+            let content = json::content(value);
             content.len().is_multiple_of(4) && !content.contains(&b'-') && !content.contains(&b'_')
         }
         _ => true,

@@ -102,6 +102,16 @@ fn fields_can_be_in_any_order_or_missing() {
 }
 
 #[test]
+fn a_name_that_differs_in_one_letter_is_unknown() {
+    for length in 1..20 {
+        let schema = parse(&record("R", &[(&"a".repeat(length), r#""int""#)]));
+        for name in (0..length).map(|at| format!("{}b{}", "a".repeat(at), "a".repeat(length - at - 1))) {
+            fails(encode(&schema, &format!(r#"{{"{name}":1}}"#), None), "no such field");
+        }
+    }
+}
+
+#[test]
 fn a_union_keeps_the_branch_of_the_original_if_that_fits() {
     let twins =
         format!("[{},{}]", record("A", &[("x", r#"["null","int"]"#)]), record("B", &[("x", r#"["null","int"]"#)]));
