@@ -1,7 +1,5 @@
 //! Writes and reads the scalars of JSON, in the forms that [`crate::Type`] describes.
 
-#![allow(dead_code, reason = "the formats are not read yet")]
-
 use crate::ValueError;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT};
@@ -175,6 +173,7 @@ pub(crate) fn read_float<T: std::str::FromStr + Into<f64> + Copy>(
 }
 
 /// Reads a string in Base64, with either alphabet.
+#[allow(dead_code, reason = "Protobuf is not read yet")]
 pub(crate) fn read_bytes(value: Json<'_>) -> Result<Vec<u8>, ValueError> {
     let mut bytes = Vec::new();
     append_bytes(value, &mut bytes).map(|()| bytes)
