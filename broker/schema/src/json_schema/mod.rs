@@ -1,40 +1,86 @@
-//! The interface of a format that is not read yet.
+//! JSON Schema, in the drafts 4, 6, 7, 2019-09 and 2020-12. A payload is its JSON.
+//!
+//! ```text
+//! text ─▶ Tree ─sources, load─▶ Graph ─┬─ walk  ─▶ whether a payload is valid
+//!                                      ├─ diff  ─▶ whether a reader is compatible
+//!                                      └─ types ─▶ fields and their tags
+//! ```
+//!
+//! The crate boon checks a value against the keywords of one subschema. It is never given a `$ref` or a nested subschema, because it has no limit
+//! on time or stack: [`walk`] applies those, and counts its steps.
+
+mod assertions;
+mod diff;
+mod graph;
+mod load;
+mod number;
+mod pattern;
+mod payload;
+mod sources;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod types;
+mod walk;
 
 use crate::schema::Codec;
 use crate::{Incompatibility, Reference, SchemaError, TypeId, Types, ValueError};
+use graph::Graph;
+use sources::Sources;
+use tree::{Order, Tree};
 
-pub(crate) struct JsonSchema(Types);
+/// A valid JSON Schema.
+pub(crate) struct JsonSchema {
+    canonical: String,
+    normalized: String,
+    graph: Graph,
+    types: Types,
+}
 
 impl JsonSchema {
-    pub fn parse(_: &str, _: &[Reference<'_>]) -> Result<Self, SchemaError> {
-        Err(SchemaError("this format is not supported".to_owned()))
+    pub fn parse(text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
+        let root = Tree::parse(text).map_err(|reason| SchemaError(format!("the schema cannot be read: {reason}")))?;
+        let others = references.iter().map(|Reference { name, text }| match Tree::parse(text) {
+            Ok(tree) => Ok((*name, tree)),
+            Err(reason) => Err(SchemaError(format!("the reference {name:.200} cannot be read: {reason}"))),
+        });
+        let others = others.collect::<Result<Vec<_>, _>>()?;
+        let graph = load::graph(&Sources::new(&root, &others)?)?;
+        let types = types::of(&graph)?;
+        Ok(Self { canonical: root.text(Order::Written), normalized: root.text(Order::Sorted), graph, types })
     }
 
-    pub fn incompatibilities(&self, _writer: &Self) -> Vec<Incompatibility> {
-        Vec::new()
+    pub fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
+        diff::incompatibilities(&self.graph, &writer.graph)
     }
 }
 
 impl Codec for JsonSchema {
     fn canonical(&self) -> String {
-        String::new()
+        self.canonical.clone()
     }
+
     fn normalized(&self) -> String {
-        String::new()
+        self.normalized.clone()
     }
+
     fn types(&self) -> &Types {
-        &self.0
+        &self.types
     }
+
     fn root(&self, _: &[i32]) -> Result<TypeId, ValueError> {
-        Ok(TypeId(0))
+        Ok(types::ROOT)
     }
-    fn validate(&self, _: TypeId, _: &[u8]) -> Result<(), ValueError> {
-        Ok(())
+
+    fn validate(&self, _: TypeId, payload: &[u8]) -> Result<(), ValueError> {
+        walk::validate(&self.graph, &payload::read(payload)?, payload.len())
     }
-    fn decode(&self, _: TypeId, _: &[u8], _: &mut Vec<u8>) -> Result<(), ValueError> {
-        Ok(())
+
+    fn decode(&self, _: TypeId, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
+        payload::check(payload).map(|()| json.extend_from_slice(payload))
     }
-    fn encode(&self, _: TypeId, _: &[u8], _: Option<&[u8]>, _: &mut Vec<u8>) -> Result<(), ValueError> {
-        Ok(())
+
+    fn encode(&self, root: TypeId, json: &[u8], _: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), ValueError> {
+        self.validate(root, json).map(|()| out.extend_from_slice(json))
     }
 }

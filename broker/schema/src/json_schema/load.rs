@@ -1,0 +1,362 @@
+//! Builds the graph of a schema, one subschema after the other, so a chain of references takes no stack.
+//!
+//! As in Confluent's registry, a keyword must have a value of the right type, and the rest of the metaschema is not enforced: `"required": []`
+//! is valid in draft 4, and a definition that nothing refers to is not read.
+
+use super::assertions::AssertionsBuilder;
+use super::graph::{ArrayRules, Choices, Combinator, Counts, Draft, Graph, Kind, Node, NodeId, Notes};
+use super::graph::{NumberRules, ObjectRules, StringRules};
+use super::pattern::Patterns;
+use super::sources::{self, ResourceId, Sources};
+use super::tree::Tree;
+use crate::SchemaError;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The subschemas of a schema, with those that it uses of its references.
+const SUBSCHEMAS: usize = 50_000;
+/// How often a `$ref` can lead directly to another one.
+const CHAIN: usize = 100;
+const TAGS: &str = "confluent:tags";
+
+type Result<T> = std::result::Result<T, SchemaError>;
+
+pub(super) fn graph(sources: &Sources<'_>) -> Result<Graph> {
+    let mut loader = Loader {
+        sources,
+        ids: BTreeMap::new(),
+        queue: VecDeque::new(),
+        entered: BTreeSet::new(),
+        dynamic_anchors: BTreeMap::new(),
+        patterns: Patterns::default(),
+    };
+    let (mut nodes, mut places, mut assertions) = (Vec::new(), Vec::new(), AssertionsBuilder::new());
+    loader.enqueue(sources[ResourceId::default()].root, ResourceId::default(), || "#".to_owned())?;
+    while let Some(site) = loader.queue.pop_front() {
+        let mut node = loader.node(&site)?;
+        node.assertion = assertions.add(&node, site.tree, site.draft).map_err(|reason| site.error(&reason))?;
+        nodes.push(node);
+        places.push(site);
+    }
+    let graph = Graph { nodes, assertions: assertions.finish(), dynamic_anchors: loader.dynamic_anchors };
+    for (node, site) in graph.nodes.iter().zip(places) {
+        if std::iter::successors(node.reference, |id| graph[*id].reference).nth(CHAIN).is_some() {
+            return Err(
+                site.error(&format!("$ref leads in a circle, or through more than the limit of {CHAIN} others"))
+            );
+        }
+    }
+    Ok(graph)
+}
+
+/// The text of a subschema.
+struct Site<'a> {
+    tree: &'a Tree,
+    resource: ResourceId,
+    draft: Draft,
+    /// Its place, for errors.
+    place: String,
+}
+
+impl<'a> Site<'a> {
+    fn error(&self, reason: &str) -> SchemaError {
+        SchemaError(format!("the schema is invalid at {}: {reason}", self.place))
+    }
+
+    /// Returns the value of a keyword, if it is there and the draft has it.
+    fn get(&self, keyword: &str) -> Option<&'a Tree> {
+        let drafts = match keyword {
+            "const" | "contains" | "propertyNames" => Draft::V6..=Draft::V2020,
+            "if" | "then" | "else" => Draft::V7..=Draft::V2020,
+            "$dynamicRef"
+            | "$recursiveRef"
+            | "dependentRequired"
+            | "dependentSchemas"
+            | "maxContains"
+            | "minContains"
+            | "prefixItems"
+            | "unevaluatedItems"
+            | "unevaluatedProperties" => Draft::V2019..=Draft::V2020,
+            "dependencies" => Draft::V4..=Draft::V7,
+            "additionalItems" => Draft::V4..=Draft::V2019,
+            _ => Draft::V4..=Draft::V2020,
+        };
+        self.tree.get(keyword).filter(|_| drafts.contains(&self.draft))
+    }
+
+    fn has_any(&self, keywords: &str) -> bool {
+        keywords.split(' ').any(|keyword| self.get(keyword).is_some())
+    }
+
+    fn typed<T>(&self, keyword: &str, expected: &str, read: impl Fn(&'a Tree) -> Option<T>) -> Result<Option<T>> {
+        let checked = |value| read(value).ok_or_else(|| self.error(&format!("{keyword} must be {expected}")));
+        self.get(keyword).map(checked).transpose()
+    }
+
+    fn text(&self, keyword: &str) -> Result<Option<&'a str>> {
+        self.typed(keyword, "a string", Tree::as_str)
+    }
+
+    fn counts(&self, min: &str, max: &str) -> Result<Counts> {
+        let whole = |tree: &Tree| tree.as_number()?.as_f64().filter(|it| *it >= 0.0 && it.fract() == 0.0);
+        let count = |keyword| self.typed(keyword, "an integer that is not negative", |it| Some(whole(it)? as u64));
+        Ok(Counts { min: count(min)?, max: count(max)? })
+    }
+
+    fn notes(&self) -> Result<Notes> {
+        self.text("description")?;
+        self.text(self.draft.id_keyword())?;
+        let tag = |tag: &Tree| tag.as_str().map(str::to_owned);
+        // A single tag without its array still counts, because a field that loses its tag is not masked.
+        let tags = self.get(TAGS).map(|tags| tags.as_array().unwrap_or(std::slice::from_ref(tags)));
+        Ok(Notes {
+            title: self.text("title")?.map(str::to_owned),
+            tags: tags.into_iter().flatten().filter_map(tag).collect(),
+            has_default: self.get("default").is_some_and(|it| !(self.draft.is_modern() && matches!(it, Tree::Null))),
+            format: self.text("format")?.map(str::to_owned),
+            connect_type: self.get("connect.type").and_then(tag),
+            connect_index: self.get("connect.index").and_then(|index| index.as_number()?.as_u64()),
+        })
+    }
+
+    fn kinds(&self) -> Result<Option<BTreeSet<Kind>>> {
+        let kind = |name: &Tree| Kind::ALL.into_iter().find(|kind| name.as_str() == Some(kind.name()));
+        let expected = "null, boolean, integer, number, string, array or object, or an array of these names";
+        self.typed("type", expected, |it| it.as_array().unwrap_or(std::slice::from_ref(it)).iter().map(kind).collect())
+    }
+
+    fn number(&self) -> Result<Option<Box<NumberRules>>> {
+        if !self.has_any("minimum maximum exclusiveMinimum exclusiveMaximum multipleOf") {
+            return Ok(None);
+        }
+        let number = |keyword| self.typed(keyword, "a number", Tree::as_number);
+        let unit = |it: &Tree| it.as_number().filter(|unit| unit.as_f64() != Some(0.0));
+        let mut rules = NumberRules {
+            minimum: number("minimum")?,
+            maximum: number("maximum")?,
+            multiple_of: self.typed("multipleOf", "a number other than 0", unit)?,
+            ..NumberRules::default()
+        };
+        if self.draft == Draft::V4 {
+            let flag = |keyword| self.typed(keyword, "true or false in draft 4", Tree::as_bool);
+            rules.excludes = [flag("exclusiveMinimum")? == Some(true), flag("exclusiveMaximum")? == Some(true)];
+        } else {
+            rules.exclusive_minimum = number("exclusiveMinimum")?;
+            rules.exclusive_maximum = number("exclusiveMaximum")?;
+        }
+        Ok(Some(rules.into()))
+    }
+}
+
+fn names(array: &Tree) -> Option<BTreeSet<String>> {
+    array.as_array()?.iter().map(|name| name.as_str().map(str::to_owned)).collect()
+}
+
+fn choices(values: &[Tree]) -> Choices {
+    let kind = |value: &Tree| match value {
+        Tree::Null => Kind::Null,
+        Tree::Bool(_) => Kind::Boolean,
+        Tree::Number(text) if text.parse::<i64>().is_ok() => Kind::Integer,
+        Tree::Number(_) => Kind::Number,
+        Tree::String(_) => Kind::String,
+        Tree::Array(_) => Kind::Array,
+        Tree::Object(_) => Kind::Object,
+    };
+    Choices {
+        digests: values.iter().map(Tree::digest).collect(),
+        kinds: values.iter().map(kind).collect(),
+        strings: values.iter().filter_map(Tree::as_str).map(str::to_owned).collect(),
+    }
+}
+
+struct Loader<'s, 'a> {
+    sources: &'s Sources<'a>,
+    /// The ids of subschemas by the addresses of their texts. The queue has those without a node, in the order of their ids.
+    ids: BTreeMap<usize, NodeId>,
+    queue: VecDeque<Site<'a>>,
+    /// The resources whose dynamic anchors have ids.
+    entered: BTreeSet<ResourceId>,
+    dynamic_anchors: BTreeMap<String, BTreeMap<ResourceId, NodeId>>,
+    patterns: Patterns,
+}
+
+impl<'a> Loader<'_, 'a> {
+    fn enqueue(&mut self, tree: &'a Tree, resource: ResourceId, place: impl FnOnce() -> String) -> Result<NodeId> {
+        if let Some(id) = self.ids.get(&tree.address()) {
+            return Ok(*id);
+        }
+        let Some(id) = u32::try_from(self.ids.len()).ok().filter(|_| self.ids.len() < SUBSCHEMAS).map(NodeId) else {
+            return Err(SchemaError(format!("the schema has more than the limit of {SUBSCHEMAS} subschemas")));
+        };
+        self.ids.insert(tree.address(), id);
+        let place = format!("{:.300}", place());
+        self.queue.push_back(Site { tree, resource, draft: self.sources[resource].draft, place });
+        Ok(id)
+    }
+
+    fn child(&mut self, site: &Site<'a>, tree: &'a Tree, step: std::fmt::Arguments<'_>) -> Result<NodeId> {
+        self.enqueue(tree, self.sources.resource_of(tree, site.resource), || format!("{}/{step}", site.place))
+    }
+
+    fn one(&mut self, site: &Site<'a>, keyword: &str) -> Result<Option<NodeId>> {
+        site.get(keyword).map(|tree| self.child(site, tree, format_args!("{keyword}"))).transpose()
+    }
+
+    fn list(&mut self, site: &Site<'a>, keyword: &str) -> Result<Option<Vec<NodeId>>> {
+        let Some(trees) = site.typed(keyword, "an array of schemas", Tree::as_array)? else { return Ok(None) };
+        let child = |(index, tree)| self.child(site, tree, format_args!("{keyword}/{index}"));
+        trees.iter().enumerate().map(child).collect::<Result<_>>().map(Some)
+    }
+
+    fn map(&mut self, site: &Site<'a>, keyword: &str) -> Result<Vec<(String, NodeId)>> {
+        let mut map = Vec::new();
+        for member in site.typed(keyword, "an object", Tree::members)?.into_iter().flatten() {
+            let (name, tree) = (&*member.name, &member.value);
+            // Generators put an id among the properties.
+            let is_id = name == site.draft.id_keyword() && tree.as_str().is_some();
+            let is_list = keyword == "dependencies" && tree.as_array().is_some();
+            if !is_id && !is_list {
+                map.push((name.to_owned(), self.child(site, tree, format_args!("{keyword}/{name}"))?));
+            }
+        }
+        Ok(map)
+    }
+
+    fn node(&mut self, site: &Site<'a>) -> Result<Node> {
+        let mut node = Node { resource: site.resource, boolean: site.tree.as_bool(), ..Node::default() };
+        if !matches!(site.tree, Tree::Object(_) | Tree::Bool(_)) {
+            return Err(site.error("a schema must be an object, true or false"));
+        }
+        node.notes = site.notes()?;
+        self.references(site, &mut node)?;
+        if site.has_any("$ref") && !site.draft.is_modern() {
+            if site.get("properties").is_some_and(|properties| properties.mentions(TAGS) || properties.mentions("$ref"))
+            {
+                node.ignored = self.map(site, "properties")?;
+            }
+            return Ok(node);
+        }
+        (node.kinds, node.lists_kinds) = (site.kinds()?, site.get("type").and_then(Tree::as_array).is_some());
+        node.choices = site.typed("enum", "an array", Tree::as_array)?.map(choices);
+        node.constant = site.get("const").map(std::slice::from_ref).map(choices);
+        for combinator in [Combinator::All, Combinator::Any, Combinator::One] {
+            if let Some(ids) = self.list(site, combinator.keyword())? {
+                let trees = site.get(combinator.keyword()).and_then(Tree::as_array).unwrap_or_default();
+                node.combined.push((combinator, ids.into_iter().zip(trees.iter().map(Tree::digest)).collect()));
+            }
+        }
+        node.not = self.one(site, "not")?;
+        node.conditional = [self.one(site, "if")?, self.one(site, "then")?, self.one(site, "else")?];
+        (node.number, node.string) = (site.number()?, self.string(site)?);
+        (node.array, node.object) = (self.array(site)?, self.object(site)?);
+        Ok(node)
+    }
+
+    fn references(&mut self, site: &Site<'a>, node: &mut Node) -> Result<()> {
+        let sources = self.sources;
+        if self.entered.insert(site.resource) {
+            for (name, tree) in &sources[site.resource].dynamic_anchors {
+                let id = self.enqueue(tree, site.resource, || format!("#{name}"))?;
+                self.dynamic_anchors.entry((*name).to_owned()).or_default().insert(site.resource, id);
+            }
+        }
+        for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
+            let Some(target) = site.text(keyword)? else { continue };
+            let (url, fragment) = sources::split(target);
+            let (tree, resource) = match sources.resolve(site.resource, target) {
+                Ok(found) => found,
+                Err(_) if Draft::named(url).is_some() => {
+                    node.is_metaschema = true;
+                    continue;
+                }
+                Err(reason) => return Err(site.error(&format!("the {keyword} {target:.300} {reason}"))),
+            };
+            let id = self.enqueue(tree, resource, || target.to_owned())?;
+            if keyword == "$ref" {
+                node.reference = Some(id);
+            } else {
+                let is_dynamic = sources[resource].dynamic_anchors.contains_key(fragment);
+                node.dynamic = Some((id, is_dynamic.then(|| fragment.to_owned())));
+            }
+        }
+        Ok(())
+    }
+
+    fn string(&mut self, site: &Site<'a>) -> Result<Option<Box<StringRules>>> {
+        let format = site.text("format")?.filter(|_| !site.draft.is_modern());
+        if !site.has_any("minLength maxLength pattern") && format.is_none() {
+            return Ok(None);
+        }
+        let pattern = site.text("pattern")?.map(|text| self.patterns.compile(text)).transpose();
+        Ok(Some(Box::new(StringRules {
+            length: site.counts("minLength", "maxLength")?,
+            pattern: pattern.map_err(|reason| site.error(&reason))?,
+            is_pattern: format == Some("regex") && site.draft == Draft::V7,
+        })))
+    }
+
+    fn array(&mut self, site: &Site<'a>) -> Result<Option<Box<ArrayRules>>> {
+        if !site.has_any("items prefixItems additionalItems unevaluatedItems contains minItems maxItems uniqueItems") {
+            return Ok(None);
+        }
+        let mut rules = ArrayRules {
+            prefix: self.list(site, "prefixItems")?,
+            additional: self.one(site, "additionalItems")?,
+            unevaluated: self.one(site, "unevaluatedItems")?,
+            contains: self.one(site, "contains")?,
+            evaluates_contained: site.draft == Draft::V2020,
+            length: site.counts("minItems", "maxItems")?,
+            is_unique: site.typed("uniqueItems", "true or false", Tree::as_bool)? == Some(true),
+            ..ArrayRules::default()
+        };
+        if rules.contains.is_some() && site.draft.is_modern() {
+            rules.contained = site.counts("minContains", "maxContains")?;
+            rules.contained.min.get_or_insert(1);
+        }
+        match site.get("items") {
+            None => {}
+            Some(Tree::Array(_)) if site.draft == Draft::V2020 => {
+                return Err(site.error("items must be one schema in draft 2020-12; write prefixItems for an array"));
+            }
+            Some(Tree::Array(_)) => rules.prefix = self.list(site, "items")?,
+            Some(items) if rules.prefix.is_some() || (site.draft.is_modern() && items.as_bool().is_some()) => {
+                rules.prefix.get_or_insert_default();
+                rules.additional = self.one(site, "items")?;
+            }
+            Some(_) => rules.items = self.one(site, "items")?,
+        }
+        Ok(Some(rules.into()))
+    }
+
+    fn object(&mut self, site: &Site<'a>) -> Result<Option<Box<ObjectRules>>> {
+        if !site.has_any("properties patternProperties additionalProperties unevaluatedProperties propertyNames")
+            && !site.has_any("required minProperties maxProperties dependencies dependentRequired dependentSchemas")
+        {
+            return Ok(None);
+        }
+        let [lists, schemas] =
+            if site.draft.is_modern() { ["dependentRequired", "dependentSchemas"] } else { ["dependencies"; 2] };
+        let properties = self.map(site, "properties")?.into_iter().enumerate();
+        let mut rules = ObjectRules {
+            properties: properties.map(|(position, (name, id))| (name, (position, id))).collect(),
+            additional: self.one(site, "additionalProperties")?,
+            unevaluated: self.one(site, "unevaluatedProperties")?,
+            names: self.one(site, "propertyNames")?,
+            required: site.typed("required", "an array of names", names)?.unwrap_or_default(),
+            dependent_schemas: self.map(site, schemas)?.into_iter().collect(),
+            size: site.counts("minProperties", "maxProperties")?,
+            ..ObjectRules::default()
+        };
+        for (text, id) in self.map(site, "patternProperties")? {
+            rules.patterns.push((self.patterns.compile(&text).map_err(|reason| site.error(&reason))?, id));
+        }
+        for member in site.typed(lists, "an object", Tree::members)?.into_iter().flatten() {
+            match names(&member.value) {
+                Some(names) if names.is_empty() => {}
+                Some(names) => drop(rules.dependent_names.insert(member.name.to_string(), names)),
+                None if lists == schemas && member.value.as_array().is_none() => {}
+                None => return Err(site.error(&format!("{lists} must have arrays of names"))),
+            }
+        }
+        Ok(Some(rules.into()))
+    }
+}

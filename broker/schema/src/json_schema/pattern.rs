@@ -1,0 +1,164 @@
+//! The regular expressions of a schema. They are read as Java reads them, and matched in linear time by the crate regex.
+//!
+//! That crate has no look-around and no back-references. Look-aheads at the start, as in `^(?=.*\d)(?!admin).{8,}$`, become expressions of their
+//! own. Any other such pattern is valid in a schema, and gives no answer for a string.
+
+use regex::{Regex, RegexBuilder};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The bytes of a pattern that is compiled.
+const TEXT_BYTES: usize = 10_000;
+/// The memory for all compiled patterns of a schema.
+const MEMORY: usize = 64 << 20;
+/// The sizes in which an expression is tried, since the crate does not tell how much memory one takes.
+const SIZES: [usize; 5] = [4 << 10, 32 << 10, 256 << 10, 2 << 20, 10 << 20];
+/// What the crate says about expressions that Java refuses too.
+const MISTAKES: [&str; 4] = ["unclosed", "unopened", "missing expression", "the start must be <= the end"];
+
+pub(super) struct Pattern {
+    pub text: String,
+    /// The expressions, each with whether it must match or must not. It is `None` if the pattern cannot be checked.
+    tests: Option<Vec<(Regex, bool)>>,
+    memory: usize,
+}
+
+impl Pattern {
+    /// Returns whether a string has a match, or `None` if the pattern cannot be checked.
+    pub fn matches(&self, string: &str) -> Option<bool> {
+        Some(self.tests.as_ref()?.iter().all(|(regex, wanted)| regex.is_match(string) == *wanted))
+    }
+
+    /// Returns the steps that matching a string counts for.
+    pub fn steps(&self, string: &str) -> usize {
+        1 + string.len().saturating_mul(self.memory) / (64 << 10)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Patterns {
+    known: BTreeMap<String, Arc<Pattern>>,
+    memory: usize,
+}
+
+impl Patterns {
+    /// Fails with the reason if the pattern is invalid, or if the patterns of the schema are too large.
+    pub fn compile(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
+        if let Some(known) = self.known.get(text) {
+            return Ok(Arc::clone(known));
+        }
+        if let Some(mistake) = mistake(text) {
+            return Err(format!("the pattern {text:.200} is no regular expression: {mistake}"));
+        }
+        let (before, mut tests) = (self.memory, Vec::new());
+        let expressions = if text.len() > TEXT_BYTES { Vec::new() } else { split_look_aheads(&translate(text)) };
+        for (expression, wanted) in expressions {
+            tests.push(self.regex(&expression).map(|regex| (regex, wanted)));
+            if self.memory > MEMORY {
+                return Err(format!("the patterns take more than the limit of {} MiB when compiled", MEMORY >> 20));
+            }
+        }
+        let tests = tests.into_iter().collect::<Option<Vec<_>>>().filter(|tests| !tests.is_empty());
+        let pattern = Arc::new(Pattern { text: text.to_owned(), tests, memory: self.memory - before });
+        self.known.insert(text.to_owned(), Arc::clone(&pattern));
+        Ok(pattern)
+    }
+
+    fn regex(&mut self, expression: &str) -> Option<Regex> {
+        let mut outcome = (0, None);
+        for size in SIZES {
+            let built = RegexBuilder::new(expression).size_limit(size).dfa_size_limit(size.max(64 << 10)).build();
+            let is_too_big = matches!(built, Err(regex::Error::CompiledTooBig(_)));
+            outcome = (size, built.ok());
+            if !is_too_big {
+                break;
+            }
+        }
+        // A class of Unicode takes kilobytes while it is parsed.
+        self.memory += outcome.0 + expression.len() * 256;
+        outcome.1
+    }
+}
+
+/// Returns the reason if a text is certainly no regular expression.
+pub(super) fn mistake(text: &str) -> Option<&'static str> {
+    if text.len() > TEXT_BYTES || text.contains(r"\Q") {
+        return None;
+    }
+    let Err(regex::Error::Syntax(message)) = RegexBuilder::new(&translate(text)).size_limit(0).build() else {
+        return None;
+    };
+    let reason = message.lines().last()?;
+    let is_mistake = MISTAKES.iter().any(|mistake| reason.contains(mistake));
+    is_mistake.then_some("a bracket has no partner, a range is reversed, or a repetition follows nothing")
+}
+
+/// Rewrites what the crate would read differently.
+fn translate(text: &str) -> String {
+    let (mut out, mut characters, mut classes) = (String::new(), text.chars().peekable(), 0_usize);
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => match characters.next() {
+                Some('d') => out.push_str("[0-9]"),
+                Some('D') => out.push_str("[^0-9]"),
+                Some('w') => out.push_str("[0-9A-Za-z_]"),
+                Some('W') => out.push_str("[^0-9A-Za-z_]"),
+                Some('b') if classes == 0 => out.push_str(r"(?-u:\b)"),
+                Some(plain @ ('<' | '>' | '\u{80}'..)) => out.push(plain),
+                Some('c') if characters.peek().is_some_and(char::is_ascii_alphabetic) => {
+                    out.extend(characters.next().and_then(|letter| char::from_u32(u32::from(letter) % 32)));
+                }
+                other => out.extend(['\\'].into_iter().chain(other)),
+            },
+            '[' => {
+                classes += 1;
+                out.extend(['['].into_iter().chain(characters.next_if_eq(&'^')));
+                out.push_str(characters.next_if_eq(&']').map_or("", |_| r"\]"));
+            }
+            ']' => {
+                classes = classes.saturating_sub(1);
+                out.push(']');
+            }
+            // In a class, `~~` and `--` are operators of the crate.
+            '~' if classes > 0 => out.push_str(r"\~"),
+            '-' if classes > 0 && out.ends_with('-') && !out.ends_with(r"\-") => out.push_str(r"\-"),
+            _ => out.push(character),
+        }
+    }
+    out
+}
+
+/// Returns expressions that together mean the same, each with whether it must match.
+fn split_look_aheads(expression: &str) -> Vec<(String, bool)> {
+    let whole = vec![(expression.to_owned(), true)];
+    let Some(mut rest) = expression.strip_prefix('^') else { return whole };
+    let mut parts = Vec::new();
+    while let Some((start @ ("(?=" | "(?!"), inner)) = rest.split_at_checked(3) {
+        let Some((ahead, after)) = split_outside_groups(inner, ')') else { return whole };
+        parts.push((format!("^(?:{ahead})"), start == "(?="));
+        rest = after;
+    }
+    if parts.is_empty() || split_outside_groups(rest, '|').is_some() {
+        return whole;
+    }
+    parts.push((format!("^(?:{rest})"), true));
+    parts
+}
+
+/// Splits an expression at the first `wanted` that is in no group or class.
+fn split_outside_groups(expression: &str, wanted: char) -> Option<(&str, &str)> {
+    let (mut characters, mut groups, mut classes) = (expression.char_indices(), 0_usize, 0_usize);
+    while let Some((at, character)) = characters.next() {
+        match character {
+            '\\' => _ = characters.next(),
+            '[' => classes += 1,
+            ']' => classes = classes.saturating_sub(1),
+            _ if classes > 0 => {}
+            _ if character == wanted && groups == 0 => return Some((expression.get(..at)?, expression.get(at + 1..)?)),
+            '(' => groups += 1,
+            ')' => groups = groups.saturating_sub(1),
+            _ => {}
+        }
+    }
+    None
+}
