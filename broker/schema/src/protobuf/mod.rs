@@ -1,44 +1,121 @@
-//! The interface of a format that is not read yet.
+//! Protocol Buffers: proto2 and proto3.
+//!
+//! ```text
+//! text ─parse──────▶ tree ─print─▶ canonical and normalized text
+//! descriptor ─read─▶      ─write─▶ descriptor
+//!                         ─compile─▶ Plan ─▶ types, differences, and values from and to JSON
+//! ```
+//!
+//! The identity of a schema is the text that Confluent's registry prints for it. That keeps type names, options and ranges as they were written,
+//! and can have options that nothing defines. A descriptor holds none of this, so the tree has a parser of its own.
+
+mod built_in;
+mod compile;
+mod descriptor;
+mod diff;
+mod names;
+mod plan;
+mod sources;
+#[cfg(test)]
+mod tests;
+mod text;
+mod tree;
+mod types;
+mod value;
 
 use crate::schema::Codec;
-use crate::{Incompatibility, Reference, SchemaError, TypeId, Types, ValueError};
+use crate::{Incompatibility, Reference, SchemaError, TypeId, Types, ValueError, limits};
+use names::Names;
+use plan::Plan;
+use sources::Sources;
 
-pub(crate) struct ProtobufSchema(Types);
+pub(crate) struct ProtobufSchema {
+    sources: Sources,
+    canonical: String,
+    plan: Plan,
+    /// The type of a message has the position that the message has in the plan.
+    types: Types,
+}
 
 impl ProtobufSchema {
-    pub fn parse(_: &str, _: &[Reference<'_>]) -> Result<Self, SchemaError> {
-        Err(SchemaError("this format is not supported".to_owned()))
+    pub fn parse(text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
+        let sources = Sources::read(text, references)?;
+        let canonical = text::print_within(&sources.main.file, limits::SCHEMA_BYTES)?;
+        let names = Names::of(&sources)?;
+        let plan = compile::compile(&names, &sources)?;
+        // This also resolves the types of services and extensions, which the plan does not have.
+        text::normalize(&names, &sources.main.file)?;
+        Ok(Self { canonical, types: types::of(&plan), plan, sources })
     }
 
-    pub fn incompatibilities(&self, _writer: &Self) -> Vec<Incompatibility> {
-        Vec::new()
+    pub fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
+        diff::incompatibilities(&self.plan, &writer.plan)
     }
 
     pub fn serialized(&self) -> String {
-        String::new()
+        // `parse` has succeeded with the same names.
+        Names::of(&self.sources).map(|names| descriptor::write(&names, &self.sources)).unwrap_or_default()
+    }
+
+    fn message(&self, root: TypeId) -> Result<&plan::Message, ValueError> {
+        self.plan.messages.get(root.0).ok_or_else(|| ValueError::new("the type is not a message of the schema"))
     }
 }
 
 impl Codec for ProtobufSchema {
     fn canonical(&self) -> String {
-        String::new()
+        self.canonical.clone()
     }
+
     fn normalized(&self) -> String {
-        String::new()
+        // `parse` has succeeded with the same steps.
+        let file = Names::of(&self.sources).and_then(|names| text::normalize(&names, &self.sources.main.file));
+        file.map_or_else(|_| self.canonical(), |file| text::print(&file))
     }
+
     fn types(&self) -> &Types {
-        &self.0
+        &self.types
     }
-    fn root(&self, _: &[i32]) -> Result<TypeId, ValueError> {
-        Ok(TypeId(0))
+
+    fn root(&self, indexes: &[i32]) -> Result<TypeId, ValueError> {
+        let (mut level, mut found) = (&self.plan.roots, 0);
+        for index in if indexes.is_empty() { &[0] } else { indexes } {
+            let message = usize::try_from(*index).ok().and_then(|index| level.get(index));
+            found = *message.ok_or_else(|| match indexes {
+                [] => ValueError::new("the schema has no message"),
+                _ => ValueError::new(format!("the schema has no message with the indexes {indexes:?}")),
+            })?;
+            level = &self.plan.message(found).nested;
+        }
+        Ok(TypeId(found))
     }
-    fn validate(&self, _: TypeId, _: &[u8]) -> Result<(), ValueError> {
-        Ok(())
+
+    fn indexes(&self, message: &str) -> Option<Vec<i32>> {
+        let wanted = message.strip_prefix('.').unwrap_or(message);
+        let (mut level, mut indexes) = (&self.plan.roots, Vec::new());
+        loop {
+            let (index, found, rest) = level.iter().zip(0..).find_map(|(id, index)| {
+                let candidate = self.plan.message(*id);
+                let rest = wanted.strip_prefix(&candidate.name)?;
+                (rest.is_empty() || rest.starts_with('.')).then_some((index, candidate, rest))
+            })?;
+            indexes.push(index);
+            if rest.is_empty() {
+                return Some(indexes);
+            }
+            level = &found.nested;
+        }
     }
-    fn decode(&self, _: TypeId, _: &[u8], _: &mut Vec<u8>) -> Result<(), ValueError> {
-        Ok(())
+
+    fn validate(&self, root: TypeId, payload: &[u8]) -> Result<(), ValueError> {
+        value::validate(&self.plan, self.message(root)?, payload)
     }
-    fn encode(&self, _: TypeId, _: &[u8], _: Option<&[u8]>, _: &mut Vec<u8>) -> Result<(), ValueError> {
-        Ok(())
+
+    fn decode(&self, root: TypeId, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
+        value::decode(&self.plan, self.message(root)?, payload, json)
+    }
+
+    fn encode(&self, root: TypeId, json: &[u8], original: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), ValueError> {
+        value::encode(&self.plan, self.message(root)?, json, original, out)
     }
 }

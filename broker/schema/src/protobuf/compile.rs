@@ -1,0 +1,229 @@
+//! Makes the plan of a schema, and refuses messages whose bytes would be ambiguous.
+
+use super::names::{Definition, Names, ScopeId};
+use super::plan::{Enum, Field, Form, Kind, Message, Plan, Shape, TextForm, camel_case};
+use super::sources::Sources;
+use super::tree::{self, FieldType, Label, Syntax};
+use crate::SchemaError;
+use std::collections::{BTreeMap, BTreeSet};
+
+type Compiled<T> = Result<T, SchemaError>;
+
+pub fn compile(names: &Names<'_>, sources: &Sources) -> Compiled<Plan> {
+    let mut compiler = Compiler { names, plan: Plan::default(), kinds: BTreeMap::new(), open: Vec::new() };
+    let mut top_level =
+        |file: &tree::File| compiler.nested(names.declared(ScopeId::default(), &file.package), &file.top);
+    let (declared, roots) = (top_level(&sources.main.file)?, top_level(sources.indexed())?);
+    // Messages can use each other in a long chain, so this does not recurse.
+    while let Some((id, scope)) = compiler.open.pop() {
+        let Some((Definition::Message(written), source)) = names.scope(scope).definition else { continue };
+        let package = &source.file.package;
+        let message = Message {
+            package_bytes: if package.is_empty() { 0 } else { package.len() + 1 },
+            is_own: std::ptr::eq(source, &sources.main),
+            ..compiler.message(scope, written, source.file.syntax.unwrap_or(Syntax::Proto2))?
+        };
+        if let Some(place) = compiler.plan.messages.get_mut(id) {
+            *place = message;
+        }
+    }
+    let mut plan = Plan { package: sources.main.file.package.clone(), declared, roots, ..compiler.plan };
+    let forms: Vec<_> =
+        plan.messages.iter().map(|message| well_known(&plan, message).unwrap_or(message.form)).collect();
+    plan.messages.iter_mut().zip(forms).for_each(|(message, form)| message.form = form);
+    Ok(plan)
+}
+
+struct Compiler<'a> {
+    names: &'a Names<'a>,
+    plan: Plan,
+    /// The types that have a position.
+    kinds: BTreeMap<ScopeId, Kind>,
+    /// The messages whose position is still empty.
+    open: Vec<(usize, ScopeId)>,
+}
+
+impl<'a> Compiler<'a> {
+    fn kind(&mut self, scope: ScopeId, name: &str) -> Compiled<Kind> {
+        if let Some(scalar) = Kind::scalar(name) {
+            return Ok(scalar);
+        }
+        self.defined(self.names.find_type(scope, name)?.0)
+    }
+
+    fn defined(&mut self, scope: ScopeId) -> Compiled<Kind> {
+        if let Some(kind) = self.kinds.get(&scope) {
+            return Ok(*kind);
+        }
+        let kind = if let Some((Definition::Enum(written), _)) = self.names.scope(scope).definition {
+            self.plan.enums.push(enumeration(self.names, scope, written)?);
+            Kind::Enum(self.plan.enums.len() - 1)
+        } else {
+            self.open.push((self.plan.messages.len(), scope));
+            self.add(Message::default())
+        };
+        self.kinds.insert(scope, kind);
+        Ok(kind)
+    }
+
+    fn add(&mut self, message: Message) -> Kind {
+        self.plan.messages.push(message);
+        Kind::Message(self.plan.messages.len() - 1)
+    }
+
+    /// Returns the messages that are declared in a scope, and checks its enums.
+    fn nested(&mut self, scope: ScopeId, written: &tree::Message) -> Compiled<Vec<usize>> {
+        let mut nested = Vec::new();
+        for name in written.messages.iter().map(|it| &it.name).chain(written.enums.iter().map(|it| &it.name)) {
+            if let Kind::Message(id) = self.defined(self.names.declared(scope, name))? {
+                nested.push(id);
+            }
+        }
+        Ok(nested)
+    }
+
+    fn message(&mut self, scope: ScopeId, written: &tree::Message, syntax: Syntax) -> Compiled<Message> {
+        let name = self.names.full_name(scope);
+        let mut sorted: Vec<_> = written.all_fields().collect();
+        sorted.sort_by_key(|(field, _)| field.number);
+        if let Some([(one, _), (other, _)]) = sorted.array_windows().find(|[one, other]| one.0.number == other.0.number)
+        {
+            let fields = format!("{} and {}", one.name, other.name);
+            return Err(SchemaError(format!("the fields {fields} of {name} both have the number {}", one.number)));
+        }
+        let fields = sorted.iter().map(|(field, oneof)| self.field(scope, field, *oneof, syntax));
+        let fields = fields.collect::<Compiled<Vec<_>>>()?;
+        let json_names = sorted.iter().map(|(field, _)| {
+            tree::option(&field.options, "json_name").map_or_else(|| camel_case(&field.name), str::to_owned)
+        });
+        // Of equal names the last one counts, which is that of the file.
+        let names = json_names.zip(0..).chain(fields.iter().map(|field| field.name.clone()).zip(0..));
+        let mut by_name = BTreeMap::new();
+        by_name.extend(names.map(|(name, at)| (name.into_bytes().into(), at)));
+        Ok(Message {
+            name,
+            is_written_entry: self.names.scope(scope).entry_types.is_some(),
+            by_name,
+            required: fields.iter().zip(0..).filter(|(it, _)| it.shape == Shape::Required).map(|it| it.1).collect(),
+            fields,
+            oneofs: written.oneofs.iter().map(|oneof| oneof.name.clone()).collect(),
+            nested: self.nested(scope, written)?,
+            ..Message::default()
+        })
+    }
+
+    fn field(
+        &mut self,
+        scope: ScopeId,
+        written: &tree::Field,
+        oneof: Option<usize>,
+        syntax: Syntax,
+    ) -> Compiled<Field> {
+        let entry = match &written.of {
+            FieldType::Map(key, value) => Some((scope, (key.as_str(), value.as_str()))),
+            FieldType::Named(name) => self.written_entry(scope, name),
+            FieldType::Group(_) => None,
+        };
+        let names = self.names;
+        let invalid = |reason: &str| SchemaError(format!("the map {} {reason}", names.qualified(scope, &written.name)));
+        let kind = match (&written.of, entry) {
+            (_, Some(_)) if oneof.is_some() => return Err(invalid("cannot be in a oneof")),
+            (_, Some((scope, (key, value)))) => {
+                let key = Kind::scalar(key).filter(|key| !matches!(key, Kind::Double | Kind::Float | Kind::Bytes));
+                let key = key.ok_or_else(|| invalid("needs keys that are integers, booleans or strings"))?;
+                if self.written_entry(scope, value).is_some() {
+                    return Err(invalid("cannot have maps as its values"));
+                }
+                let fields = vec![plain_field("key", 1, key), plain_field("value", 2, self.kind(scope, value)?)];
+                self.add(Message { form: Form::Entry, fields, ..Message::default() })
+            }
+            (FieldType::Group(body), None) => self.defined(self.names.declared(scope, &body.name))?,
+            (FieldType::Named(name) | FieldType::Map(_, name), None) => self.kind(scope, name)?,
+        };
+        let kind = match kind {
+            Kind::Message(id) if entry.is_none() && (written.group().is_some() || written.is_delimited()) => {
+                Kind::Group(id)
+            }
+            other => other,
+        };
+        let shape = if entry.is_some() { Shape::Map } else { shape(written, kind, oneof.is_some(), syntax) };
+        let mut seen = BTreeSet::new();
+        let tags = written.tags().filter(|tag| seen.insert(*tag)).map(str::to_owned).collect();
+        let field = plain_field(&written.name, written.number.unsigned_abs(), kind);
+        Ok(Field { shape, label: written.label, oneof, tags, ..field })
+    }
+
+    /// Returns the scope and the types of key and value, if a name is that of the entry of a map.
+    fn written_entry(&self, scope: ScopeId, name: &str) -> Option<(ScopeId, (&'a str, &'a str))> {
+        let (entry, ..) = Kind::scalar(name).is_none().then(|| self.names.find_type(scope, name).ok())??;
+        Some((entry, self.names.scope(entry).entry_types?))
+    }
+}
+
+fn plain_field(name: &str, number: u32, kind: Kind) -> Field {
+    let key = format!("\"{name}\":").into_bytes().into();
+    Field {
+        name: name.to_owned(),
+        key,
+        number,
+        kind,
+        shape: Shape::Implicit,
+        label: None,
+        oneof: None,
+        tags: Vec::new(),
+    }
+}
+
+fn shape(written: &tree::Field, kind: Kind, is_in_oneof: bool, syntax: Syntax) -> Shape {
+    match written.label {
+        Some(Label::Repeated) => {
+            let is_packed = tree::flag(&written.options, "packed").unwrap_or(syntax == Syntax::Proto3);
+            Shape::Repeated(is_packed && kind.is_numeric())
+        }
+        Some(Label::Required) => Shape::Required,
+        None if !is_in_oneof && !matches!(kind, Kind::Message(_) | Kind::Group(_)) => Shape::Implicit,
+        Some(Label::Optional) | None => Shape::Optional,
+    }
+}
+
+fn enumeration(names: &Names<'_>, scope: ScopeId, written: &tree::Enum) -> Compiled<Enum> {
+    let mut found = Enum { name: names.full_name(scope), names: BTreeMap::new(), numbers: BTreeMap::new() };
+    for tree::Constant { name, number, .. } in &written.constants {
+        if found.numbers.insert(name.as_bytes().into(), *number).is_some() {
+            return Err(names.twice(scope, name));
+        }
+        found.names.entry(*number).or_insert_with(|| name.clone());
+    }
+    Ok(found)
+}
+
+/// Returns the form of a well-known type. A reference can define its name in any way, so the fields must be the usual ones, too.
+fn well_known(plan: &Plan, message: &Message) -> Option<Form> {
+    let name = message.name.strip_prefix("google.protobuf.").or_else(|| message.name.strip_prefix("confluent."))?;
+    let wrapped = name.strip_suffix("Value").map(str::to_ascii_lowercase);
+    let (form, expected) = match name {
+        "Timestamp" => (Form::Text(TextForm::Timestamp), "int64 int32"),
+        "Duration" => (Form::Text(TextForm::Duration), "int64 int32"),
+        "FieldMask" => (Form::Text(TextForm::FieldMask), "string*"),
+        "type.Decimal" => (Form::Text(TextForm::Decimal), "bytes uint32 int32"),
+        "Value" => (Form::Value, "enum| double| string| bool| Struct| ListValue|"),
+        "Struct" => (Form::Wrapper, "string:Value"),
+        "ListValue" => (Form::Wrapper, "Value*"),
+        _ => (Form::Wrapper, wrapped.as_deref()?),
+    };
+    let type_name = |field: &Field| match field.kind {
+        Kind::Message(id) => plan.message(id).name.strip_prefix("google.protobuf.").unwrap_or("message"),
+        other => other.name(),
+    };
+    let signature = message.fields.iter().zip(1..).map(|(field, number)| match (field.shape, field.oneof) {
+        _ if field.number != number => "?".to_owned(),
+        (Shape::Implicit, _) => type_name(field).to_owned(),
+        (Shape::Repeated(_), _) => format!("{}*", type_name(field)),
+        (Shape::Optional, Some(0)) => format!("{}|", type_name(field)),
+        (Shape::Map, _) => {
+            plan.message_of(field).iter().flat_map(|it| &it.fields).map(type_name).collect::<Vec<_>>().join(":")
+        }
+        _ => "?".to_owned(),
+    });
+    (signature.collect::<Vec<_>>().join(" ") == expected).then_some(form)
+}

@@ -1,0 +1,208 @@
+//! Writes the descriptor of a file, which clients other than Java's load.
+
+use super::{FILE, OPTIONS, fill};
+use crate::protobuf::names::{Definition, Names, ScopeId};
+use crate::protobuf::plan::{Kind, camel_case};
+use crate::protobuf::sources::Sources;
+use crate::protobuf::tree::{Enum, Field, FieldType, Label, Message, Service, Setting, Span, Syntax, Value, option};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost_reflect::DynamicMessage;
+use prost_reflect::prost::Message as _;
+use std::collections::BTreeSet;
+
+/// Returns the descriptor in Base64.
+pub fn write(names: &Names<'_>, sources: &Sources) -> String {
+    let file = &sources.main.file;
+    let mut writer = Writer { names, is_proto3: file.syntax == Some(Syntax::Proto3), used: BTreeSet::new() };
+    let scope = names.declared(ScopeId::default(), &file.package);
+    let mut out = writer.members(scope, &file.top, "message_type").text("name", "default");
+    out = out.list("service", file.services.iter().map(|service| writer.service(scope, service)));
+    out = out.optional("package", Some(&file.package).filter(|package| !package.is_empty()));
+    out = out.optional("syntax", file.syntax.map(Syntax::name));
+
+    // A client refuses a file that imports what does not exist, or that uses what it does not import.
+    let mut known: BTreeSet<_> = sources.all().map(|source| source.name.as_str()).collect();
+    let passed_on: BTreeSet<_> = sources.all().flat_map(|it| &it.file.public_imports).map(String::as_str).collect();
+    let public: BTreeSet<_> = file.public_imports.iter().map(String::as_str).collect();
+    let used = writer.used.into_iter().filter(|path| !path.is_empty() && !passed_on.contains(path));
+    for (at, path) in file.all_imports().map(String::as_str).chain(used).filter(|path| known.remove(path)).enumerate() {
+        out = out.text("dependency", path).optional("public_dependency", public.contains(path).then_some(at));
+    }
+
+    let Some(mut message) = FILE.clone().map(DynamicMessage::new) else { return String::new() };
+    fill(&mut message, &Value::Map(out.0));
+    STANDARD.encode(message.encode_to_vec())
+}
+
+/// The fields of a message of `descriptor.proto`.
+#[derive(Default)]
+struct Entries(Vec<(String, Value)>);
+
+impl Entries {
+    fn named(name: &str) -> Self {
+        Self::default().text("name", name)
+    }
+
+    fn value(mut self, field: &str, value: Value) -> Self {
+        self.0.push((field.to_owned(), value));
+        self
+    }
+
+    fn text(self, field: &str, value: impl ToString) -> Self {
+        self.value(field, Value::Text(value.to_string()))
+    }
+
+    fn optional(self, field: &str, value: Option<impl ToString>) -> Self {
+        value.into_iter().fold(self, |entries, value| entries.text(field, value))
+    }
+
+    fn list(self, field: &str, messages: impl IntoIterator<Item = Self>) -> Self {
+        self.value(field, Value::List(messages.into_iter().map(|it| Value::Map(it.0)).collect()))
+    }
+
+    fn options(self, options: &[Setting]) -> Self {
+        let kept = options.iter().filter_map(|option| match option.name.trim_start_matches('.') {
+            name if option.is_custom => {
+                name.starts_with("confluent.").then(|| (format!("[{name}]"), option.aggregate()))
+            }
+            name => OPTIONS.split(' ').any(|it| it == name).then(|| (name.to_owned(), option.aggregate())),
+        });
+        let kept: Vec<_> = kept.collect();
+        if kept.is_empty() { self } else { self.value("options", Value::Map(kept)) }
+    }
+
+    /// `beyond` is the distance from the last number of a range to its `end`.
+    fn span(self, field: &str, span: &Span, beyond: i32, options: &[Setting]) -> Self {
+        match span {
+            Span::Name(name) => self.text("reserved_name", name),
+            Span::Numbers(first, last) => {
+                let end = last.unwrap_or(*first).saturating_add(beyond);
+                self.list(field, [Self::default().text("start", first).text("end", end).options(options)])
+            }
+        }
+    }
+
+    fn reserved(self, statements: &[Vec<Span>], beyond: i32) -> Self {
+        statements.iter().flatten().fold(self, |entries, span| entries.span("reserved_range", span, beyond, &[]))
+    }
+}
+
+struct Writer<'a> {
+    names: &'a Names<'a>,
+    is_proto3: bool,
+    /// The files whose types were written.
+    used: BTreeSet<&'a str>,
+}
+
+impl Writer<'_> {
+    fn message(&mut self, parent: ScopeId, message: &Message) -> Entries {
+        let mut out = self.members(self.names.declared(parent, &message.name), message, "nested_type");
+        for (spans, options) in &message.extensions {
+            out = spans.iter().fold(out, |out, span| out.span("extension_range", span, 1, options));
+        }
+        out.text("name", &message.name).reserved(&message.reserved, 1)
+    }
+
+    /// Writes what a message or a file declares. `nested` is the field for its messages.
+    ///
+    /// The messages of maps and groups come last, so that the others are at their indexes.
+    fn members(&mut self, scope: ScopeId, message: &Message, nested: &str) -> Entries {
+        let mut messages: Vec<_> = message.messages.iter().map(|nested| self.message(scope, nested)).collect();
+        let (mut out, mut oneofs, mut last_oneof) = (Entries::default(), Vec::new(), None);
+        let mut optionals = Vec::new();
+        let written_oneofs = message.oneofs.iter().filter(|oneof| !oneof.fields.is_empty()).count();
+        for (field, oneof) in message.all_fields() {
+            let mut entries = self.field(scope, field, &mut messages);
+            if let Some(block) = oneof.and_then(|at| message.oneofs.get(at)) {
+                oneofs
+                    .extend((std::mem::replace(&mut last_oneof, oneof) != oneof).then(|| Entries::named(&block.name)));
+                entries = entries.text("oneof_index", oneofs.len() - 1);
+            } else if self.is_proto3 && field.label == Some(Label::Optional) {
+                // Such a field has a oneof of its own, after the written ones.
+                entries = entries.text("oneof_index", written_oneofs + optionals.len());
+                optionals.push(Entries::named(&format!("_{}", field.name)));
+            }
+            out = out.list("field", [entries]);
+        }
+        for extend in &message.extends {
+            let (_, extendee) = self.type_of(scope, &extend.name);
+            let field = |field| self.field(scope, field, &mut messages).optional("extendee", extendee.as_ref());
+            out = out.list("extension", extend.fields.iter().map(field));
+        }
+        out = out.list("oneof_decl", oneofs.into_iter().chain(optionals)).list(nested, messages);
+        out.list("enum_type", message.enums.iter().map(enumeration)).options(&message.options)
+    }
+
+    /// Returns the `type` for a name, and the full name unless it is a scalar.
+    fn type_of(&mut self, scope: ScopeId, name: &str) -> (String, Option<String>) {
+        match Kind::scalar(name).is_none().then(|| self.names.find_type(scope, name)) {
+            Some(Ok((id, definition, source))) => {
+                self.used.insert(&source.name);
+                let kind = if matches!(definition, Definition::Enum(_)) { "TYPE_ENUM" } else { "TYPE_MESSAGE" };
+                (kind.to_owned(), Some(format!(".{}", self.names.full_name(id))))
+            }
+            _ => (format!("TYPE_{}", name.to_ascii_uppercase()), None),
+        }
+    }
+
+    /// Also adds the message of a map or a group to `messages`.
+    fn field(&mut self, scope: ScopeId, field: &Field, messages: &mut Vec<Entries>) -> Entries {
+        let (kind, type_name) = match &field.of {
+            FieldType::Named(name) => self.type_of(scope, name),
+            FieldType::Group(body) => {
+                messages.push(self.message(scope, body));
+                self.type_of(scope, &body.name)
+            }
+            FieldType::Map(key, value) => {
+                let name = camel_case(&format!("_{}_entry", field.name));
+                let parts = [("key", 1, key), ("value", 2, value)].map(|(name, number, of)| {
+                    let (of, options) = (FieldType::Named(of.clone()), Vec::new());
+                    self.field(scope, &Field { label: None, of, name: name.to_owned(), number, options }, messages)
+                });
+                let is_entry = Setting::standard("map_entry", Value::Word("true".to_owned()));
+                messages.push(Entries::named(&name).list("field", parts).options(&[is_entry]));
+                ("TYPE_MESSAGE".to_owned(), Some(format!(".{}", self.names.qualified(scope, &name))))
+            }
+        };
+        let is_group = field.group().is_some() || kind == "TYPE_MESSAGE" && field.is_delimited();
+        let label = if let FieldType::Map(..) = field.of { Some(Label::Repeated) } else { field.label };
+        let default = option(&field.options, "default").filter(|_| !self.is_proto3);
+        Entries::named(&field.name)
+            .text("number", field.number)
+            .text("label", format!("LABEL_{}", label.unwrap_or(Label::Optional).name().to_ascii_uppercase()))
+            .text("type", if is_group { "TYPE_GROUP" } else { &kind })
+            .optional("type_name", type_name)
+            .optional("default_value", default.map(|it| if kind == "TYPE_BYTES" { escaped(it) } else { it.to_owned() }))
+            .optional("json_name", option(&field.options, "json_name"))
+            .optional("proto3_optional", (self.is_proto3 && label == Some(Label::Optional)).then_some(true))
+            .options(&field.options)
+    }
+
+    fn service(&mut self, scope: ScopeId, service: &Service) -> Entries {
+        let methods = service.methods.iter().map(|method| {
+            let sides = [("input_type", "client_streaming"), ("output_type", "server_streaming")];
+            let mut out = Entries::named(&method.name).options(&method.options);
+            for ((type_field, stream_field), (name, is_stream)) in sides.into_iter().zip(&method.types) {
+                out = out.optional(type_field, self.type_of(scope, name).1);
+                out = out.optional(stream_field, is_stream.then_some(true));
+            }
+            out
+        });
+        Entries::named(&service.name).list("method", methods).options(&service.options)
+    }
+}
+
+fn enumeration(of: &Enum) -> Entries {
+    let constants =
+        of.constants.iter().map(|it| Entries::named(&it.name).text("number", it.number).options(&it.options));
+    Entries::named(&of.name).list("value", constants).options(&of.options).reserved(&of.reserved, 0)
+}
+
+/// Returns the default of bytes with the escapes of C. A character up to U+00FF is one byte, as the parser reads escapes.
+fn escaped(default: &str) -> String {
+    let bytes =
+        default.chars().flat_map(|it| u8::try_from(it).map_or_else(|_| it.to_string().into(), |byte| vec![byte]));
+    let is_plain = |byte: u8| (byte.is_ascii_graphic() || byte == b' ') && !b"\\'\"".contains(&byte);
+    bytes.map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("\\{byte:03o}") }).collect()
+}

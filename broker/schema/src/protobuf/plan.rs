@@ -1,0 +1,223 @@
+//! The messages of a schema with their types resolved, arranged for reading and writing values.
+
+use super::tree::Label;
+use crate::ValueError;
+use std::collections::BTreeMap;
+
+/// The messages of the file, and those that they use. They refer to each other by position.
+#[derive(Default)]
+pub struct Plan {
+    pub messages: Vec<Message>,
+    pub enums: Vec<Enum>,
+    pub package: String,
+    /// The messages at the top level of the file.
+    pub declared: Vec<usize>,
+    /// The messages that the first index of a record counts.
+    pub roots: Vec<usize>,
+}
+
+#[expect(clippy::indexing_slicing, reason = "the positions come from the plan itself")]
+impl Plan {
+    #[inline]
+    pub fn message(&self, id: usize) -> &Message {
+        &self.messages[id]
+    }
+
+    #[inline]
+    pub fn enumeration(&self, id: usize) -> &Enum {
+        &self.enums[id]
+    }
+
+    /// Returns the message that the values of a field are. That of a map is its entry.
+    #[inline]
+    pub fn message_of(&self, field: &Field) -> Option<&Message> {
+        if let Kind::Message(id) | Kind::Group(id) = field.kind { Some(&self.messages[id]) } else { None }
+    }
+}
+
+#[derive(Default)]
+pub struct Message {
+    /// Its full name.
+    pub name: String,
+    /// The bytes of the package and its dot in the name.
+    pub package_bytes: usize,
+    /// Whether the schema's own file has it.
+    pub is_own: bool,
+    /// Whether it spells out the entry of a map.
+    pub is_written_entry: bool,
+    pub form: Form,
+    /// In the order of their numbers.
+    pub fields: Vec<Field>,
+    /// The positions of the fields by their names, and by their JSON names.
+    pub by_name: BTreeMap<Box<[u8]>, usize>,
+    /// The positions of the required fields.
+    pub required: Vec<usize>,
+    pub oneofs: Vec<String>,
+    /// The messages that are declared in it with `message`. The indexes of a record count these.
+    pub nested: Vec<usize>,
+}
+
+impl Message {
+    /// Returns its name without the package.
+    pub fn local_name(&self) -> &str {
+        self.name.get(self.package_bytes..).unwrap_or_default()
+    }
+
+    /// Returns a field and its position.
+    #[inline]
+    pub fn numbered(&self, number: u32) -> Option<(usize, &Field)> {
+        let guess = (number as usize).wrapping_sub(1);
+        let at = match self.fields.get(guess) {
+            Some(field) if field.number == number => guess,
+            _ => self.fields.binary_search_by_key(&number, |field| field.number).ok()?,
+        };
+        Some((at, self.fields.get(at)?))
+    }
+
+    /// Returns a field and its position. `guess` is the likely position.
+    #[inline]
+    pub fn named(&self, name: &[u8], guess: usize) -> Option<(usize, &Field)> {
+        let at = match self.fields.get(guess) {
+            Some(field) if field.name.as_bytes() == name => guess,
+            _ => *self.by_name.get(name)?,
+        };
+        Some((at, self.fields.get(at)?))
+    }
+
+    /// Adds a field to the path of an error, if the JSON has its name.
+    #[cold]
+    pub fn locate(&self, field: &Field, error: ValueError) -> ValueError {
+        if matches!(self.form, Form::Entry | Form::Wrapper | Form::Value) { error } else { error.in_field(&field.name) }
+    }
+}
+
+/// How a message appears in JSON.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Form {
+    /// An object with its fields.
+    #[default]
+    Object,
+    /// A name and a value in the object of a map.
+    Entry,
+    /// The JSON of its only field: a wrapper of a scalar, `Struct` or `ListValue`.
+    Wrapper,
+    /// `google.protobuf.Value`: the JSON of the field that is set.
+    Value,
+    /// A string, or an object if no string means its value.
+    Text(TextForm),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TextForm {
+    Timestamp,
+    Duration,
+    FieldMask,
+    Decimal,
+}
+
+pub struct Field {
+    pub name: String,
+    /// The name with its quotes and the colon.
+    pub key: Box<[u8]>,
+    pub number: u32,
+    pub kind: Kind,
+    pub shape: Shape,
+    /// The label as it was written.
+    pub label: Option<Label>,
+    /// The position of its oneof.
+    pub oneof: Option<usize>,
+    pub tags: Vec<String>,
+}
+
+/// How many values a field has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// One. If the bytes lack it, it is the zero of its type.
+    Implicit,
+    Optional,
+    Required,
+    /// Any number. Both encodings are read; the packed one is written if it is true.
+    Repeated(bool),
+    /// Any number of entries, of which the last one for each key counts.
+    Map,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Double,
+    Float,
+    Int32,
+    Int64,
+    Uint32,
+    Uint64,
+    Sint32,
+    Sint64,
+    Fixed32,
+    Fixed64,
+    Sfixed32,
+    Sfixed64,
+    Bool,
+    String,
+    Bytes,
+    Enum(usize),
+    Message(usize),
+    Group(usize),
+}
+
+impl Kind {
+    const SCALARS: [(&str, Self); 15] = [
+        ("double", Self::Double),
+        ("float", Self::Float),
+        ("int32", Self::Int32),
+        ("int64", Self::Int64),
+        ("uint32", Self::Uint32),
+        ("uint64", Self::Uint64),
+        ("sint32", Self::Sint32),
+        ("sint64", Self::Sint64),
+        ("fixed32", Self::Fixed32),
+        ("fixed64", Self::Fixed64),
+        ("sfixed32", Self::Sfixed32),
+        ("sfixed64", Self::Sfixed64),
+        ("bool", Self::Bool),
+        ("string", Self::String),
+        ("bytes", Self::Bytes),
+    ];
+
+    pub fn scalar(name: &str) -> Option<Self> {
+        Self::SCALARS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
+    }
+
+    /// Returns the name of a scalar, or else `enum`, `message` or `group`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Enum(_) => "enum",
+            Self::Message(_) => "message",
+            Self::Group(_) => "group",
+            _ => Self::SCALARS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name),
+        }
+    }
+
+    /// Returns true if its values can be packed.
+    #[inline]
+    pub const fn is_numeric(self) -> bool {
+        !matches!(self, Self::String | Self::Bytes | Self::Message(_) | Self::Group(_))
+    }
+}
+
+pub struct Enum {
+    /// Its full name.
+    pub name: String,
+    /// The first name of each number.
+    pub names: BTreeMap<i32, String>,
+    pub numbers: BTreeMap<Box<[u8]>, i32>,
+}
+
+/// Removes underscores, and makes the letters after them upper case.
+pub fn camel_case(name: &str) -> String {
+    let mut parts = name.split('_');
+    let mut out = parts.next().unwrap_or_default().to_owned();
+    for mut letters in parts.map(str::chars) {
+        out.extend(letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters));
+    }
+    out
+}

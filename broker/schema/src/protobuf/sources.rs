@@ -1,0 +1,90 @@
+//! The files of a schema: its own, its references, and the built-in ones.
+
+use super::tree::File;
+use super::{built_in, descriptor, text};
+use crate::{Reference, SchemaError};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
+use prost_reflect::DescriptorPool;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+static BUILT_IN: LazyLock<Vec<Source>> = LazyLock::new(|| {
+    let pool = DescriptorPool::global();
+    let standard = pool.files().filter(|file| file.package_name() == "google.protobuf");
+    let standard = standard.map(|file| (file.name().to_owned(), descriptor::read(&file.encode_to_vec())));
+    let others = built_in::files().map(|(name, text)| (name, text::parse(&text)));
+    standard.chain(others).filter_map(|(name, file)| Some(Source { name, file: file.ok()? })).collect()
+});
+
+pub struct Source {
+    /// The path by which it is imported. It is empty for the schema itself.
+    pub name: String,
+    pub file: File,
+}
+
+pub struct Sources {
+    pub main: Source,
+    references: Vec<Source>,
+}
+
+impl Sources {
+    pub fn read(text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
+        let main = Source { name: String::new(), file: read_file(text)? };
+        let read = |Reference { name, text }: &Reference<'_>| match read_file(text) {
+            Ok(file) => Ok(Source { name: (*name).to_owned(), file }),
+            Err(error) => Err(SchemaError(format!("in the reference {name:.200}: {error}"))),
+        };
+        let references = references.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        let mut unvisited = references.iter().map(|it| (it.name.as_str(), &it.file)).collect();
+        references.iter().try_for_each(|it| refuse_circles(&it.name, &mut unvisited, &mut Vec::new()))?;
+        Ok(Self { main, references })
+    }
+
+    /// Returns all files. If two of them define a name, the later one counts. A reference replaces the built-in file of its name.
+    pub fn all(&self) -> impl DoubleEndedIterator<Item = &Source> {
+        let built_in = BUILT_IN.iter().filter(|it| self.references.iter().all(|reference| reference.name != it.name));
+        built_in.chain(&self.references).chain([&self.main])
+    }
+
+    /// Returns the file whose messages the indexes count. A file that consists of one `import public` stands for the imported one.
+    pub fn indexed(&self) -> &File {
+        let File { imports, public_imports, top, services, .. } = &self.main.file;
+        let has_types = !top.messages.is_empty() || !top.enums.is_empty();
+        match public_imports.as_slice() {
+            [only] if !has_types && imports.is_empty() && top.extends.is_empty() && services.is_empty() => {
+                &self.all().rfind(|source| source.name == *only).unwrap_or(&self.main).file
+            }
+            _ => &self.main.file,
+        }
+    }
+}
+
+/// Reads the text of a file, or its descriptor in Base64. No declaration is Base64, because it has a semicolon or a brace.
+fn read_file(text: &str) -> Result<File, SchemaError> {
+    match STANDARD_PAD_INDIFFERENT.decode(text.trim()) {
+        Ok(bytes) if !bytes.is_empty() => descriptor::read(&bytes),
+        _ => text::parse(text.strip_prefix('\u{feff}').unwrap_or(text)),
+    }
+}
+
+/// Follows the imports of a file. `path` has the files that lead to it, so the limit of references bounds the recursion.
+fn refuse_circles<'a>(
+    name: &'a str,
+    unvisited: &mut BTreeMap<&'a str, &'a File>,
+    path: &mut Vec<&'a str>,
+) -> Result<(), SchemaError> {
+    if let Some(file) = unvisited.get(name).copied() {
+        if path.contains(&name) {
+            let circle: Vec<_> = path.iter().copied().skip_while(|it| *it != name).chain([name]).collect();
+            return Err(SchemaError(format!("the imports form a circle: {:.500}", circle.join(" imports "))));
+        }
+        path.push(name);
+        for import in file.all_imports() {
+            refuse_circles(import, unvisited, path)?;
+        }
+        path.pop();
+        unvisited.remove(name);
+    }
+    Ok(())
+}

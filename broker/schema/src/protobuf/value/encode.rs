@@ -1,0 +1,290 @@
+//! Writes JSON as a message, with its fields in the order of their numbers.
+//!
+//! Each message comes with the items of the original that were at its place, from which it takes what JSON lacks. They are empty if there is no
+//! such message.
+
+use super::fields::{self, Budget, Fields, Item};
+use super::pairing::{self, Elements};
+use super::wire::{self, WireType};
+use super::{decode, scalar, well_known};
+use crate::protobuf::plan::{Field, Form, Kind, Message, Plan, Shape, TextForm};
+use crate::{ValueError, json};
+use json_scan::{Json, Kind as JsonKind, Scanner};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+type Encoded = Result<(), ValueError>;
+
+pub fn append(plan: &Plan, message: &Message, json: &[u8], original: &[Item<'_>], out: &mut Vec<u8>) -> Encoded {
+    let mut encoder = Encoder { plan, json: Scanner::new(json)?, out };
+    encoder.message(message, original, Budget::FULL)?;
+    Ok(encoder.json.end()?)
+}
+
+struct Encoder<'a> {
+    plan: &'a Plan,
+    json: Scanner<'a>,
+    out: &'a mut Vec<u8>,
+}
+
+/// A field that an object has.
+struct Written<'a> {
+    /// Its position in the message.
+    at: usize,
+    field: &'a Field,
+    /// Its bytes in the output, unless it is null.
+    bytes: Option<Range<usize>>,
+}
+
+impl Encoder<'_> {
+    /// Writes the fields of a message.
+    fn message(&mut self, message: &Message, original: &[Item<'_>], budget: Budget) -> Encoded {
+        let old = match original {
+            [] => Fields::none(budget.enter()?),
+            _ => Fields::split(self.plan, message, original, budget)?,
+        };
+        match (message.form, self.json.kind()?) {
+            (Form::Object | Form::Entry, _) | (Form::Text(_), JsonKind::Object) => self.object(message, &old)?,
+            (Form::Wrapper, _) => self.only_field(message, 0, &old)?,
+            (Form::Value, JsonKind::Object) => self.only_field(message, 4, &old)?,
+            (Form::Value, JsonKind::Array) => self.only_field(message, 5, &old)?,
+            (form, _) => {
+                // Several messages can have this JSON, such as decimals of different precision.
+                let value = self.json.value()?;
+                let is_ambiguous = matches!(form, Form::Value | Form::Text(TextForm::Decimal)) && !original.is_empty();
+                if is_ambiguous && decode::json_of(self.plan, message, original, budget)? == value.text {
+                    original.iter().for_each(|part| self.out.extend_from_slice(part.bytes));
+                    return Ok(());
+                }
+                match form {
+                    Form::Text(form) => well_known::read(form, value, &old, self.out)?,
+                    _ => self.scalar_value(message, value)?,
+                }
+            }
+        }
+        old.unknown().iter().for_each(|item| self.out.extend_from_slice(item.bytes));
+        Ok(())
+    }
+
+    fn only_field(&mut self, message: &Message, at: usize, old: &Fields<'_>) -> Encoded {
+        message.fields.get(at).map_or(Ok(()), |field| self.field(field, old.of(at), old.budget))
+    }
+
+    /// Writes a `google.protobuf.Value` that is neither an object nor an array.
+    fn scalar_value(&mut self, message: &Message, value: Json<'_>) -> Encoded {
+        let (at, value) = match value.kind {
+            JsonKind::Null => (0, Json { kind: JsonKind::Number, text: b"0" }),
+            JsonKind::Number => (1, value),
+            JsonKind::String => (2, value),
+            _ => (3, value),
+        };
+        message.fields.get(at).map_or(Ok(()), |field| self.scalar(field, value, true))
+    }
+
+    fn enter(&mut self, kind: JsonKind, expected: &str) -> Encoded {
+        match self.json.kind()? {
+            found if found == kind => Ok(self.json.enter()?),
+            found => Err(json::mismatch(expected, found)),
+        }
+    }
+
+    fn object(&mut self, message: &Message, old: &Fields<'_>) -> Encoded {
+        self.enter(JsonKind::Object, "an object")?;
+        let (from, mut written, mut guess) = (self.out.len(), Vec::with_capacity(message.fields.len().min(32)), 0);
+        while let Some(name) = self.json.next_field()? {
+            let (at, field) = message.named(&name.plain, guess).ok_or_else(|| unknown(message, &name.plain))?;
+            let bytes = if self.json.kind()? == JsonKind::Null {
+                self.json.skip().map(|()| None)?
+            } else {
+                let from = self.out.len();
+                self.field(field, old.of(at), old.budget).map_err(|error| error.in_field(&field.name))?;
+                Some(from..self.out.len())
+            };
+            written.push(Written { at, field, bytes });
+            guess = at + 1;
+        }
+        let mut oneofs = if message.oneofs.is_empty() { BTreeMap::new() } else { chosen_fields(message, &written)? };
+        for null in written.iter_mut().filter(|it| it.bytes.is_none()) {
+            if self.was_null_value(null, old)?
+                && null.field.oneof.is_none_or(|it| oneofs.insert(it, null.field).is_none())
+            {
+                let from = self.out.len();
+                old.of(null.at).iter().for_each(|part| wire::write_bytes(null.field.number, part.bytes, self.out));
+                null.bytes = Some(from..self.out.len());
+            }
+        }
+        if !written.is_sorted_by(|one, other| one.at < other.at) {
+            self.sort(from, &mut written)?;
+        }
+        let is_set = |at: &usize| {
+            let found = written.binary_search_by_key(at, |it| it.at).ok().and_then(|found| written.get(found));
+            found.is_some_and(|it| it.bytes.is_some())
+        };
+        message.required.iter().find(|at| !is_set(at)).map_or(Ok(()), |at| Err(fields::missing(message, *at)))
+    }
+
+    /// Returns true if a null stands for a `google.protobuf.Value` that the original has, and not for a field that is not set.
+    #[inline]
+    fn was_null_value(&self, null: &Written<'_>, old: &Fields<'_>) -> Result<bool, ValueError> {
+        let (Kind::Message(id), Shape::Optional | Shape::Required) = (null.field.kind, null.field.shape) else {
+            return Ok(false);
+        };
+        let (message, original) = (self.plan.message(id), old.of(null.at));
+        let is_set = message.form == Form::Value && !original.is_empty();
+        Ok(is_set && decode::json_of(self.plan, message, original, old.budget)? == b"null")
+    }
+
+    /// Reorders the output, so that the bytes of a key do not depend on the order of its JSON.
+    fn sort(&mut self, from: usize, written: &mut [Written<'_>]) -> Encoded {
+        written.sort_unstable_by_key(|it| it.at);
+        if let Some([twice, _]) = written.array_windows().find(|[one, other]| one.at == other.at) {
+            return Err(ValueError::new("the object has the field twice").in_field(&twice.field.name));
+        }
+        let unsorted = self.out.split_off(from);
+        for bytes in written.iter().filter_map(|it| it.bytes.as_ref()) {
+            self.out.extend_from_slice(unsorted.get(bytes.start - from..bytes.end - from).unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn field(&mut self, field: &Field, original: &[Item<'_>], budget: Budget) -> Encoded {
+        match (field.shape, self.plan.message_of(field)) {
+            (Shape::Map, Some(entry)) => self.map(field, entry, original, budget),
+            (Shape::Repeated(_), Some(message)) if fields::check_field(self.plan, field, original, budget)? => {
+                self.paired_array(field, message, original, budget.of_elements(field))
+            }
+            (Shape::Repeated(true), _) => self.packed(field),
+            (Shape::Repeated(false), _) => self.array(|it, _| it.single(field, &[], budget.of_elements(field))),
+            (Shape::Implicit, None) => {
+                let value = self.json.value()?;
+                self.scalar(field, value, false)
+            }
+            _ => self.single(field, original, budget),
+        }
+    }
+
+    /// Writes one value with its tag.
+    fn single(&mut self, field: &Field, original: &[Item<'_>], budget: Budget) -> Encoded {
+        match field.kind {
+            Kind::Message(id) => {
+                let content = wire::begin_length(field.number, self.out);
+                self.message(self.plan.message(id), original, budget)?;
+                wire::end_length(content, self.out);
+            }
+            Kind::Group(id) => {
+                wire::write_tag(field.number, WireType::StartGroup, self.out);
+                self.message(self.plan.message(id), original, budget)?;
+                wire::write_tag(field.number, WireType::EndGroup, self.out);
+            }
+            _ => {
+                let value = self.json.value()?;
+                self.scalar(field, value, true)?;
+            }
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn scalar(&mut self, field: &Field, value: Json<'_>, writes_zero: bool) -> Encoded {
+        let bytes = match field.kind {
+            Kind::String if value.kind == JsonKind::String => value.content_bytes(),
+            Kind::String => return Err(json::mismatch("a string", value.kind)),
+            Kind::Bytes => json::read_bytes(value)?.into(),
+            kind => {
+                let bits = scalar::read_bits(self.plan, kind, value)?;
+                if bits != 0 || writes_zero {
+                    wire::write_tag(field.number, WireType::of(kind), self.out);
+                    wire::write_bits(WireType::of(kind), bits, self.out);
+                }
+                return Ok(());
+            }
+        };
+        if !bytes.is_empty() || writes_zero {
+            wire::write_bytes(field.number, &bytes, self.out);
+        }
+        Ok(())
+    }
+
+    fn array(&mut self, mut element: impl FnMut(&mut Self, usize) -> Encoded) -> Encoded {
+        self.enter(JsonKind::Array, "an array")?;
+        let mut at = 0;
+        while self.json.next_element()? {
+            element(self, at).map_err(|error| error.in_element(at))?;
+            at += 1;
+        }
+        Ok(())
+    }
+
+    fn packed(&mut self, field: &Field) -> Encoded {
+        let (from, content) = (self.out.len(), wire::begin_length(field.number, self.out));
+        self.array(|it, _| {
+            let bits = scalar::read_bits(it.plan, field.kind, it.json.value()?)?;
+            wire::write_bits(WireType::of(field.kind), bits, it.out);
+            Ok(())
+        })?;
+        if self.out.len() == content {
+            self.out.truncate(from)
+        } else {
+            wire::end_length(content, self.out)
+        }
+        Ok(())
+    }
+
+    /// Writes an array of messages, each with its element of the original.
+    fn paired_array(&mut self, field: &Field, message: &Message, original: &[Item<'_>], budget: Budget) -> Encoded {
+        let (plan, array) = (self.plan, self.json.value()?.text);
+        let (mut old, mut new, mut scratch) = (Elements::default(), Elements::default(), Vec::new());
+        original.iter().try_for_each(|item| old.push(plan, message, item.bytes, budget))?;
+        // An element is compared in the form that the decoder gives it, because a plugin can write the same JSON differently.
+        Encoder { plan, json: Scanner::new(array)?, out: &mut scratch }.array(|it, _| {
+            it.out.clear();
+            it.message(message, &[], budget)?;
+            new.push(plan, message, it.out, budget)
+        })?;
+        let partners = pairing::partners(&old, &new);
+        Encoder { plan, json: Scanner::new(array)?, out: self.out }.array(|it, at| {
+            let partner = partners.get(at).and_then(|partner| original.get((*partner)?)).copied();
+            it.single(field, partner.as_slice(), budget)
+        })
+    }
+
+    fn map(&mut self, field: &Field, entry: &Message, original: &[Item<'_>], budget: Budget) -> Encoded {
+        let [key_field, value_field] = entry.fields.as_slice() else { return Ok(()) };
+        let (old, mut at) = (decode::entries(self.plan, entry, original, budget)?, 0);
+        self.enter(JsonKind::Object, "an object")?;
+        while let Some(name) = self.json.next_field()? {
+            let content = wire::begin_length(field.number, self.out);
+            let key = scalar::read_key(self.plan, key_field.kind, &name.plain, self.out);
+            let old = match old.get(&key.map_err(|error| error.in_element(at))?) {
+                Some((_, item)) => Fields::split(self.plan, entry, &[*item], budget)?,
+                None => Fields::none(budget.enter()?),
+            };
+            self.single(value_field, old.of(1), old.budget).map_err(|error| error.in_element(at))?;
+            wire::end_length(content, self.out);
+            at += 1;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the field that is set for each oneof.
+fn chosen_fields<'a>(message: &Message, written: &[Written<'a>]) -> Result<BTreeMap<usize, &'a Field>, ValueError> {
+    let mut chosen = BTreeMap::new();
+    for (oneof, field) in
+        written.iter().filter(|it| it.bytes.is_some()).filter_map(|it| Some((it.field.oneof?, it.field)))
+    {
+        if let Some(other) = chosen.insert(oneof, field) {
+            let oneof = message.oneofs.get(oneof).map_or("", String::as_str);
+            let reason =
+                format!("{} is set, too, and the oneof {oneof} allows only one; set the other to null", other.name);
+            return Err(ValueError::new(reason).in_field(&field.name));
+        }
+    }
+    Ok(chosen)
+}
+
+#[cold]
+fn unknown(message: &Message, name: &[u8]) -> ValueError {
+    ValueError::new(format!("the message {} has no such field", message.name)).in_field(&String::from_utf8_lossy(name))
+}

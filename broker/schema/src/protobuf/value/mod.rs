@@ -1,0 +1,37 @@
+//! Checks the bytes of messages, and converts them to JSON and back.
+//!
+//! A message is first split into its [`Fields`](fields::Fields), which point into the bytes. That settles order, repetition and oneofs, so the
+//! rest sees each field once. No tree of values is built.
+
+mod decode;
+mod encode;
+mod fields;
+mod pairing;
+mod scalar;
+mod well_known;
+mod wire;
+
+use super::plan::{Message, Plan};
+use crate::ValueError;
+use fields::{Budget, Item};
+
+pub fn validate(plan: &Plan, message: &Message, payload: &[u8]) -> Result<(), ValueError> {
+    fields::check(plan, message, &[Item::whole(payload)], Budget::FULL).map(drop)
+}
+
+pub fn decode(plan: &Plan, message: &Message, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
+    decode::append(plan, message, &[Item::whole(payload)], Budget::FULL, json)
+}
+
+pub fn encode(
+    plan: &Plan,
+    message: &Message,
+    json: &[u8],
+    original: Option<&[u8]>,
+    out: &mut Vec<u8>,
+) -> Result<(), ValueError> {
+    let original = original.map(Item::whole);
+    // Most originals have nothing that their JSON lacks.
+    let is_needed = original.is_some() && fields::check(plan, message, original.as_slice(), Budget::FULL)?;
+    encode::append(plan, message, json, original.filter(|_| is_needed).as_slice(), out)
+}
