@@ -16,6 +16,7 @@ mod load;
 mod number;
 mod pattern;
 mod payload;
+mod site;
 mod sources;
 #[cfg(test)]
 mod tests;

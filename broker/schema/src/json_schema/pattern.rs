@@ -50,21 +50,28 @@ impl Patterns {
         if let Some(mistake) = mistake(text) {
             return Err(format!("the pattern {text:.200} is no regular expression: {mistake}"));
         }
-        let (before, mut tests) = (self.memory, Vec::new());
+        let mut tests = Vec::new();
         let expressions = if text.len() > TEXT_BYTES { Vec::new() } else { split_look_aheads(&translate(text)) };
         for (expression, wanted) in expressions {
-            tests.push(self.regex(&expression).map(|regex| (regex, wanted)));
+            tests.push(self.regex(&expression).map(|(regex, size)| (regex, size, wanted)));
             if self.memory > MEMORY {
                 return Err(format!("the patterns take more than the limit of {} MiB when compiled", MEMORY >> 20));
             }
         }
         let tests = tests.into_iter().collect::<Option<Vec<_>>>().filter(|tests| !tests.is_empty());
-        let pattern = Arc::new(Pattern { text: text.to_owned(), tests, memory: self.memory - before });
+        let memory = tests.iter().flatten().map(|(_, size, _)| size).sum();
+        let tests = tests.map(|tests| tests.into_iter().map(|(regex, _, wanted)| (regex, wanted)).collect());
+        let pattern = Arc::new(Pattern { text: text.to_owned(), tests, memory });
         self.known.insert(text.to_owned(), Arc::clone(&pattern));
         Ok(pattern)
     }
 
-    fn regex(&mut self, expression: &str) -> Option<Regex> {
+    /// Returns a compiled expression and its size.
+    fn regex(&mut self, expression: &str) -> Option<(Regex, usize)> {
+        self.memory += cost_of_parsing(expression);
+        if self.memory > MEMORY {
+            return None;
+        }
         let mut outcome = (0, None);
         for size in SIZES {
             let built = RegexBuilder::new(expression).size_limit(size).dfa_size_limit(size.max(64 << 10)).build();
@@ -74,10 +81,17 @@ impl Patterns {
                 break;
             }
         }
-        // A class of Unicode takes kilobytes while it is parsed.
-        self.memory += outcome.0 + expression.len() * 256;
-        outcome.1
+        self.memory += outcome.0;
+        Some((outcome.1?, outcome.0))
     }
+}
+
+/// Returns the memory that parsing an expression counts for. A class of Unicode takes kilobytes, and milliseconds if it ignores case.
+fn cost_of_parsing(expression: &str) -> usize {
+    let has_flag = |group: &str| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i');
+    let ignores_case = expression.split("(?").skip(1).any(has_flag);
+    let classes = ["[", r"\p", r"\P"].iter().map(|start| expression.matches(start).count()).sum::<usize>();
+    expression.len() * 256 + if ignores_case { classes << 17 } else { 0 }
 }
 
 /// Returns the reason if a text is certainly no regular expression.
@@ -85,7 +99,8 @@ pub(super) fn mistake(text: &str) -> Option<&'static str> {
     if text.len() > TEXT_BYTES || text.contains(r"\Q") {
         return None;
     }
-    let Err(regex::Error::Syntax(message)) = RegexBuilder::new(&translate(text)).size_limit(0).build() else {
+    // The unknown class stops the crate after it has checked the syntax, and before its costly part.
+    let Err(regex::Error::Syntax(message)) = Regex::new(&format!(r"\p{{none}}|{}", translate(text))) else {
         return None;
     };
     let reason = message.lines().last()?;

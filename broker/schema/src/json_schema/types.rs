@@ -17,6 +17,7 @@ pub(super) fn of(graph: &Graph) -> Result<Types> {
     let has_tags = graph.nodes.iter().any(|node| !node.notes.tags.is_empty());
     let (ids, queue) = (BTreeMap::from([(Graph::ROOT, ROOT)]), vec![(Graph::ROOT, ROOT)]);
     let mut builder = Builder { graph, has_tags, types: vec![Type::Any], null: None, ids, queue, steps: 0 };
+    builder.refuse_tags_without_field()?;
     while let Some((node, id)) = builder.queue.pop() {
         let built = builder.build(node)?;
         if let Some(slot) = builder.types.get_mut(id.0) {
@@ -137,6 +138,21 @@ impl<'g> Builder<'g> {
             }
         }
         Ok(found)
+    }
+
+    /// Fails if an element or an unnamed field of the whole value has a tag. No field could take it, so the value would never be masked.
+    /// A tag of a whole record is allowed, and selects nothing, as in Confluent's serializers.
+    fn refuse_tags_without_field(&mut self) -> Result<()> {
+        let whole = self.search(&[Graph::ROOT], Reach::Possible)?;
+        let parts = Vec::from_iter(whole.iter().flat_map(|node| elements(node).chain(unnamed_fields(node))));
+        let is_record = |node: &Node| node.object.as_ref().is_some_and(|rules| !rules.properties.is_empty());
+        let found = self.search(&parts, Reach::Unnamed)?;
+        match found.into_iter().filter(|node| !is_record(node)).find_map(|node| node.notes.tags.first()) {
+            Some(tag) => Err(SchemaError(format!(
+                "the tag {tag:.100} is in no property, so it would select no field; put it on or below an entry of properties"
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn add(&mut self, new: Type) -> TypeId {

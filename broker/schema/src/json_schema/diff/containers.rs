@@ -5,7 +5,7 @@
 
 use super::rules::{ADDED, Bound};
 use super::shape::Shape;
-use super::{Comparison, Pair, Step};
+use super::{Comparison, Pair, Segment};
 use crate::json_schema::graph::{ArrayRules, NodeId, ObjectRules};
 use std::cmp::Ordering::{Greater, Less};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,46 +91,50 @@ impl<'g> Comparison<'g> {
 
     fn others(&mut self, (writer, reader): Pair, keywords: &[Rest; 2], olds: Others, news: Others) {
         for (Rest(keyword, removed, narrowed), (old, new)) in keywords.iter().zip(olds.into_iter().zip(news)) {
-            let step = Step::keyword(keyword);
+            let segment = Segment::keyword(keyword);
             match (self.allowance(writer, old), self.allowance(reader, new)) {
                 (Content::Closed, _) | (_, Content::Open) => {}
-                (_, Content::Closed) => self.change(step, removed, "the reader's {} is false, and the writer's is not"),
-                (Content::Partial(old), Content::Partial(new)) => self.inner(step, (old, new)),
-                _ => self.change(step, narrowed, "the reader has a subschema for {}, and the writer allows any value"),
+                (_, Content::Closed) => {
+                    self.change(segment, removed, "the reader's {} is false, and the writer's is not")
+                }
+                (Content::Partial(old), Content::Partial(new)) => self.inner(segment, (old, new)),
+                _ => {
+                    self.change(segment, narrowed, "the reader has a subschema for {}, and the writer allows any value")
+                }
             }
         }
     }
 
     /// Compares a named part with the subschema that covers it on the other side.
-    fn covered(&mut self, step: Step<'g>, pair: Pair, kind: &'static str, description: &'static str) {
+    fn covered(&mut self, segment: Segment<'g>, pair: Pair, kind: &'static str, description: &'static str) {
         if !self.fits(pair) {
-            self.inner(step.clone(), pair);
-            self.change(step, kind, description);
+            self.inner(segment.clone(), pair);
+            self.change(segment, kind, description);
         }
     }
 
     /// Examines a part that only the writer names. `kinds` are the changes for a closed and for a partially open reader.
-    fn removed(&mut self, step: Step<'g>, old: Shape, content: Content, [closed, partial]: [&'static str; 2]) {
+    fn removed(&mut self, segment: Segment<'g>, old: Shape, content: Content, [closed, partial]: [&'static str; 2]) {
         match content {
             Content::Open => {}
             Content::Closed if self.is_false(old) => {}
-            Content::Closed => self.change(step, closed, REMOVED_FROM_CLOSED),
-            Content::Partial(new) => self.covered(step, (old, new), partial, REMOVED_UNCOVERED),
+            Content::Closed => self.change(segment, closed, REMOVED_FROM_CLOSED),
+            Content::Partial(new) => self.covered(segment, (old, new), partial, REMOVED_UNCOVERED),
             Content::Unknown => {
-                self.change(step, partial, "the reader lacks it, and has a pattern that cannot be checked")
+                self.change(segment, partial, "the reader lacks it, and has a pattern that cannot be checked")
             }
         }
     }
 
     /// Examines a part that only the reader names. `kinds` are the changes for an open and for a partially open writer.
-    fn added(&mut self, step: Step<'g>, new: Shape, content: Content, [open, partial]: [&'static str; 2]) {
+    fn added(&mut self, segment: Segment<'g>, new: Shape, content: Content, [open, partial]: [&'static str; 2]) {
         match content {
             Content::Closed => {}
             Content::Open if self.is_empty(new) => {}
-            Content::Open => self.change(step, open, ADDED_TO_OPEN),
-            Content::Partial(old) => self.covered(step, (old, new), partial, ADDED_UNCOVERED),
+            Content::Open => self.change(segment, open, ADDED_TO_OPEN),
+            Content::Partial(old) => self.covered(segment, (old, new), partial, ADDED_UNCOVERED),
             Content::Unknown => {
-                self.change(step, partial, "the writer lacks it, and has a pattern that cannot be checked")
+                self.change(segment, partial, "the writer lacks it, and has a pattern that cannot be checked")
             }
         }
     }
@@ -142,12 +146,12 @@ impl<'g> Comparison<'g> {
         let names = old.properties.keys().chain(new.properties.keys());
         self.steps += names.map(|name| 64 + name.len()).sum::<usize>() / 256;
         for (name, (_, id)) in &old.properties {
-            let (step, shape) = (Step::named("properties", name), writer.sibling(*id));
+            let (segment, shape) = (Segment::named("properties", name), writer.sibling(*id));
             let Some((_, other)) = new.properties.get(name) else {
                 let content = self.content_at(reader, new, name);
                 let closed = "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL";
                 self.removed(
-                    step,
+                    segment,
                     shape,
                     content,
                     [closed, "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"],
@@ -156,9 +160,9 @@ impl<'g> Comparison<'g> {
             };
             if new.required.contains(name) && !old.required.contains(name) && !self.has_default(reader.sibling(*other))
             {
-                self.change(Step::named("required", name), "REQUIRED_ATTRIBUTE_ADDED", NOW_REQUIRED);
+                self.change(Segment::named("required", name), "REQUIRED_ATTRIBUTE_ADDED", NOW_REQUIRED);
             }
-            self.inner(step, (shape, reader.sibling(*other)));
+            self.inner(segment, (shape, reader.sibling(*other)));
         }
         for (name, (_, id)) in new.properties.iter().filter(|(name, _)| !old.properties.contains_key(*name)) {
             let content = self.content_at(writer, old, name);
@@ -167,12 +171,14 @@ impl<'g> Comparison<'g> {
         self.dependent_names(&old.dependent_names, &new.dependent_names);
         for (name, id) in &new.dependent_schemas {
             self.steps += 1 + name.len() / 256;
-            let step = Step::named("dependencies", name);
+            let segment = Segment::named("dependencies", name);
             match old.dependent_schemas.get(name) {
-                Some(known) => self.inner(step, (writer.sibling(*known), reader.sibling(*id))),
-                None => {
-                    self.change(step, "DEPENDENCY_SCHEMA_ADDED", "only the reader applies a subschema if it is there")
-                }
+                Some(known) => self.inner(segment, (writer.sibling(*known), reader.sibling(*id))),
+                None => self.change(
+                    segment,
+                    "DEPENDENCY_SCHEMA_ADDED",
+                    "only the reader applies a subschema if it is there",
+                ),
             }
         }
         self.others(pair, &OTHER_PROPERTIES, [old.additional, old.unevaluated], [new.additional, new.unevaluated]);
@@ -184,15 +190,15 @@ impl<'g> Comparison<'g> {
     }
 
     fn added_property(&mut self, name: &'g str, new: Shape, is_required: bool, content: Content) {
-        let step = Step::named("properties", name);
+        let segment = Segment::named("properties", name);
         let open = match (is_required, self.has_default(new)) {
             (false, _) => "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
             (true, false) => "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
             (true, true) => "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL",
         };
-        self.added(step.clone(), new, content, [open, "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"]);
+        self.added(segment.clone(), new, content, [open, "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"]);
         if is_required && !self.has_default(new) && !matches!(content, Content::Open) {
-            self.change(step, "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", NOW_REQUIRED);
+            self.change(segment, "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", NOW_REQUIRED);
         }
     }
 
@@ -210,7 +216,7 @@ impl<'g> Comparison<'g> {
                 None => "DEPENDENCY_ARRAY_ADDED",
             };
             let description = "the reader requires properties together with it that the writer does not";
-            self.change(Step::named("dependencies", name), kind, description);
+            self.change(Segment::named("dependencies", name), kind, description);
         }
     }
 
@@ -218,26 +224,26 @@ impl<'g> Comparison<'g> {
         let ((writer, reader), none) = (pair, ArrayRules::default());
         let [old, new] = [writer, reader].map(|shape| self.node(shape).array.as_deref().unwrap_or(&none));
         match (old.items, new.items) {
-            (Some(old), Some(new)) => self.inner(Step::keyword("items"), (writer.sibling(old), reader.sibling(new))),
-            (None, Some(_)) => self.change(Step::keyword("items"), "SCHEMA_ADDED", ADDED),
+            (Some(old), Some(new)) => self.inner(Segment::keyword("items"), (writer.sibling(old), reader.sibling(new))),
+            (None, Some(_)) => self.change(Segment::keyword("items"), "SCHEMA_ADDED", ADDED),
             (_, None) => {}
         }
         let [olds, news] = [old, new].map(|rules| rules.prefix.as_deref().unwrap_or_default());
         let [old_others, new_others] = [old, new].map(|rules| [rules.additional, rules.unevaluated]);
         for index in 0..olds.len().max(news.len()) {
             self.steps += 1;
-            let step = Step("items", Some(index.to_string().into()));
+            let segment = Segment("items", Some(index.to_string().into()));
             match (olds.get(index).map(|id| writer.sibling(*id)), news.get(index).map(|id| reader.sibling(*id))) {
-                (Some(old), Some(new)) => self.inner(step, (old, new)),
+                (Some(old), Some(new)) => self.inner(segment, (old, new)),
                 (Some(old), None) => {
                     let partial = "ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
                     let content = self.content(reader, new_others);
-                    self.removed(step, old, content, ["ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", partial]);
+                    self.removed(segment, old, content, ["ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", partial]);
                 }
                 (None, Some(new)) => {
                     let partial = "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
                     let content = self.content(writer, old_others);
-                    self.added(step, new, content, ["ITEM_ADDED_TO_OPEN_CONTENT_MODEL", partial]);
+                    self.added(segment, new, content, ["ITEM_ADDED_TO_OPEN_CONTENT_MODEL", partial]);
                 }
                 (None, None) => {}
             }
@@ -245,7 +251,7 @@ impl<'g> Comparison<'g> {
         self.others(pair, &OTHER_ITEMS, old_others, new_others);
         self.counts(&LENGTH, old.length, new.length);
         if new.is_unique && !old.is_unique {
-            self.change(Step::keyword("uniqueItems"), "UNIQUE_ITEMS_ADDED", ADDED);
+            self.change(Segment::keyword("uniqueItems"), "UNIQUE_ITEMS_ADDED", ADDED);
         }
         self.counts(&CONTAINED, old.contained, new.contained);
     }

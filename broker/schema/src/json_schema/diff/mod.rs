@@ -24,11 +24,11 @@ const REPEATS: usize = 10;
 /// The subschema that has written a value, and the one that must accept it.
 type Pair = (Shape, Shape);
 
-/// A step of a location: a keyword, with the name or the index after it. The empty one stays in place.
+/// A part of a location: a keyword, with the name or the index after it. The empty one stays in place.
 #[derive(Clone, Default)]
-struct Step<'g>(&'static str, Option<Cow<'g, str>>);
+struct Segment<'g>(&'static str, Option<Cow<'g, str>>);
 
-impl<'g> Step<'g> {
+impl<'g> Segment<'g> {
     const fn keyword(keyword: &'static str) -> Self {
         Self(keyword, None)
     }
@@ -38,7 +38,7 @@ impl<'g> Step<'g> {
     }
 }
 
-/// What the examination of a pair finds at a step.
+/// What the examination of a pair finds at a segment.
 enum Finding {
     /// An incompatible change: its name, its description, and the pair that explains it further.
     Change(&'static str, &'static str, Option<Pair>),
@@ -61,7 +61,7 @@ struct Comparison<'g> {
     queue: VecDeque<Pair>,
     /// The pair that is being examined, and what has been found in it.
     current: Option<Pair>,
-    findings: Vec<(Step<'g>, Finding)>,
+    findings: Vec<(Segment<'g>, Finding)>,
     steps: usize,
 }
 
@@ -84,17 +84,17 @@ impl<'g> Comparison<'g> {
         self.steps > STEPS
     }
 
-    fn change(&mut self, step: Step<'g>, kind: &'static str, description: &'static str) {
-        self.findings.push((step, Finding::Change(kind, description, None)));
+    fn change(&mut self, segment: Segment<'g>, kind: &'static str, description: &'static str) {
+        self.findings.push((segment, Finding::Change(kind, description, None)));
     }
 
-    fn inner(&mut self, step: Step<'g>, pair: Pair) {
-        self.findings.push((step, Finding::Inner(pair)));
+    fn inner(&mut self, segment: Segment<'g>, pair: Pair) {
+        self.findings.push((segment, Finding::Inner(pair)));
     }
 
     /// Returns true unless the pair is known to be incompatible. If that changes, the current pair is examined again.
     fn fits(&mut self, pair: Pair) -> bool {
-        self.steps += 1;
+        self.steps += 1 + (self.references(pair.0) + self.references(pair.1)) / 4;
         if self.is_exhausted() {
             return true;
         }
@@ -109,7 +109,7 @@ impl<'g> Comparison<'g> {
         !verdict.is_incompatible
     }
 
-    fn findings_of(&mut self, pair: Pair) -> Vec<(Step<'g>, Finding)> {
+    fn findings_of(&mut self, pair: Pair) -> Vec<(Segment<'g>, Finding)> {
         self.steps += 1;
         self.examine(self.resolve_pair(pair));
         std::mem::take(&mut self.findings)
@@ -138,7 +138,7 @@ impl<'g> Comparison<'g> {
     }
 
     /// Returns the changes and the incompatible inner pairs of a pair, when they rest on no assumption.
-    fn faults(&mut self, pair: Pair) -> Vec<(Step<'g>, Finding)> {
+    fn faults(&mut self, pair: Pair) -> Vec<(Segment<'g>, Finding)> {
         loop {
             let mut findings = self.findings_of(pair);
             findings.retain(|(_, finding)| !matches!(finding, Finding::Inner(inner) if self.fits(*inner)));
@@ -152,19 +152,20 @@ impl<'g> Comparison<'g> {
     fn report(&mut self, root: Pair) -> Vec<Incompatibility> {
         let (mut found, mut visits) = (Vec::new(), BTreeMap::<Pair, usize>::new());
         let (mut path, mut outer) = (Vec::new(), Vec::new());
-        let mut open = vec![(0, Step::default(), Finding::Inner(root))];
-        while let Some((depth, step, finding)) = open.pop().filter(|_| found.len() < REPORTED) {
+        let mut open = vec![(0, Segment::default(), Finding::Inner(root))];
+        while let Some((depth, segment, finding)) = open.pop().filter(|_| found.len() < REPORTED) {
             path.truncate(depth);
             outer.truncate(depth);
-            path.push(step);
+            path.push(segment);
             match finding {
                 Finding::Change(kind, text, cause) => found.push(self.describe(&path, kind, text, cause)),
                 Finding::Inner(pair) => {
                     let pair = self.resolve_pair(pair);
                     let visits = visits.entry(pair).and_modify(|visits| *visits += 1).or_default();
+                    self.steps += if (1..REPEATS).contains(visits) { outer.len() / 256 } else { 0 };
                     if !self.is_exhausted() && (*visits == 0 || (*visits < REPEATS && !outer.contains(&pair))) {
                         outer.push(pair);
-                        open.extend(self.faults(pair).into_iter().rev().map(|(step, it)| (depth + 1, step, it)));
+                        open.extend(self.faults(pair).into_iter().rev().map(|(segment, it)| (depth + 1, segment, it)));
                     }
                 }
             }
@@ -172,8 +173,14 @@ impl<'g> Comparison<'g> {
         found
     }
 
-    fn describe(&mut self, path: &[Step<'g>], kind: &'static str, text: &str, cause: Option<Pair>) -> Incompatibility {
-        let words = path.iter().flat_map(|Step(keyword, name)| {
+    fn describe(
+        &mut self,
+        path: &[Segment<'g>],
+        kind: &'static str,
+        text: &str,
+        cause: Option<Pair>,
+    ) -> Incompatibility {
+        let words = path.iter().flat_map(|Segment(keyword, name)| {
             Some(*keyword).filter(|keyword| !keyword.is_empty()).into_iter().chain(name.as_deref())
         });
         let location = format!("#/{:.1000}", Vec::from_iter(words.map(|word| format!("{word:.200}"))).join("/"));
@@ -186,15 +193,15 @@ impl<'g> Comparison<'g> {
     }
 
     /// Returns the description of the innermost first change of a pair, and extends the path to it.
-    fn explain(&mut self, cause: Pair, path: &mut Vec<Step<'g>>) -> Option<&'static str> {
+    fn explain(&mut self, cause: Pair, path: &mut Vec<Segment<'g>>) -> Option<&'static str> {
         let (mut next, mut seen) = (cause, BTreeSet::new());
         while seen.insert(self.resolve_pair(next)) && !self.is_exhausted() {
             let is_new = |comparison: &Self, pair: Pair| !seen.contains(&comparison.resolve_pair(pair));
-            let (step, finding) = self.faults(next).into_iter().find(|(_, finding)| match finding {
+            let (segment, finding) = self.faults(next).into_iter().find(|(_, finding)| match finding {
                 Finding::Inner(pair) | Finding::Change(_, _, Some(pair)) => is_new(self, *pair),
                 Finding::Change(..) => true,
             })?;
-            path.push(step);
+            path.push(segment);
             match finding {
                 Finding::Inner(pair) | Finding::Change(_, _, Some(pair)) => next = pair,
                 Finding::Change(_, text, None) => return Some(text),
@@ -205,15 +212,15 @@ impl<'g> Comparison<'g> {
 }
 
 /// Puts the name of the property, such as `lines[].sku`, before the description of a change. `{}` in that stands for the last keyword.
-fn sentence(path: &[Step<'_>], text: &str) -> String {
+fn sentence(path: &[Segment<'_>], text: &str) -> String {
     let mut property = String::new();
-    for step in path {
-        match step {
-            Step("properties" | "required" | "dependencies", Some(name)) => property += &format!(".{name:.200}"),
-            Step("items", index) => property += &format!("[{}]", index.as_deref().unwrap_or_default()),
+    for segment in path {
+        match segment {
+            Segment("properties" | "required" | "dependencies", Some(name)) => property += &format!(".{name:.200}"),
+            Segment("items", index) => property += &format!("[{}]", index.as_deref().unwrap_or_default()),
             _ => {}
         }
     }
-    let text = text.replace("{}", path.last().map_or("", |step| step.0));
+    let text = text.replace("{}", path.last().map_or("", |segment| segment.0));
     if property.is_empty() { text } else { format!("property {:.300}: {text}", property.trim_start_matches('.')) }
 }

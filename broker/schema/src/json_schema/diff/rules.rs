@@ -1,7 +1,7 @@
 //! Chooses the rules for a pair of subschemas, and has those for scalars.
 
 use super::shape::Part;
-use super::{Comparison, Pair, Step};
+use super::{Comparison, Pair, Segment};
 use crate::json_schema::graph::{Choices, Counts, Kind, NumberRules, StringRules};
 use crate::json_schema::number;
 use serde_json::Number;
@@ -41,7 +41,7 @@ impl Comparison<'_> {
                 self.numbers(old.number.as_deref().unwrap_or(&none), new.number.as_deref().unwrap_or(&none));
                 if (from, to) == (Kind::Number, Kind::Integer) {
                     self.change(
-                        Step::default(),
+                        Segment::default(),
                         "TYPE_NARROWED",
                         "the reader wants an integer, and the writer any number",
                     );
@@ -56,7 +56,7 @@ impl Comparison<'_> {
                 if old.not.zip(new.not).is_some_and(|(old, new)| !self.fits((reader.sibling(new), writer.sibling(old))))
                 {
                     self.change(
-                        Step::keyword("not"),
+                        Segment::keyword("not"),
                         "NOT_TYPE_EXTENDED",
                         "the reader's not forbids more than the writer's",
                     );
@@ -65,20 +65,20 @@ impl Comparison<'_> {
             // Confluent's registry does not look into `if`, `then` and `else`.
             (Part::Conditional, Part::Conditional) => {}
             _ if self.is_bytes(writer) && self.is_bytes(reader) => {}
-            _ => self.change(Step::default(), "TYPE_CHANGED", "the reader has another type than the writer"),
+            _ => self.change(Segment::default(), "TYPE_CHANGED", "the reader has another type than the writer"),
         }
     }
 
     fn bound(&mut self, bound: &Bound, old: Option<&Number>, new: Option<&Number>) {
         let Bound(keyword, stricter, added, tightened) = *bound;
         match (old, new) {
-            (None, Some(_)) => self.change(Step::keyword(keyword), added, ADDED),
+            (None, Some(_)) => self.change(Segment::keyword(keyword), added, ADDED),
             (Some(old), Some(new)) if number::compare(new, old) == stricter => {
                 let description = match stricter {
                     Less => "the reader's {} is less than the writer's",
                     _ => "the reader's {} is more than the writer's",
                 };
-                self.change(Step::keyword(keyword), tightened, description);
+                self.change(Segment::keyword(keyword), tightened, description);
             }
             _ => {}
         }
@@ -94,10 +94,10 @@ impl Comparison<'_> {
         self.counts(&LENGTH, old.length, new.length);
         self.steps += new.pattern.as_ref().map_or(0, |pattern| pattern.text.len() / 1024);
         match (&old.pattern, &new.pattern) {
-            (None, Some(_)) => self.change(Step::keyword("pattern"), "PATTERN_ADDED", ADDED),
+            (None, Some(_)) => self.change(Segment::keyword("pattern"), "PATTERN_ADDED", ADDED),
             (Some(old), Some(new)) if old.text != new.text => {
                 self.change(
-                    Step::keyword("pattern"),
+                    Segment::keyword("pattern"),
                     "PATTERN_CHANGED",
                     "the reader has another pattern than the writer",
                 );
@@ -112,15 +112,15 @@ impl Comparison<'_> {
         for (bound, (old, new)) in RANGE.iter().zip(olds.into_iter().zip(news)) {
             self.bound(bound, old.as_ref(), new.as_ref());
         }
-        let (step, description) = (Step::keyword("multipleOf"), "the reader's {} does not divide the writer's");
+        let (segment, description) = (Segment::keyword("multipleOf"), "the reader's {} does not divide the writer's");
         match (&old.multiple_of, &new.multiple_of) {
             (_, None) => {}
-            (None, Some(_)) => self.change(step, "MULTIPLE_OF_ADDED", ADDED),
+            (None, Some(_)) => self.change(segment, "MULTIPLE_OF_ADDED", ADDED),
             (Some(old), Some(new)) if number::is_multiple(old, new) => {}
             (Some(old), Some(new)) if number::is_multiple(new, old) => {
-                self.change(step, "MULTIPLE_OF_EXPANDED", description)
+                self.change(segment, "MULTIPLE_OF_EXPANDED", description)
             }
-            (Some(_), Some(_)) => self.change(step, "MULTIPLE_OF_CHANGED", description),
+            (Some(_), Some(_)) => self.change(segment, "MULTIPLE_OF_CHANGED", description),
         }
     }
 
@@ -129,7 +129,7 @@ impl Comparison<'_> {
         self.steps += (old.len() + new.len()) / 32;
         if !old.is_subset(new) {
             let kind = if new.is_subset(old) { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
-            self.change(Step::keyword(keyword), kind, "the reader's {} lacks a value of the writer's");
+            self.change(Segment::keyword(keyword), kind, "the reader's {} lacks a value of the writer's");
         }
     }
 }

@@ -82,6 +82,11 @@ impl<'g> Comparison<'g> {
         }
     }
 
+    /// Returns the length of the chain of references that begins at a subschema.
+    pub(super) fn references(&self, shape: Shape) -> usize {
+        std::iter::successors(self.node(shape).reference, |id| self.node(shape.sibling(*id)).reference).count()
+    }
+
     pub(super) fn resolve_pair(&self, (writer, reader): Pair) -> Pair {
         (self.resolve(writer), self.resolve(reader))
     }

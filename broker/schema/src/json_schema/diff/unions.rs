@@ -1,7 +1,7 @@
 //! The rules for `allOf`, `anyOf` and `oneOf`. Each branch on the side with fewer needs a compatible one of its own on the other.
 
 use super::shape::{Branches, Shape};
-use super::{Comparison, Finding, Pair, Step};
+use super::{Comparison, Finding, Pair, Segment};
 use crate::json_schema::graph::Combinator::{All, Any, One};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,13 +37,13 @@ impl Comparison<'_> {
             || (new.is_single && old.combinator == All);
         if old.combinator != new.combinator && !is_wider {
             let description = "the reader combines its subschemas in another way than the writer";
-            return self.change(Step::default(), "COMBINED_TYPE_CHANGED", description);
+            return self.change(Segment::default(), "COMBINED_TYPE_CHANGED", description);
         }
         let (olds, news) = (old.distinct.len(), new.distinct.len());
         if olds < news && new.combinator == All {
-            self.change(Step::default(), "PRODUCT_TYPE_EXTENDED", "the reader has more conditions than the writer");
+            self.change(Segment::default(), "PRODUCT_TYPE_EXTENDED", "the reader has more conditions than the writer");
         } else if olds > news && old.combinator != All {
-            self.change(Step::default(), "SUM_TYPE_NARROWED", "the reader has fewer alternatives than the writer");
+            self.change(Segment::default(), "SUM_TYPE_NARROWED", "the reader has fewer alternatives than the writer");
         }
         let (partners, single) = self.matching(old, new);
         if partners.len() < olds.min(news) && !self.is_exhausted() {
@@ -55,7 +55,7 @@ impl Comparison<'_> {
             });
             let description = "a subschema of the writer has no compatible one in the reader";
             self.findings
-                .push((Step::default(), Finding::Change("COMBINED_TYPE_SUBSCHEMAS_CHANGED", description, cause)));
+                .push((Segment::default(), Finding::Change("COMBINED_TYPE_SUBSCHEMAS_CHANGED", description, cause)));
         }
     }
 
@@ -69,6 +69,13 @@ impl Comparison<'_> {
                 _ => changed.push((index, *branch)),
             }
         }
+        // Most changed branches stay in their place.
+        changed.retain(|(index, branch)| {
+            let other = new.distinct.get(*index).filter(|_| !partners.contains_key(index));
+            let is_paired = other.is_some_and(|(other, _)| self.fits((*branch, *other)));
+            partners.extend(is_paired.then_some((*index, *index)));
+            !is_paired
+        });
         for (index, branch) in changed {
             if self.is_exhausted() {
                 break;
@@ -90,7 +97,7 @@ impl Comparison<'_> {
             // Free branches come first, and among those the one in the same place.
             let mut candidates = Vec::from_iter(new.distinct.iter().enumerate());
             candidates.sort_by_cached_key(|(at, _)| (partners.contains_key(at), at.abs_diff(index)));
-            self.steps += candidates.len() / 8;
+            self.steps += candidates.len();
             for (at, (candidate, _)) in candidates {
                 if wanted.contains_key(&at) || !self.fits((*branch, *candidate)) {
                     continue;

@@ -107,6 +107,7 @@ fn a_schema_beyond_a_limit_is_refused_with_the_limit() {
             many(40, |index| json!({"pattern": format!("\\8{}{index}", "a".repeat(9000))})).to_string(),
             "limit of 64 MiB",
         ),
+        (json!({"pattern": format!("(?i){}", "[ -\u{10ffff}]".repeat(1000))}).to_string(), "limit of 64 MiB"),
         (chain(2000, wide, json!({})).to_string(), "limit of 2000000 steps"),
     ] {
         let error = parse(&text).map(drop).unwrap_err().0;

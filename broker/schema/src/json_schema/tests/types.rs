@@ -104,6 +104,16 @@ fn a_tag_is_found_wherever_it_can_apply() {
 }
 
 #[test]
+fn a_tag_that_no_field_can_take_is_refused() {
+    let tag = json!({"type": "string", "confluent:tags": ["PII"]});
+    for value in [json!({"items": tag}), json!({"anyOf": [{"patternProperties": {"^card": tag}}]})] {
+        assert!(with_references(&value, &[]).unwrap_err().0.starts_with("the tag PII is in no property"));
+    }
+    let record = json!({"properties": {"a": {}}, "confluent:tags": ["PII"]});
+    assert_eq!(fields(&schema(&record))[0].tags, [""; 0]);
+}
+
+#[test]
 fn a_recursive_schema_has_a_circle_of_types() {
     let schema = schema(&json!({"properties": {"next": {"$ref": "#"}}, "required": ["next"]}));
     assert_eq!(fields(&schema)[0].of, schema.root(&[]).unwrap());
