@@ -24,7 +24,7 @@ pub struct TopicInfo {
     /// Its original in another cluster, while it is a mirror topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror_of: Option<millrace_metadata::MirrorSource>,
-    /// The configs that the topic itself sets.
+    /// The configs that the topic itself sets. A view has those of its source, with its own formats.
     pub config: BTreeMap<String, String>,
     /// The plugins in the order in which they run.
     pub plugins: Vec<AttachmentInfo>,
@@ -54,7 +54,7 @@ impl TopicInfo {
             internal: topic.internal,
             view_of: topic.view_of.map(|_| source.name.clone()),
             mirror_of: topic.mirror_of.clone().filter(|_| topic.is_mirror()),
-            config: source.config.clone(),
+            config: source.config.clone().into_iter().chain(topic.config.clone()).collect(),
             plugins: topic.attachments.iter().map(AttachmentInfo::from).collect(),
             generation: topic.generation,
             previous_plugins: topic.previous_attachments.iter().map(AttachmentInfo::from).collect(),

@@ -119,6 +119,9 @@ impl ClusterHandle {
         if bytes > FULL && command.adds() {
             return Err(ProposeError::MetadataFull { bytes, limit: FULL });
         }
+        if let Some(reason) = self.image().too_early_for(&command) {
+            return Err(ProposeError::Refused(millrace_metadata::ApplyError::Request { reason }));
+        }
         let permits = u32::from(!command.is_urgent());
         let (proposal, answered) = PendingProposal::new(command, false)?;
         let asked = async {

@@ -4,8 +4,10 @@
 //! This is only a notation. The file stands for several topics, and the rest of the broker treats them like any others.
 
 use super::document::Located;
+use super::kafka_keys::{RecordFormat, TopicSchemas};
 use super::problem::{Place, Problem};
 use super::topic::{Component, PluginUse, TopicFile};
+use millrace_metadata::VIEW_KEYS;
 
 pub use millrace_metadata::REPARTITION_PREFIX;
 
@@ -20,6 +22,8 @@ const CONFIG: [(&str, &str); 5] = [
 /// The configs that an internal topic takes from the file.
 const INHERITED: [&str; 5] =
     ["min.insync.replicas", "flush.messages", "flush.ms", "max.message.bytes", "message.timestamp.after.max.ms"];
+/// The configs that say where the schemas of a typed topic are.
+const SCHEMA_SOURCES: [&str; 2] = ["millrace.schema.registry", "confluent.schema.validation.context.name"];
 
 /// Returns the topic of a file, and then its internal topics.
 pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {
@@ -64,6 +68,18 @@ fn output(file: &TopicFile, plugin: &mut PluginUse) -> Result<Option<TopicFile>,
     follow.outputs = at(place, vec![name.clone()]);
     let mut config = file.config.clone();
     config.retain(|key, _| INHERITED.contains(&key.as_str()));
+    let types = TopicSchemas::of(&file.name.value, &file.configs());
+    if types.is_typed() {
+        config.extend(
+            file.config
+                .iter()
+                .filter(|(key, _)| SCHEMA_SOURCES.contains(&key.as_str()))
+                .map(|(key, it)| (key.clone(), it.clone())),
+        );
+        let typed =
+            VIEW_KEYS.into_iter().zip([types.key, types.value]).filter(|(_, it)| it.format == RecordFormat::Registry);
+        config.extend(typed.map(|(key, _)| (key.to_owned(), at(place, "registry".to_owned()))));
+    }
     config.extend(CONFIG.map(|(key, value)| (key.to_owned(), at(place, value.to_owned()))));
     let assigned = file.replica_assignment.as_ref().and_then(|lists| i16::try_from(lists.value.first()?.len()).ok());
     Ok(Some(TopicFile {

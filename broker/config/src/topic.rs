@@ -234,7 +234,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
         topic.complain("replica-assignment", "it determines partitions and replication-factor: remove these keys");
     }
     let config = topic.table("config").map(|section| configs(&section)).unwrap_or_default();
-    let view_of = view_of(root, &topic);
+    let view_of = view_of(root, &topic, &config);
     topic.finish();
     Some(TopicFile {
         name: name?,
@@ -248,8 +248,12 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     })
 }
 
-/// Reads the source of a view. A view has only a name, a source and plugins.
-fn view_of(root: &Section<'_, '_>, topic: &Section<'_, '_>) -> Option<Located<String>> {
+/// Reads the source of a view. A view has only a name, a source, plugins, and the formats of its records.
+fn view_of(
+    root: &Section<'_, '_>,
+    topic: &Section<'_, '_>,
+    config: &BTreeMap<String, Located<String>>,
+) -> Option<Located<String>> {
     let of = topic.text("of");
     let Some(kind) = topic.text("kind") else {
         if of.is_some() && !topic.has("kind") {
@@ -261,14 +265,18 @@ fn view_of(root: &Section<'_, '_>, topic: &Section<'_, '_>) -> Option<Located<St
         topic.complain("kind", format!("there is no kind {:?}; write view, or omit the key", kind.value));
         return None;
     }
+    let has_only_formats =
+        !config.is_empty() && config.keys().all(|key| millrace_metadata::VIEW_KEYS.contains(&key.as_str()));
     for key in ["partitions", "replication-factor", "replica-assignment", "config"] {
-        if topic.has(key) {
+        if topic.has(key) && !(key == "config" && has_only_formats) {
             topic.complain(key, "a view has the partitions and configs of its source");
         }
     }
     topic.require("of", "missing: name the topic whose records the view shows");
     // Without this, removing the last plugin would show what the view was made to hide.
-    root.require("plugin", "missing: a view needs at least one [[plugin]] with stage = \"fetch\"");
+    if !config.values().any(|format| format.value == "json") {
+        root.require("plugin", "missing: a view needs at least one [[plugin]] with stage = \"fetch\"");
+    }
     of
 }
 
@@ -322,7 +330,10 @@ fn hint(name: &str, error: &KeyError) -> String {
     let stands_for = |key: &&kafka_keys::Key| key.synonyms.iter().any(|(synonym, _)| *synonym == name);
     match kafka_keys::topic_keys().iter().find(stands_for) {
         Some(key) => format!("{error}; this is a broker config, and the topic config is {}", key.name),
-        None => format!("{error}{}", did_you_mean(name, kafka_keys::topic_keys().iter().map(|key| key.name))),
+        None => format!(
+            "{error}{}",
+            did_you_mean(name, kafka_keys::topic_keys().iter().chain(kafka_keys::schema_keys()).map(|key| key.name))
+        ),
     }
 }
 

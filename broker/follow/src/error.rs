@@ -55,6 +55,8 @@ pub enum FollowError {
     StateRefused(String),
     #[error("the table {0} does not exist")]
     NoTable(String),
+    #[error("the table {table} cannot be decoded: {reason}")]
+    TableUnreadable { table: String, reason: String },
     #[error("the table {table} exceeds {limit} bytes; raise `table.memory`")]
     TableTooLarge { table: String, limit: u64 },
 }

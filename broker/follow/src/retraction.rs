@@ -8,6 +8,7 @@ use millrace_model::record::Records;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, PartitionId};
 use millrace_plugins::{Route, RoutePartition};
+use millrace_schema::Part;
 use millrace_writers::TopicError;
 use millrace_writers::output::{Batches, NewRecord, ONLY_OUTPUT, Output, OutputBatch};
 
@@ -22,24 +23,31 @@ pub(crate) fn distribute(
     outputs: &[Output],
 ) -> Result<Vec<OutputBatch>, TopicError> {
     let (all, selected) = (read.records_section(), kept.records_section());
-    let selected =
-        Records::new(&selected, kept.header().records_count).map(|record| record.map(|it| it.offset_delta()));
-    let mut selected = selected.collect::<Result<Vec<_>, _>>()?.into_iter().peekable();
-    let (mut routes, mut batches) = (routes.chunk_by(|one, next| one.record == next.record), Batches::new(codec));
+    let selected = Records::new(&selected, kept.header().records_count).collect::<Result<Vec<_>, _>>()?;
+    let mut routes = routes.chunk_by(|one, next| one.record == next.record);
+    // A typed record is there once for each of its outputs.
+    let selected = Vec::from_iter(selected.into_iter().map(|it| (it, routes.next().unwrap_or(&ONLY_OUTPUT))));
+    let mut selected = selected.chunk_by(|one, next| one.0.offset_delta() == next.0.offset_delta()).peekable();
+    let mut batches = Batches::new(codec);
     for record in Records::new(&all, read.header().records_count) {
         let record = record?;
-        let (position, record) = (record.offset_delta(), NewRecord::of(read.header(), &record));
+        let position = record.offset_delta();
         if deferred.is_some_and(|first| usize::try_from(position).is_ok_and(|position| position >= first)) {
             break;
         }
-        let copies = selected.next_if_eq(&position).map_or(&[][..], |_| routes.next().unwrap_or(&ONLY_OUTPUT));
-        let tombstone = NewRecord { value: None, headers: HeaderSource::None, ..record };
+        let copies = selected.next_if(|copies| copies.iter().all(|(it, _)| it.offset_delta() == position));
+        let copies = copies.into_iter().flatten().flat_map(|(copy, routes)| routes.iter().map(move |it| (copy, it)));
+        let frame = record.headers().last(Part::Key.header()).map(|header| (header.key, header.value));
+        let headers = HeaderSource::Pairs(frame.as_slice());
+        let tombstone = NewRecord { value: None, headers, ..NewRecord::of(read.header(), &record) };
         for (at, output) in outputs.iter().enumerate() {
-            let mut copies = copies.iter().filter(|route| route.output == at).peekable();
-            if copies.peek().is_none() && record.key.is_some() {
+            let mut copies = copies.clone().filter(|(_, route)| route.output == at).peekable();
+            if copies.peek().is_none() && tombstone.key.is_some() {
                 batches.append(output, (source, RoutePartition::ByKey), tombstone, position)?;
             }
-            copies.try_for_each(|route| batches.append(output, (source, route.partition), record, position))?;
+            for (copy, route) in copies {
+                batches.append(output, (source, route.partition), NewRecord::of(kept.header(), copy), position)?;
+            }
         }
     }
     batches.close()

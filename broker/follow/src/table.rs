@@ -2,12 +2,17 @@
 
 use crate::FollowError;
 use millrace_client::OffsetSpec;
-use millrace_config::kafka_keys::TopicSettings;
+use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{LookupTable, Topic};
-use millrace_model::{Offset, PartitionId, TopicId};
-use millrace_plugins::{KeyedStore, StoredValue};
+use millrace_model::record::{RecordView, Records};
+use millrace_model::{Batch, Offset, PartitionId, TopicId};
+use millrace_plugins::{KeyedStore, Plugins, StoredValue};
+use millrace_schema::{Lookups, Part, ReadError};
 use millrace_writers::TopicIo;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -21,6 +26,8 @@ pub(crate) struct Table {
 #[derive(Debug)]
 struct TableCopy {
     topic: TopicId,
+    /// What the topic has said about its schemas. Typed keys and values are JSON in the copy.
+    schemas: TopicSchemas,
     entries: KeyedStore,
     /// The next offset of each partition.
     positions: BTreeMap<PartitionId, Offset>,
@@ -34,7 +41,7 @@ impl Table {
     }
 
     /// Returns the entries, with all records that were committed before this call. After an error the whole topic is read again.
-    pub async fn current(&self, io: &TopicIo) -> Result<KeyedStore, FollowError> {
+    pub async fn current(&self, io: &TopicIo, plugins: &Plugins) -> Result<KeyedStore, FollowError> {
         let (asked, name) = (Instant::now(), &self.options.topic);
         let mut known = self.copy.lock().await;
         if let Some(copy) = known.as_ref().filter(|copy| copy.complete_at > asked) {
@@ -45,15 +52,26 @@ impl Table {
         let topic = topic.ok_or_else(|| FollowError::NoTable(name.clone()))?;
 
         let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
-        let usable = known.take().filter(|copy| copy.topic == topic.id && copy.can_reach(&ends, io, topic));
+        let schemas = TopicSchemas::of(name, &topic.config);
+        let mut lookups = match plugins.catalogs().filter(|_| schemas.is_typed()) {
+            Some(catalogs) => {
+                let catalog =
+                    catalogs.catalog(schemas.registry.as_deref()).map_err(|error| unreadable(topic, &error))?;
+                Some(Lookups::new(catalog, Arc::clone(&schemas.context)))
+            }
+            None => None,
+        };
+        let is_usable = |copy: &TableCopy| (copy.topic, &copy.schemas) == (topic.id, &schemas);
+        let usable = known.take().filter(|copy| is_usable(copy) && copy.can_reach(&ends, io, topic));
         let mut copy = usable.unwrap_or_else(|| TableCopy {
             topic: topic.id,
+            schemas,
             entries: KeyedStore::new(self.options.memory_bytes),
             positions: BTreeMap::new(),
             complete_at: began,
         });
         for (partition, end) in ends {
-            copy.read(io, topic, partition, end, self.options.memory_bytes).await?;
+            copy.read(io, topic, (partition, end), lookups.as_mut(), self.options.memory_bytes).await?;
         }
         copy.complete_at = began;
         Ok(known.insert(copy).entries.clone())
@@ -75,8 +93,8 @@ impl TableCopy {
         &mut self,
         io: &TopicIo,
         topic: &Topic,
-        partition: PartitionId,
-        end: Offset,
+        (partition, end): (PartitionId, Offset),
+        mut lookups: Option<&mut Lookups>,
         limit: u64,
     ) -> Result<(), FollowError> {
         let mut next = match self.positions.get(&partition) {
@@ -85,12 +103,13 @@ impl TableCopy {
         };
         while next < end {
             let chunk = io.read(topic, partition, next..end).await?;
-            chunk.for_each(|record| {
-                if let Some(key) = record.key() {
-                    let value = record.value().map(|value| StoredValue { bytes: value.into(), expires: None });
-                    self.entries.restore((key.into(), value));
-                }
-            })?;
+            let section = chunk.records.as_ref().map(Batch::records_section).unwrap_or_default();
+            for (record, offset) in
+                Records::new(&section, i32::try_from(chunk.offsets.len()).unwrap_or(0)).zip(&chunk.offsets)
+            {
+                let inserted = self.insert(&record?, lookups.as_deref_mut()).await;
+                inserted.map_err(|error| unreadable(topic, &format!("its record at {partition}:{offset}: {error}")))?;
+            }
             if self.entries.bytes() > limit {
                 return Err(FollowError::TableTooLarge { table: topic.name.clone(), limit });
             }
@@ -99,4 +118,23 @@ impl TableCopy {
         self.positions.insert(partition, next);
         Ok(())
     }
+
+    async fn insert(&self, record: &RecordView<'_>, mut lookups: Option<&mut Lookups>) -> Result<(), ReadError> {
+        let mut parts = [record.key(), record.value()].map(|bytes| bytes.map(Cow::Borrowed));
+        for (part, bytes) in Part::BOTH.into_iter().zip(&mut parts) {
+            let is_typed = part.of(&self.schemas.key, &self.schemas.value).format == RecordFormat::Registry;
+            if let (Some(bytes), Some(lookups), true) = (bytes, &mut lookups, is_typed) {
+                let header = record.headers().last(part.header()).and_then(|header| header.value);
+                *bytes = lookups.json_of(part, bytes, header).await?.into();
+            }
+        }
+        if let [Some(key), value] = parts {
+            self.entries.restore(((*key).into(), value.map(|it| StoredValue { bytes: (*it).into(), expires: None })));
+        }
+        Ok(())
+    }
+}
+
+fn unreadable(table: &Topic, reason: &dyn Display) -> FollowError {
+    FollowError::TableUnreadable { table: table.name.clone(), reason: reason.to_string() }
 }

@@ -417,7 +417,7 @@ impl Task {
     async fn stores(&self, changelog: Option<&Changelog>) -> Result<Stores, FollowError> {
         let mut stores = Stores { state: changelog.map(|changelog| changelog.state.clone()), ..Stores::default() };
         if let Some(table) = &self.attached.table {
-            stores.table = Some(table.current(&self.io).await?);
+            stores.table = Some(table.current(&self.io, &self.plugins).await?);
         }
         Ok(stores)
     }

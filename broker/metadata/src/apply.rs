@@ -159,7 +159,9 @@ impl Image {
         replace: bool,
     ) -> Result<Response, ApplyError> {
         let before = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
-        self.check_not_a_view(before)?;
+        if !self.changes_formats(before, set) {
+            self.check_not_a_view(before)?;
+        }
         let mut topic = Topic::clone(before);
         set_keys(&mut topic.config, set, replace)?;
         if self.version >= MetadataVersion::V9 {

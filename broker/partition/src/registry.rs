@@ -55,10 +55,11 @@ impl TopicPartitions {
         &self.name
     }
 
-    /// Returns the source and the plugins if the topic is a view. A view without plugins shows nothing.
+    /// Returns the source and the plugins if the topic is a view. A view without plugins or a format shows nothing.
     pub fn view(&self) -> Option<View> {
         let (source, rules) = (self.view_of?, self.rules.as_ref()?);
-        let (stage, generation) = (Arc::clone(rules.stage.as_ref()?), rules.generation.number);
+        let stage = Arc::clone(rules.stage.as_ref()?);
+        let generation = rules.generation.number.max(stage.revision());
         Some(View { id: self.id, name: Arc::clone(&self.name), source, stage, generation })
     }
 

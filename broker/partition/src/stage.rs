@@ -118,7 +118,7 @@ pub struct View {
     pub source: TopicId,
     /// The pipeline of the view's plugins.
     pub stage: Arc<dyn BatchStage>,
-    /// Increases with each change of the view's plugins.
+    /// Increases with each change of the view's plugins or formats.
     pub generation: u64,
 }
 
@@ -127,6 +127,17 @@ pub trait BatchStage: Send + Sync + fmt::Debug {
     /// Processes a batch, whose checksum has been verified. The next batch of the partition waits for the result. If
     /// another pipeline replaces this one, the future is dropped, and the new pipeline processes the batch.
     fn run(&self, batch: Batch, context: StageContext) -> BoxFuture<'static, StageOutcome>;
+
+    /// Returns true if it is certain without waiting that [`Self::run`] would leave a batch unchanged. The batch may be malformed. No more than `limit`
+    /// bytes are decompressed.
+    fn accepts_at_once(&self, _batch: &Batch, _limit: usize) -> bool {
+        false
+    }
+
+    /// Returns the index of the metadata from which on the same plugins have given other results, because the formats of the topics have changed.
+    fn revision(&self) -> u64 {
+        0
+    }
 
     /// Returns the reason if the plugins must not run now, because an owner lacks a right. Earlier results must not be shown either.
     fn objection(&self) -> Option<String> {

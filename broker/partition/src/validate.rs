@@ -2,7 +2,7 @@
 
 use super::error::AppendError;
 use super::stage::RecordRejection;
-use super::state::{PartitionState, TopicRules};
+use super::state::PartitionState;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::builder::BuildError;
 use millrace_model::codec::CodecError;
@@ -46,17 +46,17 @@ pub(super) fn within<T>(limit: usize, checked: Result<T, AppendError>) -> Result
 pub(super) fn produced(
     batch: &Batch,
     partition: &PartitionState,
-    rules: &TopicRules,
+    settings: &TopicSettings,
+    needs_stage: bool,
     now: Timestamp,
     limit: usize,
 ) -> Result<Option<Timestamp>, AppendError> {
-    let settings = &rules.settings;
     let (bytes, segment_bytes) = (batch.bytes().len(), settings.segment_bytes.into());
     fits(batch, max_message_bytes(settings))?;
     if bytes as u64 > segment_bytes {
         return Err(StorageError::TooLarge { bytes: bytes as u64, segment_bytes }.into());
     }
-    let keys_required = settings.compact && rules.stage.is_none();
+    let keys_required = settings.compact && !needs_stage;
     let mut rules = Rules { keys_required, ..record_rules(settings, batch, limit) };
     // A queue would have to give up a record whose delivery time is invalid.
     rules.open_compressed |= partition.has_queue.load(Ordering::Relaxed);

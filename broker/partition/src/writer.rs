@@ -94,14 +94,15 @@ impl Candidate {
     ) -> Result<bool, AppendError> {
         let (settings, batch) = (&rules.settings, &self.produced);
         self.rules = rules.version;
-        self.needs_stage = rules.stage.is_some();
-        let checked = validate::produced(batch, partition, rules, self.now, limit).and_then(|restamp| {
-            let rewritten = match self.needs_stage {
-                true => None,
-                false => validate::as_stored(batch, restamp, settings, self.now, false, limit)?,
-            };
-            Ok((restamp, rewritten))
-        });
+        self.needs_stage = rules.stage.as_ref().is_some_and(|it| !it.accepts_at_once(batch, validate::SMALL));
+        let checked =
+            validate::produced(batch, partition, settings, self.needs_stage, self.now, limit).and_then(|restamp| {
+                let rewritten = match self.needs_stage {
+                    true => None,
+                    false => validate::as_stored(batch, restamp, settings, self.now, false, limit)?,
+                };
+                Ok((restamp, rewritten))
+            });
         let checked =
             validate::within(limit, checked).inspect_err(|error| partition.report_refused(error, self.now))?;
         self.is_checked = checked.is_some();

@@ -118,6 +118,11 @@ impl Records {
         self.places.get(index).map(|place| place.offset_delta)
     }
 
+    /// Returns the bytes of a record, with its length.
+    pub fn record(&self, index: usize) -> &[u8] {
+        self.data.get(self.span(&(index..index + 1))).unwrap_or_default()
+    }
+
     /// Removes the records. The buffers are kept, but shrunk if they are large.
     pub fn clear(&mut self) {
         const KEPT: usize = 16 << 10;

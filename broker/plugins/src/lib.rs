@@ -22,6 +22,7 @@ mod components;
 mod dead_letters;
 mod error;
 mod job;
+mod known_faults;
 mod owners;
 mod pipeline;
 mod refusals;
@@ -31,6 +32,7 @@ mod stage;
 mod standstill;
 #[cfg(test)]
 mod tests;
+pub mod typed;
 
 pub use components::{ComponentError, Components};
 pub use dead_letters::{DeadLetterError, DeadLetterWriter, DeadLetters};
@@ -49,6 +51,7 @@ use millrace_api::RefusalInfo;
 use millrace_builtins::builtins;
 use millrace_cluster::ClusterHandle;
 use millrace_config::connector::ConnectorPolicy;
+use millrace_config::kafka_keys::TopicSchemas;
 use millrace_metadata::{
     Attachment, Command, ContentHash, FaultPolicy, Grants, HostGrants, Image, Plugin as Registration, Stage, Topic,
 };
@@ -260,7 +263,7 @@ impl Plugins {
 
     /// Like [`Self::follow_stage`], for a topic or a connector with this name. `earlier` are its attachments before this one.
     pub fn lone_stage(&self, name: &str, attachment: &Attachment, earlier: &[Attachment]) -> Arc<TopicStage> {
-        TopicStage::new(Arc::clone(&self.0), name, vec![attachment.clone()], earlier).prepared()
+        TopicStage::new(Arc::clone(&self.0), (name, attachment.stage), vec![attachment.clone()], earlier).prepared()
     }
 
     /// Starts an instance of a connector.
@@ -445,7 +448,9 @@ impl StageProvider for Plugins {
             topic.attachments.iter().filter(|attachment| attachment.stage == stage).cloned().collect();
         let mut stages = lock(&self.0.stages);
         stages.retain(|_, stage| stage.strong_count() > 0);
-        if attachments.is_empty() {
+        let schemas = TopicSchemas::of(&topic.name, &topic.config);
+        let has_work_for_host = if stage == Stage::Fetch { schemas.has_json() } else { schemas.is_validated() };
+        if attachments.is_empty() && !has_work_for_host {
             stages.remove(&topic.id);
             return None;
         }
@@ -454,7 +459,7 @@ impl StageProvider for Plugins {
         {
             return Some(stage);
         }
-        let stage = TopicStage::new(Arc::clone(&self.0), &topic.name, attachments, &[]);
+        let stage = TopicStage::new(Arc::clone(&self.0), (&topic.name, stage), attachments, &[]);
         stages.insert(topic.id, Arc::downgrade(&stage));
         drop(stages);
         Some(stage.prepared())

@@ -8,8 +8,12 @@
 //!
 //! The result of a view may end before its batch does. It then has a lower last offset, and the consumer asks for the rest.
 
+mod typed;
+
+use super::known_faults::{KnownFaults, Snapshot};
 use super::refusals::KEPT;
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
+use super::typed::{Session, Typing, UndeclaredFormat};
 use super::{AttachmentError, Halt, PluginsInner};
 use bytes::Bytes;
 use millrace_api::{Effect, RefusalInfo};
@@ -33,6 +37,8 @@ pub(super) const INDEX_BYTES: usize = 64;
 /// The started attachments of a topic.
 pub(super) struct Pipeline {
     pub(super) plugins: Arc<PluginsInner>,
+    stage: Stage,
+    retracts: bool,
     pub(super) attachments: Vec<(Attached, Arc<AttachmentState>)>,
     buffers: Mutex<Vec<Records>>,
     /// Its results are only compared. So it reports no refusals, compresses nothing, and added records keep the offset delta of their source.
@@ -179,6 +185,9 @@ pub struct Processed {
     pub partly_kept: BTreeSet<i32>,
     /// The late records of an aggregate, if they are written to the dead-letter topic.
     pub late_letters: Vec<RecordRejection>,
+    /// The records whose results do not fit the schema of their output, at the stage follow. The batch does not have them, and the fault policy is
+    /// not applied yet.
+    pub unfit: Vec<RecordRejection>,
     /// The outputs of each record, if the plugin is a router.
     pub routes: Vec<Route>,
     /// The offset delta of the first record that is left for the next run. It is never that of the first record.
@@ -273,7 +282,7 @@ impl Pipeline {
     /// Compiles, starts and configures the plugins of attachments, each of which has its state.
     pub(super) async fn start(
         plugins: Arc<PluginsInner>,
-        topic: &Arc<str>,
+        (topic, stage): (&Arc<str>, Stage),
         attachments: &[Attachment],
         states: Vec<Arc<AttachmentState>>,
     ) -> Result<Self, AttachmentError> {
@@ -281,7 +290,8 @@ impl Pipeline {
         for (attachment, state) in attachments.iter().zip(states) {
             started.push((plugins.attach(Arc::clone(topic), attachment).await?, state));
         }
-        Ok(Self { plugins, attachments: started, buffers: Mutex::default(), is_shadow: false })
+        let retracts = attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.retracts);
+        Ok(Self { plugins, stage, retracts, attachments: started, buffers: Mutex::default(), is_shadow: false })
     }
 
     /// Makes it leave no trace of its records in logs and refusals.
@@ -295,14 +305,22 @@ impl Pipeline {
         self.attachments.iter().any(|(attached, _)| attached.uses_caller())
     }
 
+    fn has_state(&self) -> bool {
+        self.attachments.iter().any(|(_, state)| state.has_state)
+    }
+
+    fn is_at_follow(&self) -> bool {
+        self.stage == Stage::Follow
+    }
+
     /// Runs a batch through the plugins.
     ///
     /// # Errors
-    /// Returns the outcome of a batch that is refused.
+    /// Returns the outcome of a batch that is refused. If the session is pending then, the batch can run again after a fetch.
     pub(super) fn run(
         &self,
-        batch: &Batch,
-        context: &StageContext,
+        (batch, context): (&Batch, &StageContext),
+        types: &mut BatchTypes,
         stores: &Stores,
         cancel: &CancelToken,
     ) -> Result<Processed, StageOutcome> {
@@ -311,7 +329,10 @@ impl Pipeline {
             caller: Some(Arc::new(CallerIdentity::new(&client.principal, &client.groups))),
             ..stores.clone()
         });
-        let outcome = self.transform(batch, context, with_caller.as_ref().unwrap_or(stores), cancel, &mut records);
+        let (stores, base) = (with_caller.as_ref().unwrap_or(stores), batch.header().base_timestamp.get());
+        let run =
+            BatchRun { pipeline: self, context, stores, cancel, base, is_undeclared: types.typing.is_undeclared() };
+        let outcome = run.transform(batch, types, &mut records);
         records.clear();
         let mut buffers = lock(&self.buffers);
         if buffers.len() < BUFFERS {
@@ -319,44 +340,126 @@ impl Pipeline {
         }
         outcome
     }
+}
 
+/// What a run knows about the schemas of its records.
+pub(super) struct BatchTypes {
+    pub typing: Arc<Typing>,
+    pub session: Option<Session>,
+    /// The problem of typed records whose topic does not say so.
+    pub undeclared: Option<Arc<UndeclaredFormat>>,
+}
+
+/// The run of one batch through a pipeline.
+pub(super) struct BatchRun<'a> {
+    pub pipeline: &'a Pipeline,
+    pub context: &'a StageContext,
+    pub stores: &'a Stores,
+    pub cancel: &'a CancelToken,
+    /// True if the topic does not say what its values are.
+    pub is_undeclared: bool,
+    /// The base timestamp of the batch.
+    base: i64,
+}
+
+/// The result of one pass of records through all plugins.
+struct Passed {
+    processed: Processed,
+    changed: Option<Changed>,
+    /// The offset delta of the first record that is left for the next run.
+    deferred: Option<i32>,
+    /// The records before the first plugin and after each one.
+    snapshots: Vec<Snapshot>,
+}
+
+impl BatchRun<'_> {
     fn transform(
         &self,
         batch: &Batch,
-        context: &StageContext,
-        stores: &Stores,
-        cancel: &CancelToken,
+        types: &mut BatchTypes,
         records: &mut Records,
     ) -> Result<Processed, StageOutcome> {
-        let (mut header, limit) = (*batch.header(), self.plugins.options.decompressed_limit);
-        let (codec, base) = (Compression::of(header.attributes).map_err(malformed)?, header.base_timestamp.get());
-        let is_at = |stage: Stage| self.attachments.iter().all(|(one, _)| one.options().stage == stage.name());
-        let (is_produced, is_view) = (is_at(Stage::Produce), is_at(Stage::Fetch) && !self.is_shadow);
-        let Part { section, count, next: mut deferred } = match is_view {
-            true => Part::of_stored(batch, context.offsets.first_wanted(), limit)?,
+        let Pipeline { stage, is_shadow, .. } = *self.pipeline;
+        let (mut header, limit) = (*batch.header(), self.pipeline.plugins.options.decompressed_limit);
+        let codec = Compression::of(header.attributes).map_err(malformed)?;
+        let (is_produced, is_view) = (stage == Stage::Produce, stage == Stage::Fetch && !is_shadow);
+        let Part { section, count, next } = match is_view {
+            true => Part::of_stored(batch, self.context.offsets.first_wanted(), limit)?,
             false => Part::whole(batch, codec, limit)?,
         };
-        records.parse(section, count, base).map_err(malformed)?;
+        records.parse(section, count, self.base).map_err(malformed)?;
         // In the log, compaction and plugins leave gaps.
         if is_produced && (0..records.len()).any(|i| records.offset_delta(i) != i32::try_from(i).ok()) {
             return Err(malformed("its records are not numbered from 0"));
         }
-        let mut changed = None;
+        let mut part = None;
         if count != header.records_count {
-            let mut part = Applied::with_capacity(records.data().len());
-            records.keep(0..records.len(), &mut part);
-            changed = Some(replace(records, part, base)?);
+            let mut kept = Applied::with_capacity(records.data().len());
+            records.keep(0..records.len(), &mut kept);
+            part = Some(replace(records, kept, self.base)?);
         }
-        let mut processed = Processed::default();
-        for (position, (attached, state)) in self.attachments.iter().enumerate() {
+        let Passed { mut processed, changed, deferred, snapshots } = self.process(types, records)?;
+        drop(snapshots);
+        let deferred = deferred.or(next);
+        processed.deferred = deferred.and_then(|delta| usize::try_from(delta).ok());
+        let Some(Changed { bytes, count, latest }) = changed.or(part) else { return Ok(processed) };
+        if let Some(next) = deferred.filter(|_| is_view) {
+            // A consumer that did not advance would ask for the same records for ever.
+            if next <= self.context.offsets.first_wanted() || next > header.last_offset_delta {
+                return Err(malformed("the offsets of its records do not ascend within the batch"));
+            }
+            header.last_offset_delta = next - 1;
+        }
+        if is_produced && !processed.dead_letters.is_empty() {
+            let kept: BTreeSet<_> = (0..records.len()).filter_map(|at| records.offset_delta(at)).collect();
+            processed.partly_kept =
+                processed.dead_letters.iter().map(|it| it.index).filter(|it| kept.contains(it)).collect();
+        }
+        let added = if is_produced && !is_shadow { records.added() } else { 0 };
+        let bytes = if added > 0 { records.renumbered().into() } else { bytes };
+        // Now `bytes` has a single owner, so that the section can take it without a copy.
+        records.clear();
+        let section = Section::encoded(bytes.into(), count, Some(latest.saturating_sub(self.base)));
+        let codec = if is_shadow { Compression::None } else { codec };
+        let batch = rewrite::replace_records(&rewrite::widened(&header, added), section, codec, None);
+        Ok(Processed { batch: Some(batch.map_err(unencodable)?), ..processed })
+    }
+
+    /// Validates the records if the topic asks for that, and replaces them by the results of the plugins.
+    fn process(&self, types: &mut BatchTypes, records: &mut Records) -> Result<Passed, StageOutcome> {
+        if let Some(problem) = types.undeclared.as_ref().filter(|_| self.is_undeclared) {
+            problem.observe(records.record(0));
+        }
+        let Some(session) = &mut types.session else { return self.pass(records, &KnownFaults::default()) };
+        // Plugins that get bytes may be what encodes the records.
+        let validates_results = types.typing.gives_bytes();
+        if !validates_results {
+            self.validate(session, records)?;
+        }
+        let passed = match types.typing.converts() {
+            true => self.pass_typed(session, records)?,
+            false => self.pass(records, &KnownFaults::default())?,
+        };
+        if validates_results {
+            self.validate(session, records)?;
+        }
+        Ok(passed)
+    }
+
+    /// Runs records through all plugins, and replaces them by the results.
+    fn pass(&self, records: &mut Records, faults: &KnownFaults) -> Result<Passed, StageOutcome> {
+        let snapshot = |records: &Records| (records.data().clone(), i32::try_from(records.len()).unwrap_or(i32::MAX));
+        let (mut processed, mut changed, mut deferred) = (Processed::default(), None, None);
+        let mut snapshots = Vec::from_iter(faults.is_typed.then(|| snapshot(records)));
+        for (position, (attached, state)) in self.pipeline.attachments.iter().enumerate() {
             if records.is_empty() {
                 break;
             }
             if position > 0 {
-                self.plugins.threads.next_share();
+                self.pipeline.plugins.threads.next_share();
             }
             let RunResult { mut applied, refusals, late, deferred: rest, balance } =
-                AttachmentRun::new(self, attached, state, context, stores, cancel, records).run()?;
+                AttachmentRun::new(self, (position, attached, state), records, faults).run()?;
             deferred = rest.or(deferred);
             processed.balances.push(balance);
             if state.effect() == Effect::DeadLettered {
@@ -369,30 +472,10 @@ impl Pipeline {
             // A router is the only plugin of its pipeline.
             processed.routes = std::mem::take(&mut applied.routes);
             if applied.changed {
-                changed = Some(replace(records, applied, base)?);
+                changed = Some(replace(records, applied, self.base)?);
             }
+            snapshots.extend(faults.is_typed.then(|| snapshot(records)));
         }
-        processed.deferred = deferred.and_then(|delta| usize::try_from(delta).ok());
-        let Some(Changed { bytes, count, latest }) = changed else { return Ok(processed) };
-        if let Some(next) = deferred.filter(|_| is_view) {
-            // A consumer that did not advance would ask for the same records for ever.
-            if next <= context.offsets.first_wanted() || next > header.last_offset_delta {
-                return Err(malformed("the offsets of its records do not ascend within the batch"));
-            }
-            header.last_offset_delta = next - 1;
-        }
-        if is_produced && !processed.dead_letters.is_empty() {
-            let kept: BTreeSet<_> = (0..records.len()).filter_map(|at| records.offset_delta(at)).collect();
-            processed.partly_kept =
-                processed.dead_letters.iter().map(|it| it.index).filter(|it| kept.contains(it)).collect();
-        }
-        let added = if is_produced && !self.is_shadow { records.added() } else { 0 };
-        let bytes = if added > 0 { records.renumbered().into() } else { bytes };
-        // Now `bytes` has a single owner, so that the section can take it without a copy.
-        records.clear();
-        let section = Section::encoded(bytes.into(), count, Some(latest.saturating_sub(base)));
-        let codec = if self.is_shadow { Compression::None } else { codec };
-        let batch = rewrite::replace_records(&rewrite::widened(&header, added), section, codec, None);
-        Ok(Processed { batch: Some(batch.map_err(unencodable)?), ..processed })
+        Ok(Passed { processed, changed, deferred, snapshots })
     }
 }

@@ -12,8 +12,10 @@
 //! A call gets as many records as the plugin has lately handled in a quarter of its time limit. If it fails, each of its records gets a call of
 //! its own. So a run takes at most a few times the limit for each record, as if they came one by one.
 
-use super::pipeline::{AttachmentState, Pipeline};
+use super::known_faults::KnownFaults;
+use super::pipeline::{AttachmentState, BatchRun, Pipeline};
 use super::refusals::KEPT;
+use super::typed::with_hint;
 use millrace_api::Effect;
 use millrace_metadata::Stage;
 use millrace_metrics::RecordBalance;
@@ -124,6 +126,11 @@ pub(super) struct AttachmentRun<'a> {
     stores: &'a Stores,
     cancel: &'a CancelToken,
     records: &'a Records,
+    /// The position of the attachment in the pipeline.
+    position: usize,
+    faults: &'a KnownFaults,
+    /// True if the topic does not say what its values are.
+    is_undeclared: bool,
     out: Applied,
     /// The first records that the plugin refused or failed on, with reasons.
     refusals: Vec<RecordRejection>,
@@ -135,6 +142,8 @@ pub(super) struct AttachmentRun<'a> {
     refused: u64,
     /// The number of records that the plugin failed on.
     failed: u64,
+    /// The number of those two kinds that an earlier pass over the batch has counted and reported.
+    repeated: u64,
     /// The number of records that the plugin accepted without a result.
     filtered: u64,
     late: Vec<RecordRejection>,
@@ -147,13 +156,10 @@ pub(super) struct AttachmentRun<'a> {
 
 impl<'a> AttachmentRun<'a> {
     pub(super) fn new(
-        pipeline: &'a Pipeline,
-        attached: &'a Attached,
-        state: &'a AttachmentState,
-        context: &'a StageContext,
-        stores: &'a Stores,
-        cancel: &'a CancelToken,
+        &BatchRun { pipeline, context, stores, cancel, is_undeclared, .. }: &BatchRun<'a>,
+        (position, attached, state): (usize, &'a Attached, &'a AttachmentState),
         records: &'a Records,
+        faults: &'a KnownFaults,
     ) -> Self {
         let mut out = Applied::with_capacity(records.data().len());
         out.may_add = attached.options().stage != Stage::Fetch.name();
@@ -166,12 +172,16 @@ impl<'a> AttachmentRun<'a> {
             stores,
             cancel,
             records,
+            position,
+            faults,
+            is_undeclared,
             out,
             refusals: Vec::new(),
             reason_bytes: 0,
             handled: 0,
             refused: 0,
             failed: 0,
+            repeated: 0,
             filtered: 0,
             late: Vec::new(),
             late_sources: 0,
@@ -188,7 +198,10 @@ impl<'a> AttachmentRun<'a> {
     pub(super) fn run(mut self) -> Result<RunResult, StageOutcome> {
         for chunk in self.records.chunks(self.attached.call_bytes()) {
             while self.handled < chunk.end && self.continues(RUN_NS) {
-                self.handle(self.state.call_size.get().min(chunk.end - self.handled));
+                match self.before_known_fault(self.state.call_size.get().min(chunk.end - self.handled)) {
+                    0 => self.refuse_known(),
+                    records => self.handle(records),
+                }
             }
             if self.stop.is_some() {
                 break;
@@ -196,6 +209,36 @@ impl<'a> AttachmentRun<'a> {
         }
         self.count();
         self.end()
+    }
+
+    /// Returns the reason if the record at a position is at fault without a call.
+    fn known_fault(&self, at: usize) -> Option<&'a str> {
+        self.faults.get(self.records.offset_delta(at)?, self.position).map(|fault| fault.reason.as_str())
+    }
+
+    /// Returns how many of the next records, at most `most`, precede one that is known to be at fault.
+    fn before_known_fault(&self, most: usize) -> usize {
+        let mut ahead = 0..if self.faults.is_empty() { 0 } else { most };
+        ahead.find(|ahead| self.known_fault(self.handled + ahead).is_some()).unwrap_or(most)
+    }
+
+    /// Applies the fault policy to the next record, which is known to be at fault.
+    fn refuse_known(&mut self) {
+        if self.state.effect() == Effect::Halted && self.can_defer() {
+            return self.defer();
+        }
+        self.refused += 1;
+        self.leave_out(self.known_fault(self.handled).unwrap_or_default());
+    }
+
+    /// Applies the fault policy to the next record.
+    fn leave_out(&mut self, reason: &str) {
+        self.refuse(self.handled, reason);
+        match self.state.effect() {
+            Effect::StoredUnchanged => self.records.keep(self.handled..self.handled + 1, &mut self.out),
+            _ => self.out.changed = true,
+        }
+        self.handled += 1;
     }
 
     /// Returns false if the run has stopped, or if it stops now because its calls have taken this long.
@@ -264,12 +307,7 @@ impl<'a> AttachmentRun<'a> {
         if let Some(breaker) = &self.state.breaker {
             breaker.failures.fetch_add(1, Ordering::Relaxed);
         }
-        self.refuse(self.handled, &fault.to_string());
-        match self.state.effect() {
-            Effect::StoredUnchanged => self.records.keep(self.handled..self.handled + 1, &mut self.out),
-            _ => self.out.changed = true,
-        }
-        self.handled += 1;
+        self.leave_out(&fault.to_string());
     }
 
     /// Ends the run with a retriable error. If that does not pass by itself, operators are shown the record at which the attachment waits.
@@ -349,11 +387,15 @@ impl<'a> AttachmentRun<'a> {
         }
         // A producer gets all records because of which its batch is refused.
         let needs_all = matches!(self.state.effect(), Effect::BatchRefused | Effect::DeadLettered);
-        if needs_all || self.refusals.len() < KEPT {
-            let index = self.records.offset_delta(position).unwrap_or_default();
+        let index = self.records.offset_delta(position).unwrap_or_default();
+        let is_new = self.faults.is_new(index, self.position);
+        self.repeated += u64::from(!is_new);
+        if needs_all || self.stop.is_some() || is_new && self.refusals.len() < KEPT {
             // An earlier plugin may have made several records of one.
             if self.refusals.last().is_none_or(|last| last.index != index) {
-                let reason = if self.reason_bytes < REASON_BYTES { reason } else { "" };
+                let (name, record) = (&self.attached.options().name, self.records.record(position));
+                let hinted = self.is_undeclared.then(|| with_hint(name, record, reason)).flatten();
+                let reason = if self.reason_bytes < REASON_BYTES { hinted.as_deref().unwrap_or(reason) } else { "" };
                 self.reason_bytes += reason.len();
                 self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
             }
@@ -375,6 +417,10 @@ impl<'a> AttachmentRun<'a> {
         let (metrics, handled) = (&self.state.metrics, self.handled as u64);
         metrics.calls.inc_by(self.calls);
         metrics.seconds.observe(Duration::from_nanos(self.guest_ns));
+        if self.faults.pass > 0 {
+            metrics.refused.inc_by(self.refused + self.failed - self.repeated);
+            return;
+        }
         metrics.records.inc_by(handled);
         metrics.received_bytes.inc_by(self.records.data().len() as u64 * handled / self.records.len().max(1) as u64);
         metrics.memory.set(self.attached.idle_memory().cast_signed());
@@ -418,7 +464,8 @@ impl<'a> AttachmentRun<'a> {
         };
         let faulty = self.refused + self.failed;
         if let Some(first) = self.refusals.first() {
-            self.report(&self.refusals, faulty, self.state.effect());
+            let new = self.refusals.iter().filter(|it| self.faults.is_new(it.index, self.position));
+            self.report(&Vec::from_iter(new.take(KEPT).cloned()), faulty, self.state.effect());
             if self.is_rejected() {
                 let message =
                     format!("{name} refuses {faulty} of {of} records; record {}: {}", first.index, first.reason);

@@ -11,12 +11,13 @@
 //! - A report has no key, value, header or reason, because a new plugin may leave what those in force hide. It names only fields that these keep.
 //! - A shadow ends after [`LONGEST_SHADOW`] at the latest, so nothing has to stop it. For a longer time, the caller adds up several reports.
 
-use super::pipeline::{AttachmentState, INDEX_BYTES, Pipeline, Processed};
+use super::pipeline::{AttachmentState, BatchTypes, INDEX_BYTES, Pipeline, Processed};
+use super::typed::Typing;
 use super::{Options, Plugins, PluginsInner, job};
 use bytes::Bytes;
 use millrace_api::{ForeignJson, PluginTotals, ShadowReport};
 use millrace_cluster::PluginError;
-use millrace_metadata::{Attachment, Limits, Topic};
+use millrace_metadata::{Attachment, Limits, Stage, Topic};
 use millrace_metrics::{Metrics, PluginUsage};
 use millrace_model::record::{RecordView, Records};
 use millrace_model::{Batch, lock, rewrite};
@@ -123,6 +124,7 @@ struct Shadow {
 /// The plugins in force, or the new ones.
 struct Side {
     pipeline: Pipeline,
+    typing: Arc<Typing>,
     /// The counters of each plugin, and the memory of its first instance. One that fails is discarded, so there may be none to measure later.
     plugins: Vec<(Arc<AttachmentState>, u64)>,
 }
@@ -133,9 +135,12 @@ impl Side {
         let unguarded = |it: &Attachment| Attachment { limits: Limits { failures: None, ..it.limits }, ..it.clone() };
         let attachments: Vec<_> = attachments.iter().map(unguarded).collect();
         let states = AttachmentState::all(&Metrics::new(), topic, &attachments, &[]);
-        let pipeline = Pipeline::start(Arc::clone(plugins), &topic.into(), &attachments, states).await?;
+        let pipeline =
+            Pipeline::start(Arc::clone(plugins), (&topic.into(), Stage::Produce), &attachments, states).await?;
+        let image = plugins.authority.get().map(|(_, cluster)| cluster.image()).unwrap_or_default();
+        let typing = Typing::in_image(&image, topic, Stage::Produce, &attachments);
         let measured = pipeline.attachments.iter().map(|(attached, state)| (Arc::clone(state), attached.idle_memory()));
-        Ok(Self { plugins: measured.collect(), pipeline: pipeline.into_shadow() })
+        Ok(Self { plugins: measured.collect(), pipeline: pipeline.into_shadow(), typing })
     }
 
     fn totals(&self) -> Vec<PluginTotals> {
@@ -148,10 +153,13 @@ impl Side {
         self.plugins.iter().map(totals).collect()
     }
 
-    /// Returns the output for a batch, not compressed.
-    fn run(&self, batch: &Batch, context: &StageContext, cancel: &CancelToken, limit: usize) -> Output {
+    /// Returns the output for a batch, not compressed, and with JSON in place of typed keys and values. Returns `None` if a schema is not loaded.
+    fn run(&self, batch: &Batch, context: &StageContext, cancel: &CancelToken, limit: usize) -> Option<Output> {
         let none = |refused, fate, others| Output { section: Bytes::new(), count: 0, refused, fate, others };
-        match self.pipeline.run(batch, context, &Stores::default(), cancel) {
+        let session = self.typing.session(self.pipeline.plugins.catalogs.get()).ok()?;
+        let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, undeclared: None };
+        Some(match self.pipeline.run((batch, context), &mut types, &Stores::default(), cancel) {
+            Err(_) if types.session.is_some_and(|session| session.is_pending()) => return None,
             Ok(Processed { batch: changed, mut dead_letters, .. }) => {
                 let kept = changed.as_ref().unwrap_or(batch);
                 dead_letters.sort_by_key(|letter| letter.index);
@@ -167,7 +175,7 @@ impl Side {
             // Faults of the host say nothing about records.
             Err(StageOutcome::Unavailable { message }) => none(Vec::new(), "", format!("not processed ({message})")),
             Err(_) => none(Vec::new(), "", "refused with its batch".to_owned()),
-        }
+        })
     }
 }
 
@@ -203,7 +211,8 @@ impl Shadow {
         threads.step_back();
         let until = clock.monotonic_ns().saturating_add(JOB_NS);
         for (batch, context) in batches.iter().take_while(|_| clock.monotonic_ns() < until) {
-            let [old, new] = [&self.in_force, &self.new].map(|it| it.run(batch, context, cancel, *decompressed_limit));
+            let outputs = [&self.in_force, &self.new].map(|it| it.run(batch, context, cancel, *decompressed_limit));
+            let [Some(old), Some(new)] = outputs else { continue };
             // The header of a batch that the plugins cannot read may claim any number of records.
             let count =
                 usize::try_from(batch.header().records_count).unwrap_or(0).min(*decompressed_limit / INDEX_BYTES);

@@ -1,13 +1,14 @@
 //! The produce stage of a topic, the fetch stage of a view, or one attachment at the stage follow, which run batches through a pipeline on a guest
 //! thread.
 
+mod types;
 mod windows;
 
 use super::absent_fields::AbsentFields;
 use super::dead_letters::{DeadLetterError, DeadLetters};
 use super::error::AttachmentError;
 use super::owners::Owners;
-use super::pipeline::{AttachmentState, Pipeline, Processed};
+use super::pipeline::{AttachmentState, BatchTypes, Pipeline, Processed};
 use super::shadow::Taps;
 use super::standstill::Standstill;
 use super::{PluginsInner, job};
@@ -36,11 +37,13 @@ type Started = Shared<BoxFuture<'static, Result<Arc<Pipeline>, AttachmentError>>
 pub struct TopicStage {
     plugins: Arc<PluginsInner>,
     topic: Arc<str>,
+    stage: Stage,
     pub(super) attachments: Vec<Attachment>,
     states: Vec<Arc<AttachmentState>>,
     /// The shadows that get copies of its batches.
     pub(super) taps: Taps,
-    lane: Lane,
+    lane: Arc<Lane>,
+    types: types::StageTypes,
     /// Cancels its jobs when it is replaced. The cache of a view keeps their futures beyond that, so those do not own the stage.
     attached: CancelOnDrop,
     metrics: Arc<PipelineMetrics>,
@@ -78,21 +81,23 @@ impl TopicStage {
     /// Creates a pipeline. `earlier` are the attachments of the topic at the same stage that precede these in other pipelines.
     pub(super) fn new(
         plugins: Arc<PluginsInner>,
-        topic: &str,
+        (topic, stage): (&str, Stage),
         attachments: Vec<Attachment>,
         earlier: &[Attachment],
     ) -> Arc<Self> {
         Arc::new_cyclic(|weak| Self {
             metrics: plugins.metrics.pipeline(topic),
             states: AttachmentState::all(&plugins.metrics, topic, &attachments, earlier),
-            standstill: Standstill::new(&plugins.options.problems, topic, &attachments),
+            standstill: Standstill::new(&plugins.options.problems, topic, stage),
+            types: types::StageTypes::new(&plugins.options.problems, (topic, stage), &attachments),
             absent_fields: AbsentFields::new(&plugins.options.problems, topic, &attachments),
             owners: Owners::new(&plugins.authority, &plugins.options.problems, topic, &attachments),
             plugins,
             topic: topic.into(),
+            stage,
             attachments,
             taps: Taps::default(),
-            lane: Lane::new(),
+            lane: Arc::default(),
             attached: CancelOnDrop::default(),
             unreadable: LogLimiter::default(),
             too_large: LogLimiter::default(),
@@ -120,11 +125,11 @@ impl TopicStage {
             return started.clone();
         }
         let (plugins, topic) = (Arc::clone(&self.plugins), Arc::clone(&self.topic));
-        let (attachments, states) = (self.attachments.clone(), self.states.clone());
+        let (attachments, states, stage) = (self.attachments.clone(), self.states.clone(), self.stage);
         // The future can outlive the stage.
         let standstill = self.standstill.as_ref().map(Arc::downgrade).unwrap_or_default();
         let start = async move {
-            let started = Pipeline::start(plugins, &topic, &attachments, states).await;
+            let started = Pipeline::start(plugins, (&topic, stage), &attachments, states).await;
             if let Err(error) = &started {
                 tracing::error!(topic = &*topic, %error, "the plugins of a topic do not start; its clients get a retriable error");
             }
@@ -197,16 +202,33 @@ impl TopicStage {
         context: StageContext,
         stores: Stores,
     ) -> impl Future<Output = Result<Processed, StageOutcome>> + Send + use<> {
-        let (metrics, clock) = (Arc::clone(&self.metrics), Arc::clone(&self.plugins.clock));
-        let (submitted, absent_fields) = (clock.monotonic_ns(), Arc::downgrade(&self.absent_fields));
-        let outcome = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, move |cancel| {
-            metrics.waited.inc_by(clock.monotonic_ns().saturating_sub(submitted));
-            let outcome = pipeline.run(&batch, &context, &stores, cancel);
-            absent_fields.upgrade().inspect(|it| it.update(&pipeline));
-            outcome
-        });
-        outcome
-            .map(|outcome| outcome.unwrap_or_else(|| Err(unavailable("the broker panicked while it ran the plugins"))))
+        let (metrics, plugins) = (Arc::clone(&self.metrics), Arc::clone(&self.plugins));
+        let (token, lane, absent_fields) =
+            (self.attached.token(), Arc::clone(&self.lane), Arc::downgrade(&self.absent_fields));
+        let work = Arc::new((pipeline, batch, context, stores, metrics, absent_fields));
+        let attempt = move |mut types: BatchTypes| {
+            let (work, submitted) = (Arc::clone(&work), plugins.clock.monotonic_ns());
+            job::run_within(token.clone(), &*plugins.threads, &lane, move |cancel| {
+                let (pipeline, batch, context, stores, metrics, absent_fields) = &*work;
+                metrics.waited.inc_by(pipeline.plugins.clock.monotonic_ns().saturating_sub(submitted));
+                let outcome = pipeline.run((batch, context), &mut types, stores, cancel);
+                absent_fields.upgrade().inspect(|it| it.update(pipeline));
+                (outcome, types)
+            })
+        };
+        let first = self.batch_types().map(&attempt);
+        async move {
+            let mut running = first?;
+            loop {
+                let panicked = || unavailable("the broker panicked while it ran the plugins");
+                let (outcome, mut types) = running.await.ok_or_else(panicked)?;
+                let Some(session) = types.session.as_mut().filter(|it| outcome.is_err() && it.is_pending()) else {
+                    return outcome;
+                };
+                session.fetch().boxed().await?;
+                running = attempt(types);
+            }
+        }
     }
 
     /// Runs a batch on a guest thread when the pipeline has started.
@@ -332,7 +354,7 @@ impl TopicStage {
     /// its plugins decides.
     fn effect_on_batches(&self) -> Effect {
         let has = |policy| self.attachments.iter().any(|attachment| attachment.on_fault == policy);
-        let is_view = self.attachments.iter().all(|attachment| attachment.stage == Stage::Fetch);
+        let is_view = self.stage == Stage::Fetch;
         match is_view && !has(FaultPolicy::Halt) {
             false => Effect::BatchRefused,
             true if has(FaultPolicy::Drop) => Effect::Dropped,
@@ -379,6 +401,14 @@ impl BatchStage for TopicStage {
         let last = lock(&self.started);
         let pipeline = last.as_ref().and_then(|(_, started)| started.peek()?.as_ref().ok());
         pipeline.is_none_or(|pipeline| pipeline.uses_caller())
+    }
+
+    fn accepts_at_once(&self, batch: &Batch, limit: usize) -> bool {
+        self.attachments.is_empty() && self.has_valid_ids(batch, limit)
+    }
+
+    fn revision(&self) -> u64 {
+        self.typing().1
     }
 
     fn objection(&self) -> Option<String> {

@@ -1,7 +1,7 @@
 //! The problems of the stages produce and fetch: plugins that cannot run, and records that the consumers of a view cannot get past.
 
 use super::error::AttachmentError;
-use millrace_metadata::{Attachment, Stage};
+use millrace_metadata::Stage;
 use millrace_partition::StageContext;
 use millrace_problems::{Code, Problems, Slot};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub(super) struct Standstill {
 
 impl Standstill {
     /// Returns `None` at the stage follow, whose tasks report their own problems.
-    pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment]) -> Option<Arc<Self>> {
-        let stage = attachments.first().map(|first| first.stage).filter(|stage| *stage != Stage::Follow)?;
+    pub fn new(problems: &Problems, topic: &str, stage: Stage) -> Option<Arc<Self>> {
+        let stage = Some(stage).filter(|stage| *stage != Stage::Follow)?;
         let [start, batches] = [(); 2].map(|()| problems.slot(Code::PluginHalted, format!("topic {topic}")));
         Some(Arc::new(Self { topic: topic.into(), is_view: stage == Stage::Fetch, start, batches }))
     }

@@ -79,6 +79,8 @@ codes! {
     BytesWaiting = "bytes-waiting",
     /// A plugin is to hide a field that none of its records has.
     FieldNotFound = "field-not-found",
+    /// A plugin that reads JSON gets values that name a schema, and their topic does not say so.
+    FormatNotSet = "format-not-set",
     /// A connector of an earlier release has keys that its plugin ignores.
     KeyIgnored = "key-ignored",
     /// The event time of a plugin does not advance, because that of an upstream partition does not.

@@ -21,6 +21,7 @@ pub mod limits;
 mod lookups;
 mod protobuf;
 mod schema;
+mod tagged;
 mod types;
 pub mod wire;
 
@@ -28,5 +29,6 @@ pub use catalog::{Cached, Catalog, CatalogError, Catalogs, Fetch, Query, Registe
 pub use error::{SchemaError, ValueError};
 pub use lookups::{Datum, Lookups, ReadError, Writer};
 pub use schema::{Format, Incompatibility, Reference, Schema};
+pub use tagged::TaggedFields;
 pub use types::{Field, TimeUnit, Type, TypeId, Types};
 pub use wire::{Part, SchemaId};

@@ -4,7 +4,8 @@
 use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millrace::{Change, Record};
+use millrace::{Change, Level, Record};
+use toolkit::tags::{self, Tags};
 use toolkit::{Fallbacks, Json, Paths, Table, ValueError};
 
 const PREFIX: &str = "enc:v1:";
@@ -15,6 +16,8 @@ const NONCE: usize = 12;
 #[serde(try_from = "Table")]
 struct Config {
     fields: Paths,
+    /// For each schema, the fields together with those that have these tags.
+    tags: Option<Tags<Paths>>,
     /// The keys with their ids. There is at least one, and the first one encrypts.
     keys: Vec<(String, Aes256Gcm)>,
     decrypts: bool,
@@ -25,7 +28,7 @@ impl TryFrom<Table> for Config {
     type Error = String;
 
     fn try_from(mut table: Table) -> Result<Self, String> {
-        table.allow(&["fields", "keys", "mode", "allow-in-key", "missing", "invalid", "tombstones"])?;
+        table.allow(&["fields", "tags", "keys", "mode", "allow-in-key", "missing", "invalid", "tombstones"])?;
         let mut keys: Vec<(String, _)> = Vec::new();
         for entry in table.require("keys")?.list()? {
             let mut entry = entry.table()?;
@@ -44,23 +47,38 @@ impl TryFrom<Table> for Config {
         }
         let decrypts =
             table.take("mode").map_or(Ok(false), |mode| mode.one_of(&[("encrypt", false), ("decrypt", true)]))?;
-        let fields = table.require("fields")?.paths()?.in_both_rows();
+        let tags = table.take("tags").map_or(Ok(Vec::new()), |tags| tags.list())?;
+        let tags = Tags::new(tags.iter().map(|tag| tag.text().map(str::to_owned)).collect::<Result<_, _>>()?);
+        let fields = if tags.is_some() { table.take("fields") } else { Some(table.require("fields")?) };
+        let fields = fields.map_or_else(|| Paths::new(Vec::new()), |fields| fields.paths())?.in_both_rows();
         let fields = if decrypts { fields } else { fields.watched(&mut table)? };
-        Ok(Self { fields, keys, decrypts, fallbacks: Fallbacks::take(&mut table)? })
+        Ok(Self { fields, tags, keys, decrypts, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
 #[millrace::transform]
 fn process(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_fields(record, &config.fields, &|scanner| {
-        let replaced = config.fields.replace(scanner, &|at, value, out| {
+    let Some(tags) = config.tags.as_ref().filter(|_| record.value().is_some()) else {
+        return process_fields(record, config, &config.fields);
+    };
+    let header = record.header(tags::HEADER).and_then(|header| header.value);
+    let selected = tags.select(header, config.fields.named(), &|tagged| config.fields.with_tagged(tagged));
+    if !config.decrypts && selected.is_ok() {
+        tags.sightings.report(|line| millrace::log(Level::Trace, line));
+    }
+    selected.map_or_else(Change::Reject, |fields| process_fields(record, config, &fields))
+}
+
+fn process_fields(record: &Record, config: &Config, fields: &Paths) -> Change {
+    config.fallbacks.with_fields(record, fields, &|scanner| {
+        let replaced = fields.replace(scanner, &|at, value, out| {
             // Earlier versions did not encrypt what a path implies.
-            if config.decrypts && config.fields.is_implied(at) && !value.content().starts_with(PREFIX) {
+            if config.decrypts && fields.is_implied(at) && !value.content().starts_with(PREFIX) {
                 out.extend_from_slice(value.text);
                 return Ok(());
             }
-            config.fields.compare_with_key(at, value, record.key());
-            let path = config.fields.list[at].names.join(".");
+            fields.compare_with_key(at, value, record.key());
+            let path = fields.list[at].names.join(".");
             if config.decrypts { config.decrypt(&path, value, out) } else { config.encrypt(&path, value, out) }
         });
         replaced.map(Change::Value)

@@ -15,6 +15,7 @@ pub mod in_key;
 mod names;
 pub mod number;
 pub mod path;
+pub mod tags;
 pub mod tree;
 pub mod unavailable;
 

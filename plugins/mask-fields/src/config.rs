@@ -7,11 +7,15 @@ use serde::{Deserialize, Deserializer};
 use std::fmt;
 
 /// The config as it is in the topic file.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// The fields to mask.
+    #[serde(default)]
     pub fields: Vec<Field>,
+    /// The tags of further fields in the schema.
+    #[serde(default)]
+    pub tags: Vec<String>,
     /// The mask of fields that have none of their own.
     #[serde(default)]
     pub with: Mask,
@@ -30,7 +34,7 @@ pub struct Config {
 }
 
 /// A field: a path, or a table of `path` and `with`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Field {
     /// The path.
     pub path: String,

@@ -6,51 +6,77 @@ mod mask;
 #[path = "../../readme.rs"]
 mod readme;
 
+use config::Config;
 use json_scan as scan;
 use mask::Masker;
 use millrace::{Batch, Change, Changes, Level};
 use scan::action::TOMBSTONE;
+use scan::tags::{self, Tags};
 use toolkit::Lookalikes;
 
 /// The config of an instance.
 #[derive(serde::Deserialize)]
-#[serde(from = "Masker")]
+#[serde(try_from = "Config")]
 struct Instance {
-    masker: Masker,
+    config: Config,
+    /// Masks the fields that the config names.
+    named: Masker,
+    /// For each schema, also masks the fields with these tags.
+    tags: Option<Tags<Masker>>,
     lookalikes: Lookalikes,
 }
 
-impl From<Masker> for Instance {
-    fn from(masker: Masker) -> Self {
-        Self { lookalikes: Lookalikes::new(&masker.paths), masker }
+impl TryFrom<Config> for Instance {
+    type Error = String;
+
+    fn try_from(config: Config) -> Result<Self, String> {
+        let named = Masker::try_from(config.clone())?;
+        Ok(Self { lookalikes: Lookalikes::new(&named.paths), tags: Tags::new(config.tags.clone()), named, config })
     }
 }
 
 #[millrace::transform(batch)]
 fn mask(batch: &Batch, changes: &mut Changes, instance: &Instance) {
-    let Instance { masker, lookalikes } = instance;
     for record in batch.records() {
-        match record.value() {
-            Some(value) => changes.try_value_with(|out| {
-                let masked = masker
-                    .mask_record(record.key(), value, out)
-                    .map_err(|error| change(masker.invalid.on_error(error)));
-                let answer = masked.and_then(|masked| {
-                    masker.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing.apply(reason))))
-                });
-                if !matches!(answer, Err(Change::Reject(_))) {
-                    masker.sightings.report(|line| millrace::log(Level::Trace, line));
-                }
-                let outcome = answer?;
-                if outcome.lacks_field {
-                    lookalikes.report(value);
-                }
-                Ok(outcome.is_masked)
-            }),
-            None => changes.push(change(masker.tombstones.apply(TOMBSTONE))),
-        }
+        let Some(value) = record.value() else {
+            changes.push(change(instance.named.tombstones.apply(TOMBSTONE)));
+            continue;
+        };
+        changes.try_value_with(|out| match &instance.tags {
+            None => instance.mask_with(&instance.named, record.key(), value, out),
+            Some(tags) => {
+                let header = record.header(tags::HEADER).and_then(|header| header.value);
+                let build = |tagged| Masker::new(instance.config.clone(), tagged).expect("the config is valid");
+                // Implied paths apply only to change events, so they do not replace tagged ones.
+                let named = &instance.named.paths[..instance.config.fields.len()];
+                let masker = tags.select(header, named, &build).map_err(Change::Reject)?;
+                tags.sightings.report(|line| millrace::log(Level::Trace, line));
+                let masked = instance.mask_with(&masker, record.key(), value, out);
+                masker.key_watch.report(|line| millrace::log(Level::Warn, line));
+                masked
+            }
+        });
     }
-    masker.key_watch.report(|line| millrace::log(Level::Warn, line));
+    instance.named.key_watch.report(|line| millrace::log(Level::Warn, line));
+}
+
+impl Instance {
+    /// Appends the masked value. Returns false if no field was masked.
+    #[inline]
+    fn mask_with(&self, masker: &Masker, key: Option<&[u8]>, value: &[u8], out: &mut Vec<u8>) -> Result<bool, Change> {
+        let masked = masker.mask_record(key, value, out).map_err(|error| change(masker.invalid.on_error(error)));
+        let answer = masked.and_then(|masked| {
+            self.named.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing.apply(reason))))
+        });
+        if !matches!(answer, Err(Change::Reject(_))) {
+            masker.sightings.report(|line| millrace::log(Level::Trace, line));
+        }
+        let outcome = answer?;
+        if outcome.lacks_field {
+            self.lookalikes.report(value);
+        }
+        Ok(outcome.is_masked)
+    }
 }
 
 fn change(is_kept: Result<bool, String>) -> Change {
@@ -82,6 +108,18 @@ mod tests {
         assert_eq!(answers(r#"{"fields":["a"],"invalid":"drop","tombstones":"reject"}"#), expected);
         let expected = [masked(), Change::Keep, Change::Keep, Change::Drop];
         assert_eq!(answers(r#"{"fields":["a"],"invalid":"keep","tombstones":"drop"}"#), expected);
+    }
+
+    #[test]
+    fn tagged_fields_are_masked_besides_the_named_ones_and_a_value_without_tags_is_rejected() {
+        let masker: Instance = serde_json::from_str(r#"{"fields":["a"],"tags":["PII"],"missing":"reject"}"#).unwrap();
+        let record = TestRecord::new().value(r#"{"a":1,"b":2,"c":3}"#);
+        let tagged = |paths| record.clone().header(tags::HEADER, Some(paths));
+        let batch = TestBatch::from([tagged(r#"{"PII":[["a"],["b"],["absent"]]}"#), tagged("{}"), record.clone()]);
+        let answers = batch.transform(|batch, changes| mask(batch, changes, &masker));
+        let masked = |text: &str| Change::Value(text.into());
+        assert_eq!(answers[..2], [masked(r#"{"a":"***","b":"***","c":3}"#), masked(r#"{"a":"***","b":2,"c":3}"#)]);
+        assert!(matches!(&answers[2], Change::Reject(reason) if reason.contains("millrace.value.format")));
     }
 
     #[test]

@@ -68,7 +68,14 @@ impl TryFrom<Config> for Masker {
     type Error = String;
 
     fn try_from(config: Config) -> Result<Self, String> {
-        if config.fields.is_empty() {
+        Self::new(config, Vec::new())
+    }
+}
+
+impl Masker {
+    /// Validates a config. The `tagged` paths are masked besides its fields.
+    pub fn new(config: Config, tagged: Vec<Path>) -> Result<Self, String> {
+        if config.fields.is_empty() && config.tags.is_empty() {
             return Err("`fields` names no field".to_owned());
         }
         let default = replacement(&config.with).map_err(|error| format!("`with`: {error}"))?;
@@ -87,6 +94,9 @@ impl TryFrom<Config> for Masker {
             masks.push(mask.unwrap_or_else(|| default.clone()));
             seen.push(path);
         }
+        let sightings = Sightings::new(&seen);
+        seen.extend(tagged);
+        masks.resize(seen.len(), default);
         let tree = |implied: &[(usize, Path)]| {
             let (mut tree, mut fields) = (Masks::default(), BTreeSet::new());
             for (at, path) in seen.iter().enumerate().chain(implied.iter().map(|(at, path)| (*at, path))) {
@@ -102,7 +112,7 @@ impl TryFrom<Config> for Masker {
         Ok(Self {
             fields: tree(&[]),
             of_events: (!implied.is_empty()).then(|| tree(&implied)),
-            sightings: Sightings::new(&seen),
+            sightings,
             key_watch: if config.allow_in_key { KeyWatch::default() } else { KeyWatch::new(&seen) },
             paths: seen.into_iter().chain(implied.into_iter().map(|(_, path)| path)).collect(),
             invalid: config.invalid,

@@ -14,7 +14,7 @@ pub use config::{Setting, Table, instantiate};
 pub use json::{add_fields, push_name, push_plain_name, push_string, separate};
 pub use json_scan::path::Path;
 pub use json_scan::tree::parse as parse_tree;
-pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, unavailable};
+pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, tags, unavailable};
 pub use lookalikes::Lookalikes;
 pub use paths::{Node, Paths};
 
@@ -85,7 +85,7 @@ impl Fallbacks {
             if self.missing == Action::Keep {
                 return Ok(change);
             }
-            match fields.root.missing_in(scanner.text())? {
+            match fields.missing_in(scanner.text())? {
                 None => Ok(change),
                 Some(_) if self.missing == Action::Drop => Ok(Change::Drop),
                 Some(reason) => Err(ValueError::Rejected(reason)),

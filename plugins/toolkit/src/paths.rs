@@ -23,10 +23,13 @@ pub struct Paths {
     pub root: Node,
     /// The number of paths in the config.
     named: usize,
+    /// The tree of the paths that a value must have, if there are tagged ones besides.
+    required: Option<Node>,
     /// The tree for change events, if there are implied paths.
     of_events: Option<Node>,
     sightings: Option<Sightings>,
     key_watch: KeyWatch,
+    watches_key: bool,
     lookalikes: Option<Lookalikes>,
     /// True if an object of the last text has lacked a field.
     has_lacked: AtomicBool,
@@ -49,7 +52,18 @@ impl Paths {
             }
         }
         let (named, key_watch, has_lacked) = (list.len(), KeyWatch::default(), false.into());
-        Ok(Self { named, list, root, of_events: None, sightings: None, key_watch, lookalikes: None, has_lacked })
+        Ok(Self {
+            named,
+            list,
+            root,
+            required: None,
+            of_events: None,
+            sightings: None,
+            key_watch,
+            watches_key: false,
+            lookalikes: None,
+            has_lacked,
+        })
     }
 
     /// Also fails if a path leads into the field of another one.
@@ -70,13 +84,37 @@ impl Paths {
         Self { of_events: all.map(|all| all.root), ..self }
     }
 
+    /// Returns the paths of the config.
+    pub fn named(&self) -> &[Path] {
+        &self.list[..self.named]
+    }
+
+    /// Returns the paths of the config and these, which must be others. They are watched like those of the config, but a value may lack them.
+    pub fn with_tagged(&self, tagged: Vec<Path>) -> Self {
+        let tree = |list| Self::new(list).expect("the paths are different");
+        let all = tree([self.named().to_vec(), tagged].concat()).in_both_rows();
+        Self {
+            required: Some(tree(self.named().to_vec()).root),
+            sightings: self.sightings.as_ref().map(|_| Sightings::new(self.named())),
+            key_watch: if self.watches_key { KeyWatch::new(all.named()) } else { KeyWatch::default() },
+            lookalikes: self.lookalikes.as_ref().map(|_| Lookalikes::new(&self.list)),
+            ..all
+        }
+    }
+
+    /// Returns the reason if a text lacks a field that the config names.
+    pub(crate) fn missing_in(&self, text: &[u8]) -> Result<Option<String>, ValueError> {
+        self.required.as_ref().unwrap_or(&self.root).missing_in(text)
+    }
+
     /// Makes the broker list a problem while [`Self::replace`] has found the field of a path in no record. Makes [`Self::compare_with_key`]
     /// work, unless the config has `allow-in-key = true`.
     pub fn watched(self, config: &mut Table) -> Result<Self, String> {
         let named = &self.list[..self.named];
         let is_allowed = config.take("allow-in-key").map_or(Ok(false), |flag| flag.flag())?;
         let key_watch = if is_allowed { KeyWatch::default() } else { KeyWatch::new(named) };
-        Ok(Self { sightings: Some(Sightings::new(named)), key_watch, ..self }.with_lookalikes())
+        Ok(Self { sightings: Some(Sightings::new(named)), key_watch, watches_key: !is_allowed, ..self }
+            .with_lookalikes())
     }
 
     /// Makes [`Self::report_lookalikes`] work. [`Self::watched`] includes this.

@@ -49,9 +49,7 @@ pub use queue::{
 };
 pub use quotas::{QuotaSettings, QuotaWindows};
 pub use sasl::{Mechanism, MechanismSettings, SaslSettings};
-pub use schemas::{
-    PartSchemas, RecordFormat, SubjectName, TopicSchemas, VIEW_KEYS, Validation, is_schema_key, schema_keys,
-};
+pub use schemas::{PartSchemas, RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key, schema_keys};
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
 pub use subscription::{SubscriptionSettings, subscription_keys};
 pub use tls::{ClientAuth, Store, TlsSettings};

@@ -17,9 +17,6 @@ const STRATEGIES: &[&str] = &[BY_TOPIC, BY_RECORD, BY_BOTH];
 const FORMATS: &[&str] = &["bytes", "registry", "json"];
 const VALIDATIONS: &[&str] = &["none", "id", "payload"];
 
-/// The configs that a view can have.
-pub const VIEW_KEYS: [&str; 2] = ["millrace.key.format", "millrace.value.format"];
-
 #[rustfmt::skip]
 pub(super) static SCHEMAS: &[Key] = &[
     key("confluent.key.schema.validation", Bool, "false", Any, Acts, &[], "With true, millrace.key.validation is at least id."),
@@ -74,8 +71,10 @@ pub enum SubjectName {
 /// The settings of a topic for its keys or for its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartSchemas {
-    /// Their format. It is [`RecordFormat::Registry`] if they are validated.
+    /// Their format. If they are validated, the default is [`RecordFormat::Registry`].
     pub format: RecordFormat,
+    /// Whether a config gives that format.
+    pub is_declared: bool,
     /// What is checked.
     pub validation: Validation,
     /// Their subject.
@@ -116,7 +115,7 @@ impl TopicSchemas {
             let format = match own("format") {
                 Some("json") => RecordFormat::Json,
                 Some("registry") => RecordFormat::Registry,
-                _ if validation > Validation::None => RecordFormat::Registry,
+                None if validation > Validation::None => RecordFormat::Registry,
                 _ => RecordFormat::Bytes,
             };
             let subject = match (own("subject"), confluent("subject.name.strategy")) {
@@ -125,7 +124,8 @@ impl TopicSchemas {
                 (None, Some(BY_BOTH)) => SubjectName::ByRecord(format!("{prefix}{topic}-")),
                 (None, _) => SubjectName::Fixed(format!("{prefix}{topic}-{part}").into()),
             };
-            PartSchemas { format, validation, subject, message: own("message").map(str::to_owned) }
+            let is_declared = own("format").is_some() || format != RecordFormat::Bytes;
+            PartSchemas { format, is_declared, validation, subject, message: own("message").map(str::to_owned) }
         };
         let (key, value) = (part("key"), part("value"));
         Self { registry: get("millrace.schema.registry").map(str::to_owned), context: context.into(), key, value }
@@ -134,6 +134,11 @@ impl TopicSchemas {
     /// Returns true if the keys or the values name schemas.
     pub fn is_typed(&self) -> bool {
         [&self.key, &self.value].iter().any(|part| part.format == RecordFormat::Registry)
+    }
+
+    /// Returns true if the keys or the values are plain JSON.
+    pub fn has_json(&self) -> bool {
+        [&self.key, &self.value].iter().any(|part| part.format == RecordFormat::Json)
     }
 
     /// Returns true if the keys or the values are validated.
@@ -151,8 +156,8 @@ impl TopicSchemas {
         let Self { key, value, .. } = Self::of("", configs);
         for (name, part) in [("key", key), ("value", value)] {
             let [format, subject] = ["format", "subject"].map(|key| format!("millrace.{name}.{key}"));
-            if part.validation > Validation::None && configs.get(&format).is_some_and(|it| it.trim() != "registry") {
-                return conflict(format, "must be registry, because only records that name a schema can be validated");
+            if part.validation > Validation::None && part.format == RecordFormat::Json {
+                return conflict(format, "cannot be json, because only records that name a schema can be validated");
             }
             if configs.get(&subject).is_some_and(|it| it.trim().starts_with(":.")) {
                 return conflict(subject, "has a context; put that into confluent.schema.validation.context.name");

@@ -27,7 +27,8 @@ impl Task {
     ) -> Result<RecordBalance, FollowError> {
         let partition = self.at.partition;
         let outputs = self.attached.outputs(&self.io)?;
-        let Processed { batch: kept, mut dead_letters, late_letters, routes, balances, deferred, .. } = processed;
+        let Processed { batch: kept, mut dead_letters, late_letters, unfit, routes, balances, deferred, .. } =
+            processed;
         dead_letters.extend(late_letters);
         let mut balance = balances.first().copied().unwrap_or_default();
         let (kept, to) = (kept.unwrap_or_else(|| records.clone()), Arc::clone(&outputs));
@@ -37,7 +38,8 @@ impl Task {
             Some(read) => retraction::distribute((read, deferred), &kept, &routes, partition, codec, &to.plugin),
         };
         let batches = self.io.compute(distribute).await??;
-        let refused = self.io.produce(producer, batches).await?;
+        let mut refused = self.io.produce(producer, batches).await?;
+        refused.extend(unfit);
         let context = self.context(RecordOffsets::Each(Arc::clone(&offsets)));
         let sources = BTreeSet::from_iter(refused.iter().map(|record| record.index)).len() as u64;
         let (results, is_letter) = (refused.len() as u64, self.attached.attachment.on_fault == FaultPolicy::DeadLetter);

@@ -3,6 +3,7 @@
 use super::{Halt, TopicStage, halt};
 use crate::job;
 use crate::pipeline::Pipeline;
+use crate::typed::{Session, TypedError};
 use millrace_model::builder::{BatchBuilder, Section};
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;
@@ -25,13 +26,25 @@ impl TopicStage {
     /// Fails under every fault policy if a call fails, because there is no record to leave out. The state must then be restored.
     pub async fn wake(&self, stores: Stores, until: i64) -> Result<Option<Batch>, Halt> {
         let pipeline = self.started().await.map_err(halt)?;
-        let wake = move |cancel: &CancelToken| wake(&pipeline, &stores, until, cancel);
+        let mut session = self.batch_types().map_err(halt)?.session;
+        // The schema of the output is fetched first, because the calls cannot be repeated.
+        while let Some(session) = &mut session
+            && let Err(TypedError::Pending) = session.decode(&[], 0, 0)
+        {
+            session.fetch().await.map_err(halt)?;
+        }
+        let wake = move |cancel: &CancelToken| wake(&pipeline, (&stores, session), until, cancel);
         let woken = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, wake).await;
         woken.unwrap_or_else(|| Err(halt("the broker panicked while it ran the plugin")))
     }
 }
 
-fn wake(pipeline: &Pipeline, stores: &Stores, until: i64, cancel: &CancelToken) -> Result<Option<Batch>, Halt> {
+fn wake(
+    pipeline: &Pipeline,
+    (stores, session): (&Stores, Option<Session>),
+    until: i64,
+    cancel: &CancelToken,
+) -> Result<Option<Batch>, Halt> {
     let Some((attached, state)) = pipeline.attachments.first() else { return Ok(None) };
     let (clock, metrics) = (&pipeline.plugins.clock, &state.metrics);
     let began = clock.monotonic_ns();
@@ -49,7 +62,15 @@ fn wake(pipeline: &Pipeline, stores: &Stores, until: i64, cancel: &CancelToken) 
     let mut original = BatchBuilder::new();
     original.append(Timestamp::new(base_timestamp), None, None, HeaderSource::None).map_err(halt)?;
     let (count, latest) = (emitted.count, emitted.max_timestamp.saturating_sub(base_timestamp));
-    let section = Section::encoded(emitted.into_bytes(), count, Some(latest));
+    let bytes = match session {
+        Some(mut session) => {
+            let mut none = session.decode(&[], 0, 0).map_err(halt)?;
+            let encoded = none.encode(&mut session, emitted.section(), count, &[]).map_err(halt)?;
+            encoded.unfit.first().map_or(Ok(encoded.bytes), |unfit| Err(halt(&unfit.reason)))?
+        }
+        None => emitted.into_bytes(),
+    };
+    let section = Section::encoded(bytes, count, Some(latest));
     rewrite::replace_records(original.build().map_err(halt)?.header(), section, Compression::None, None)
         .map(Some)
         .map_err(halt)

@@ -85,11 +85,12 @@ fn entries(
             let Some(topic) = image.topic(name) else {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             };
-            // A view has no configs of its own, so a client without the right on the source gets the defaults.
+            // A view has no configs of its own but its formats, so a client without the right on the source gets the defaults.
             let source = image.source(topic);
             let shown =
                 if cx.would_allow(Operation::DescribeConfigs, Resource::topic(&source.name)) { source } else { topic };
-            describe_topic(&shown.config, keys).map_err(broken)
+            describe_topic(&shown.config.clone().into_iter().chain(topic.config.clone()).collect(), keys)
+                .map_err(broken)
         }
         // An empty name stands for the dynamic configs of all brokers.
         BROKER if name.is_empty() => Ok(describe_cluster(image.cluster_config())),

@@ -1,0 +1,127 @@
+//! The part of a pipeline that typed records need: validation, and the passes between decoding and encoding.
+
+use super::{BatchRun, Changed, Passed, malformed, unencodable};
+use crate::known_faults::KnownFaults;
+use crate::refusals::KEPT;
+use crate::typed::{Decoded, Encoded, Session, TypedError};
+use bytes::Bytes;
+use millrace_api::{Effect, RefusalInfo};
+use millrace_model::Offset;
+use millrace_model::batch::HEADER_LEN;
+use millrace_partition::{RecordRejection, StageOutcome};
+use millrace_plugin_host::Records;
+use millrace_schema::Part;
+
+/// The passes over a batch beyond one for each plugin. Only plugins that use random numbers or the clock need any.
+const SPARE_PASSES: usize = 8;
+
+impl From<TypedError> for StageOutcome {
+    fn from(error: TypedError) -> Self {
+        match error {
+            TypedError::TooLarge(_) => Self::Outgrown { message: error.to_string() },
+            TypedError::Records(error) => malformed(error),
+            error => Self::Unavailable { message: error.to_string() },
+        }
+    }
+}
+
+impl BatchRun<'_> {
+    /// Refuses a batch with records that the topic's validation does not accept.
+    pub(super) fn validate(&self, session: &mut Session, records: &Records) -> Result<(), StageOutcome> {
+        let refused = session.validate(records.data(), count_of(records))?;
+        let Some(first) = refused.first() else { return Ok(()) };
+        let message = format!(
+            "schema validation refuses {} of {} records; record {}: {}",
+            refused.len(),
+            records.len(),
+            first.index,
+            first.reason
+        );
+        self.report("schema validation", &refused, Effect::BatchRefused);
+        Err(StageOutcome::Rejected { records: refused, message })
+    }
+
+    /// Keeps the reasons for records that the host has refused, if no plugin is there to do that.
+    fn report(&self, by: &str, refused: &[RecordRejection], effect: Effect) {
+        let context = self.context;
+        let refusal = |record: &RecordRejection| RefusalInfo {
+            time_ms: context.now.get(),
+            plugin: by.to_owned(),
+            partition: context.partition.get(),
+            record: Some(record.index),
+            offset: context.offsets.of(record.index).map(Offset::get),
+            reason: record.reason.clone(),
+            effect,
+        };
+        if !self.pipeline.is_shadow && !refused.is_empty() {
+            self.pipeline.plugins.refusals.keep(&context.topic, refused.iter().take(KEPT).map(refusal).collect());
+        }
+    }
+
+    /// Runs the plugins on the JSON of the records, and replaces those by the encoded results.
+    pub(super) fn pass_typed(&self, session: &mut Session, records: &mut Records) -> Result<Passed, StageOutcome> {
+        let stored = records.data().clone();
+        let mut decoded =
+            session.decode(&stored, count_of(records), self.pipeline.plugins.options.decompressed_limit)?;
+        if self.pipeline.retracts && !decoded.keeps(session.typing(), &[Part::Key]) {
+            let reason = "`retract` needs outputs whose keys have the format and the schemas of its topic's keys";
+            return Err(TypedError::Waiting(reason.to_owned()).into());
+        }
+        if self.pipeline.attachments.is_empty() {
+            self.report("schema", &decoded.unreadable, Effect::StoredUnchanged);
+        }
+        let mut faults = KnownFaults::of_unreadable(&decoded.unreadable);
+        loop {
+            records.parse(decoded.section.clone(), decoded.count, self.base).map_err(unencodable)?;
+            let mut passed = self.pass(records, &faults)?;
+            passed.deferred = passed.deferred.or(decoded.deferred);
+            let is_untouched = passed.changed.is_none() && passed.deferred.is_none() && !self.pipeline.is_shadow;
+            if is_untouched && decoded.keeps(session.typing(), &Part::BOTH) {
+                records.parse(stored.clone(), decoded.count, self.base).map_err(malformed)?;
+                return Ok(passed);
+            }
+            let encoded = decoded.encode(session, records.data(), count_of(records), &passed.processed.routes)?;
+            // The state of an aggregate already has its records, so its results count as refused by the output.
+            if encoded.unfit.is_empty() || self.pipeline.has_state() || !faults.blame(&encoded.unfit, &passed.snapshots)
+            {
+                return self.finish(session, &mut decoded, encoded, passed, records);
+            }
+            if faults.pass > self.pipeline.attachments.len() + SPARE_PASSES {
+                let message = "other results do not fit their schemas in each pass over the batch".to_owned();
+                return Err(StageOutcome::Unavailable { message });
+            }
+        }
+    }
+
+    fn finish(
+        &self,
+        session: &mut Session,
+        decoded: &mut Decoded<'_>,
+        mut encoded: Encoded,
+        mut passed: Passed,
+        records: &mut Records,
+    ) -> Result<Passed, StageOutcome> {
+        let unfit = std::mem::take(&mut encoded.unfit).into_iter();
+        passed.processed.unfit = unfit.map(|it| RecordRejection { index: it.index, reason: it.reason }).collect();
+        // Only the stage follow has outputs that can refuse what no plugin has changed.
+        if let Some(first) = passed.processed.unfit.first().filter(|_| !self.pipeline.is_at_follow()) {
+            return Err(unencodable(&first.reason));
+        }
+        if self.pipeline.is_shadow {
+            decoded.for_display();
+            encoded = decoded.encode(session, records.data(), count_of(records), &[])?;
+        }
+        let Encoded { bytes, count, latest, routes, .. } = encoded;
+        let bytes = Bytes::from(bytes);
+        passed.snapshots.clear();
+        records.parse(bytes.slice(HEADER_LEN..), count, self.base).map_err(unencodable)?;
+        passed.processed.routes = routes;
+        passed.changed =
+            Some(Changed { bytes, count, latest: latest.map_or(i64::MIN, |it| self.base.wrapping_add(it)) });
+        Ok(passed)
+    }
+}
+
+fn count_of(records: &Records) -> i32 {
+    i32::try_from(records.len()).unwrap_or(i32::MAX)
+}

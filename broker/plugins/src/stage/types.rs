@@ -1,0 +1,75 @@
+//! What a stage knows about the schemas of its topics. Those can change while its plugins stay, so each batch looks at the metadata.
+
+use super::TopicStage;
+use crate::pipeline::BatchTypes;
+use crate::typed::{TypedError, Typing, UndeclaredFormat};
+use millrace_metadata::{Attachment, Image, Stage};
+use millrace_model::codec::Compression;
+use millrace_model::{Batch, lock, rewrite};
+use millrace_problems::Problems;
+use std::sync::{Arc, Mutex};
+
+#[derive(Debug)]
+pub(super) struct StageTypes {
+    known: Mutex<KnownTyping>,
+    undeclared: Option<Arc<UndeclaredFormat>>,
+}
+
+#[derive(Debug)]
+struct KnownTyping {
+    typing: Arc<Typing>,
+    /// The index of the last image that has had it.
+    index: u64,
+    /// The index of the first one, unless no topic says anything about schemas.
+    since: u64,
+}
+
+impl StageTypes {
+    pub fn new(problems: &Problems, (topic, stage): (&str, Stage), attachments: &[Attachment]) -> Self {
+        let typing = Typing::in_image(&Image::default(), topic, stage, attachments);
+        Self {
+            known: KnownTyping { typing, index: 0, since: 0 }.into(),
+            undeclared: UndeclaredFormat::new(problems, topic, attachments).map(Arc::new),
+        }
+    }
+}
+
+impl TopicStage {
+    /// Returns the typing in force, and the index of the metadata since which this node has had it.
+    pub(crate) fn typing(&self) -> (Arc<Typing>, u64) {
+        let image = self.plugins.authority.get().map(|(_, cluster)| cluster.image());
+        let mut known = lock(&self.types.known);
+        if let Some(image) = image.filter(|image| image.index() > known.index) {
+            let typing = Typing::in_image(&image, &self.topic, self.stage, &self.attachments);
+            known.index = image.index();
+            if typing != known.typing {
+                self.types.undeclared.iter().for_each(|problem| problem.clear());
+                (known.typing, known.since) = (typing, image.index());
+            }
+        }
+        (Arc::clone(&known.typing), known.since)
+    }
+
+    /// Returns what the next batch needs.
+    pub(super) fn batch_types(&self) -> Result<BatchTypes, TypedError> {
+        let (typing, _) = self.typing();
+        Ok(BatchTypes {
+            session: typing.session(self.plugins.catalogs.get())?,
+            typing,
+            undeclared: self.types.undeclared.clone(),
+        })
+    }
+
+    /// Returns true if the topic validates only ids, and this node knows that all of a batch are valid.
+    pub(super) fn has_valid_ids(&self, batch: &Batch, limit: usize) -> bool {
+        let Ok(Some(mut session)) = self.typing().0.session(self.plugins.catalogs.get()) else { return false };
+        if !session.checks_only_ids() {
+            return false;
+        }
+        let section = match Compression::of(batch.header().attributes) {
+            Ok(Compression::None) => Some(batch.records_section()),
+            _ => (batch.bytes().len() <= limit).then(|| rewrite::plain_records(batch, limit).ok()).flatten(),
+        };
+        section.is_some_and(|it| session.validate(&it, batch.header().records_count).is_ok_and(|it| it.is_empty()))
+    }
+}

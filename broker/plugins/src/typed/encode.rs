@@ -1,0 +1,348 @@
+//! Turns the results of plugins into what their targets store.
+//!
+//! | the target's format | a result that was made of a typed key or value | any other result |
+//! |---|---|---|
+//! | `bytes` | its own schema | as it is |
+//! | `json` | as it is | as it is |
+//! | `registry` | its own schema if the target's subject has that or none, otherwise the subject's latest | the subject's latest |
+
+use super::decode::{Decoded, Origin, is_of_host};
+use super::{Session, TypedError, TypedTopic, Typing, part_of};
+use millrace_config::kafka_keys::{RecordFormat, SubjectName};
+use millrace_metadata::Stage;
+use millrace_model::batch::HEADER_LEN;
+use millrace_model::record::encode::{self, HeaderSource, RecordParts};
+use millrace_model::record::{RecordView, Records};
+use millrace_plugin_host::Route;
+use millrace_schema::{Datum, Lookups, Part, Query, ReadError, SchemaId, Writer, wire};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// How the keys or the values for one target are encoded.
+#[derive(Debug)]
+pub(super) struct Encoder {
+    format: RecordFormat,
+    /// The latest version of the target's subject, if it is known.
+    latest: Option<Result<Writer, ReadError>>,
+    /// The schemas of the batch that the target does not take.
+    foreign: BTreeSet<SchemaId>,
+}
+
+impl Encoder {
+    /// At the stage follow, all that a result may need is looked up now, because an aggregate cannot be called twice.
+    fn new(
+        typing: &Typing,
+        target: &TypedTopic,
+        part: Part,
+        lookups: Option<&mut Lookups>,
+        ids: &BTreeSet<SchemaId>,
+    ) -> Self {
+        let (source, settings) = (&typing.source.schemas, target.part(part));
+        let mut encoder = Self { format: settings.format, latest: None, foreign: BTreeSet::new() };
+        let is_output = typing.stage == Stage::Follow && target.is_typed(part) && !target.is_mixed();
+        let Some(lookups) = lookups.filter(|_| is_output) else { return encoder };
+        if (&source.registry, &source.context) != (&target.schemas.registry, &target.schemas.context) {
+            encoder.foreign.clone_from(ids);
+        }
+        let SubjectName::Fixed(subject) = &settings.subject else { return encoder };
+        if let Ok(Some(latest)) = lookups.get_recent(Query::Latest { subject: Arc::clone(subject) }) {
+            encoder.latest = Some(Writer::new(latest, settings.message.as_deref()));
+            let mut is_absent =
+                |id| matches!(lookups.get_recent(Query::InSubject { subject: Arc::clone(subject), id }), Ok(None));
+            encoder.foreign.extend(ids.iter().copied().filter(|id| is_absent(*id)));
+        }
+        encoder
+    }
+
+    /// Returns true if what no plugin has changed keeps its bytes.
+    fn keeps(&self, typing: &Typing, part: Part) -> bool {
+        match (typing.source.is_typed(part), self.format) {
+            (true, RecordFormat::Json) | (false, RecordFormat::Registry) => false,
+            (true, RecordFormat::Registry) if typing.source.is_mixed() => false,
+            _ => self.foreign.is_empty(),
+        }
+    }
+}
+
+/// A record of which a result does not fit its target. None of its results is among the encoded ones.
+#[derive(Clone, Debug)]
+pub struct Unfit {
+    /// Its offset delta.
+    pub index: i32,
+    /// The part that does not fit.
+    pub part: Part,
+    /// The field, the reason and the next step.
+    pub reason: String,
+}
+
+/// The results of a batch as their targets store them.
+#[derive(Debug, Default)]
+pub struct Encoded {
+    /// Space for the header of a batch, then the records.
+    pub bytes: Vec<u8>,
+    /// Their number.
+    pub count: i32,
+    /// Their largest timestamp delta.
+    pub latest: Option<i64>,
+    /// Their outputs, if a router has chosen them.
+    pub routes: Vec<Route>,
+    /// The records that are left out.
+    pub unfit: Vec<Unfit>,
+}
+
+/// Where the bytes of an encoded key or value are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// They are the result itself.
+    Result,
+    /// They are those of the stored record.
+    Stored,
+    /// They are in the buffer, under the schema of the stored record.
+    Own,
+    /// They are in the buffer, under the latest schema of the target.
+    Latest,
+}
+
+enum Failure {
+    Unfit(Part, String),
+    Batch(TypedError),
+}
+
+/// A record that plugins have got: as it is stored, and as JSON.
+type Source<'r, 'a> = Option<(&'r Origin<'a>, RecordView<'r>)>;
+
+/// The encoding of the results of one batch.
+struct Encoding<'s> {
+    typing: &'s Typing,
+    lookups: &'s mut [Option<Lookups>],
+    encoders: &'s mut [[Encoder; 2]],
+    buffers: [Vec<u8>; 2],
+    out: Encoded,
+}
+
+impl Encoding<'_> {
+    /// Appends all results of one record, or none.
+    fn results(&mut self, source: Source<'_, '_>, results: &[(RecordView<'_>, &[Route])]) -> Result<(), TypedError> {
+        let before = (self.out.bytes.len(), self.out.count, self.out.latest, self.out.routes.len());
+        let encoded = results.iter().try_for_each(|(result, routes)| match routes {
+            [] => self.record(source, result, 0),
+            routes => routes.iter().try_for_each(|route| {
+                self.out.routes.push(Route { record: usize::try_from(self.out.count).unwrap_or(0), ..*route });
+                self.record(source, result, route.output)
+            }),
+        });
+        match (encoded, results.first()) {
+            (Err(Failure::Unfit(part, reason)), Some((first, _))) => {
+                self.out.bytes.truncate(before.0);
+                self.out.routes.truncate(before.3);
+                (self.out.count, self.out.latest) = (before.1, before.2);
+                self.out.unfit.push(Unfit { index: first.offset_delta(), part, reason });
+                Ok(())
+            }
+            (Err(Failure::Batch(error)), _) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn record(&mut self, source: Source<'_, '_>, result: &RecordView<'_>, target: usize) -> Result<(), Failure> {
+        self.out.count += 1;
+        self.out.latest = self.out.latest.max(Some(result.timestamp_delta()));
+        let is_unreadable = source.is_some_and(|(origin, _)| origin.is_unreadable);
+        // What an aggregate makes of a record is another kind of record. Its key is then treated like those of results without a record.
+        let is_same = |given: &RecordView<'_>| (given.key(), given.value()) == (result.key(), result.value());
+        let own = source.filter(|(_, given)| !self.typing.traits.is_aggregate || is_same(given));
+        let forms = match is_unreadable {
+            true => [Form::Result; 2],
+            false => [self.part(own, result, target, Part::Key)?, self.part(own, result, target, Part::Value)?],
+        };
+        let data = source.map_or(&[None, None], |(origin, _)| &origin.data);
+        let keeps = |(form, datum): (&Form, &Option<Datum<'_>>)| match datum {
+            Some(_) => *form == Form::Stored,
+            None => *form == Form::Result,
+        };
+        if let Some((origin, _)) = source.filter(|(_, given)| forms.iter().zip(data).all(keeps) && given == result) {
+            self.out.bytes.extend_from_slice(origin.stored.bytes());
+            return Ok(());
+        }
+        let has_tags = data[1].is_some() && !self.typing.traits.tags.is_empty();
+        let pairs = (has_tags || data.iter().flatten().any(|datum| datum.is_in_header)).then(|| {
+            let others = result.headers().iter().filter(|header| !is_of_host(header.key, data, has_tags));
+            let frames = Part::BOTH.into_iter().zip(data).zip(forms).filter_map(|((part, datum), form)| {
+                let datum = datum.as_ref().filter(|it| it.is_in_header && matches!(form, Form::Stored | Form::Own))?;
+                Some((part.header(), Some(datum.writer.frame())))
+            });
+            Vec::from_iter(others.map(|header| (header.key, header.value)).chain(frames))
+        });
+        let bytes = |part: Part| match part.of(forms[0], forms[1]) {
+            Form::Result => part.of(result.key(), result.value()),
+            Form::Stored => source.and_then(|(origin, _)| part.of(origin.stored.key(), origin.stored.value())),
+            Form::Own | Form::Latest => Some(&part.of(&self.buffers[0], &self.buffers[1])[..]),
+        };
+        let parts = RecordParts {
+            offset_delta: result.offset_delta(),
+            timestamp_delta: result.timestamp_delta(),
+            key: bytes(Part::Key),
+            value: bytes(Part::Value),
+            headers: pairs.as_deref().map_or(result.headers().into(), HeaderSource::Pairs),
+        };
+        encode::record(&mut self.out.bytes, &parts).map_err(|error| Failure::Unfit(Part::Value, error.to_string()))
+    }
+
+    #[inline]
+    fn part(
+        &mut self,
+        source: Source<'_, '_>,
+        result: &RecordView<'_>,
+        at: usize,
+        part: Part,
+    ) -> Result<Form, Failure> {
+        let (Some(json), Some(target), Some([of_keys, of_values])) =
+            (part.of(result.key(), result.value()), self.typing.targets.get(at), self.encoders.get_mut(at))
+        else {
+            return Ok(Form::Result);
+        };
+        let ([keys, values], encoder) = (&mut self.buffers, part.of(of_keys, of_values));
+        let out = part.of(keys, values);
+        let datum = source.and_then(|(origin, _)| part.of(&origin.data[0], &origin.data[1]).as_ref());
+        if let Some(datum) =
+            datum.filter(|it| encoder.format != RecordFormat::Json && !encoder.foreign.contains(&it.id))
+        {
+            if source.is_some_and(|(_, given)| part.of(given.key(), given.value()) == Some(json)) {
+                return Ok(Form::Stored);
+            }
+            out.clear();
+            match datum.encode(part, json, out) {
+                Ok(()) => return Ok(Form::Own),
+                Err(_) if target.is_mixed() => return Ok(Form::Result),
+                Err(_) if self.typing.stage == Stage::Follow && encoder.latest.is_some() => {}
+                Err(error) => return Err(unfit(self.typing, target, part, &error)),
+            }
+        }
+        let is_framed =
+            || part_of(result, part).is_some_and(|(bytes, frame)| wire::read_id(frame.unwrap_or(bytes)).is_some());
+        let is_view = self.typing.stage == Stage::Fetch;
+        if encoder.format != RecordFormat::Registry || target.is_mixed() || is_view || datum.is_none() && is_framed() {
+            return Ok(Form::Result);
+        }
+        let lookups = self.lookups.get_mut(at).and_then(Option::as_mut);
+        let latest = match &mut encoder.latest {
+            Some(latest) => latest,
+            none => none.insert(latest(self.typing, target, part, lookups)?),
+        };
+        out.clear();
+        let encoded = latest.as_ref().map_err(Clone::clone).and_then(|writer| writer.encode(part, json, out));
+        encoded.map(|()| Form::Latest).map_err(|error| unfit(self.typing, target, part, &error))
+    }
+}
+
+/// Returns the writer for the latest version of a target's subject, which is needed now.
+fn latest(
+    typing: &Typing,
+    target: &TypedTopic,
+    part: Part,
+    lookups: Option<&mut Lookups>,
+) -> Result<Result<Writer, ReadError>, Failure> {
+    let (settings, name, topic) = (target.part(part), part.name(), &target.name);
+    let missing = match (&settings.subject, lookups) {
+        (SubjectName::Fixed(subject), Some(lookups)) => {
+            let found = (!typing.traits.is_aggregate).then(|| lookups.latest(subject, settings.message.as_deref()));
+            match found {
+                Some(Err(ReadError::Pending)) => return Err(Failure::Batch(TypedError::Pending)),
+                None | Some(Err(ReadError::UnknownSubject(_))) => format!("register one under the subject {subject}"),
+                Some(found) => return Ok(found),
+            }
+        }
+        _ => format!("name its subject with \"millrace.{name}.subject\" in the config of {topic}"),
+    };
+    let reason = format!("the new {name} for {topic} has no schema; {missing}");
+    Err(if typing.stage == Stage::Follow {
+        Failure::Batch(TypedError::Waiting(reason))
+    } else {
+        Failure::Unfit(part, reason)
+    })
+}
+
+#[cold]
+fn unfit(typing: &Typing, target: &TypedTopic, part: Part, error: &ReadError) -> Failure {
+    let (name, topic) = (part.name(), &target.name);
+    let cause = match error {
+        ReadError::Mismatch { id, error } => format!("the schema {id}: {error}"),
+        error => format!("its schema: {error}"),
+    };
+    let advice = match (typing.stage, target.is_typed(part)) {
+        (Stage::Produce, _) | (Stage::Follow, true) => String::new(),
+        (Stage::Fetch, _) => format!("; with \"millrace.{name}.format\" = \"json\", the view needs no schema"),
+        (Stage::Follow, false) => {
+            format!(
+                "; set \"millrace.{name}.format\" of {topic} to \"json\", or to \"registry\" for a schema of its own"
+            )
+        }
+    };
+    Failure::Unfit(part, format!("the new {name} does not fit {cause}{advice}"))
+}
+
+impl Session {
+    /// Returns the encoders of each target for the results of these records.
+    pub(super) fn encoders(&mut self, origins: &[Origin<'_>]) -> Vec<[Encoder; 2]> {
+        let typing = &*self.typing;
+        let [key_ids, value_ids] = Part::BOTH.map(|part| {
+            let origins = if typing.stage == Stage::Follow { origins } else { &[] };
+            let mut ids = BTreeSet::new();
+            ids.extend(origins.iter().filter_map(|it| part.of(&it.data[0], &it.data[1]).as_ref()).map(|it| it.id));
+            ids
+        });
+        let encoders = |(target, lookups): (&TypedTopic, &mut Option<Lookups>)| {
+            Part::BOTH.map(|part| Encoder::new(typing, target, part, lookups.as_mut(), part.of(&key_ids, &value_ids)))
+        };
+        typing.targets.iter().zip(&mut self.targets).map(encoders).collect()
+    }
+}
+
+impl Decoded<'_> {
+    /// Returns true if these records, or their keys, keep their bytes where no plugin changes them.
+    pub(crate) fn keeps(&self, typing: &Typing, parts: &[Part]) -> bool {
+        let keeps = |[key, value]: &[Encoder; 2]| parts.iter().all(|part| part.of(key, value).keeps(typing, *part));
+        self.encoders.iter().all(keeps)
+    }
+
+    /// Makes [`Self::encode`] leave all results JSON, without the headers of the host.
+    pub fn for_display(&mut self) {
+        self.encoders.iter_mut().flatten().for_each(|encoder| encoder.format = RecordFormat::Json);
+    }
+
+    /// Encodes the results of these records, which have their offset deltas. `routes` are those of a router.
+    ///
+    /// # Errors
+    /// Fails if a schema is not loaded, which is never so for an aggregate, or if an output lacks one.
+    pub fn encode(
+        &mut self,
+        session: &mut Session,
+        results: &[u8],
+        count: i32,
+        routes: &[Route],
+    ) -> Result<Encoded, TypedError> {
+        let mut bytes = Vec::with_capacity(HEADER_LEN + results.len());
+        bytes.resize(HEADER_LEN, 0);
+        let mut encoding = Encoding {
+            typing: &session.typing,
+            lookups: &mut session.targets,
+            encoders: &mut self.encoders,
+            buffers: Default::default(),
+            out: Encoded { bytes, ..Encoded::default() },
+        };
+        let mut sources = self.origins.iter().zip(Records::new(&self.section, self.count).flatten()).peekable();
+        let mut routes = routes.chunk_by(|one, next| one.record == next.record);
+        let (mut results, mut of_one) = (Records::new(results, count).peekable(), Vec::new());
+        while let Some(result) = results.next().transpose()? {
+            let index = result.offset_delta();
+            of_one.push((result, routes.next().unwrap_or_default()));
+            if matches!(results.peek(), Some(Ok(next)) if next.offset_delta() == index) {
+                continue;
+            }
+            while sources.next_if(|(origin, _)| origin.stored.offset_delta() != index).is_some() {}
+            encoding.results(sources.next(), &of_one)?;
+            of_one.clear();
+        }
+        Ok(encoding.out)
+    }
+}

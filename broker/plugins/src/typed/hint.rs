@@ -1,0 +1,72 @@
+//! Tells operators when plugins that read JSON get typed records as bytes, because the topic does not say what they are.
+
+use millrace_metadata::Attachment;
+use millrace_model::record::{RecordView, Records};
+use millrace_problems::{Code, Problems, Slot};
+use millrace_schema::{Part, SchemaId, wire};
+use std::time::Duration;
+
+/// The time for which the problem stays after the last such batch.
+const LISTED: Duration = Duration::from_secs(600);
+/// The first-party plugins that read values as JSON. Some of them refuse no record, but drop it or route it to a default.
+const READING_JSON: [&str; 15] = [
+    "cast-fields",
+    "encrypt-fields",
+    "enrich",
+    "filter-fields",
+    "flatten",
+    "hash-fields",
+    "jq",
+    "mask-fields",
+    "project-fields",
+    "rename-fields",
+    "route-by-field",
+    "set-key",
+    "split",
+    "unwrap-debezium",
+    "validate-json",
+];
+const SETTING: &str = "add \"millrace.value.format\" = \"registry\" to [topic.config] of the topic that stores it";
+
+/// Says what the value of the first of these records looks like, if it seems to name a schema. Other binary values rarely have so small an id.
+fn looks(records: &[u8]) -> Option<String> {
+    let record: RecordView<'_> = Records::new(records, 1).next()?.ok()?;
+    let (bytes, header) = super::part_of(&record, Part::Value)?;
+    let (id, _) = wire::read_id(header.unwrap_or(bytes))?;
+    (header.is_some() || matches!(id, SchemaId::Number(1..0x0100_0000)))
+        .then(|| format!("looks like Avro, Protobuf or JSON Schema in the format of a schema registry (schema {id})"))
+}
+
+/// Returns the reason for which a plugin has refused a record, with the next step, if the value of the record seems to be typed.
+pub(crate) fn with_hint(plugin: &str, record: &[u8], reason: &str) -> Option<String> {
+    let reads_frames = ["validate-schema@", "convert-schema@"].iter().any(|name| plugin.starts_with(name));
+    looks(record).filter(|_| !reads_frames).map(|looks| format!("{reason}; the value {looks}: {SETTING}"))
+}
+
+/// The problem of a pipeline whose first plugin reads JSON. It ends with the pipeline.
+#[derive(Debug)]
+pub(crate) struct UndeclaredFormat {
+    plugin: String,
+    slot: Slot,
+}
+
+impl UndeclaredFormat {
+    /// Returns `None` unless the first plugin is known to read JSON. Later ones may get what an earlier one has decoded.
+    pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment]) -> Option<Self> {
+        let plugin = attachments.first().map(|it| it.plugin.name.clone()).filter(|it| READING_JSON.contains(&&**it))?;
+        Some(Self { slot: problems.slot(Code::FormatNotSet, format!("topic {topic}, plugin {plugin}")), plugin })
+    }
+
+    /// Looks at the first record of a batch.
+    pub fn observe(&self, records: &[u8]) {
+        if let Some(looks) = looks(records) {
+            let next = format!("{SETTING}; if the plugin does not read the value, set it to \"bytes\"");
+            self.slot.report_for(LISTED, format!("{} reads JSON, and gets a value that {looks}", self.plugin), next);
+        }
+    }
+
+    /// Removes the problem, because the topic has said what its values are.
+    pub fn clear(&self) {
+        self.slot.clear();
+    }
+}

@@ -1,0 +1,268 @@
+//! Typed records: those whose keys or values name a schema of a registry. `broker/docs/internals/typed-records.md` has the design.
+//!
+//! ```text
+//! stored records ─validate─▶ ─decode─▶ JSON ─▶ all plugins of the pipeline ─encode, for each output─▶ stored records
+//! ```
+//!
+//! Invariants:
+//! - A key or a value that no plugin has changed keeps its bytes, unless its output wants another schema or JSON.
+//! - Nothing here waits. A [`Session`] that lacks a schema says so before an aggregate is called, and the batch runs again when it is fetched.
+//! - No record is dropped because the registry lacks its schema or does not answer.
+
+mod decode;
+mod encode;
+mod hint;
+mod validate;
+
+pub use decode::Decoded;
+pub use encode::{Encoded, Unfit};
+pub(crate) use hint::{UndeclaredFormat, with_hint};
+
+use millrace_config::kafka_keys::{PartSchemas, RecordFormat, TopicSchemas};
+use millrace_metadata::{Attachment, FaultPolicy, Image, REPARTITION_PREFIX, Stage};
+use millrace_model::lock;
+use millrace_model::record::{RecordError, RecordView};
+use millrace_schema::{Catalog, CatalogError, Catalogs, Lookups, Part, TaggedFields, Writer};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use thiserror::Error;
+
+/// The number of schemas for which the tagged fields are kept.
+const KEPT_TAGGED: usize = 32;
+
+/// Returns the catalog that has the schemas of a topic.
+type CatalogOf<'a> = dyn Fn(&TypedTopic) -> Result<Arc<dyn Catalog>, CatalogError> + 'a;
+
+/// A topic, and what it says about its schemas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TypedTopic {
+    name: Arc<str>,
+    schemas: TopicSchemas,
+}
+
+impl TypedTopic {
+    /// Reads the configs of a topic.
+    pub fn new(name: &str, configs: &BTreeMap<String, String>) -> Self {
+        Self { name: name.into(), schemas: TopicSchemas::of(name, configs) }
+    }
+
+    /// Returns what a topic of an image says. One that does not exist says nothing.
+    pub fn in_image(image: &Image, name: &str) -> Self {
+        Self::new(name, image.topic(name).map_or(&BTreeMap::new(), |topic| &topic.config))
+    }
+
+    /// Returns its name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn part(&self, part: Part) -> &PartSchemas {
+        part.of(&self.schemas.key, &self.schemas.value)
+    }
+
+    fn is_typed(&self, part: Part) -> bool {
+        self.part(part).format == RecordFormat::Registry
+    }
+
+    /// Returns true for the internal topic between two plugins. It has typed records as far as they fit their schemas, and otherwise JSON.
+    fn is_mixed(&self) -> bool {
+        self.name.starts_with(REPARTITION_PREFIX)
+    }
+}
+
+/// What matters about the plugins of a pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PipelineTraits {
+    /// Whether its plugin is an aggregate, whose results are new records.
+    pub is_aggregate: bool,
+    /// Whether a record with an unknown schema can go to a dead-letter topic.
+    pub has_dead_letters: bool,
+    /// Whether it has plugins at all.
+    pub has_plugins: bool,
+    /// The tags in the configs of its plugins.
+    pub tags: Vec<String>,
+}
+
+impl PipelineTraits {
+    /// Returns the traits of these plugins.
+    pub fn of(attachments: &[Attachment]) -> Self {
+        let tags =
+            attachments.iter().flat_map(|it| Self::tags_in(&serde_json::from_str(&it.config).unwrap_or_default()));
+        Self {
+            is_aggregate: attachments.iter().flat_map(|it| &it.follow).any(|it| it.state_bytes.is_some()),
+            has_dead_letters: attachments.first().is_some_and(|it| it.on_fault == FaultPolicy::DeadLetter),
+            has_plugins: !attachments.is_empty(),
+            tags: tags.collect(),
+        }
+    }
+
+    /// Returns the tags by which the config of a plugin selects fields.
+    pub fn tags_in(config: &serde_json::Value) -> Vec<String> {
+        let tags = config.get("tags").and_then(|tags| tags.as_array()).into_iter().flatten();
+        tags.filter_map(|tag| tag.as_str()).map(str::to_owned).collect()
+    }
+}
+
+/// How a pipeline treats typed records, under the present configs of its topics.
+#[derive(Debug)]
+pub struct Typing {
+    stage: Stage,
+    /// The topic that has the records.
+    source: TypedTopic,
+    /// The topics that get the results: the source itself, the view, or the outputs.
+    targets: Vec<TypedTopic>,
+    traits: PipelineTraits,
+    tagged: Mutex<VecDeque<Arc<TaggedFields>>>,
+}
+
+impl PartialEq for Typing {
+    fn eq(&self, other: &Self) -> bool {
+        (self.stage, &self.source, &self.targets, &self.traits)
+            == (other.stage, &other.source, &other.targets, &other.traits)
+    }
+}
+
+impl Typing {
+    /// Creates the typing of a pipeline. `targets` are the source itself at the stage produce, the view, or the outputs.
+    pub fn new(stage: Stage, source: TypedTopic, targets: Vec<TypedTopic>, traits: PipelineTraits) -> Arc<Self> {
+        Arc::new(Self { stage, source, targets, traits, tagged: Mutex::default() })
+    }
+
+    /// Returns the typing of these plugins of a topic or a view.
+    pub fn in_image(image: &Image, topic: &str, stage: Stage, attachments: &[Attachment]) -> Arc<Self> {
+        let source = image.topic(topic).map_or(topic, |topic| &image.source(topic).name);
+        let targets = match stage {
+            Stage::Produce | Stage::Fetch => vec![TypedTopic::in_image(image, topic)],
+            Stage::Follow => {
+                attachments.iter().flat_map(|it| &it.outputs).map(|name| TypedTopic::in_image(image, name)).collect()
+            }
+        };
+        Self::new(stage, TypedTopic::in_image(image, source), targets, PipelineTraits::of(attachments))
+    }
+
+    /// Returns true if records are decoded or encoded.
+    pub fn converts(&self) -> bool {
+        let has_typed_output = self.stage == Stage::Follow && self.targets.iter().any(|it| it.schemas.is_typed());
+        has_typed_output || self.source.schemas.is_typed() && (self.traits.has_plugins || self.stage == Stage::Fetch)
+    }
+
+    /// Returns true if records are validated.
+    pub(crate) fn validates(&self) -> bool {
+        self.stage == Stage::Produce && self.source.schemas.is_validated()
+    }
+
+    /// Returns true if the plugins get the keys and the values as they are stored.
+    pub(crate) fn gives_bytes(&self) -> bool {
+        !self.source.schemas.is_typed()
+    }
+
+    /// Returns true if the source does not say what its values are.
+    pub(crate) fn is_undeclared(&self) -> bool {
+        !self.source.schemas.value.is_declared
+    }
+
+    /// Returns what one batch needs, or `None` if no topic is typed.
+    ///
+    /// # Errors
+    /// Fails if a topic names a registry that this node does not have.
+    pub(crate) fn session(
+        self: &Arc<Self>,
+        catalogs: Option<&Arc<dyn Catalogs>>,
+    ) -> Result<Option<Session>, CatalogError> {
+        self.session_with(&|topic| {
+            let catalogs = catalogs.ok_or_else(|| CatalogError::Unavailable("the node starts".to_owned()))?;
+            catalogs.catalog(topic.schemas.registry.as_deref())
+        })
+    }
+
+    /// Returns what one batch needs, with the catalog of each typed topic, or `None` if there is none.
+    ///
+    /// # Errors
+    /// Fails like `catalog_of`.
+    pub fn session_with(self: &Arc<Self>, catalog_of: &CatalogOf<'_>) -> Result<Option<Session>, CatalogError> {
+        if !self.converts() && !self.validates() {
+            return Ok(None);
+        }
+        let needs = |topic: &TypedTopic| topic.schemas.is_typed() || topic.schemas.is_validated();
+        let lookups = |topic: &TypedTopic| {
+            let new = |catalog| Lookups::new(catalog, Arc::clone(&topic.schemas.context));
+            needs(topic).then(|| catalog_of(topic).map(new)).transpose()
+        };
+        let targets = if self.converts() { &self.targets[..] } else { &[] };
+        Ok(Some(Session {
+            typing: Arc::clone(self),
+            source: lookups(&self.source)?,
+            targets: targets.iter().map(lookups).collect::<Result<_, _>>()?,
+        }))
+    }
+
+    /// Returns the fields of a schema that the plugins select by tags.
+    fn tagged(&self, writer: &Writer) -> Arc<TaggedFields> {
+        if let Some(known) = lock(&self.tagged).iter().find(|it| it.is_for(&writer.registered, writer.root)) {
+            return Arc::clone(known);
+        }
+        let new = Arc::new(TaggedFields::new(Arc::clone(&writer.registered), writer.root, &self.traits.tags));
+        let mut known = lock(&self.tagged);
+        known.truncate(KEPT_TAGGED - 1);
+        known.push_front(Arc::clone(&new));
+        new
+    }
+}
+
+/// The schemas that are known for one batch.
+#[derive(Debug)]
+pub struct Session {
+    typing: Arc<Typing>,
+    source: Option<Lookups>,
+    targets: Vec<Option<Lookups>>,
+}
+
+impl Session {
+    /// Returns the typing.
+    pub fn typing(&self) -> &Typing {
+        &self.typing
+    }
+
+    /// Returns true if the last step has failed only because a schema was not loaded.
+    pub fn is_pending(&self) -> bool {
+        self.targets.iter().chain([&self.source]).flatten().any(Lookups::is_pending)
+    }
+
+    /// Loads the schemas that the last step has lacked.
+    ///
+    /// # Errors
+    /// Fails if a registry gives no answer.
+    pub async fn fetch(&mut self) -> Result<(), TypedError> {
+        let all = Vec::from_iter(self.targets.iter_mut().chain([&mut self.source]).flatten());
+        for lookups in all {
+            lookups.fetch().await?;
+        }
+        Ok(())
+    }
+}
+
+/// The reason why no record of a batch is converted or validated.
+#[derive(Debug, Error)]
+pub enum TypedError {
+    /// [`Session::fetch`] has to be awaited first.
+    #[error("a schema is not loaded yet")]
+    Pending,
+    /// A registry gives no answer.
+    #[error("the schema registry gives no answer: {0}")]
+    Catalog(#[from] CatalogError),
+    /// Somebody has to register a schema, or to change a config. The text says which.
+    #[error("{0}")]
+    Waiting(String),
+    /// The JSON of a producer's records is too large.
+    #[error("the records have more than {0} bytes as JSON; send smaller batches")]
+    TooLarge(usize),
+    /// The records are malformed, or one is too large.
+    #[error(transparent)]
+    Records(#[from] RecordError),
+}
+
+/// Returns the key or the value of a record, and the frame in its headers.
+fn part_of<'a>(record: &RecordView<'a>, part: Part) -> Option<(&'a [u8], Option<&'a [u8]>)> {
+    let (bytes, headers) = (part.of(record.key(), record.value())?, record.headers());
+    Some((bytes, if headers.is_empty() { None } else { headers.last(part.header()).and_then(|it| it.value) }))
+}

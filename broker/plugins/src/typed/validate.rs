@@ -1,0 +1,98 @@
+//! Checks that the records of a producer name a schema of their topic's subject, and that they match it.
+
+use super::{Session, TypedError, TypedTopic, part_of};
+use millrace_config::kafka_keys::{SubjectName, Validation};
+use millrace_model::record::Records;
+use millrace_partition::RecordRejection;
+use millrace_schema::{Lookups, Part, Query, ReadError, Writer};
+use std::sync::Arc;
+
+/// The reason why a key or a value is not accepted.
+enum Refusal {
+    Pending,
+    Invalid(String),
+}
+
+impl From<ReadError> for Refusal {
+    fn from(error: ReadError) -> Self {
+        if error == ReadError::Pending { Self::Pending } else { Self::Invalid(error.to_string()) }
+    }
+}
+
+/// The check of the keys or of the values of a batch.
+struct Check<'a> {
+    topic: &'a TypedTopic,
+    part: Part,
+    checks_payload: bool,
+    /// The last schema that was accepted.
+    accepted: Option<Arc<Writer>>,
+}
+
+impl Check<'_> {
+    #[inline]
+    fn run(&mut self, lookups: &mut Lookups, bytes: &[u8], header: Option<&[u8]>) -> Result<(), Refusal> {
+        let is_known = self.accepted.as_ref().is_some_and(|it| header.unwrap_or(bytes).starts_with(it.frame()));
+        if is_known && !self.checks_payload {
+            return Ok(());
+        }
+        let datum = lookups.open(self.part, bytes, header)?;
+        if !is_known {
+            let subject = self.subject(&datum.writer)?;
+            if lookups.get(Query::InSubject { subject: Arc::clone(&subject), id: datum.id })?.is_none() {
+                return Err(Refusal::Invalid(format!(
+                    "its schema {} is no version of the subject {subject}",
+                    datum.id
+                )));
+            }
+            self.accepted = Some(Arc::clone(&datum.writer));
+        }
+        Ok(if self.checks_payload { datum.validate() } else { Ok(()) }?)
+    }
+
+    fn subject(&self, writer: &Writer) -> Result<Arc<str>, Refusal> {
+        match (&self.topic.part(self.part).subject, writer.registered.schema.record_name(writer.root)) {
+            (SubjectName::Fixed(subject), _) => Ok(Arc::clone(subject)),
+            (SubjectName::ByRecord(prefix), Some(name)) => Ok(format!("{prefix}{name}").into()),
+            (SubjectName::ByRecord(_), None) => Err(Refusal::Invalid(format!(
+                "its schema {} is no record with a name, which the subject name strategy of the topic needs",
+                writer.registered.id
+            ))),
+        }
+    }
+}
+
+impl Session {
+    /// Returns true if only ids are validated, which is quick enough for any thread.
+    pub(crate) fn checks_only_ids(&self) -> bool {
+        Part::BOTH.iter().all(|part| self.typing.source.part(*part).validation < Validation::Payload)
+    }
+
+    /// Returns the records that the topic refuses. A null key or value is never refused.
+    ///
+    /// # Errors
+    /// Fails if a schema is not loaded, or if the records are malformed.
+    pub(crate) fn validate(&mut self, section: &[u8], count: i32) -> Result<Vec<RecordRejection>, TypedError> {
+        let (topic, mut refused) = (&self.typing.source, Vec::<RecordRejection>::new());
+        let Some(lookups) = self.source.as_mut().filter(|_| self.typing.validates()) else { return Ok(refused) };
+        let mut checks = Part::BOTH.map(|part| {
+            let validation = topic.part(part).validation;
+            let checks_payload = validation == Validation::Payload;
+            (validation > Validation::None).then_some(Check { topic, part, checks_payload, accepted: None })
+        });
+        for record in Records::new(section, count) {
+            let (record, mut reason) = (record?, None);
+            for check in checks.iter_mut().flatten() {
+                let Some((bytes, header)) = part_of(&record, check.part) else { continue };
+                if let Err(Refusal::Invalid(cause)) = check.run(lookups, bytes, header) {
+                    reason.get_or_insert_with(|| format!("the {} is not valid: {cause}", check.part.name()));
+                }
+            }
+            // A plugin may have made several records of one.
+            let index = record.offset_delta();
+            if let Some(reason) = reason.filter(|_| refused.last().is_none_or(|last| last.index != index)) {
+                refused.push(RecordRejection { index, reason });
+            }
+        }
+        if lookups.is_pending() { Err(TypedError::Pending) } else { Ok(refused) }
+    }
+}

@@ -1,0 +1,260 @@
+//! Finds the fields of a value that have tags.
+//!
+//! A path is the names that lead to a field in the JSON of the value. It passes through arrays. Most schemas have the same paths for all values. If a
+//! map or a recursive type is on the way to a tag, they are taken from each value.
+
+use crate::{Field, Registered, Type, TypeId, Types, ValueError};
+use json_scan::{Kind, Scanner};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The most fields that are visited to list the paths for all values. A recursive type exceeds it.
+const MOST_STEPS: usize = 10_000;
+
+/// The paths of each tag.
+type TaggedPaths<'a> = BTreeMap<&'a str, BTreeSet<Vec<String>>>;
+
+/// The fields of a schema that have one of some tags.
+#[derive(Debug)]
+pub struct TaggedFields {
+    registered: Arc<Registered>,
+    root: TypeId,
+    tags: Vec<String>,
+    /// The positions in `tags` for each record and the name of its field.
+    of_fields: BTreeMap<TypeId, BTreeMap<String, Vec<usize>>>,
+    /// The types that contain a tagged field, however deep.
+    leading: BTreeSet<TypeId>,
+    /// The JSON of the paths, if all values have the same.
+    common: Option<Vec<u8>>,
+}
+
+impl TaggedFields {
+    /// Finds these tags in a schema and in its metadata, for values of the type `root`.
+    pub fn new(registered: Arc<Registered>, root: TypeId, tags: &[String]) -> Self {
+        let types = registered.schema.types();
+        let mut of_fields = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        for (id, record) in types.iter().enumerate() {
+            let Type::Record { name, fields, .. } = record else { continue };
+            for field in fields {
+                for (at, _) in tags.iter().enumerate().filter(|(_, tag)| has_tag(&registered, name, field, tag)) {
+                    of_fields.entry(TypeId(id)).or_default().entry(field.name.clone()).or_default().push(at);
+                }
+            }
+        }
+        let leading = containing(types, of_fields.keys().copied().collect());
+        let mut tagged = Self { registered, root, tags: tags.to_vec(), of_fields, leading, common: None };
+        let (mut paths, mut steps) = (TaggedPaths::new(), MOST_STEPS);
+        tagged.common = tagged.list(&[root], &mut Vec::new(), &mut paths, &mut steps).map(|()| as_json(&paths));
+        tagged
+    }
+
+    /// Returns true if it was made for this schema and type.
+    pub fn is_for(&self, registered: &Arc<Registered>, root: TypeId) -> bool {
+        Arc::ptr_eq(&self.registered, registered) && self.root == root
+    }
+
+    /// Returns true if no value has a tagged field.
+    pub fn is_empty(&self) -> bool {
+        !self.leading.contains(&self.root)
+    }
+
+    /// Appends the paths for the JSON of a value, as an object with a list of lists of names for each tag.
+    ///
+    /// # Errors
+    /// Fails if `json` is not JSON.
+    pub fn write(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), ValueError> {
+        match &self.common {
+            Some(common) => out.extend_from_slice(common),
+            None => {
+                let mut paths = TaggedPaths::new();
+                self.walk(&[self.root], &mut Scanner::new(json)?, &mut Vec::new(), &mut paths, &mut 0)?;
+                out.extend(as_json(&paths));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the records and maps with tagged fields that a value of these types can be, or can have as elements of arrays.
+    fn objects(&self, of: &[TypeId]) -> Vec<(TypeId, &Type)> {
+        let (mut open, mut seen, mut found) = (of.to_vec(), BTreeSet::new(), Vec::new());
+        while let Some(id) = open.pop() {
+            match self.registered.schema.types().get(id) {
+                _ if !self.leading.contains(&id) || !seen.insert(id) => {}
+                Type::Union(branches) => open.extend(branches),
+                Type::Array(element) => open.push(*element),
+                object => found.push((id, object)),
+            }
+        }
+        found
+    }
+
+    /// Notes the tags of the field at the end of a path in these objects, and returns its types.
+    fn visit<'a>(&'a self, objects: &[(TypeId, &Type)], path: &[String], paths: &mut TaggedPaths<'a>) -> Vec<TypeId> {
+        let (Some(name), mut types) = (path.last(), Vec::new()) else { return Vec::new() };
+        for (id, object) in objects {
+            let tags = self.of_fields.get(id).and_then(|fields| fields.get(name)).into_iter().flatten();
+            for tag in tags.filter_map(|at| self.tags.get(*at)) {
+                paths.entry(tag).or_default().insert(path.to_vec());
+            }
+            match object {
+                Type::Record { fields, .. } => {
+                    types.extend(fields.iter().filter(|it| it.name == *name).map(|it| it.of))
+                }
+                Type::Map(value) => types.push(*value),
+                _ => {}
+            }
+        }
+        types
+    }
+
+    /// Lists the paths of all values. Returns `None` if they depend on the value.
+    fn list<'a>(
+        &'a self,
+        of: &[TypeId],
+        path: &mut Vec<String>,
+        paths: &mut TaggedPaths<'a>,
+        steps: &mut usize,
+    ) -> Option<()> {
+        let (objects, mut names) = (self.objects(of), BTreeSet::new());
+        for (id, object) in &objects {
+            let Type::Record { fields, .. } = object else { return None };
+            let is_tagged = |field: &Field| self.of_fields.get(id).is_some_and(|it| it.contains_key(&field.name));
+            names.extend(fields.iter().filter(|it| is_tagged(it) || self.leading.contains(&it.of)).map(|it| &it.name));
+        }
+        for name in names {
+            *steps = steps.checked_sub(1).filter(|_| path.len() < 16)?;
+            path.push(name.clone());
+            self.list(&self.visit(&objects, path, paths), path, paths, steps)?;
+            path.pop();
+        }
+        Some(())
+    }
+
+    /// Lists the paths of the next value. `bytes` counts their size.
+    fn walk<'a>(
+        &'a self,
+        of: &[TypeId],
+        json: &mut Scanner<'_>,
+        path: &mut Vec<String>,
+        paths: &mut TaggedPaths<'a>,
+        bytes: &mut usize,
+    ) -> Result<(), ValueError> {
+        let objects = self.objects(of);
+        match json.kind()? {
+            Kind::Array if !objects.is_empty() => {
+                json.enter()?;
+                while json.next_element()? {
+                    self.walk(of, json, path, paths, bytes)?;
+                }
+            }
+            Kind::Object if !objects.is_empty() => {
+                json.enter()?;
+                while let Some(name) = json.next_field()? {
+                    path.push(String::from_utf8_lossy(&name.plain).into_owned());
+                    *bytes += path.iter().map(|name| name.len() + size_of::<String>()).sum::<usize>();
+                    if *bytes > crate::limits::JSON_BYTES {
+                        return Err(ValueError::new("the paths of its tagged fields are too long together"));
+                    }
+                    self.walk(&self.visit(&objects, path, paths), json, path, paths, bytes)?;
+                    path.pop();
+                }
+            }
+            _ => json.skip()?,
+        }
+        Ok(())
+    }
+}
+
+fn as_json(paths: &TaggedPaths<'_>) -> Vec<u8> {
+    serde_json::to_vec(paths).unwrap_or_default()
+}
+
+/// Returns these types and all that contain one of them.
+fn containing(types: &Types, mut open: Vec<TypeId>) -> BTreeSet<TypeId> {
+    let mut parents = BTreeMap::<TypeId, Vec<TypeId>>::new();
+    for (id, outer) in types.iter().enumerate() {
+        let inner = match outer {
+            Type::Array(inner) | Type::Map(inner) => vec![*inner],
+            Type::Union(branches) => branches.clone(),
+            Type::Record { fields, .. } => fields.iter().map(|field| field.of).collect(),
+            _ => Vec::new(),
+        };
+        inner.into_iter().for_each(|inner| parents.entry(inner).or_default().push(TypeId(id)));
+    }
+    let mut found = BTreeSet::new();
+    while let Some(id) = open.pop() {
+        if found.insert(id) {
+            open.extend(parents.remove(&id).unwrap_or_default());
+        }
+    }
+    found
+}
+
+/// Returns true if a field of a record has a tag in the schema or in its metadata.
+fn has_tag(registered: &Registered, record: &str, field: &Field, tag: &String) -> bool {
+    let mut patterns = registered.tags.iter().filter(|(_, tags)| tags.contains(tag));
+    field.tags.contains(tag) || patterns.any(|(pattern, _)| matches(pattern, &format!("{record}.{}", field.name)))
+}
+
+/// Matches a full name as Confluent's serializers do: `?` is one character and `*` any within a name, and `**` also has dots.
+fn matches(pattern: &str, name: &str) -> bool {
+    let (name, mut pattern) = (Vec::from_iter(name.chars()), pattern.chars().peekable());
+    // Whether the pattern so far matches each prefix of the name.
+    let mut ends = Vec::from_iter((0..=name.len()).map(|length| length == 0));
+    while let Some(wanted) = pattern.next() {
+        let has_dots = wanted == '*' && pattern.next_if_eq(&'*').is_some();
+        let mut next = vec![wanted == '*' && ends.first() == Some(&true)];
+        for ([before, here], found) in ends.array_windows().zip(&name) {
+            next.push(match wanted {
+                '*' => *here || next.last() == Some(&true) && (has_dots || *found != '.'),
+                '?' => *before && *found != '.',
+                _ => *before && *found == wanted,
+            });
+        }
+        ends = next;
+    }
+    ends.last() == Some(&true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Format, Schema};
+
+    fn paths(fields: &str, patterns: &[&str], json: &str) -> String {
+        let text = format!(r#"{{"type":"record","name":"shop.Order","fields":[{fields}]}}"#);
+        let schema = Arc::new(Schema::parse(Format::Avro, &text, &[]).unwrap());
+        let (root, mut out) = (schema.root(&[]).unwrap(), Vec::new());
+        let tags = patterns.iter().map(|it| ((*it).to_owned(), ["PII".to_owned()].into())).collect();
+        let registered = Arc::new(Registered { id: 1, guid: None, schema, tags });
+        TaggedFields::new(registered, root, &["PII".to_owned()]).write(json.as_bytes(), &mut out).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    const USER: &str = r#"{"type":"record","name":"User","fields":[
+        {"name":"email","type":"string","confluent:tags":["PII"]},{"name":"age","type":"int","confluent:tags":["OTHER"]}]}"#;
+
+    #[test]
+    fn a_tag_is_found_behind_arrays_and_unions() {
+        let fields = format!(r#"{{"name":"users","type":["null",{{"type":"array","items":{USER}}}]}}"#);
+        assert_eq!(paths(&fields, &[], "not read"), r#"{"PII":[["users","email"]]}"#);
+    }
+
+    #[test]
+    fn the_paths_through_maps_and_recursive_types_are_those_of_the_value() {
+        let fields = format!(
+            r#"{{"name":"by","type":{{"type":"map","values":{USER}}}}},{{"name":"next","type":["null","Order"]}}"#
+        );
+        let json = r#"{"by":{"a.b":{"email":"x","age":1}},"next":{"by":{"":{"email":"y","age":2}},"next":null}}"#;
+        assert_eq!(paths(&fields, &[], json), r#"{"PII":[["by","a.b","email"],["next","by","","email"]]}"#);
+    }
+
+    #[test]
+    fn the_metadata_of_a_schema_tags_fields_by_patterns() {
+        let fields = r#"{"name":"ssn","type":"string"},{"name":"name","type":"string"}"#;
+        for pattern in ["**.ssn", "shop.*.s?n", "shop.Order.ssn", "**ssn"] {
+            assert_eq!(paths(fields, &[pattern], "{}"), r#"{"PII":[["ssn"]]}"#, "{pattern}");
+        }
+        assert_eq!(paths(fields, &["*.ssn", "ssn", "shop?Order.ssn"], "{}"), "{}");
+    }
+}
