@@ -107,6 +107,13 @@ pub enum Form {
     Text(TextForm),
 }
 
+impl Form {
+    /// Returns true if different messages can have the same JSON, such as decimals of different precision.
+    pub const fn is_ambiguous(self) -> bool {
+        matches!(self, Self::Value | Self::Text(TextForm::Decimal))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextForm {
     Timestamp,
@@ -115,6 +122,7 @@ pub enum TextForm {
     Decimal,
 }
 
+#[derive(Clone)]
 pub struct Field {
     pub name: String,
     /// The name with its quotes and the colon.

@@ -134,13 +134,14 @@ impl Writer<'_> {
         out.list("enum_type", message.enums.iter().map(enumeration)).options(&message.options)
     }
 
-    /// Returns the `type` for a name, and the full name unless it is a scalar.
+    /// Returns the `type` for a name, and the name unless it is a scalar. It stays as it was written, because a client can look up the
+    /// descriptor that it was given, which then has to be the same schema.
     fn type_of(&mut self, scope: ScopeId, name: &str) -> (String, Option<String>) {
         match Kind::scalar(name).is_none().then(|| self.names.find_type(scope, name)) {
-            Some(Ok((id, definition, source))) => {
+            Some(Ok((_, definition, source))) => {
                 self.used.insert(&source.name);
                 let kind = if matches!(definition, Definition::Enum(_)) { "TYPE_ENUM" } else { "TYPE_MESSAGE" };
-                (kind.to_owned(), Some(format!(".{}", self.names.full_name(id))))
+                (kind.to_owned(), Some(name.to_owned()))
             }
             _ => (format!("TYPE_{}", name.to_ascii_uppercase()), None),
         }

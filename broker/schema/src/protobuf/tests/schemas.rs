@@ -129,6 +129,12 @@ fn a_descriptor_is_the_same_schema_as_its_text_once_both_are_normalized() {
 }
 
 #[test]
+fn a_client_can_look_up_the_descriptor_that_it_was_given() {
+    let schema = proto3("package p; message A { B b = 1; optional E e = 2; message B {} } enum E { Z = 0; }");
+    assert_eq!(parse(&schema.serialized().unwrap()).canonical(), schema.canonical());
+}
+
+#[test]
 fn a_group_stays_a_group_through_its_descriptor_and_the_stored_text() {
     let registered = parse(&compiled("message A { optional group G = 1 { optional int32 n = 2; } message B {} }"));
     for schema in
@@ -198,7 +204,7 @@ fn an_invalid_schema_is_refused_with_the_place_and_the_cause() {
         ("edition = '2023';", "editions are not supported"),
         ("syntax = 'proto4';", "neither proto2 nor proto3"),
         ("syntax = 'proto3'; message A { required int32 a = 1; }", "proto3 has no required fields"),
-        ("message A { optional int32 a = 0; }", "the field a is not between 1 and"),
+        ("message A { optional int32 a = -1; }", "the field a is not between 1 and"),
         ("message A { optional B b = 1; }", "A uses the type B, which is not defined"),
         ("message A {} service S { rpc R (A) returns (B); }", "the file uses the type B"),
         ("message A {} enum A { Z = 0; }", "A is defined twice"),

@@ -83,6 +83,13 @@ fn proto2_has_groups_unpacked_numbers_and_required_fields() {
 }
 
 #[test]
+fn a_field_with_the_number_zero_has_only_its_default() {
+    let schema = message("int32 zero = 0; int32 n = 1;");
+    assert_eq!(encode(&schema, &decode(&schema, &[8, 1]).unwrap(), None).unwrap(), [8, 1]);
+    assert!(encode(&schema, r#"{"zero":1}"#, None).unwrap_err().starts_with("field zero: the field cannot have"));
+}
+
+#[test]
 fn other_spellings_of_json_give_the_same_bytes() {
     let schema = message(
         "int64 user_id = 1; E e = 2 [json_name = 'kind']; wk.Timestamp at = 3; confluent.type.Decimal d = 4; string s = 5; repeated B r = 6;",

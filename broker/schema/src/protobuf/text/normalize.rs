@@ -210,7 +210,7 @@ fn sorted_spans(statements: Vec<Vec<Span>>) -> Vec<Vec<Span>> {
 /// Returns a number in decimal digits and without an exponent. Like Confluent's registry, it keeps three digits after the point.
 fn plain_number(word: &str) -> Option<String> {
     let (sign, digits) = word.strip_prefix('-').map_or(("", word), |digits| ("-", digits));
-    digits.chars().next().filter(|first| first.is_ascii_digit() || !sign.is_empty() && *first == '.')?;
+    digits.chars().next().filter(|first| first.is_ascii_digit() || *first == '.')?;
     if let Some(hexadecimal) = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
         return Some(format!("{sign}{}", u128::from_str_radix(hexadecimal, 16).ok()?));
     }
@@ -219,6 +219,9 @@ fn plain_number(word: &str) -> Option<String> {
         return Some(format!("{}{magnitude}", if magnitude == 0 { "" } else { sign }));
     }
     let number = digits.trim_end_matches(['f', 'F', 'd', 'D']).parse::<f64>().ok().filter(|it| it.is_finite())?;
+    // That registry reads a number as a float if this keeps its digits.
+    let narrow = number as f32;
+    let number = if narrow.to_string() == number.to_string() { narrow.into() } else { number };
     let shortest = number.to_string();
     let is_short = shortest.split_once('.').is_none_or(|(_, fraction)| fraction.len() <= 3);
     let rounded = format!("{number:.3}");

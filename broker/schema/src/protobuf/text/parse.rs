@@ -157,7 +157,8 @@ fn field(cursor: &mut Cursor<'_>, syntax: Syntax, label: Option<Label>) -> Parse
     let mut name = cursor.name()?;
     cursor.require('=')?;
     let (before, number) = (*cursor, cursor.integer()?);
-    if !(1..=MAX_NUMBER).contains(&number) {
+    // Confluent's registry has schemas with the number 0, although no record can have such a field.
+    if !(0..=MAX_NUMBER).contains(&number) {
         return Err(before.error(&format!("the number of the field {name} is not between 1 and {MAX_NUMBER}")));
     }
     let options = field_options(options::in_brackets(cursor)?, type_name);

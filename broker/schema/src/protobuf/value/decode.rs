@@ -90,7 +90,7 @@ impl Decoder<'_> {
         self.out.push(bracket);
     }
 
-    #[inline]
+    #[inline(always)]
     fn field(&mut self, field: &Field, run: &[Item<'_>], budget: Budget) -> Decoded {
         match (field.shape, self.plan.message_of(field)) {
             (Shape::Optional, _) if run.is_empty() => self.out.extend_from_slice(b"null"),
@@ -102,6 +102,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
+    #[inline(never)]
     fn array(&mut self, field: &Field, run: &[Item<'_>], budget: Budget) -> Decoded {
         self.out.push(b'[');
         for (at, item) in run.iter().enumerate() {
@@ -120,6 +121,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
+    #[inline(never)]
     fn map(&mut self, entry: &Message, run: &[Item<'_>], budget: Budget) -> Decoded {
         let [key_field, value_field] = entry.fields.as_slice() else { return Ok(()) };
         self.out.push(b'{');

@@ -7,9 +7,10 @@ use super::fields::{self, Budget, Fields, Item};
 use super::pairing::{self, Elements};
 use super::wire::{self, WireType};
 use super::{decode, scalar, well_known};
-use crate::protobuf::plan::{Field, Form, Kind, Message, Plan, Shape, TextForm};
+use crate::protobuf::plan::{Field, Form, Kind, Message, Plan, Shape};
 use crate::{ValueError, json};
 use json_scan::{Json, Kind as JsonKind, Scanner};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -49,9 +50,8 @@ impl Encoder<'_> {
             (Form::Value, JsonKind::Object) => self.only_field(message, 4, &old)?,
             (Form::Value, JsonKind::Array) => self.only_field(message, 5, &old)?,
             (form, _) => {
-                // Several messages can have this JSON, such as decimals of different precision.
                 let value = self.json.value()?;
-                let is_ambiguous = matches!(form, Form::Value | Form::Text(TextForm::Decimal)) && !original.is_empty();
+                let is_ambiguous = form.is_ambiguous() && !original.is_empty();
                 if is_ambiguous && decode::json_of(self.plan, message, original, budget)? == value.text {
                     original.iter().for_each(|part| self.out.extend_from_slice(part.bytes));
                     return Ok(());
@@ -93,14 +93,9 @@ impl Encoder<'_> {
         let (from, mut written, mut guess) = (self.out.len(), Vec::with_capacity(message.fields.len().min(32)), 0);
         while let Some(name) = self.json.next_field()? {
             let (at, field) = message.named(&name.plain, guess).ok_or_else(|| unknown(message, &name.plain))?;
-            let bytes = if self.json.kind()? == JsonKind::Null {
-                self.json.skip().map(|()| None)?
-            } else {
-                let from = self.out.len();
-                self.field(field, old.of(at), old.budget).map_err(|error| error.in_field(&field.name))?;
-                Some(from..self.out.len())
-            };
-            written.push(Written { at, field, bytes });
+            let from = self.out.len();
+            let is_set = self.member(field, at, old).map_err(|error| error.in_field(&field.name))?;
+            written.push(Written { at, field, bytes: is_set.then_some(from..self.out.len()) });
             guess = at + 1;
         }
         let mut oneofs = if message.oneofs.is_empty() { BTreeMap::new() } else { chosen_fields(message, &written)? };
@@ -121,6 +116,24 @@ impl Encoder<'_> {
             found.is_some_and(|it| it.bytes.is_some())
         };
         message.required.iter().find(|at| !is_set(at)).map_or(Ok(()), |at| Err(fields::missing(message, *at)))
+    }
+
+    /// Writes the field at a position. Returns false if it is null.
+    #[inline(always)]
+    fn member(&mut self, field: &Field, at: usize, old: &Fields<'_>) -> Result<bool, ValueError> {
+        // Most fields are plain scalars, which need neither the original nor a call.
+        if field.shape == Shape::Implicit && field.number != 0 {
+            let value = self.json.value()?;
+            return if value.kind == JsonKind::Null {
+                Ok(false)
+            } else {
+                self.scalar(field, value, false).map(|()| true)
+            };
+        }
+        if self.json.kind()? == JsonKind::Null {
+            return Ok(self.json.skip().map(|()| false)?);
+        }
+        self.field(field, old.of(at), old.budget).map(|()| true)
     }
 
     /// Returns true if a null stands for a `google.protobuf.Value` that the original has, and not for a field that is not set.
@@ -150,8 +163,11 @@ impl Encoder<'_> {
     #[inline]
     fn field(&mut self, field: &Field, original: &[Item<'_>], budget: Budget) -> Encoded {
         match (field.shape, self.plan.message_of(field)) {
+            _ if field.number == 0 => self.without_number(field, budget),
             (Shape::Map, Some(entry)) => self.map(field, entry, original, budget),
-            (Shape::Repeated(_), Some(message)) if fields::check_field(self.plan, field, original, budget)? => {
+            (Shape::Repeated(_), Some(message))
+                if !original.iter().all(|it| fields::is_all_in_json(self.plan, message, it.bytes, budget)) =>
+            {
                 self.paired_array(field, message, original, budget.of_elements(field))
             }
             (Shape::Repeated(true), _) => self.packed(field),
@@ -162,6 +178,17 @@ impl Encoder<'_> {
             }
             _ => self.single(field, original, budget),
         }
+    }
+
+    /// Accepts what the decoder writes for a field with the number 0, which cannot be encoded.
+    #[cold]
+    fn without_number(&mut self, field: &Field, budget: Budget) -> Encoded {
+        let (from, valid) = (self.out.len(), Field { number: 1, ..field.clone() });
+        self.field(&valid, &[], budget)?;
+        if self.out.len() > from {
+            return Err(ValueError::new("the field cannot have a value, because the schema gives it the number 0"));
+        }
+        Ok(())
     }
 
     /// Writes one value with its tag.
@@ -185,10 +212,10 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn scalar(&mut self, field: &Field, value: Json<'_>, writes_zero: bool) -> Encoded {
         let bytes = match field.kind {
-            Kind::String if value.kind == JsonKind::String => value.content_bytes(),
+            Kind::String if value.kind == JsonKind::String => content(value),
             Kind::String => return Err(json::mismatch("a string", value.kind)),
             Kind::Bytes => json::read_bytes(value)?.into(),
             kind => {
@@ -265,6 +292,15 @@ impl Encoder<'_> {
             at += 1;
         }
         Ok(())
+    }
+}
+
+/// Like [`Json::content_bytes`]. Without an early exit, the compiler compares many bytes at once.
+#[inline]
+fn content(string: Json<'_>) -> Cow<'_, [u8]> {
+    match string.text {
+        [_, plain @ .., _] if !plain.iter().fold(false, |found, byte| found | (*byte == b'\\')) => plain.into(),
+        _ => string.content_bytes(),
     }
 }
 

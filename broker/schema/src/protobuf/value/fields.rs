@@ -1,7 +1,7 @@
 //! Splits the bytes of a message into its fields, and checks them.
 
 use super::wire::{self, WireType};
-use crate::protobuf::plan::{Field, Form, Kind, Message, Plan, Shape, TextForm};
+use crate::protobuf::plan::{Field, Form, Kind, Message, Plan, Shape};
 use crate::{ValueError, limits};
 use std::collections::BTreeMap;
 use std::slice::from_ref;
@@ -197,35 +197,45 @@ pub fn missing(message: &Message, at: usize) -> ValueError {
     message.fields.get(at).into_iter().fold(error, |error, field| error.in_field(&field.name))
 }
 
-/// Checks a message. Returns true if it can have something that its JSON lacks.
-pub fn check(plan: &Plan, message: &Message, parts: &[Item<'_>], budget: Budget) -> Result<bool, ValueError> {
+/// Checks a message, and all that is in it.
+pub fn check(plan: &Plan, message: &Message, parts: &[Item<'_>], budget: Budget) -> Result<(), ValueError> {
     let fields = Fields::split(plan, message, parts, budget)?;
-    let mut has_more = matches!(message.form, Form::Value | Form::Text(TextForm::Decimal));
     if let (Form::Entry, [_, value]) = (message.form, message.fields.as_slice()) {
         // An entry without a value has the empty message.
         return check_field(plan, value, fields.of(1), fields.budget);
     }
     for run in fields.items.chunk_by(|one, other| one.field == other.field) {
-        has_more |= match run.first().and_then(|item| message.fields.get(item.field as usize)) {
-            Some(field) => check_field(plan, field, run, fields.budget).map_err(|it| message.locate(field, it))?,
-            None => true,
-        };
+        if let Some(field) = run.first().and_then(|item| message.fields.get(item.field as usize)) {
+            check_field(plan, field, run, fields.budget).map_err(|error| message.locate(field, error))?;
+        }
     }
-    Ok(has_more)
+    Ok(())
 }
 
-/// Like [`check`], for the items of a field.
-#[inline]
-pub fn check_field(plan: &Plan, field: &Field, run: &[Item<'_>], budget: Budget) -> Result<bool, ValueError> {
+#[inline(always)]
+fn check_field(plan: &Plan, field: &Field, run: &[Item<'_>], budget: Budget) -> Result<(), ValueError> {
     match (plan.message_of(field), field.shape) {
-        (Some(message), Shape::Repeated(_) | Shape::Map) => {
-            run.iter().enumerate().try_fold(false, |has_more, (at, item)| {
-                let checked = check(plan, message, from_ref(item), budget.of_elements(field));
-                Ok(checked.map_err(|error| error.in_element(at))? | has_more)
-            })
-        }
+        (Some(message), Shape::Repeated(_) | Shape::Map) => run.iter().enumerate().try_for_each(|(at, item)| {
+            check(plan, message, from_ref(item), budget.of_elements(field)).map_err(|error| error.in_element(at))
+        }),
         (Some(message), _) => check(plan, message, run, budget),
-        (None, Shape::Repeated(_)) => run.iter().try_for_each(|it| it.for_each(field.kind, |_| Ok(()))).map(|()| false),
-        (None, _) => Ok(false),
+        (None, Shape::Repeated(_)) => run.iter().try_for_each(|item| item.for_each(field.kind, |_| Ok(()))),
+        (None, _) => Ok(()),
     }
+}
+
+/// Returns true if the JSON of a valid message says all that the message has. It is much faster than [`check`].
+pub fn is_all_in_json(plan: &Plan, message: &Message, mut bytes: &[u8], budget: Budget) -> bool {
+    let Ok(budget) = budget.enter() else { return false };
+    while !bytes.is_empty() {
+        let Ok(tag) = wire::read_tag(&mut bytes) else { return false };
+        let (Some((_, field)), Ok(value)) = (message.numbered(tag.0), wire::read_value(&mut bytes, tag, budget.levels))
+        else {
+            return false;
+        };
+        if plan.message_of(field).is_some_and(|inner| !is_all_in_json(plan, inner, value, budget)) {
+            return false;
+        }
+    }
+    !message.form.is_ambiguous()
 }

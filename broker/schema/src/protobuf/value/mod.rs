@@ -16,7 +16,7 @@ use crate::ValueError;
 use fields::{Budget, Item};
 
 pub fn validate(plan: &Plan, message: &Message, payload: &[u8]) -> Result<(), ValueError> {
-    fields::check(plan, message, &[Item::whole(payload)], Budget::FULL).map(drop)
+    fields::check(plan, message, &[Item::whole(payload)], Budget::FULL)
 }
 
 pub fn decode(plan: &Plan, message: &Message, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
@@ -30,8 +30,6 @@ pub fn encode(
     original: Option<&[u8]>,
     out: &mut Vec<u8>,
 ) -> Result<(), ValueError> {
-    let original = original.map(Item::whole);
-    // Most originals have nothing that their JSON lacks.
-    let is_needed = original.is_some() && fields::check(plan, message, original.as_slice(), Budget::FULL)?;
-    encode::append(plan, message, json, original.filter(|_| is_needed).as_slice(), out)
+    let original = original.filter(|bytes| !fields::is_all_in_json(plan, message, bytes, Budget::FULL));
+    encode::append(plan, message, json, original.map(Item::whole).as_slice(), out)
 }

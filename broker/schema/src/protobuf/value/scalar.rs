@@ -6,7 +6,7 @@ use crate::{ValueError, json};
 use json_scan::{Json, Kind as JsonKind};
 
 /// Returns the value of an integer, an enum or a boolean. Surplus bits are cut off, as all of Protobuf's readers do.
-#[inline]
+#[inline(always)]
 pub fn integer(kind: Kind, bytes: &[u8]) -> i128 {
     let bits = wire::bits(WireType::of(kind), bytes);
     let unzigzag = |bits: u64| i128::from((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed());
@@ -22,7 +22,7 @@ pub fn integer(kind: Kind, bytes: &[u8]) -> i128 {
 }
 
 /// Appends the JSON of a scalar. No bytes mean the zero of its type.
-#[inline]
+#[inline(always)]
 pub fn write(plan: &Plan, kind: Kind, bytes: &[u8], out: &mut Vec<u8>) {
     match kind {
         Kind::String => json::write_text(bytes, out),
@@ -43,7 +43,7 @@ pub fn write(plan: &Plan, kind: Kind, bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Returns the bits that encode a number, an enum or a boolean.
-#[inline]
+#[inline(always)]
 pub fn read_bits(plan: &Plan, kind: Kind, value: Json<'_>) -> Result<u64, ValueError> {
     let zigzag = |number: i64| (number << 1 ^ number >> 63).cast_unsigned();
     Ok(match kind {

@@ -50,7 +50,7 @@ pub fn too_deep() -> ValueError {
     ValueError::new(format!("the value is nested deeper than {} levels", limits::DEPTH))
 }
 
-#[inline]
+#[inline(always)]
 fn read_varint(rest: &mut &[u8]) -> Result<u64, ValueError> {
     if let Some((first @ ..0x80, after)) = rest.split_first() {
         *rest = after;
@@ -59,7 +59,7 @@ fn read_varint(rest: &mut &[u8]) -> Result<u64, ValueError> {
     split_varint(rest).map(|bytes| bits(WireType::Varint, bytes))
 }
 
-#[inline]
+#[inline(always)]
 fn split_varint<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], ValueError> {
     match rest.iter().take(10).position(|byte| *byte < 0x80) {
         Some(last) => rest.split_off(..=last).ok_or_else(truncated),
@@ -69,7 +69,7 @@ fn split_varint<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], ValueError> {
 }
 
 /// Returns the number of a field and its wire type.
-#[inline]
+#[inline(always)]
 pub fn read_tag(rest: &mut &[u8]) -> Result<(u32, WireType), ValueError> {
     use WireType::{EndGroup, Fixed32, Fixed64, Length, StartGroup, Varint};
     let tag = u32::try_from(read_varint(rest)?).unwrap_or_default();
@@ -80,7 +80,7 @@ pub fn read_tag(rest: &mut &[u8]) -> Result<(u32, WireType), ValueError> {
 }
 
 /// Returns the bytes of a value without its length or the end of its group. `levels` limits the nesting of groups.
-#[inline]
+#[inline(always)]
 pub fn read_value<'a>(rest: &mut &'a [u8], tag: (u32, WireType), levels: usize) -> Result<&'a [u8], ValueError> {
     let length = match tag.1 {
         WireType::Varint => return split_varint(rest),
