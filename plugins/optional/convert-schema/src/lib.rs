@@ -1,6 +1,8 @@
 //! The plugin `convert-schema`: converts between JSON and Avro or Protobuf in Confluent's wire format. `README.md` is its reference.
 
 mod avro;
+#[path = "../../validate-schema/src/proto_file.rs"]
+mod proto_file;
 mod protobuf;
 mod varint;
 
@@ -130,5 +132,17 @@ mod tests {
     #[test]
     fn the_examples_of_the_readme_are_true() {
         Tested(convert).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn raw_bytes_and_message_indexes_are_written_as_confluent_reads_them() {
+        let written =
+            |schema, json: &str| Conversion::FromJson(7, schema).convert(json.as_bytes()).unwrap().split_off(5);
+        assert_eq!(written(Schema::Avro(Avro::parse("\"bytes\"", &Vec::new()).unwrap()), "\"YWI=\""), b"ab");
+        let config = serde_json::json!({"to": "schema", "message": "A.B", "schemas": {"7": {
+            "protobuf": "message A { map<int32, bool> m = 1; message B {} }",
+        }}});
+        let config: Config = serde_json::from_value(config).unwrap();
+        assert_eq!(config.conversion.convert(b"{}").unwrap(), [0, 0, 0, 0, 7, 4, 0, 0]);
     }
 }

@@ -1,60 +1,45 @@
 //! Converts messages of Protobuf from and to their JSON mapping.
 
+use crate::proto_file::ProtoFile;
 use crate::{References, varint};
-use prost_reflect::{
-    Cardinality, DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage as _, SerializeOptions, Value,
-};
-use protox::file::{File, FileResolver, GoogleFileResolver};
+use prost_reflect::{Cardinality, DynamicMessage, MessageDescriptor, ReflectMessage as _, SerializeOptions, Value};
 use protox::prost::Message as _;
 use toolkit::Setting;
 
-const FILE: &str = "schema.proto";
 /// A sink needs the names of the schema, and also the fields that have their default: a missing one keeps its old value in a table.
 const JSON: SerializeOptions =
     SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false).stringify_64_bit_integers(false);
 
 /// A `.proto` file.
 pub struct Protobuf {
-    file: FileDescriptor,
+    file: ProtoFile,
     /// The message that is written.
     message: MessageDescriptor,
     /// Its message indexes.
     prefix: Vec<u8>,
 }
 
-/// The text of the file, which may import its references and the well-known types.
-struct Source(String, References);
-
-impl FileResolver for Source {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        let text = if name == FILE { Some(&self.0) } else { self.1.iter().find(|it| it.0 == name).map(|it| &it.1) };
-        text.map_or_else(|| GoogleFileResolver::new().open_file(name), |text| File::from_source(name, text))
-    }
-}
-
 impl Protobuf {
     pub fn parse(text: &str, references: References) -> Result<Self, String> {
-        let mut compiler = protox::Compiler::with_file_resolver(Source(text.to_owned(), references));
-        // Only this format has the line and the column.
-        let pool = compiler.open_file(FILE).map_err(|error| format!("{error:?}"))?.descriptor_pool();
-        let file = pool.get_file_by_name(FILE).ok_or("the file was not compiled")?;
-        let message = file.messages().next().ok_or("the file has no message")?;
-        Ok(Self { file, prefix: prefix(&message), message })
+        let file = ProtoFile::compile(text, references)?;
+        let (indexes, message) = file.messages.first_key_value().ok_or("the file has no message")?;
+        Ok(Self { prefix: prefix(indexes), message: message.clone(), file })
     }
 
     /// Sets the message that is written. `fetch-schemas` writes `*`, which chooses none.
     pub fn choose(&mut self, name: &Setting) -> Result<(), String> {
         if name.text()? != "*" {
-            let found = self.file.parent_pool().get_message_by_name(name.text()?);
-            let found = found.filter(|message| message.parent_file() == self.file);
-            self.message = found.ok_or_else(|| name.error("no message of the file has this full name"))?;
-            self.prefix = prefix(&self.message);
+            let wanted = self.file.pool.get_message_by_name(name.text()?);
+            let found = self.file.messages.iter().find(|(_, message)| wanted.as_ref() == Some(message));
+            let (indexes, message) = found.ok_or_else(|| name.error("no message of the file has this full name"))?;
+            (self.message, self.prefix) = (message.clone(), prefix(indexes));
         }
         Ok(())
     }
 
     pub fn decode(&self, mut bytes: &[u8]) -> Result<Vec<u8>, String> {
-        let descriptor = self.named(&mut bytes).ok_or("its prefix names no message of the schema")?;
+        let descriptor = self.file.named(|| varint::read_size(&mut bytes).ok());
+        let descriptor = descriptor.ok_or("its prefix names no message of the schema")?;
         let message = DynamicMessage::decode(descriptor.clone(), bytes).map_err(|error| error.to_string())?;
         let mut out = Vec::new();
         // The library's errors can contain values.
@@ -84,26 +69,16 @@ impl Protobuf {
         let field = json.as_object().into_iter().flatten().find(is_refused).map_or("", |(name, _)| name);
         format!("the JSON at /{field:.200} does not fit the message {}", self.message.full_name())
     }
-
-    /// Reads the message indexes: their number, and the position of the message at each level of the file. None mean the first message.
-    fn named(&self, rest: &mut &[u8]) -> Option<MessageDescriptor> {
-        let mut number = || varint::read_size(rest).ok();
-        let count = number()?;
-        let outermost = self.file.messages().nth(if count == 0 { 0 } else { number()? })?;
-        (1..count).try_fold(outermost, |message, _| message.child_messages().nth(number()?))
-    }
 }
 
-/// Returns the message indexes of a message.
-fn prefix(message: &MessageDescriptor) -> Vec<u8> {
-    // A path alternates between the number of a field of the descriptor and a position in that field.
-    let indexes: Vec<_> = message.path().iter().skip(1).step_by(2).copied().collect();
+/// Returns the bytes of message indexes.
+fn prefix(indexes: &[usize]) -> Vec<u8> {
     if indexes == [0] {
         return vec![0];
     }
     let mut out = Vec::new();
     varint::write_size(indexes.len(), &mut out);
-    indexes.into_iter().for_each(|index| varint::write(index.into(), &mut out));
+    indexes.iter().for_each(|index| varint::write_size(*index, &mut out));
     out
 }
 

@@ -22,6 +22,17 @@ impl Avro {
         Ok(Self { root: Box::new(root), named })
     }
 
+    /// Returns true if the whole schema is `bytes`, with any logical type. In Confluent's wire format, such a value has no length.
+    pub fn is_bytes(&self) -> bool {
+        matches!(
+            *self.root,
+            Schema::Bytes
+                | Schema::BigDecimal
+                | Schema::Uuid(UuidSchema::Bytes)
+                | Schema::Decimal(DecimalSchema { inner: InnerDecimalSchema::Bytes, .. })
+        )
+    }
+
     pub fn check(&self, value: &[u8]) -> Result<(), String> {
         let mut walk = Walk { named: &self.named, rest: value, path: Vec::new() };
         match walk.value(&self.root, 0) {

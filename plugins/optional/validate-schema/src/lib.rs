@@ -2,6 +2,7 @@
 //! reference.
 
 mod avro;
+mod proto_file;
 mod protobuf;
 #[path = "../../../validate-json/src/reason.rs"]
 mod reason;
@@ -48,7 +49,7 @@ impl TryFrom<Table> for Config {
         } else {
             table.allow(&["avro", "protobuf", "message", "json", "references", "schemas", "invalid", "tombstones"])?;
             match Schema::take(&mut table)? {
-                Schema::Protobuf(protobuf::Protobuf::Any(_)) => {
+                Schema::Protobuf(protobuf::Protobuf { message: None, .. }) => {
                     return Err("`message`: \"*\" is only for `schemas`, whose values name their message".to_owned());
                 }
                 schema => Schemas::One(schema),
@@ -80,6 +81,7 @@ impl Schema {
 
     fn check(&self, value: &[u8], has_prefix: bool) -> Result<(), ValueError> {
         let checked = match self {
+            Self::Avro(schema) if has_prefix && schema.is_bytes() => Ok(()),
             Self::Avro(schema) => schema.check(value),
             Self::Protobuf(schema) => schema.check(value, has_prefix),
             Self::Json(schema) => {

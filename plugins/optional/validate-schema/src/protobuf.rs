@@ -1,66 +1,44 @@
 //! Checks messages of Protobuf against the text of a `.proto` file.
 
 use crate::long;
+use crate::proto_file::ProtoFile;
 use crate::references::References;
-use protox::file::{File, FileResolver, GoogleFileResolver};
-use protox::prost_reflect::{Cardinality, DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
+use protox::prost_reflect::{Cardinality, DynamicMessage, MessageDescriptor, ReflectMessage, Value};
 
-const FILE: &str = "schema.proto";
-
-/// The messages that a value may be.
-pub enum Protobuf {
-    One(MessageDescriptor),
-    /// The prefix of the value chooses a message of the file.
-    Any(FileDescriptor),
-}
-
-/// The text of the file, which may import its references and the well-known types.
-struct Source(String, References);
-
-impl FileResolver for Source {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        let text = if name == FILE { Some(self.0.as_str()) } else { self.1.get(name) };
-        text.map_or_else(|| GoogleFileResolver::new().open_file(name), |text| File::from_source(name, text))
-    }
+pub struct Protobuf {
+    file: ProtoFile,
+    /// The message that a value must be. Without one, the prefix of the value chooses a message of the file.
+    pub message: Option<MessageDescriptor>,
 }
 
 impl Protobuf {
     pub fn parse(text: &str, message: Option<&str>, references: References) -> Result<Self, String> {
-        let mut compiler = protox::Compiler::with_file_resolver(Source(text.to_owned(), references));
-        // Only this format has the line and the column.
-        let pool = compiler.open_file(FILE).map_err(|error| format!("{error:?}"))?.descriptor_pool();
-        let file = pool.get_file_by_name(FILE).ok_or("the file was not compiled")?;
-        match message {
-            Some("*") => Ok(Self::Any(file)),
-            Some(name) => pool
-                .get_message_by_name(name)
-                .map(Self::One)
-                .ok_or_else(|| format!("no message has the full name {name}")),
-            None => file.messages().next().map(Self::One).ok_or_else(|| "the file has no message".to_owned()),
-        }
+        let mut file = ProtoFile::compile(text, references.0)?;
+        let message = match message {
+            Some("*") => None,
+            Some(name) => {
+                let found = file.pool.get_message_by_name(name);
+                let found = found.ok_or_else(|| format!("no message has the full name {name}"))?;
+                // It can be in a reference.
+                file.index(found.parent_file().name())?;
+                Some(found)
+            }
+            None => Some(file.messages.values().next().ok_or("the file has no message")?.clone()),
+        };
+        Ok(Self { file, message })
     }
 
     pub fn check(&self, mut value: &[u8], has_prefix: bool) -> Result<(), String> {
-        let message = match self {
-            Self::One(message) if has_prefix && named(&message.parent_file(), &mut value).as_ref() != Some(message) => {
+        let mut named = || self.file.named(|| usize::try_from(long(&mut value).ok()?).ok());
+        let message = match &self.message {
+            Some(message) if has_prefix && named() != Some(message) => {
                 return Err(format!("the prefix of the value does not name the message {}", message.full_name()));
             }
-            Self::One(message) => message.clone(),
-            Self::Any(file) => {
-                named(file, &mut value).ok_or("the prefix of the value names no message of the schema")?
-            }
+            Some(message) => message,
+            None => named().ok_or("the prefix of the value names no message of the schema")?,
         };
-        check_fields(&DynamicMessage::decode(message, value).map_err(|error| error.to_string())?)
+        check_fields(&DynamicMessage::decode(message.clone(), value).map_err(|error| error.to_string())?)
     }
-}
-
-/// Reads the message indexes of Confluent's wire format: their number, and the position of the message at each level of the file. No
-/// indexes mean the first message.
-fn named(file: &FileDescriptor, rest: &mut &[u8]) -> Option<MessageDescriptor> {
-    let mut number = || usize::try_from(long(rest).ok()?).ok();
-    let count = number()?;
-    let outermost = file.messages().nth(if count == 0 { 0 } else { number()? })?;
-    (1..count).try_fold(outermost, |message, _| message.child_messages().nth(number()?))
 }
 
 /// Checks what the decoder tolerates. The decoder has limited the depth.

@@ -7,7 +7,7 @@ use toolkit::{Setting, Table};
 
 /// The names and texts of schemas. Each comes after those that it uses.
 #[derive(Default)]
-pub struct References(Vec<(String, String)>);
+pub struct References(pub Vec<(String, String)>);
 
 impl References {
     pub fn take(table: &mut Table) -> Result<Self, String> {

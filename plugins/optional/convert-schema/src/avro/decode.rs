@@ -119,6 +119,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn bytes(&mut self, size: Option<usize>) -> Result<&'a [u8], &'static str> {
+        let size = if self.avro.is_bytes() { Some(self.rest.len()) } else { size };
         let size = size.map_or_else(|| varint::read_size(&mut self.rest), Ok)?;
         self.rest.split_off(..size).ok_or("the datum ends too early")
     }

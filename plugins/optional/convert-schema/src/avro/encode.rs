@@ -135,6 +135,7 @@ impl<'a> Encoder<'a> {
     fn bytes(&mut self, bytes: &[u8], size: Option<usize>) -> Encoded {
         match size {
             Some(size) => require(bytes.len() == size, "it does not have the size of its type")?,
+            None if self.avro.is_bytes() => {}
             None => varint::write_size(bytes.len(), self.out),
         }
         self.out.extend(bytes);

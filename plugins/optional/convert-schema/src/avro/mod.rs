@@ -47,6 +47,11 @@ impl Avro {
         Ok(Self { root: Box::new(root), named })
     }
 
+    /// Returns true if the whole schema is `bytes`, with any logical type. In Confluent's wire format, such a value has no length.
+    fn is_bytes(&self) -> bool {
+        matches!(self.type_of(&self.root, 0), Ok(Type::Bytes(None) | Type::Decimal(None, _)))
+    }
+
     fn type_of<'a>(&'a self, schema: &'a Schema, level: u32) -> Result<Type<'a>, &'static str> {
         require(level <= MOST_LEVELS, "nested deeper than 128 levels")?;
         Ok(match schema {
@@ -98,7 +103,7 @@ mod tests {
     fn there_and_back(schema: &Value, json: &Value) -> Result<Value, String> {
         let (avro, mut bytes) = (parse(schema), Vec::new());
         avro.encode(json, &mut bytes)?;
-        assert!((0..bytes.len()).all(|length| avro.decode(&bytes[..length]).is_err()));
+        assert!(avro.is_bytes() || (0..bytes.len()).all(|length| avro.decode(&bytes[..length]).is_err()));
         Ok(serde_json::from_slice(&avro.decode(&bytes).unwrap()).unwrap())
     }
 
