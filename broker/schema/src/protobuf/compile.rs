@@ -199,13 +199,14 @@ fn enumeration(names: &Names<'_>, scope: ScopeId, written: &tree::Enum) -> Compi
 
 /// Returns the form of a well-known type. A reference can define its name in any way, so the fields must be the usual ones, too.
 fn well_known(plan: &Plan, message: &Message) -> Option<Form> {
-    let name = message.name.strip_prefix("google.protobuf.").or_else(|| message.name.strip_prefix("confluent."))?;
+    const DECIMAL: &str = "confluent.type.Decimal";
+    let name = if message.name == DECIMAL { DECIMAL } else { message.name.strip_prefix("google.protobuf.")? };
     let wrapped = name.strip_suffix("Value").map(str::to_ascii_lowercase);
     let (form, expected) = match name {
         "Timestamp" => (Form::Text(TextForm::Timestamp), "int64 int32"),
         "Duration" => (Form::Text(TextForm::Duration), "int64 int32"),
         "FieldMask" => (Form::Text(TextForm::FieldMask), "string*"),
-        "type.Decimal" => (Form::Text(TextForm::Decimal), "bytes uint32 int32"),
+        DECIMAL => (Form::Text(TextForm::Decimal), "bytes uint32 int32"),
         "Value" => (Form::Value, "enum| double| string| bool| Struct| ListValue|"),
         "Struct" => (Form::Wrapper, "string:Value"),
         "ListValue" => (Form::Wrapper, "Value*"),

@@ -171,9 +171,11 @@ fn every_built_in_file_is_valid_and_can_be_replaced_by_a_reference() {
 }
 
 #[test]
-fn a_well_known_name_with_other_fields_is_an_ordinary_message() {
+fn a_well_known_name_with_other_fields_or_another_package_is_an_ordinary_message() {
     let schema = proto3("package google.protobuf; message Timestamp { string seconds = 1; }");
     assert_eq!(decode(&schema, &[]).unwrap(), r#"{"seconds":""}"#);
+    let schema = proto3("package confluent; message BoolValue { bool value = 1; }");
+    assert_eq!(decode(&schema, &[]).unwrap(), r#"{"value":false}"#);
 }
 
 #[test]
