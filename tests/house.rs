@@ -19,11 +19,14 @@ use millrace_tests::paths::root;
 use serde_json::Value;
 
 /// The dependencies that only these crates may have, outside of their tests.
-const HOMES: [(&str, &str); 7] = [
+const HOMES: [(&str, &str); 10] = [
     ("axum", "http"),
+    ("boon", "schema"),
     ("kafka-protocol", "protocol"),
     ("memmap2", "storage"),
     ("openraft", "cluster"),
+    ("prost-reflect", "schema"),
+    ("protox", "schema"),
     ("redb", "follow"),
     ("toml", "config"),
     ("wasmtime", "plugin-host"),

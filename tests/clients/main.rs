@@ -80,6 +80,7 @@ mod reserve;
 mod restart;
 mod scale;
 mod schema_registry;
+mod schemas;
 mod secrets;
 mod spring;
 mod stages;

@@ -140,15 +140,33 @@ impl Authorizer {
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
-        let (mut has_acls, mut is_allowed, mut is_denied) = (false, false, false);
-        image.security().acls.applying_to(resource.kind, resource.name, &mut |rules| {
-            has_acls = true;
-            for rule in relevant(rules, image, identity, operation) {
-                is_allowed |= rule.permission == Permission::Allow;
-                is_denied |= rule.permission == Permission::Deny;
-            }
-        });
-        if has_acls { is_allowed && !is_denied } else { self.settings.allow_without_acls }
+        match by_acls(image, identity, operation, resource) {
+            Ground::NoAcls => self.settings.allow_without_acls,
+            ground => ground == Ground::Allowed,
+        }
+    }
+
+    /// Returns true if an ACL denies the operation, so that no other way to the resource may be tried.
+    pub fn denies(&self, image: &Image, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
+        self.subject(caller).is_some_and(|identity| by_acls(image, identity, operation, resource) == Ground::Denied)
+    }
+}
+
+/// Returns what the ACLs of exactly this resource say.
+pub(crate) fn by_acls(image: &Image, identity: &Identity, operation: Operation, resource: Resource<'_>) -> Ground {
+    let (mut has_acls, mut is_allowed, mut is_denied) = (false, false, false);
+    image.security().acls.applying_to(resource.kind, resource.name, &mut |rules| {
+        has_acls = true;
+        for rule in relevant(rules, image, identity, operation) {
+            is_allowed |= rule.permission == Permission::Allow;
+            is_denied |= rule.permission == Permission::Deny;
+        }
+    });
+    match (has_acls, is_denied, is_allowed) {
+        (false, ..) => Ground::NoAcls,
+        (_, true, _) => Ground::Denied,
+        (_, _, true) => Ground::Allowed,
+        _ => Ground::NotAllowed,
     }
 }
 

@@ -16,6 +16,9 @@ impl Authorizer {
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
+        if resource.kind == ResourceType::Subject {
+            return self.permits_subject(image, identity, operation, resource.name);
+        }
         let by_acls = |operation, resource: Resource<'_>| self.acls_permit(image, identity, operation, resource);
         let name = resource.name;
         if resource.kind != ResourceType::Topic || !name.starts_with("__") {

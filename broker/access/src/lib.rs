@@ -13,6 +13,7 @@ mod required;
 pub mod rights;
 mod roles;
 pub mod scram;
+mod subjects;
 
 pub use audit::{Audit, Event, NoAudit};
 pub use authorizer::{Authorizer, Explanation, Ground, Resource};
@@ -20,3 +21,4 @@ pub use caller::{ANONYMOUS, Caller, Identity, Proof};
 pub use millrace_metadata::security::{Operation, ResourceType};
 pub use required::{Denied, KeptDecision};
 pub use rights::Right;
+pub use subjects::topic_of_subject;

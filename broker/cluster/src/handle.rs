@@ -206,6 +206,11 @@ impl ClusterHandle {
         self.inner.quorum.as_ref().map_or_else(|| vec![self.inner.node_id], |quorum| quorum.voters())
     }
 
+    /// Returns true if this node is its own cluster, so that its image is never behind.
+    pub fn is_alone(&self) -> bool {
+        self.inner.quorum.is_none()
+    }
+
     /// Returns true if a node with this id is a member of the cluster, or was one.
     pub fn has_had_node(&self, node: NodeId) -> bool {
         let is_known = |quorum: &Arc<Quorum>| quorum.all_nodes().into_keys().any(|id| node_id(id) == Some(node));

@@ -63,6 +63,8 @@ pub struct Services {
     pub queues: millrace_share::Queues,
     /// Limits the records that clients post.
     pub quotas: Arc<millrace_access::quotas::Quotas>,
+    /// The schema registry of the cluster.
+    pub schemas: millrace_registry::Registry,
     /// The schema registries outside of the cluster.
     pub outside: Arc<millrace_registry::outside::OutsideRegistries>,
 }
@@ -115,6 +117,14 @@ impl Control {
     #[must_use]
     pub fn with_services(self, services: Services) -> Self {
         Self { services: Some(services), ..self }
+    }
+
+    /// Returns the schema registry of the cluster. Its operations take a caller, too.
+    ///
+    /// # Errors
+    /// Fails with [`ControlError::NoServices`].
+    pub fn schemas(&self) -> Result<&millrace_registry::Registry, ControlError> {
+        Ok(&self.services()?.schemas)
     }
 
     fn services(&self) -> Result<&Services, ControlError> {

@@ -100,13 +100,13 @@ pub(super) async fn check(State(guard): State<Arc<Guard>>, mut request: Request,
     match caller {
         Ok(caller) if needs_current_acls && !guard.context.control.has_current_acls(&caller).await => {
             let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
-            ApiError::new(ErrorKind::Unavailable, reason).into_response()
+            guard.refusal(ApiError::new(ErrorKind::Unavailable, reason), request.uri().path())
         }
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
-        Err(error) => guard.refusal(error),
+        Err(error) => guard.refusal(error, request.uri().path()),
     }
 }
 
@@ -204,7 +204,7 @@ impl Guard {
     }
 
     /// Many clients send a password only when they are asked for it (RFC 9110, 11.6.1).
-    fn refusal(&self, error: ApiError) -> Response {
+    fn refusal(&self, error: ApiError, path: &str) -> Response {
         let takes_passwords = self.context.login.as_ref().is_some_and(|login| login.takes_passwords());
         let challenge = match (takes_passwords, self.context.login.as_ref().is_some_and(|it| it.takes_bearer_tokens()))
         {
@@ -213,7 +213,10 @@ impl Guard {
             (false, _) => "Bearer",
         };
         let challenge = (error.0.kind == ErrorKind::Unauthorized).then_some([(header::WWW_AUTHENTICATE, challenge)]);
-        (challenge, error).into_response()
+        match crate::schemas::serves(path) {
+            true => (challenge, crate::schemas::RestError::from(error)).into_response(),
+            false => (challenge, error).into_response(),
+        }
     }
 }
 

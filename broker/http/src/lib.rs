@@ -1,6 +1,6 @@
 //! The HTTP port: health, metrics, and changes of topics and plugins.
 //!
-//! `routes` and `connect` have the paths, and `broker/docs/reference/http-api.md` describes each.
+//! `routes`, `connect` and `schemas` have the paths, and `broker/docs/reference/http-api.md` describes each.
 //!
 //! Invariants:
 //! - Without authentication, only this machine is served. The Host header is checked, too, because a web page can use a
@@ -26,6 +26,7 @@ mod peer;
 mod probes;
 mod routes;
 mod rule;
+mod schemas;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

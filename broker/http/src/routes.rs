@@ -3,7 +3,7 @@
 use crate::call::{Call, json, to};
 use crate::error::ApiError;
 use crate::rule::Rule::{Cluster, Connector, Each, Open, Plugin, Topic, Upload};
-use crate::{HttpContext, MAX_REQUEST, connect, connections, guard, ingest, probes, uploads};
+use crate::{HttpContext, MAX_REQUEST, connect, connections, guard, ingest, probes, schemas, uploads};
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -56,6 +56,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics/{name}/promote", post(to(Topic(Alter), promote)))
         .route("/v1/topics/{name}/records", post(to(Topic(Write), ingest::store).on_invalid_path(ingest::invalid_path)))
         .merge(connect::router())
+        .merge(schemas::router())
         .merge(crate::access::router())
         .route("/v1/usage", get(to(Each, usage)))
         .route("/v1/plugins", get(to(Each, plugins)))
@@ -74,6 +75,9 @@ pub(super) fn router(context: HttpContext) -> Router {
 }
 
 async fn nothing_here(uri: Uri) -> Response {
+    if schemas::serves(uri.path()) {
+        return schemas::not_found(uri.path());
+    }
     match connect::not_found(uri.path()) {
         Some(error) => error.into_response(),
         None => ApiError::new(ErrorKind::NotFound, "this path does not exist").into_response(),

@@ -35,6 +35,7 @@ impl Image {
             Command::FormCluster { cluster_id } => self.form(cluster_id),
             Command::Upgrade(version) => self.upgrade(*version),
             Command::Security(change) => self.change_security(change),
+            Command::Schemas(change) => self.schemas.change(change),
             Command::CreateTopics { topics } => self.create_topics(topics),
             Command::DeleteTopics { topics } => {
                 let used = if self.version < MetadataVersion::V9 { self.viewed(topics) } else { self.in_use(topics) };

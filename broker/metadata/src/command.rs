@@ -3,6 +3,7 @@
 //! Both are serialized with serde (as JSON in the Raft log). A field that is added later must have
 //! a default. The name and the meaning of a variant never change.
 
+use crate::schemas::SchemaChange;
 use crate::security::{Acl, SecurityChange};
 use crate::{
     ApplyError, Attachment, BrokerEpoch, BrokerRegistration, ConnectorChange, ContentHash, LogEnd, MetadataVersion,
@@ -26,6 +27,8 @@ pub enum Command {
     Upgrade(MetadataVersion),
     /// Changes ACLs, credentials, quotas or delegation tokens. Needs metadata version 10.
     Security(SecurityChange),
+    /// Changes the schema registry. Needs metadata version 11.
+    Schemas(SchemaChange),
     /// Creates topics. Each topic succeeds or fails independently of the others.
     CreateTopics {
         /// The topics to create.
@@ -295,6 +298,7 @@ impl Command {
                 ),
             },
             Self::Security(crate::security::SecurityChange::CreateAcls(_)) => true,
+            Self::Schemas(change) => change.adds(),
             Self::All(commands) => commands.iter().any(Self::adds),
             _ => false,
         }
@@ -454,6 +458,15 @@ pub enum Response {
     Plugin(ContentHash),
     /// For [`SecurityChange::DeleteAcls`]: the ACLs that each filter has removed.
     DeletedAcls(Vec<Vec<Acl>>),
+    /// For [`SchemaChange::Register`].
+    SchemaVersion {
+        /// The id of the schema.
+        id: i32,
+        /// The number of the new version.
+        version: i32,
+    },
+    /// For [`SchemaChange::Delete`]: the numbers of the versions.
+    DeletedVersions(Vec<i32>),
     /// For [`Command::All`], in the order of its commands.
     All(Vec<Response>),
 }

@@ -139,10 +139,13 @@ pub enum ApplyError {
         /// The reason.
         reason: String,
     },
-    /// INVALID_REQUEST: the configs are not those of [`Command::ExpectConfig`](crate::Command::ExpectConfig).
-    /// The proposer must read them and try again.
+    /// INVALID_REQUEST: the configs are not those of [`Command::ExpectConfig`](crate::Command::ExpectConfig), or what a change of the
+    /// schema registry relies on has changed. The proposer must read them and try again.
     #[error("the configs have been changed by another request; try again")]
     ConfigChanged,
+    /// The schema registry refuses a change.
+    #[error("{0}")]
+    Schemas(#[from] crate::schemas::SchemaRefusal),
     /// An attachment names a plugin that is not in the registry, or is there with other content.
     #[error("plugin {plugin} with content {hash} is not in the registry")]
     UnknownPlugin {

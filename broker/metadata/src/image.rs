@@ -62,6 +62,7 @@ pub struct Image {
     /// The levels that an administrator has set.
     pub(crate) features: Arc<BTreeMap<crate::Feature, i16>>,
     pub(crate) security: Security,
+    pub(crate) schemas: crate::schemas::Schemas,
     pub(crate) next_producer_id: i64,
     pub(crate) deleted: Arc<VecDeque<TopicId>>,
     pub(crate) directories: Arc<BTreeSet<Uuid>>,

@@ -1,5 +1,5 @@
 //! The cluster's metadata as a deterministic state machine: topics, their configs
-//! and attachments, the leaders and in-sync sets of their partitions, brokers, plugins, connectors, producer ids.
+//! and attachments, the leaders and in-sync sets of their partitions, brokers, plugins, connectors, schemas, producer ids.
 //!
 //! [`Image::apply`] applies a [`Command`] and returns the next [`Image`] and a
 //! [`Response`]. [`Delta::between`] returns the topics and connectors that differ. This crate
@@ -45,6 +45,7 @@ mod reassign;
 mod recover;
 mod registration;
 mod replicas;
+pub mod schemas;
 pub mod security;
 mod sorted;
 mod spread;

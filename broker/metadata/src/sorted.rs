@@ -72,6 +72,15 @@ impl<V, O> Sorted<V, O> {
     pub fn iter(&self) -> impl Iterator<Item = &V> + Clone {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
+
+    /// Returns the consecutive values for which `place` is `Equal`. It must be `Less` for all before them, and `Greater` for all after them.
+    pub(crate) fn run(&self, place: impl Fn(&V) -> Ordering) -> impl Iterator<Item = &V> {
+        let is_before = |value: &V| place(value).is_lt();
+        let first = self.chunks.partition_point(|chunk| chunk.last().is_some_and(is_before));
+        let chunks = self.chunks.get(first..).unwrap_or_default();
+        let skipped = chunks.first().map_or(0, |chunk| chunk.partition_point(is_before));
+        chunks.iter().flat_map(|chunk| chunk.iter()).skip(skipped).take_while(move |value| place(value).is_eq())
+    }
 }
 
 impl<V: Clone, O: Order<V>> Sorted<V, O> {
@@ -224,6 +233,10 @@ mod tests {
                 prop_assert_eq!(map.len(), model.len());
             }
             prop_assert!(map.iter().copied().eq(model.clone()));
+            for hundred in 0..7 {
+                let expected = model.range(hundred * 100..(hundred + 1) * 100).map(|(key, value)| (*key, *value));
+                prop_assert!(map.run(|pair| (pair.0 / 100).cmp(&hundred)).copied().eq(expected));
+            }
             prop_assert!(old.0.iter().copied().eq(old.1.clone()));
             let mut patched = old.1.clone();
             old.0.differences(&map, |before, after| match (before, after) {

@@ -8,10 +8,12 @@
 //! Version 2 adds `spreading-since`, which is present while the controller has to spread the replicas.
 //! Version 6 adds `connectors` and `retired`, which are omitted if they are empty.
 //! Version 10 adds `security`, which is omitted if it is empty.
+//! Version 11 adds `subscriptions`, `features` and `schemas`, which are omitted if they are empty.
 //!
 //! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
 
+use crate::schemas::Schemas;
 use crate::security::Security;
 use crate::{Broker, Connector, Image, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, TopicId};
@@ -60,6 +62,8 @@ struct Stored<'a> {
     retired: Cow<'a, BTreeMap<NodeId, Uuid>>,
     #[serde(default, skip_serializing_if = "Security::is_empty")]
     security: Security,
+    #[serde(default, skip_serializing_if = "Schemas::is_empty")]
+    schemas: Schemas,
 }
 
 type Configs = BTreeMap<String, String>;
@@ -84,6 +88,7 @@ impl Serialize for Image {
             guarded: Cow::Borrowed(&self.guarded),
             retired: Cow::Borrowed(&self.retired),
             security: self.security.clone(),
+            schemas: self.schemas.clone(),
             spreading_since: self.spreading_since,
             connectors: self.connectors().map(|connector| Cow::Borrowed(&**connector)).collect(),
         }
@@ -109,6 +114,7 @@ impl<'de> Deserialize<'de> for Image {
             guarded: Arc::new(read.guarded.into_owned()),
             retired: Arc::new(read.retired.into_owned()),
             security: read.security,
+            schemas: read.schemas,
             spreading_since: read.spreading_since,
             ..Self::default()
         };

@@ -46,7 +46,7 @@ pub enum MetadataVersion {
     /// Attachments and connectors have owners.
     V10 = 10,
     /// The cluster has share groups, streams groups, levels of features and subscriptions to the metrics of clients. Brokers can be
-    /// cordoned.
+    /// cordoned. It has a schema registry, and ACLs for its subjects.
     V11 = 11,
 }
 
@@ -107,7 +107,9 @@ impl Command {
             Self::RetireNode { .. } => MetadataVersion::V6,
             Self::YieldReplicas { .. } | Self::Expect(_) => MetadataVersion::V9,
             Self::Security(_) => MetadataVersion::V10,
-            Self::SetFeature { .. } | Self::SetSubscription { .. } | Self::SetCordoned { .. } => MetadataVersion::V11,
+            Self::Schemas(_) | Self::SetFeature { .. } | Self::SetSubscription { .. } | Self::SetCordoned { .. } => {
+                MetadataVersion::V11
+            }
             _ => MetadataVersion::V1,
         }
     }

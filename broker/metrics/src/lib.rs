@@ -21,7 +21,7 @@ pub use connectors::{ConnectorFamilies, ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
 pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
 pub use snapshot::{
-    ClientSample, CommittedOffset, MOST_SERIES, PartitionSample, QueueSample, ReplicationSample, Snapshot,
+    ClientSample, CommittedOffset, MOST_SERIES, PartitionSample, QueueSample, ReplicationSample, SchemaSample, Snapshot,
 };
 pub use usage::PluginUsage;
 

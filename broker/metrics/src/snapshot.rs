@@ -36,6 +36,8 @@ pub struct Snapshot {
     pub volumes: Vec<(String, (u64, u64))>,
     /// The number of data directories that have failed or are full.
     pub offline_directories: u64,
+    /// The schema registry.
+    pub schemas: SchemaSample,
     /// Each kind of problem, with the subjects that have it.
     pub problems: Vec<(&'static str, Vec<String>)>,
 }
@@ -58,6 +60,17 @@ pub struct ReplicationSample {
     pub under_replicated: u64,
     /// Partitions that this node leads, with fewer in-sync replicas than `min.insync.replicas`.
     pub under_min_isr: u64,
+}
+
+/// The size of the schema registry. Every node has all of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SchemaSample {
+    /// The subjects that are not deleted.
+    pub subjects: u64,
+    /// The schemas.
+    pub schemas: u64,
+    /// The bytes that count towards its limit.
+    pub bytes: u64,
 }
 
 /// A partition of this node.
@@ -287,6 +300,10 @@ impl Collector for Snapshot {
         self.encode_queues(&mut encoder)?;
         self.encode_clients(&mut encoder)?;
         self.encode_problems(&mut encoder)?;
+        let SchemaSample { subjects, schemas, bytes } = self.schemas;
+        single(&mut encoder, "millrace_schema_subjects", "Subjects in the schema registry", gauge(subjects))?;
+        single(&mut encoder, "millrace_schemas", "Schemas in the schema registry", gauge(schemas))?;
+        single(&mut encoder, "millrace_schema_bytes", "Bytes of the schema registry", gauge(bytes))?;
         let each = |value: fn(&(u64, u64)) -> u64| {
             self.volumes.iter().map(move |(path, space)| ([("directory", Escaped(path))], gauge(value(space))))
         };

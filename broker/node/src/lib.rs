@@ -53,6 +53,7 @@ use millrace_plugin_host::{Runtime, RuntimeOptions};
 use millrace_plugins::{DeadLetterWriter, Plugins};
 use millrace_problems::Problem;
 use millrace_registry::outside::OutsideRegistries;
+use millrace_registry::{NodeCatalogs, Registry};
 use millrace_replication::report_lost_records;
 use millrace_server::api::{Context, KafkaApi};
 use millrace_server::context::Subsystems;
@@ -168,6 +169,10 @@ impl Node {
 
         seams.progress.set("opening the logs of its partitions");
         let plugins = open_plugins(options, &seams, &cluster, &metrics).await?;
+        let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::<AuditLog>::clone(&audit)));
+        let (clock_of_schemas, offload) = (Arc::clone(&seams.clock), Arc::clone(&seams.offload));
+        let schemas = Registry::new(cluster.clone(), Arc::clone(&authorizer), clock_of_schemas, offload);
+        plugins.set_catalogs(Arc::new(NodeCatalogs::new(&schemas)));
         let outside = Arc::new(OutsideRegistries::new(&options.registries, &seams.offload, cluster.problems()));
         let counts = Arc::new(counters::Appends::new(&metrics));
         let partitions = open_partitions(&dirs, options, &seams, &cluster, &plugins, counts).await?;
@@ -195,7 +200,6 @@ impl Node {
         let groups = GroupCoordinator::start(options.settings.groups.clone(), node_context.clone());
         let transactions =
             TxnCoordinator::start(options.settings.transactions.clone(), node_context.clone(), groups.clone());
-        let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::<AuditLog>::clone(&audit)));
         plugins.set_authorizer(&authorizer, &cluster);
         let quotas = Arc::new(millrace_access::quotas::Quotas::new(options.settings.quotas, metrics.access.clone()));
         let context = Context::new(Subsystems {
@@ -293,6 +297,7 @@ impl Node {
                 queues: queues.clone(),
                 quotas,
                 outside,
+                schemas,
             }),
         );
         // The logs are open and other nodes are served, so this broker can lead partitions.

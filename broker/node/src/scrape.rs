@@ -9,7 +9,8 @@ use millrace_coordinator::groups::{GroupCoordinator, state_keys};
 use millrace_coordinator::share_state::StateKey;
 use millrace_metadata::{Image, NO_LEADER};
 use millrace_metrics::{
-    CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, QueueSample, ReplicationSample, Snapshot,
+    CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, QueueSample, ReplicationSample, SchemaSample,
+    Snapshot,
 };
 use millrace_model::NodeId;
 use millrace_partition::{PartitionHandle, Partitions};
@@ -60,6 +61,7 @@ impl Scraper {
             dropped_of_clients,
             volumes,
             offline_directories,
+            schemas: schemas(&self.cluster.image()),
             problems,
         })
     }
@@ -130,6 +132,11 @@ fn replication(image: &Image, node: NodeId, is_controller: bool) -> ReplicationS
         }
     }
     sample
+}
+
+fn schemas(image: &Image) -> SchemaSample {
+    let all = image.schemas();
+    SchemaSample { subjects: all.subject_count() as u64, schemas: all.schema_count() as u64, bytes: all.bytes() as u64 }
 }
 
 fn sample(partition: &PartitionHandle) -> PartitionSample {

@@ -1,3 +1,41 @@
 //! The schema registry of the cluster, and the registries outside of it.
+//!
+//! ```text
+//! Registration ─prepare(image)─▶ Command ─propose─▶ metadata ─▶ Reader    answers of the REST API
+//!                  ▲                │                        └▶ Catalog   parsed schemas for records
+//!                  └── its basis has changed
+//! ```
+//!
+//! The state is in `millrace_metadata::schemas`. This crate adds all that needs a parsed schema, a caller or another node.
+//!
+//! Invariants:
+//! - Every operation of [`Registry`] takes a caller, and decides about it before it parses or reveals anything.
+//! - No schema is parsed on a thread that serves clients, and only a few at a time.
+//! - Something is reported as absent only after this node has caught up with the controller.
+//!
+//! Source of the rules: the REST API of Confluent's schema registry 8.
 
+mod catalog;
+mod catch_up;
+mod changes;
+mod compare;
+mod contract;
+mod error;
+mod handle;
 pub mod outside;
+mod parser;
+mod prepare;
+mod reader;
+mod resolved;
+mod rights;
+#[cfg(test)]
+mod tests;
+
+pub use catalog::NodeCatalogs;
+pub use compare::Conflict;
+pub use contract::guid;
+pub use error::RegistryError;
+pub use handle::Registry;
+pub use parser::{Parser, format_of, type_of};
+pub use prepare::{Prepared, Registration, prepare};
+pub use reader::{Deleted, Reader};

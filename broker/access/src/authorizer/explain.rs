@@ -1,9 +1,10 @@
 //! The reasons of a decision, for people.
 
 use super::{Authorizer, Resource, covers};
-use crate::{Identity, Operation};
+use crate::{Identity, Operation, ResourceType, subjects};
 use millrace_metadata::Image;
 use millrace_metadata::security::{Acl, AclFilter, PatternFilter, Permission};
+use std::collections::BTreeSet;
 
 /// What decides about an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub enum Ground {
 pub struct Explanation {
     /// What decides.
     pub ground: Ground,
-    /// The ACLs about the client, the operation and the resource.
+    /// The ACLs about the client, the operation and the resource; for a subject also those on its topic and the cluster.
     pub acls: Vec<Acl>,
     /// Those that would be among them if the client had another address.
     pub of_other_hosts: Vec<Acl>,
@@ -40,17 +41,18 @@ impl Authorizer {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Explanation {
-        let name = Some(resource.name.to_owned());
-        let filter =
-            AclFilter { resource: Some(resource.kind), pattern: PatternFilter::Match, name, ..AclFilter::default() };
         let is_own = |acl: &Acl| client.named_by_acls(image).any(|principal| principal == acl.rule.principal);
-        let own = image
-            .security()
-            .acls
-            .matching(&filter)
-            .into_iter()
-            .filter(|acl| is_own(acl) && covers(&acl.rule, operation));
-        let (acls, of_other_hosts): (Vec<_>, Vec<_>) = own.partition(|acl| acl.rule.has_host(client.host));
+        let rights = match resource.kind {
+            ResourceType::Subject => subjects::sufficient_rights(image, operation, resource.name),
+            _ => vec![(operation, resource)],
+        };
+        let own = BTreeSet::from_iter(rights.into_iter().flat_map(|(operation, Resource { kind, name })| {
+            let (resource, name) = (Some(kind), Some(name.to_owned()));
+            let filter = AclFilter { resource, pattern: PatternFilter::Match, name, ..AclFilter::default() };
+            let matching = image.security().acls.matching(&filter);
+            matching.into_iter().filter(move |acl| is_own(acl) && covers(&acl.rule, operation))
+        }));
+        let (acls, of_other_hosts): (Vec<_>, Vec<_>) = own.into_iter().partition(|acl| acl.rule.has_host(client.host));
         let ground = match self.permits(image, client, operation, resource) {
             _ if client.principals().any(|principal| self.settings.super_users.contains(principal)) => {
                 Ground::SuperUser

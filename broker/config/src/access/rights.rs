@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The resource types, each with its key in a file and its option on the command line.
-pub const RESOURCE_TYPES: [(&str, ResourceType); 10] = [
+pub const RESOURCE_TYPES: [(&str, ResourceType); 11] = [
     ("topic", ResourceType::Topic),
     ("group", ResourceType::Group),
     ("cluster", ResourceType::Cluster),
@@ -17,6 +17,7 @@ pub const RESOURCE_TYPES: [(&str, ResourceType); 10] = [
     ("connector", ResourceType::Connector),
     ("secret", ResourceType::Secret),
     ("grant", ResourceType::Grant),
+    ("subject", ResourceType::Subject),
 ];
 
 const OPERATIONS: [(&str, Operation); 14] = [
@@ -115,7 +116,9 @@ impl Rights {
             ResourceType::Cluster => Resources::cluster(),
             kind => Resources { kind, pattern: Pattern::Literal, name: "*".to_owned() },
         };
-        let everything = if self.is_admin { RESOURCE_TYPES.map(whole).into() } else { Vec::new() };
+        // ALTER on the cluster includes all subjects, and a cluster before metadata version 11 cannot store their ACLs.
+        let kinds = RESOURCE_TYPES.into_iter().filter(|(_, kind)| self.is_admin && *kind != ResourceType::Subject);
+        let everything = kinds.map(whole).collect();
         let parts: [(&[Operation], _); 5] = [
             (&[Write, Describe, Create], &self.produce),
             (&[Read, Describe], &self.consume),
@@ -219,6 +222,7 @@ const fn operations_of(kind: ResourceType) -> &'static [Operation] {
         ResourceType::Plugin => &[Read, Write, Delete, Describe],
         ResourceType::Secret => &[Read],
         ResourceType::Grant => &[Read, Write],
+        ResourceType::Subject => &[Read, Write, Delete, Describe, DescribeConfigs, AlterConfigs],
     }
 }
 

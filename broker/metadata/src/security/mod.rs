@@ -22,7 +22,7 @@ pub use quota_rules::QuotaKey;
 pub use quotas::{Quota, QuotaEntity, QuotaName};
 pub use subject::Subject;
 
-use crate::{ApplyError, Image, Response};
+use crate::{ApplyError, Image, MetadataVersion, Response};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -122,6 +122,12 @@ impl Image {
     }
 
     pub(crate) fn change_security(&mut self, change: &SecurityChange) -> Result<Response, ApplyError> {
+        if let SecurityChange::CreateAcls(new) = change
+            && self.version < MetadataVersion::V11
+            && new.iter().any(|acl| acl.resource == ResourceType::Subject)
+        {
+            return Err(ApplyError::Request { reason: "ACLs for subjects need metadata version 11".to_owned() });
+        }
         let Security { acls, users, quotas, tokens, roles, described, copied, revision } = &mut self.security;
         *revision += u64::from(change.is_revision());
         match change {

@@ -87,6 +87,9 @@ pub struct ResourceOptions {
     /// A grant: network:HOST:PORT, listen:ADDRESS:PORT or dir:PATH/
     #[arg(long, value_name = "NAME")]
     grant: Vec<String>,
+    /// A subject of the schema registry
+    #[arg(long, value_name = "NAME")]
+    subject: Vec<String>,
 }
 
 /// `millrace acl list`
@@ -187,6 +190,7 @@ impl ResourceOptions {
                 ResourceType::Connector => &self.connector,
                 ResourceType::Secret => &self.secret,
                 ResourceType::Grant => &self.grant,
+                ResourceType::Subject => &self.subject,
             };
             all.extend(resources(option, kind, names)?);
         }

@@ -1,0 +1,147 @@
+//! Schemas as they are in the bodies of requests and responses.
+
+use super::{Answer, RestError};
+use crate::call::Call;
+use axum::response::{IntoResponse, Response};
+use millrace_metadata::schemas::{
+    RuleSet, SchemaMetadata, SchemaReference, SchemaType, StoredSchema, Version, qualify,
+};
+use millrace_registry::{Reader, Registration, RegistryError};
+use millrace_schema::Format;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Posted {
+    schema: Option<String>,
+    schema_type: Option<String>,
+    references: Option<Vec<PostedReference>>,
+    metadata: Option<SchemaMetadata>,
+    rule_set: Option<RuleSet>,
+    version: Option<i32>,
+    id: Option<i32>,
+    schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+    propagate_schema_tags: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct PostedReference {
+    name: Option<String>,
+    subject: Option<String>,
+    version: Option<i32>,
+}
+
+/// Reads the schema in the body of a request, for the subject of its path.
+pub(super) async fn registration(call: &Call) -> Answer<Registration> {
+    let posted: Posted = call.object().await?;
+    let invalid = |reason: &str| RestError::from(RegistryError::InvalidSchema(reason.to_owned()));
+    let has_tags = posted.schema_tags_to_add.iter().chain(&posted.schema_tags_to_remove).any(|it| !it.is_empty());
+    if has_tags || posted.propagate_schema_tags == Some(true) {
+        return Err(RestError::not_served("schemaTagsToAdd, schemaTagsToRemove and propagateSchemaTags"));
+    }
+    if call.text("format").eq_ignore_ascii_case("logical") {
+        return Err(RestError::not_served("the format logical"));
+    }
+    let format =
+        posted.schema_type.as_deref().filter(|name| !name.is_empty()).map_or(Some(Format::Avro), Format::named);
+    let complete =
+        |it: PostedReference| Some(SchemaReference { name: it.name?, subject: it.subject?, version: it.version? });
+    let references = posted.references.into_iter().flatten().map(complete).collect::<Option<_>>();
+    Ok(Registration {
+        subject: call.subject()?,
+        format: format.ok_or_else(|| invalid("schemaType must be AVRO, PROTOBUF or JSON"))?,
+        text: posted.schema.unwrap_or_default(),
+        references: references.ok_or_else(|| invalid("a reference needs a name, a subject and a version"))?,
+        metadata: posted.metadata,
+        rule_set: posted.rule_set,
+        normalize: call.flag("normalize")?,
+        force: call.flag("force")?,
+        version: posted.version.filter(|version| *version != 0),
+        id: posted.id.filter(|id| *id >= 0),
+    })
+}
+
+/// A schema in a response. Each route leaves other fields out.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Shown<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) subject: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) version: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) id: Option<i32>,
+    pub(super) guid: String,
+    pub(super) schema_type: SchemaType,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) references: Vec<SchemaReference>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) metadata: Option<&'a SchemaMetadata>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rule_set: Option<&'a RuleSet>,
+    pub(super) schema: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) max_id: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ts: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deleted: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) aliases: Option<&'a [&'a str]>,
+}
+
+impl Shown<'_> {
+    /// Returns the text alone as the body.
+    pub(super) fn into_text(self) -> Response {
+        self.schema.into_response()
+    }
+}
+
+/// How a request wants schemas to be shown.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Form {
+    format: String,
+    qualifies_references: bool,
+}
+
+impl Form {
+    pub(super) fn of(call: &Call) -> Answer<Self> {
+        call.refuse_parameters(&["findTags"])?;
+        Ok(Self { format: call.text("format"), qualifies_references: call.text("referenceFormat") == "qualified" })
+    }
+
+    pub(super) fn version<'a>(&self, reader: &Reader<'_>, version: &'a Version) -> Result<Shown<'a>, RegistryError> {
+        self.schema(reader, &version.schema, Some(version))
+    }
+
+    /// Shows a schema, as a version of a subject if one is given.
+    pub(super) fn schema<'a>(
+        &self,
+        reader: &Reader<'_>,
+        schema: &'a Arc<StoredSchema>,
+        version: Option<&'a Version>,
+    ) -> Result<Shown<'a>, RegistryError> {
+        let mut references = schema.definition.references.clone();
+        for reference in references.iter_mut().filter(|_| self.qualifies_references) {
+            reference.subject = qualify(&schema.context, &reference.subject);
+        }
+        Ok(Shown {
+            subject: version.map(|version| &*version.subject),
+            version: version.map(|version| version.number),
+            id: Some(schema.id),
+            guid: schema.guid.to_string(),
+            schema_type: schema.definition.schema_type,
+            references,
+            metadata: schema.definition.metadata.as_ref(),
+            rule_set: schema.definition.rule_set.as_ref(),
+            schema: reader.text(schema, &self.format)?,
+            max_id: None,
+            ts: version.map(|version| version.time),
+            deleted: version.map(|version| version.is_deleted),
+            aliases: None,
+        })
+    }
+}

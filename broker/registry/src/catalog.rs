@@ -1,0 +1,129 @@
+//! The registry as a [`Catalog`], for those who read and write records.
+
+use crate::handle::Lane;
+use crate::{Registration, Registry, RegistryError};
+use millrace_access::{Caller, Operation};
+use millrace_metadata::Image;
+use millrace_metadata::schemas::{Schemas, StoredSchema, split};
+use millrace_schema::{Cached, Catalog, CatalogError, Catalogs, Fetch, Format, Query, Registered, SchemaId};
+use std::sync::Arc;
+
+/// The registries that the topics of a node can use.
+#[derive(Debug)]
+pub struct NodeCatalogs {
+    own: Arc<dyn Catalog>,
+}
+
+impl NodeCatalogs {
+    /// Creates them for a node.
+    pub fn new(registry: &Registry) -> Self {
+        Self { own: registry.catalog(Caller::Node(registry.0.cluster.node_id())) }
+    }
+}
+
+impl Catalogs for NodeCatalogs {
+    fn catalog(&self, registry: Option<&str>) -> Result<Arc<dyn Catalog>, CatalogError> {
+        match registry {
+            None => Ok(Arc::clone(&self.own)),
+            Some(name) => Err(CatalogError::Refused(format!("the node's file has no schema registry {name:?}"))),
+        }
+    }
+}
+
+impl Registry {
+    /// Returns the registry as a catalog that reads and registers with the rights of a caller, such as the owner of a connector.
+    ///
+    /// `Node::start_on` has the registry as `schemas` before it creates the connectors, so it can pass them a clone. Operations
+    /// get it from `Control::schemas`. The catalog is cheap to create, and all of them share one cache.
+    pub fn catalog(&self, caller: Caller) -> Arc<dyn Catalog> {
+        Arc::new(ClusterCatalog { registry: self.clone(), caller })
+    }
+}
+
+#[derive(Clone, Debug)]
+struct ClusterCatalog {
+    registry: Registry,
+    caller: Caller,
+}
+
+fn find<'a>(schemas: &'a Schemas, query: &Query) -> Option<&'a Arc<StoredSchema>> {
+    match query {
+        Query::Id { context, id: SchemaId::Number(id) } => schemas.schema(context, *id),
+        Query::Id { context, id: SchemaId::Guid(guid) } => {
+            schemas.with_guid(*guid).find(|it| it.context == *context).or_else(|| schemas.with_guid(*guid).next())
+        }
+        Query::InSubject { subject, id } => {
+            let alias = schemas.alias(subject);
+            let subject = alias.as_deref().unwrap_or(subject);
+            let is_live = |schema: &&Arc<StoredSchema>| schemas.uses_in(schema, subject).any(|it| !it.is_deleted);
+            match id {
+                SchemaId::Number(id) => schemas.schema(split(subject).0, *id).filter(is_live),
+                SchemaId::Guid(guid) => schemas.with_guid(*guid).find(is_live),
+            }
+        }
+        Query::Latest { subject } => {
+            schemas.latest(schemas.alias(subject).as_deref().unwrap_or(subject)).map(|version| &version.schema)
+        }
+    }
+}
+
+impl ClusterCatalog {
+    async fn load(&self, query: &Query) -> Result<Option<Arc<Registered>>, RegistryError> {
+        let cluster = &self.registry.0.cluster;
+        if find(cluster.image().schemas(), query).is_none() {
+            self.registry.catch_up().await?;
+        }
+        let image = cluster.image();
+        let found = self.authorized(&image, query)?.cloned();
+        let Some(stored) = found else { return Ok(None) };
+        if let Some(parsed) = self.registry.0.parser.cached(&stored) {
+            return Ok(Some(parsed));
+        }
+        let parsed = self.registry.run(Lane::Records, (image, &self.caller), move |reader| {
+            reader.parser.parsed(reader.rights.image.schemas(), &stored)
+        });
+        parsed.await.map(Some)
+    }
+
+    fn authorized<'a>(&self, image: &'a Image, query: &Query) -> Result<Option<&'a Arc<StoredSchema>>, RegistryError> {
+        let (rights, found) = (self.registry.rights(image, &self.caller), find(image.schemas(), query));
+        match (query, found) {
+            (_, Some(schema)) if rights.reads_schema(schema) => {}
+            (Query::Id { id, .. }, Some(schema)) => rights.require_schema(schema, &id.to_string())?,
+            (Query::Id { .. }, None) => {}
+            (Query::InSubject { subject, .. } | Query::Latest { subject }, _) => {
+                rights.require(Operation::Read, &rights.subject(subject))?;
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl Catalog for ClusterCatalog {
+    fn cached(&self, query: &Query) -> Cached {
+        let (shared, image) = (&self.registry.0, self.registry.0.cluster.image());
+        let is_subject = shared.authorizer.is_subject(&self.caller);
+        match find(image.schemas(), query) {
+            Some(schema) if !is_subject || self.registry.rights(&image, &self.caller).reads_schema(schema) => {
+                shared.parser.cached(schema).map_or(Cached::Unknown, Cached::Found)
+            }
+            None if !is_subject && shared.cluster.has_lease() => Cached::Absent,
+            _ => Cached::Unknown,
+        }
+    }
+
+    fn fetch(&self, query: &Query) -> Fetch<Option<Arc<Registered>>> {
+        let (catalog, query) = (self.clone(), query.clone());
+        Box::pin(async move { Ok(catalog.load(&query).await?) })
+    }
+
+    fn register(&self, subject: &str, format: Format, text: &str) -> Fetch<Arc<Registered>> {
+        let (catalog, request) = (self.clone(), Registration::new(subject, format, text));
+        Box::pin(async move {
+            let version = catalog.registry.register(&catalog.caller, request).await?;
+            let (context, id) = (Arc::clone(&version.schema.context), SchemaId::Number(version.schema.id));
+            let deleted = || CatalogError::Unavailable(format!("the schema {id} was deleted at once; try again"));
+            catalog.load(&Query::Id { context, id }).await?.ok_or_else(deleted)
+        })
+    }
+}

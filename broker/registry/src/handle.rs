@@ -1,0 +1,149 @@
+//! The handle to the registry of the cluster, and its operations that change nothing.
+
+use crate::catch_up::CatchUp;
+use crate::rights::Rights;
+use crate::{Conflict, Deleted, Parser, Reader, Registration, RegistryError};
+use millrace_access::{Authorizer, Caller};
+use millrace_cluster::ClusterHandle;
+use millrace_metadata::Image;
+use millrace_metadata::schemas::Version;
+use millrace_model::{Clock, Offload};
+use std::sync::Arc;
+use tokio::sync::{Mutex, Semaphore};
+
+/// The most jobs of one [`Lane`] that run at a time.
+const JOBS: usize = 2;
+
+/// The schema registry of the cluster. Cheap to clone.
+///
+/// A node creates it at its start, before its plugins and connectors. Operations get it from `Control::schemas`.
+#[derive(Clone, Debug)]
+pub struct Registry(pub(crate) Arc<Shared>);
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) cluster: ClusterHandle,
+    pub(crate) authorizer: Arc<Authorizer>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) parser: Parser,
+    /// Held by changes that have lost against another one, so that many of them do not repeat each other's work.
+    pub(crate) contended: Mutex<()>,
+    offload: Arc<dyn Offload>,
+    catch_up: CatchUp,
+    lanes: [Arc<Semaphore>; 3],
+}
+
+/// Jobs wait only for those of their lane. So large new schemas hold up neither producers nor deserializers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Lane {
+    /// Stored schemas are parsed for records.
+    Records,
+    /// Clients read what is stored.
+    Reads,
+    /// The texts of clients are parsed and compared.
+    Checks,
+}
+
+impl Registry {
+    /// Creates the registry of a node.
+    pub fn new(
+        cluster: ClusterHandle,
+        authorizer: Arc<Authorizer>,
+        clock: Arc<dyn Clock>,
+        offload: Arc<dyn Offload>,
+    ) -> Self {
+        let (parser, contended, catch_up) = Default::default();
+        let lanes = [(); 3].map(|()| Arc::new(Semaphore::new(JOBS)));
+        Self(Arc::new(Shared { cluster, authorizer, clock, parser, contended, offload, catch_up, lanes }))
+    }
+
+    /// Waits until this node has all changes that were acknowledged before, on any node.
+    ///
+    /// # Errors
+    /// Fails with [`RegistryError::Unavailable`] if no controller answers within some seconds.
+    pub async fn catch_up(&self) -> Result<(), RegistryError> {
+        if self.0.cluster.is_alone() { Ok(()) } else { self.0.catch_up.wait(&self.0.cluster).await }
+    }
+
+    pub(crate) fn rights<'a>(&'a self, image: &'a Image, caller: &'a Caller) -> Rights<'a> {
+        Rights { authorizer: &self.0.authorizer, image, caller }
+    }
+
+    /// Runs a job on a thread that may block.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        (image, caller): (Arc<Image>, &Caller),
+        job: impl FnOnce(&Reader<'_>) -> Result<T, RegistryError> + Send + 'static,
+    ) -> Result<T, RegistryError> {
+        let [records, reads, checks] = &self.0.lanes;
+        let lane = match lane {
+            Lane::Records => records,
+            Lane::Reads => reads,
+            Lane::Checks => checks,
+        };
+        let (permit, registry, caller) = (Arc::clone(lane).acquire_owned().await, self.clone(), caller.clone());
+        let outcome = self.0.offload.call(move || {
+            // The job goes on if its request is dropped, so it holds the permit itself.
+            let _permit = permit;
+            job(&Reader { rights: registry.rights(&image, &caller), parser: &registry.0.parser })
+        });
+        let failed = || RegistryError::Unavailable("the node shuts down, or has failed at this schema".to_owned());
+        outcome.await.ok_or_else(failed)?
+    }
+
+    /// Runs a job with this node's image. If it misses something, it runs again after the node has caught up.
+    pub(crate) async fn run_current<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        caller: &Caller,
+        job: impl Fn(&Reader<'_>) -> Result<T, RegistryError> + Send + Sync + 'static,
+    ) -> Result<T, RegistryError> {
+        let (job, cluster) = (Arc::new(job), &self.0.cluster);
+        let first = Arc::clone(&job);
+        match self.run(lane, (cluster.image(), caller), move |reader| first(reader)).await {
+            Err(error) if error.may_be_outdated() && !cluster.is_alone() => self.catch_up().await?,
+            outcome => return outcome,
+        }
+        self.run(lane, (cluster.image(), caller), move |reader| job(reader)).await
+    }
+
+    /// Answers a question of a caller, on a thread that may block. If something is not found, `question` is asked again after this node has
+    /// caught up with the controller.
+    ///
+    /// # Errors
+    /// Fails like `question`, or with [`RegistryError::Unavailable`] if something is not found and there is no controller.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        question: impl Fn(&Reader<'_>) -> Result<T, RegistryError> + Send + Sync + 'static,
+    ) -> Result<T, RegistryError> {
+        self.run_current(Lane::Reads, caller, question).await
+    }
+
+    /// Returns the version of the request's subject that has its schema.
+    ///
+    /// # Errors
+    /// Fails like [`Self::read`], or if the schema is invalid.
+    pub async fn look_up(
+        &self,
+        caller: &Caller,
+        request: Registration,
+        deleted: Deleted,
+    ) -> Result<Version, RegistryError> {
+        self.run_current(Lane::Checks, caller, move |reader| reader.look_up(&request, deleted).cloned()).await
+    }
+
+    /// Compares the schema of a request with one version of its subject (−1 is the latest), or else with those that its level demands.
+    ///
+    /// # Errors
+    /// Fails like [`Self::look_up`].
+    pub async fn check(
+        &self,
+        caller: &Caller,
+        request: Registration,
+        version: Option<i32>,
+    ) -> Result<Option<Conflict>, RegistryError> {
+        self.run_current(Lane::Checks, caller, move |reader| reader.check(&request, version)).await
+    }
+}

@@ -1,0 +1,277 @@
+//! Decides what the registration of a schema does to an image. Nothing here waits, proposes or knows a caller.
+
+use crate::compare::Candidate;
+use crate::contract::{self, VERSION, property};
+use crate::parser::{parse, texts};
+use crate::resolved::resolved;
+use crate::{Parser, RegistryError, format_of, type_of};
+use millrace_metadata::schemas::{
+    Definition, GLOBAL_SCOPE, Mode, NewVersion, RuleSet, SchemaChange, SchemaMetadata, SchemaReference, SchemaRefusal,
+    SchemaType, Schemas, SubjectConfig, Version, qualify, split,
+};
+use millrace_metadata::{Command, Image, MetadataVersion};
+use millrace_schema::{Format, limits};
+use std::sync::Arc;
+
+/// The most bytes of the name of a subject, as of that in an ACL.
+const SUBJECT_BYTES: usize = 1024;
+/// The most bytes of a config, and of the references, metadata and rules of a schema.
+pub(crate) const CONTRACT_BYTES: usize = 256 << 10;
+
+/// A request to make a schema a version of a subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Registration {
+    /// The subject, with its context unless that is the default one.
+    pub subject: String,
+    /// The language of the schema.
+    pub format: Format,
+    /// The schema. If it is empty, the latest version gives format, text and references.
+    pub text: String,
+    /// The versions that it uses directly.
+    pub references: Vec<SchemaReference>,
+    /// Its tags and properties. Without them, it inherits those of the latest version.
+    pub metadata: Option<SchemaMetadata>,
+    /// Its rules. Without them, it inherits those of the latest version.
+    pub rule_set: Option<RuleSet>,
+    /// Whether it is normalized, even if the config does not say so.
+    pub normalize: bool,
+    /// Whether its compatibility is not checked.
+    pub force: bool,
+    /// The number that the version must get. With −1, it is a new version unless it is the latest one.
+    pub version: Option<i32>,
+    /// Its id, in the mode IMPORT.
+    pub id: Option<i32>,
+}
+
+/// What a registration does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Prepared {
+    /// Nothing, because the subject has this version.
+    Existing(Version),
+    /// It adds a version.
+    New(Box<NewVersion>),
+}
+
+impl Prepared {
+    /// Returns the command, if there is something to do. It can be part of a [`Command::All`], also after others that were prepared
+    /// for the images before. It fails with `ApplyError::ConfigChanged` if the registration has to be prepared again.
+    pub fn into_command(self) -> Option<Command> {
+        match self {
+            Self::Existing(_) => None,
+            Self::New(new) => Some(Command::Schemas(SchemaChange::Register(new))),
+        }
+    }
+}
+
+/// Returns what a registration does to an image. It parses, so it must not run on a thread that serves clients.
+/// [`Registry::prepare`](crate::Registry::prepare) sees to that, and also checks rights and follows aliases. `time` is in milliseconds since 1970.
+///
+/// # Errors
+/// Fails with [`RegistryError::Incompatible`], which has the reasons, or if the request is invalid or the mode forbids it.
+pub fn prepare(image: &Image, parser: &Parser, request: &Registration, time: i64) -> Result<Prepared, RegistryError> {
+    let (schemas, subject) = (image.schemas(), &qualify(".", &request.subject));
+    check_version(image)?;
+    check_subject(subject, false)?;
+    let (config, is_import) = (schemas.config(subject), schemas.mode(subject) == Mode::Import);
+    let live: Vec<_> = schemas.versions(subject).filter(|version| !version.is_deleted).collect();
+    let mut candidate = request.candidate(schemas, subject, live.last().copied().filter(|_| !is_import))?;
+    let existing = |candidate: &Candidate| request.existing((schemas, parser), candidate, &live).cloned();
+    // Serializers register at each start. That must work in all modes, and whatever later versions have added.
+    let is_as_given = !request.text.trim().is_empty() && (is_import || !has_additions(&config));
+    if let Some(version) = is_as_given.then(|| existing(&candidate)).flatten() {
+        return Ok(Prepared::Existing(version));
+    }
+    if !is_import {
+        contract::inherit(&mut candidate.definition, live.last().copied(), &config);
+        let is_numbered = request.version.is_some() || property(&candidate.definition, VERSION).is_some();
+        if let Some(version) = existing(&candidate) {
+            return Ok(Prepared::Existing(version));
+        }
+        let next =
+            schemas.next_version(subject).ok_or_else(|| SchemaRefusal::Exhausted { subject: subject.clone() })?;
+        if is_numbered {
+            candidate.definition.metadata.get_or_insert_default().properties.insert(VERSION.into(), next.to_string());
+        }
+    }
+    request.check_mode(schemas, subject)?;
+    candidate.check_storable(schemas, subject, is_import)?;
+    if !is_import
+        && !request.force
+        && let Some(conflict) = candidate.conflict((schemas, parser), subject, &live)?
+    {
+        return Err(RegistryError::Incompatible(conflict.into()));
+    }
+    let definition = Arc::new(candidate.definition);
+    let (guid, basis) = (contract::guid(&definition), schemas.basis(subject, &definition.references)?);
+    let (id, version) = (request.id, request.version.filter(|number| *number > 0));
+    Ok(Prepared::New(NewVersion { subject: subject.clone(), definition, guid, id, version, time, basis }.into()))
+}
+
+const fn has_additions(config: &SubjectConfig) -> bool {
+    config.default_metadata.is_some()
+        || config.override_metadata.is_some()
+        || config.default_rule_set.is_some()
+        || config.override_rule_set.is_some()
+}
+
+/// Refuses a cluster in which a node may not know the commands of the registry.
+pub(crate) fn check_version(image: &Image) -> Result<(), RegistryError> {
+    if image.version() >= MetadataVersion::V11 {
+        return Ok(());
+    }
+    Err(RegistryError::NotPermitted(format!(
+        "the schema registry needs metadata version 11, and the cluster has {}; when all nodes run this release, raise \
+         it with `kafka-features.sh upgrade --feature millrace.metadata.version=11`",
+        image.version()
+    )))
+}
+
+/// Checks the name of a subject. A scope can also be a context.
+pub(crate) fn check_subject(subject: &str, is_scope: bool) -> Result<(), RegistryError> {
+    let (_, name) = split(subject);
+    let reason = match name {
+        _ if subject.len() > SUBJECT_BYTES => "it has more than 1024 bytes",
+        _ if subject.contains(char::is_control) => "it has a control character",
+        "" if is_scope => return Ok(()),
+        "" => "its name is empty",
+        "__GLOBAL" | "__EMPTY" => "this name is reserved",
+        _ if subject.starts_with(GLOBAL_SCOPE) => "the context .__GLOBAL has only a config and a mode",
+        _ if subject.starts_with(":*:") => ":*: stands for all contexts",
+        _ => return Ok(()),
+    };
+    Err(RegistryError::InvalidSubject { subject: format!("{subject:.200}"), reason })
+}
+
+impl Registration {
+    /// Returns the registration of a schema without references and options.
+    pub fn new(subject: impl Into<String>, format: Format, text: impl Into<String>) -> Self {
+        Self {
+            subject: subject.into(),
+            format,
+            text: text.into(),
+            references: Vec::new(),
+            metadata: None,
+            rule_set: None,
+            normalize: false,
+            force: false,
+            version: None,
+            id: None,
+        }
+    }
+
+    /// Parses the schema, and brings it into the form in which a subject stores it. `latest` stands in for an empty text.
+    pub(crate) fn candidate(
+        &self,
+        schemas: &Schemas,
+        subject: &str,
+        latest: Option<&Version>,
+    ) -> Result<Candidate, RegistryError> {
+        let (format, text, references) = match latest.map(|version| &version.schema.definition) {
+            _ if !self.text.trim().is_empty() => (self.format, &self.text, &self.references),
+            Some(latest) => (format_of(latest.schema_type), &latest.text, &latest.references),
+            None => return Err(RegistryError::InvalidSchema("the schema is empty".to_owned())),
+        };
+        check_size("the schema", text.len(), limits::SCHEMA_BYTES)?;
+        let (context, mut rule_set) = (split(subject).0, self.rule_set.clone());
+        rule_set.iter_mut().try_for_each(contract::complete)?;
+        let schema = parse(format, text, &texts(schemas, context, references)?)?;
+        let mut references = references.clone();
+        for reference in &mut references {
+            reference.version = schemas.target(context, reference)?.number;
+        }
+        let is_asked = self.normalize || schemas.config(subject).normalize == Some(true);
+        let normalizes = is_asked && schemas.mode(subject) != Mode::Import;
+        if normalizes {
+            references.sort_by(|one, other| (&one.subject, one.version).cmp(&(&other.subject, other.version)));
+            references.dedup();
+        }
+        let text = if normalizes { schema.normalized() } else { schema.canonical() };
+        let (schema_type, metadata) = (type_of(format), self.metadata.clone());
+        Ok(Candidate { definition: Definition { schema_type, text, references, metadata, rule_set }, schema })
+    }
+
+    /// Returns the version that makes this registration needless.
+    fn existing<'a>(
+        &self,
+        state: (&Schemas, &Parser),
+        candidate: &Candidate,
+        live: &[&'a Version],
+    ) -> Option<&'a Version> {
+        let versions = live.iter().copied().rev().take(if self.version == Some(-1) { 1 } else { usize::MAX });
+        let has_number = |version: &Version| match self.version {
+            None | Some(-1) => true,
+            Some(number) => self.id.is_some() && number == version.number,
+        };
+        let has_id = |version: &Version| self.id.is_none_or(|id| id == version.schema.id);
+        candidate.find(state, versions.filter(|version| has_number(version) && has_id(version)).collect())
+    }
+
+    fn check_mode(&self, schemas: &Schemas, subject: &str) -> Result<(), RegistryError> {
+        schemas.check_writable(subject)?;
+        let refuse = |reason: &str| Err(RegistryError::NotPermitted(format!("Subject {subject} {reason}")));
+        match (schemas.mode(subject) == Mode::Import, self.id, self.version, schemas.next_version(subject)) {
+            (_, Some(..0), ..) | (_, _, Some(..=-2 | 0), _) => {
+                Err(RegistryError::InvalidSchema("its id or version is out of range".to_owned()))
+            }
+            (true, None, ..) => refuse("is not in read-write mode: in the mode IMPORT, a schema needs an id"),
+            (false, Some(_), ..) => refuse("is not in import mode: leave the id out, or set the mode IMPORT"),
+            (false, None, Some(number @ 1..), Some(next)) if number != next => {
+                Err(RegistryError::InvalidSchema(format!("its version is {number}, but the next one is {next}")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(crate) fn check_size(what: &str, bytes: usize, limit: usize) -> Result<(), RegistryError> {
+    match bytes > limit {
+        true => Err(RegistryError::TooLarge(format!("{what} has {bytes} bytes, and the limit is {limit}"))),
+        false => Ok(()),
+    }
+}
+
+impl Candidate {
+    /// Returns the first of these versions that has this schema, or else the first that has another spelling of it.
+    pub(crate) fn find<'a>(&self, state: (&Schemas, &Parser), mut versions: Vec<&'a Version>) -> Option<&'a Version> {
+        let wanted = &self.definition;
+        versions.retain(|it| it.schema.definition.schema_type == wanted.schema_type && contract::agrees(wanted, it));
+        let is_equal = |version: &&Version| {
+            let stored = &version.schema.definition;
+            stored.text == wanted.text && (stored.references == wanted.references || wanted.references.is_empty())
+        };
+        let exact = versions.iter().copied().find(is_equal);
+        if exact.is_some() || wanted.schema_type != SchemaType::Avro || versions.is_empty() {
+            return exact;
+        }
+        let normalized = self.schema.normalized();
+        versions.into_iter().find(|version| self.spelling(state, version).is_some_and(|other| other == normalized))
+    }
+
+    /// Returns the normal form of an Avro version, if it can differ from this schema only in the order of its properties, or in that this
+    /// one contains the types to which it refers.
+    fn spelling(&self, (schemas, parser): (&Schemas, &Parser), version: &Version) -> Option<String> {
+        let (wanted, stored) = (&self.definition, &version.schema.definition);
+        if stored.references == wanted.references {
+            let parsed = (stored.text.len() == wanted.text.len()).then(|| parser.parsed(schemas, &version.schema))?;
+            return Some(parsed.ok()?.schema.normalized());
+        }
+        let used = wanted.references.is_empty().then(|| texts(schemas, &version.schema.context, &stored.references))?;
+        Some(parse(Format::Avro, &resolved(&stored.text, &used.ok()?)?, &[]).ok()?.normalized())
+    }
+
+    /// Refuses what is too large, or uses a deleted version. Then parses the text that will be stored, as every node will.
+    fn check_storable(&mut self, schemas: &Schemas, subject: &str, is_import: bool) -> Result<(), RegistryError> {
+        let (definition, context) = (&self.definition, split(subject).0);
+        check_size("the schema as it is stored", definition.text.len(), limits::SCHEMA_BYTES)?;
+        let contract = definition.bytes() - definition.text.len();
+        check_size("the schema, apart from its text,", contract, CONTRACT_BYTES)?;
+        for reference in &definition.references {
+            let Version { subject, number, is_deleted, .. } = schemas.target(context, reference)?;
+            if *is_deleted && !is_import {
+                return Err(SchemaRefusal::UnknownReference { subject: subject.to_string(), version: *number }.into());
+            }
+        }
+        self.schema = parse(self.schema.format(), &definition.text, &texts(schemas, context, &definition.references)?)?;
+        Ok(())
+    }
+}
