@@ -92,6 +92,9 @@ pub struct SubjectConfig {
     /// Whether the fields in the property `confluent:reserved` are refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub validate_fields: Option<bool>,
+    /// False if new Avro schemas may have invalid defaults and names, as imported ones may.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub validate_new_schemas: Option<bool>,
     /// The level. The default is [`Compatibility::Backward`], not that of the context.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compatibility_level: Option<Compatibility>,
@@ -154,7 +157,7 @@ impl Schemas {
     }
 
     /// Returns the config in force: that of the scope, or else of its context, or else the global one. As in Confluent's registry, a
-    /// scope's own config takes only three fields from another one, that of the default context.
+    /// scope's own config takes only four fields from another one, that of the default context.
     pub fn config(&self, scope: &str) -> SubjectConfig {
         let Some(mut own) = self.own_config(scope).cloned() else {
             let above = self.own_config(&context_scope(scope)).or_else(|| self.own_config(GLOBAL_SCOPE));
@@ -163,6 +166,7 @@ impl Schemas {
         if let Some(top) = self.own_config("") {
             own.normalize = own.normalize.or(top.normalize);
             own.validate_fields = own.validate_fields.or(top.validate_fields);
+            own.validate_new_schemas = own.validate_new_schemas.or(top.validate_new_schemas);
             own.compatibility_group = own.compatibility_group.or_else(|| top.compatibility_group.clone());
         }
         own
