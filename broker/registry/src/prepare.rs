@@ -10,7 +10,7 @@ use millrace_metadata::schemas::{
     SchemaType, Schemas, SubjectConfig, Version, qualify, split,
 };
 use millrace_metadata::{Command, Image, MetadataVersion};
-use millrace_schema::{Format, limits};
+use millrace_schema::{Format, Schema, limits};
 use std::sync::Arc;
 
 /// The most bytes of the name of a subject, as of that in an ACL.
@@ -84,7 +84,7 @@ pub fn prepare(image: &Image, parser: &Parser, request: &Registration, time: i64
     if !is_import {
         contract::inherit(&mut candidate.definition, live.last().copied(), &config);
         let is_numbered = request.version.is_some() || property(&candidate.definition, VERSION).is_some();
-        if let Some(version) = existing(&candidate) {
+        if let Some(version) = request.version.is_none().then(|| existing(&candidate)).flatten() {
             return Ok(Prepared::Existing(version));
         }
         let next =
@@ -94,7 +94,8 @@ pub fn prepare(image: &Image, parser: &Parser, request: &Registration, time: i64
         }
     }
     request.check_mode(schemas, subject)?;
-    candidate.check_storable(schemas, subject, is_import)?;
+    request.check_new(schemas, subject)?;
+    candidate.check_storable(schemas, subject)?;
     if !is_import
         && !request.force
         && let Some(conflict) = candidate.conflict((schemas, parser), subject, &live)?
@@ -206,6 +207,27 @@ impl Registration {
         candidate.find(state, versions.filter(|version| has_number(version) && has_id(version)).collect())
     }
 
+    /// Refuses what only an imported schema may have: references to deleted versions, and in Avro invalid names and defaults.
+    pub(crate) fn check_new(&self, schemas: &Schemas, subject: &str) -> Result<(), RegistryError> {
+        let is_lenient =
+            schemas.mode(subject) == Mode::Import || schemas.config(subject).validate_new_schemas == Some(false);
+        if is_lenient || self.text.trim().is_empty() {
+            return Ok(());
+        }
+        let (context, _) = split(subject);
+        for reference in &self.references {
+            let Version { subject, number, is_deleted, .. } = schemas.target(context, reference)?;
+            if *is_deleted {
+                return Err(SchemaRefusal::UnknownReference { subject: subject.to_string(), version: *number }.into());
+            }
+        }
+        Schema::check_new(self.format, &self.text, &texts(schemas, context, &self.references)?).map_err(|error| {
+            RegistryError::InvalidSchema(format!(
+                "{error}; mend it, or set validateNewSchemas to false in the subject's config"
+            ))
+        })
+    }
+
     fn check_mode(&self, schemas: &Schemas, subject: &str) -> Result<(), RegistryError> {
         schemas.check_writable(subject)?;
         let refuse = |reason: &str| Err(RegistryError::NotPermitted(format!("Subject {subject} {reason}")));
@@ -239,7 +261,8 @@ impl Candidate {
             let stored = &version.schema.definition;
             stored.text == wanted.text && (stored.references == wanted.references || wanted.references.is_empty())
         };
-        let exact = versions.iter().copied().find(is_equal);
+        let identical = versions.iter().copied().find(|version| *version.schema.definition == *wanted);
+        let exact = identical.or_else(|| versions.iter().copied().find(is_equal));
         if exact.is_some() || wanted.schema_type != SchemaType::Avro || versions.is_empty() {
             return exact;
         }
@@ -259,18 +282,12 @@ impl Candidate {
         Some(parse(Format::Avro, &resolved(&stored.text, &used.ok()?)?, &[]).ok()?.normalized())
     }
 
-    /// Refuses what is too large, or uses a deleted version. Then parses the text that will be stored, as every node will.
-    fn check_storable(&mut self, schemas: &Schemas, subject: &str, is_import: bool) -> Result<(), RegistryError> {
+    /// Refuses what is too large. Then parses the text that will be stored, as every node will.
+    fn check_storable(&mut self, schemas: &Schemas, subject: &str) -> Result<(), RegistryError> {
         let (definition, context) = (&self.definition, split(subject).0);
         check_size("the schema as it is stored", definition.text.len(), limits::SCHEMA_BYTES)?;
         let contract = definition.bytes() - definition.text.len();
         check_size("the schema, apart from its text,", contract, CONTRACT_BYTES)?;
-        for reference in &definition.references {
-            let Version { subject, number, is_deleted, .. } = schemas.target(context, reference)?;
-            if *is_deleted && !is_import {
-                return Err(SchemaRefusal::UnknownReference { subject: subject.to_string(), version: *number }.into());
-            }
-        }
         self.schema = parse(self.schema.format(), &definition.text, &texts(schemas, context, &definition.references)?)?;
         Ok(())
     }

@@ -156,7 +156,8 @@ impl<'a> Reader<'a> {
         let under =
             |name: String| schemas.schema(split(&name).0, id).filter(|it| schemas.uses_in(it, &name).count() > 0);
         let (context, name) = split(&subject);
-        let found = self.namesakes(&subject).filter(|_| !name.is_empty()).find_map(under);
+        let mut namesakes = self.namesakes(&subject).filter(|_| !name.is_empty()).filter_map(under);
+        let found = namesakes.find(|it| *it.context == *context || self.rights.reads_schema(it));
         let found = found.or_else(|| schemas.schema(context, id));
         let found = found.ok_or_else(|| self.rights.absent(context, &id.to_string()))?;
         self.rights.require_schema(found, &id.to_string()).map(|()| found)
@@ -272,6 +273,7 @@ impl<'a> Reader<'a> {
             Some((_, found)) => Vec::from_iter(found),
         };
         let mut candidate = request.candidate(schemas, &subject, None)?;
+        request.check_new(schemas, &subject)?;
         // A registration would compare it with the compatibility group that it inherits.
         contract::inherit(&mut candidate.definition, schemas.latest(&subject), &schemas.config(&subject));
         candidate.conflict((schemas, self.parser), &subject, &earlier)

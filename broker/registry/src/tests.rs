@@ -241,6 +241,29 @@ fn metadata_is_inherited_merged_and_can_begin_a_compatibility_group() {
 }
 
 #[test]
+fn an_invalid_default_is_accepted_only_by_an_import_or_a_lenient_subject() {
+    let mut site = Site::new();
+    let text = r#"{"type": "record", "name": "R", "fields": [{"name": "a", "type": "int", "default": null}]}"#;
+    let of = |subject: &str| Registration::new(subject, Format::Avro, text);
+    assert!(matches!(site.register(&of("s")), Err(RegistryError::InvalidSchema(it)) if it.contains("field a")));
+    site.configure("lenient", SubjectConfig { validate_new_schemas: Some(false), ..Default::default() });
+    assert_eq!(site.register(&of("lenient")), Ok((1, 1)));
+    site.set_mode("s", Mode::Import);
+    assert_eq!(site.register(&Registration { id: Some(7), ..of("s") }), Ok((7, 1)));
+    // The serializers of an imported subject go on registering its schema.
+    site.set_mode("s", Mode::Readwrite);
+    assert_eq!(site.register(&of("s")), Ok((7, 1)));
+}
+
+#[test]
+fn the_same_schema_can_be_several_numbered_versions() {
+    let mut site = Site::new();
+    let numbered = |version| Registration { version, ..record("s", &["a"]) };
+    let all = [None, Some(-1), Some(2), Some(-1), None].map(|version| site.register(&numbered(version)).unwrap());
+    assert_eq!(all, [(1, 1), (1, 1), (2, 2), (2, 2), (1, 1)]);
+}
+
+#[test]
 fn a_guid_is_the_md5_hash_of_text_references_and_metadata() {
     let references = vec![SchemaReference { name: "n".into(), subject: "s".into(), version: 2 }];
     let (text, metadata) = (r#""string""#.to_owned(), properties(&[("k", "v")]));

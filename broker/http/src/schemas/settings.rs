@@ -37,11 +37,10 @@ fn patch(config: &mut SubjectConfig, request: &Object) -> Answer<()> {
                 return Err(RestError::coded(42203, "a request has the level in the field compatibility"));
             }
             ("compatibilityLevel", _)
-            | ("validateNewSchemas", Value::Bool(true) | Value::Null)
             | ("validateRules", Value::Bool(false) | Value::Null)
             | ("compatibilityPolicy" | "aliasForDeks", Value::Null) => {}
             ("compatibilityPolicy", Value::String(policy)) if policy.eq_ignore_ascii_case("STRICT") => {}
-            ("validateNewSchemas" | "validateRules" | "compatibilityPolicy" | "aliasForDeks", _) => {
+            ("validateRules" | "compatibilityPolicy" | "aliasForDeks", _) => {
                 return Err(RestError::not_served(&format!("this value of {key}")));
             }
             _ => drop(fields.insert(key.clone(), value.clone())),
