@@ -33,5 +33,6 @@ mod owners;
 mod quotas;
 mod sasl;
 mod sasl_libraries;
+mod subjects;
 mod tls;
 mod users;
