@@ -5,8 +5,10 @@ use crate::{Registration, Registry, RegistryError};
 use millrace_access::{Caller, Operation};
 use millrace_metadata::Image;
 use millrace_metadata::schemas::{Schemas, StoredSchema, split};
+use millrace_model::lock;
 use millrace_schema::{Cached, Catalog, CatalogError, Catalogs, Fetch, Format, Query, Registered, SchemaId};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
 /// The registries that the topics of a node can use.
 #[derive(Debug)]
@@ -36,7 +38,7 @@ impl Registry {
     /// `Node::start_on` has the registry as `schemas` before it creates the connectors, so it can pass them a clone. Operations
     /// get it from `Control::schemas`. The catalog is cheap to create, and all of them share one cache.
     pub fn catalog(&self, caller: Caller) -> Arc<dyn Catalog> {
-        Arc::new(ClusterCatalog { registry: self.clone(), caller })
+        Arc::new(ClusterCatalog { registry: self.clone(), caller, readable: Arc::default() })
     }
 }
 
@@ -44,6 +46,14 @@ impl Registry {
 struct ClusterCatalog {
     registry: Registry,
     caller: Caller,
+    readable: Arc<Mutex<Readable>>,
+}
+
+/// The schemas that a caller was found to read in one image. A schema of many subjects takes too long to decide for each batch.
+#[derive(Debug, Default)]
+struct Readable {
+    index: u64,
+    schemas: BTreeSet<(Arc<str>, i32)>,
 }
 
 fn find<'a>(schemas: &'a Schemas, query: &Query) -> Option<&'a Arc<StoredSchema>> {
@@ -68,6 +78,15 @@ fn find<'a>(schemas: &'a Schemas, query: &Query) -> Option<&'a Arc<StoredSchema>
 }
 
 impl ClusterCatalog {
+    fn reads(&self, image: &Image, schema: &Arc<StoredSchema>) -> bool {
+        let (key, mut readable) = ((Arc::clone(&schema.context), schema.id), lock(&self.readable));
+        if readable.index != image.index() {
+            *readable = Readable { index: image.index(), ..Readable::default() };
+        }
+        readable.schemas.contains(&key)
+            || self.registry.rights(image, &self.caller).reads_schema(schema) && readable.schemas.insert(key)
+    }
+
     async fn load(&self, query: &Query) -> Result<Option<Arc<Registered>>, RegistryError> {
         let cluster = &self.registry.0.cluster;
         if find(cluster.image().schemas(), query).is_none() {
@@ -88,7 +107,7 @@ impl ClusterCatalog {
     fn authorized<'a>(&self, image: &'a Image, query: &Query) -> Result<Option<&'a Arc<StoredSchema>>, RegistryError> {
         let (rights, found) = (self.registry.rights(image, &self.caller), find(image.schemas(), query));
         match (query, found) {
-            (_, Some(schema)) if rights.reads_schema(schema) => {}
+            (_, Some(schema)) if self.reads(image, schema) => {}
             (Query::Id { id, .. }, Some(schema)) => rights.require_schema(schema, &id.to_string())?,
             (Query::Id { .. }, None) => {}
             (Query::InSubject { subject, .. } | Query::Latest { subject }, _) => {
@@ -104,7 +123,7 @@ impl Catalog for ClusterCatalog {
         let (shared, image) = (&self.registry.0, self.registry.0.cluster.image());
         let is_subject = shared.authorizer.is_subject(&self.caller);
         match find(image.schemas(), query) {
-            Some(schema) if !is_subject || self.registry.rights(&image, &self.caller).reads_schema(schema) => {
+            Some(schema) if !is_subject || self.reads(&image, schema) => {
                 shared.parser.cached(schema).map_or(Cached::Unknown, Cached::Found)
             }
             None if !is_subject && shared.cluster.has_lease() => Cached::Absent,

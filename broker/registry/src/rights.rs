@@ -12,7 +12,7 @@ use crate::reader::has_defaults;
 use millrace_access::{Authorizer, Caller, Denied, Operation, Resource, Right, topic_of_subject};
 use millrace_metadata::schemas::{SchemaReference, StoredSchema, Version, qualify, split};
 use millrace_metadata::{Image, Topic};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The rights of a caller in one image. The methods `reads…` decide by the ACLs even if refusals are only logged.
@@ -69,40 +69,46 @@ impl Rights<'_> {
     }
 
     fn reads_any<'a>(&'a self, mut open: Vec<&'a Arc<StoredSchema>>) -> bool {
-        let (schemas, mut seen) = (self.image.schemas(), BTreeSet::new());
+        let (schemas, mut seen, mut subjects) = (self.image.schemas(), BTreeSet::new(), Vec::new());
         while let Some(schema) = open.pop() {
             if !seen.insert((&*schema.context, schema.id)) {
                 continue;
             }
             for version in schemas.uses(schema).filter(|version| !self.is_denied(&version.subject)) {
-                if self.holds_read(Resource::subject(&version.subject)) || self.gets_records(&version.subject) {
+                if self.holds_read(Resource::subject(&version.subject)) {
                     return true;
                 }
+                subjects.push(&*version.subject);
                 open.extend(schemas.referrers(version));
             }
         }
-        false
+        ["key", "value"].into_iter().any(|part| {
+            let of_part = subjects.iter().filter(|subject| subject.ends_with(part));
+            self.gets_records(
+                part,
+                of_part.filter_map(|it| self.image.topic(topic_of_subject(self.image, it)?)).collect(),
+            )
+        })
     }
 
-    /// Returns true if the caller may read a topic or a view to which records of the subject's topic come with their ids.
-    fn gets_records(&self, subject: &str) -> bool {
-        let format = if subject.ends_with("-key") { "millrace.key.format" } else { "millrace.value.format" };
-        let keeps_ids = |topic: &&Arc<Topic>| topic.config.get(format).is_none_or(|it| it.trim() != "json");
-        let image = self.image;
-        let mut open = Vec::from_iter(topic_of_subject(image, subject).and_then(|name| image.topic(name)));
-        let mut seen = BTreeSet::new();
+    /// Returns true if the caller may read a topic or a view to which the keys or the values of these topics come with their ids.
+    fn gets_records<'a>(&'a self, part: &str, mut open: Vec<&'a Arc<Topic>>) -> bool {
+        let (image, format) = (self.image, format!("millrace.{part}.format"));
+        let (mut views, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        for view in image.topics().take_while(|_| !open.is_empty()) {
+            view.view_of.into_iter().for_each(|source| views.entry(source).or_default().push(view));
+        }
         while let Some(topic) = open.pop() {
-            if !seen.insert(topic.id) {
-                continue;
+            let names =
+                topic.attachments.iter().flat_map(|it| it.outputs.iter().map(String::as_str).chain(it.dead_letters()));
+            for next in names.filter_map(|name| image.topic(name)).chain(views.remove(&topic.id).unwrap_or_default()) {
+                if next.config.get(&format).is_none_or(|it| it.trim() != "json") && seen.insert(next.id) {
+                    if self.holds_read(Resource::topic(&next.name)) {
+                        return true;
+                    }
+                    open.push(next);
+                }
             }
-            if self.holds_read(Resource::topic(&topic.name)) && seen.len() > 1 {
-                return true;
-            }
-            for attachment in &topic.attachments {
-                let names = attachment.outputs.iter().map(String::as_str).chain(attachment.dead_letters());
-                open.extend(names.filter_map(|name| image.topic(name)).filter(keeps_ids));
-            }
-            open.extend(image.topics().filter(|view| view.view_of == Some(topic.id)).filter(keeps_ids));
         }
         false
     }

@@ -264,6 +264,13 @@ fn the_same_schema_can_be_several_numbered_versions() {
 }
 
 #[test]
+fn a_cluster_with_nodes_of_an_earlier_release_gets_no_command() {
+    let image = Image::default().apply(1, &Command::Upgrade(MetadataVersion::V10)).0;
+    let refusal = prepare(&image, &Parser::default(), &record("s", &[]), 0).unwrap_err().to_string();
+    assert!(refusal.contains("needs metadata version 11, and the cluster has 10"), "{refusal}");
+}
+
+#[test]
 fn a_guid_is_the_md5_hash_of_text_references_and_metadata() {
     let references = vec![SchemaReference { name: "n".into(), subject: "s".into(), version: 2 }];
     let (text, metadata) = (r#""string""#.to_owned(), properties(&[("k", "v")]));

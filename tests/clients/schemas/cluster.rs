@@ -4,8 +4,11 @@ use super::{avro_record, get, ok, register, try_ask};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::patience;
 use millrace_tests::seed::Seed;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -111,6 +114,23 @@ fn every_node_has_a_schema_at_once_and_without_a_controller_only_absence_is_unkn
     assert_eq!(register(ports[0], "s0", "AVRO", &avro_record("R0", &[])), 1);
     let (status, answer) = try_ask(ports[0], "GET /schemas/ids/10", &Value::Null).unwrap();
     assert_eq!((status, &answer["error_code"]), (500, &json!(50004)), "{answer}");
+}
+
+#[test]
+fn a_node_that_is_behind_catches_up_before_it_says_that_a_schema_does_not_exist() {
+    let (mut cluster, ports) = start();
+    for round in 0..3 {
+        let controller = cluster.controller();
+        let behind = controller % 3 + 1;
+        cluster.signal(behind, Signal::STOP);
+        let id = register(ports[controller - 1], &format!("s{round}"), "AVRO", &avro_record(&format!("R{round}"), &[]));
+        // The request waits in the socket, so the node reads it before it has applied the registration.
+        let mut stream = TcpStream::connect(("127.0.0.1", ports[behind - 1])).unwrap();
+        stream.write_all(format!("GET /schemas/ids/{id} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
+        cluster.signal(behind, Signal::CONT);
+        let response = patience::during(&"the look-up", || std::io::read_to_string(stream)).unwrap();
+        assert!(response.contains(" 200 OK"), "{response}");
+    }
 }
 
 #[test]

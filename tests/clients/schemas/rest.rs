@@ -227,7 +227,12 @@ fn references_of_all_formats_are_resolved_returned_and_kept() {
     let mut serialized = get(port, "/schemas/ids/6?format=serialized");
     assert!(!serialized["schema"].as_str().unwrap().contains(' '), "{serialized}");
     serialized["version"].take();
-    assert_eq!(ok(port, "POST /subjects/PROTOBUF?normalize=true", &serialized)["id"], 6);
+    let text = get(port, "/schemas/ids/6");
+    let normalized =
+        [serialized, json!({"schemaType": "PROTOBUF", "schema": text["schema"], "references": text["references"]})];
+    let [one, other] =
+        normalized.map(|body| ok(port, "POST /subjects/normal/versions?normalize=true", &body)["id"].clone());
+    assert_eq!(one, other);
 }
 
 #[test]
@@ -298,7 +303,7 @@ fn the_registry_survives_a_kill_also_from_a_snapshot() {
     ok(port, "DELETE /subjects/gone?permanent=true", NONE);
     // The journal is replaced by a snapshot after 4 MiB.
     for number in 0..20 {
-        let metadata = json!({"properties": {"filler": number.to_string().repeat(250_000 / number.to_string().len())}});
+        let metadata = json!({"properties": {"filler": format!("{number:02}").repeat(125_000)}});
         register_body(port, "large", &json!({"schema": "\"int\"", "metadata": metadata}));
     }
     millrace_tests::patience::until(|| snapshot.metadata().map_or(0, |it| it.len()), |bytes| *bytes > 3 << 20);

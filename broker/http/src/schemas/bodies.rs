@@ -42,8 +42,9 @@ pub(super) async fn registration(call: &Call) -> Answer<Registration> {
     if has_tags || posted.propagate_schema_tags == Some(true) {
         return Err(RestError::not_served("schemaTagsToAdd, schemaTagsToRemove and propagateSchemaTags"));
     }
-    if call.text("format").eq_ignore_ascii_case("logical") {
-        return Err(RestError::not_served("the format logical"));
+    // The format of the response is checked here, because an error after the registration would hide that it has taken effect.
+    if let name @ ("logical" | "ignore_extensions") = &*call.text("format").to_ascii_lowercase() {
+        return Err(RestError::not_served(&format!("the format {name}")));
     }
     let format =
         posted.schema_type.as_deref().filter(|name| !name.is_empty()).map_or(Some(Format::Avro), Format::named);

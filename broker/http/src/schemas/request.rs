@@ -116,7 +116,8 @@ impl Call {
             return Err(RestError::plain(StatusCode::UNSUPPORTED_MEDIA_TYPE));
         }
         let bytes = self.bytes().await.map_err(ApiError::from)?;
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).trim_ascii();
+        let text = text_lines::to_utf8(&bytes).map_err(|error| RestError::invalid(format!("the body {error}")))?;
+        let bytes = text.trim_ascii();
         match bytes {
             b"" | b"null" => Err(RestError::new(StatusCode::UNPROCESSABLE_ENTITY, 422, "the request needs a body")),
             [b'{', ..] => serde_json::from_slice(bytes)
