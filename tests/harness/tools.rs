@@ -134,6 +134,18 @@ pub fn serializers() -> Option<&'static Path> {
     once(&CELL, "Python", || prepare_python("serializers", "serializers.txt")).map(PathBuf::as_path)
 }
 
+/// Returns a directory with the driver for Confluent's serializers in JavaScript, and its packages. Only a campaign needs it.
+pub fn node_serializers() -> Option<&'static Path> {
+    static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
+    once(&CELL, "Node", || prepare_node("node-schemas")).map(PathBuf::as_path)
+}
+
+/// Returns Java with Apicurio's serializers. Only a campaign needs it.
+pub fn apicurio() -> Option<&'static Java> {
+    static CELL: OnceLock<Option<Java>> = OnceLock::new();
+    once(&CELL, "Java", || project("java-apicurio", &["ConfluentApi.java", "Serializers.java"]))
+}
+
 /// Returns Java with the jars of mock-oauth2-server.
 pub fn mock_oauth() -> Option<&'static Java> {
     static CELL: OnceLock<Option<Java>> = OnceLock::new();
@@ -153,7 +165,7 @@ pub fn keycloak() -> Option<&'static Path> {
 /// Returns a directory with the Node driver and its packages.
 pub fn node() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
-    once(&CELL, "Node", prepare_node).map(PathBuf::as_path)
+    once(&CELL, "Node", || prepare_node("node")).map(PathBuf::as_path)
 }
 
 /// Returns the command kcat, from the Debian package.
@@ -225,34 +237,41 @@ fn prepare_go() -> Result<PathBuf, String> {
     found("go")?;
     let source = paths::root().join("tests/clients/go");
     let mut files = vec![source.join("go.mod"), source.join("go.sum")];
-    for package in ["lines", "franz", "sarama", "worker", "drain"] {
+    for package in ["lines", "franz", "sarama", "worker", "drain", "schemas"] {
         let sources = fs::read_dir(source.join(package)).map_err(|error| error.to_string())?;
         files.extend(sources.filter_map(|entry| entry.ok().map(|entry| entry.path())));
     }
     files.sort();
     built("go", &files, |dir| {
-        run(Command::new("go")
-            .current_dir(&source)
-            .arg("build")
-            .arg("-o")
-            .arg(dir)
-            .args(["./franz", "./sarama", "./worker", "./drain"]))
+        run(Command::new("go").current_dir(&source).arg("build").arg("-o").arg(dir).args([
+            "./franz",
+            "./sarama",
+            "./worker",
+            "./drain",
+            "./schemas",
+        ]))
     })
 }
 
-fn prepare_node() -> Result<PathBuf, String> {
+fn prepare_node(folder: &str) -> Result<PathBuf, String> {
     found("node")?;
     found("npm")?;
-    let source = paths::root().join("tests/clients/node");
+    let source = paths::root().join("tests/clients").join(folder);
     let files = ["package.json", "package-lock.json", "driver.js"].map(|name| source.join(name));
     // npm installs packages into the directory of `package.json`, and a module searches for packages in its own
     // directory.
-    built("node", &files, |dir| {
+    built(folder, &files, |dir| {
         for file in &files {
             let name = file.file_name().ok_or("a file without a name")?;
             fs::copy(file, dir.join(name)).map_err(|error| error.to_string())?;
         }
-        run(Command::new("npm").current_dir(dir).args(["ci", "--silent", "--no-audit", "--no-fund"]))
+        run(Command::new("npm").current_dir(dir).args([
+            "ci",
+            "--silent",
+            "--ignore-scripts",
+            "--no-audit",
+            "--no-fund",
+        ]))
     })
 }
 
