@@ -49,16 +49,18 @@ const PLUGIN: &str = "[topic]\nname = 'a'\n[[plugin]]\nuse = 'b'\nstage = 'follo
 const OIDC: &str = "[security]\nlogin = 'oidc'\n[security.oidc]\nissuer = 'a'\naudience = 'b'\nkeys = 'file:c'\n";
 
 /// The tables of the files: the heading of each in the reference, and a valid file that ends in it.
-const TABLES: [(Format, &str, &str); 12] = [
+const TABLES: [(Format, &str, &str); 14] = [
     (Format::Node, "Top level", ""),
     (Format::Node, "`[cluster]`", "node-id = 1\n[cluster]\nseeds = ['127.0.0.1:9192']\n"),
     (Format::Node, "`[security]`", "[security]\n"),
     (Format::Node, "`[security.oidc]`", OIDC),
     (Format::Node, "`[plugins]`", "[plugins]\n"),
     (Format::Node, "`[connectors]`", "[connectors]\n"),
+    (Format::Node, "`[[schema-registry]]`", "[[schema-registry]]\nname = 'a'\nurl = 'https://b'\n"),
     (Format::Topic, "`[topic]`", "[topic]\nname = 'a'\n"),
     (Format::Topic, "`[[plugin]]`", PLUGIN),
     (Format::Topic, "`[[queue]]`", "[topic]\nname = 'a'\n[[queue]]\ngroup = 'b'\n"),
+    (Format::Topic, "`[[schema]]`", "[topic]\nname = 'a'\n[[schema]]\npath = 'b.avsc'\n"),
     (Format::Connector, "`[connector]`", "[connector]\nname = 'a'\nuse = 'b'\n"),
     (Format::Connector, "`[connector.grants]`", "[connector]\nname = 'a'\nuse = 'b'\n[connector.grants]\n"),
     (Format::Connector, "`[[transform]]`", "[connector]\nname = 'a'\nuse = 'b'\n[[transform]]\nuse = 'c'\n"),

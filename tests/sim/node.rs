@@ -200,7 +200,7 @@ impl Setup {
             files.push(SourceFile { file: "jobs.toml".to_owned(), text });
         }
         files.push(SourceFile { file: "cards.toml".to_owned(), text });
-        Ok(Bundle { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() })
+        Ok(Bundle { request: ApplyRequest { files, ..ApplyRequest::default() }, components: Vec::new() })
     }
 }
 

@@ -128,6 +128,8 @@ pub fn of_settings(settings: &Settings) -> Vec<Right> {
     let [acls, quotas] = CopiedAccess::is_asked(settings);
     rights.extend(acls.then(|| Right::new(Operation::Alter, Resource::CLUSTER).needed_for("copying ACLs")));
     rights.extend(quotas.then(|| Right::new(Operation::AlterConfigs, Resource::CLUSTER).needed_for("copying quotas")));
+    let schemas = millrace_config::connector::CopiedSchemas::is_asked(settings);
+    rights.extend(schemas.then(|| Right::new(Operation::Alter, Resource::CLUSTER).needed_for("importing schemas")));
     rights
 }
 

@@ -28,6 +28,8 @@ pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequ
 pub use plugins::{Effect, LogsAnswer, LogsQuery, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
 pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
-pub use schemas::{SchemaAnswer, SchemaQuery};
+pub use schemas::{
+    ImportAnswer, ImportNote, ImportRequest, ImportStep, ImportedVersion, SchemaAnswer, SchemaQuery, SchemaText,
+};
 pub use shadow::{PluginTotals, ShadowReport, ShadowRequest};
 pub use topics::{AttachmentInfo, GenerationInfo, TopicInfo};

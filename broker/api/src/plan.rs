@@ -15,6 +15,9 @@ pub struct ApplyRequest {
     /// The components that the files name by path. They are uploaded before this request.
     #[serde(default)]
     pub components: Vec<Upload>,
+    /// The schemas that the files name by path.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schemas: Vec<crate::SchemaText>,
 }
 
 /// A component that a topic file names by path. The broker already has its bytes.
@@ -102,7 +105,7 @@ pub struct StartInfo {
 /// One value that differs between the topic files and the broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// The topic, `connector NAME`, `user NAME`, `role NAME` or `quota ENTITY`.
+    /// The topic, `connector NAME`, `subject NAME`, `user NAME`, `role NAME` or `quota ENTITY`.
     pub topic: String,
     /// How the value changes.
     pub action: Action,

@@ -371,6 +371,11 @@ pub fn has_table(text: &str, table: &str) -> bool {
     is_readable && DeTable::parse_recoverable(text).0.get_ref().get(table).is_some_and(|it| it.get_ref().is_table())
 }
 
+/// Like [`has_table`], for a value of any type.
+pub fn has_key(text: &str, key: &str) -> bool {
+    text.len() <= MAX_FILE && too_deep(text).is_none() && DeTable::parse_recoverable(text).0.get_ref().contains_key(key)
+}
+
 fn integer(value: &DeValue<'_>) -> Option<i64> {
     let number = value.as_integer()?;
     i64::from_str_radix(number.as_str(), number.radix()).ok()

@@ -21,6 +21,7 @@ pub mod properties;
 pub mod queue;
 pub mod registries;
 mod repartition;
+pub mod schema_file;
 pub mod secret_file;
 pub mod secrets;
 pub mod security;

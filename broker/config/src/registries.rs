@@ -10,11 +10,11 @@
 //! tls = { "ssl.truststore.location" = "ca.pem" }
 //! ```
 
-use crate::client::{ALLOW_PLAINTEXT, Account, HttpUrl, SECRET_KEYS, TokenSource, is_security_key};
+use crate::client::{ALLOW_PLAINTEXT, Account, ClientFile, HttpUrl, SECRET_KEYS, TokenSource, is_security_key};
 use crate::document::{Located, Section};
 use crate::kafka_keys::{KeyError, TlsSettings};
 use crate::node::with_secrets;
-use crate::problem::Problem;
+use crate::problem::{Place, Problem, Problems};
 use crate::secrets::has_references;
 use millrace_metadata::Settings;
 use millrace_metadata::security::Hidden;
@@ -83,6 +83,44 @@ impl RegistrySettings {
         let tls = TlsSettings::from_properties(&own.collect());
         let tls = tls.map_err(|error: KeyError| problem(&format!("{PREFIX}{}", error.key()), error))?;
         Ok(Self { urls, login, tls })
+    }
+
+    /// Reads the settings for an address on the command line from a file with such properties. It blocks.
+    ///
+    /// # Errors
+    /// Fails with the line that is wrong.
+    pub fn of_file(url: &str, file: Option<&Path>) -> Result<Self, Problems> {
+        let properties = file.map(ClientFile::properties).transpose()?.unwrap_or_default();
+        let is_own =
+            |key: &str| ["basic.auth.", "bearer.auth.", PREFIX, ALLOW_PLAINTEXT].iter().any(|it| key.starts_with(it));
+        let mut settings = Settings::new();
+        for (key, text) in properties.values.iter().filter(|(key, _)| is_own(key)) {
+            let refusal = crate::client::refusal(key.trim_start_matches(PREFIX), text.trim());
+            let text = refusal.map_or_else(|| with_secrets(text), Err);
+            settings.insert(key.clone(), text.map_err(|reason| properties.place(key).problem(reason))?);
+        }
+        settings.insert(URL.to_owned(), url.to_owned());
+        Self::read(&settings).map_err(|FieldProblem { field, reason }| {
+            let prefixed = Some(format!("{PREFIX}{field}")).filter(|key| settings.contains_key(key));
+            let place = if field == URL { Place::option("URL") } else { properties.place(&prefixed.unwrap_or(field)) };
+            place.problem(reason).into()
+        })
+    }
+}
+
+/// Returns the name of a context with its dot, such as `.east`.
+///
+/// # Errors
+/// Fails with the rules for names.
+pub fn context_named(text: &str) -> Result<String, String> {
+    let name = text.trim_matches(':').trim_start_matches('.');
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    match (1..=200).contains(&name.len()) && name.bytes().all(is_legal) && name != "default" && !name.starts_with("__")
+    {
+        true => Ok(format!(".{name}")),
+        false => {
+            Err("must have letters, digits, '.', '_' and '-', and be neither default nor begin with __".to_owned())
+        }
     }
 }
 

@@ -91,5 +91,6 @@ fn output(file: &TopicFile, plugin: &mut PluginUse) -> Result<Option<TopicFile>,
         config,
         plugins: Vec::new(),
         queues: Vec::new(),
+        schemas: Vec::new(),
     }))
 }

@@ -15,7 +15,7 @@
 //! random = false                       # or clock; by default, it gets what its component needs
 //! ```
 //!
-//! It can also describe [queues](crate::queue).
+//! It can also describe [queues](crate::queue) and [schemas](crate::schema_file).
 //!
 //! A view is a topic whose consumers get the records of another one after its plugins have processed them:
 //!
@@ -41,6 +41,7 @@ use super::kafka_keys::{self, Effect, KeyError};
 use super::problem::{Place, Problem, Problems};
 use super::queue::{self, Queue};
 use super::repartition;
+use super::schema_file::{self, SchemaFile, describes_schemas};
 use super::suggest::did_you_mean;
 use super::units;
 use millrace_metadata::{FaultPolicy, Grants, HostGrants, Stage};
@@ -131,6 +132,8 @@ pub struct TopicFile {
     pub plugins: Vec<PluginUse>,
     /// The share groups whose settings the file has.
     pub queues: Vec<Queue>,
+    /// The subjects that the file describes.
+    pub schemas: Vec<SchemaFile>,
 }
 
 impl TopicFile {
@@ -180,11 +183,9 @@ pub fn read_files(from: &[impl AsRef<Path>]) -> Result<Vec<SourceFile>, Problem>
         paths.extend(entries.into_iter().filter(|path| crate::directory::is_toml(path)));
     }
     let read = |path: &PathBuf| {
-        let text = std::fs::read_to_string(path).map_err(|error| match error.kind() {
-            std::io::ErrorKind::InvalidData => fail(path, &"the file is not text in UTF-8"),
-            _ => fail(path, &error),
-        })?;
-        Ok(SourceFile { file: path.display().to_string(), text })
+        let bytes = std::fs::read(path).map_err(|error| fail(path, &error))?;
+        let text = text_lines::to_text(&bytes).map_err(|error| fail(path, &format!("the file {error}")))?;
+        Ok(SourceFile { file: path.display().to_string(), text: text.into_owned() })
     };
     paths.iter().map(read).collect()
 }
@@ -201,7 +202,8 @@ pub fn named_topic(text: &str) -> Option<String> {
 pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
     let mut topics: Vec<TopicFile> = Vec::new();
     let mut problems = Vec::new();
-    for file in files.iter().filter(|file| !describes_connector(&file.text) && !describes_access(&file.text)) {
+    let is_other = |text| describes_connector(text) || describes_access(text) || describes_schemas(text);
+    for file in files.iter().filter(|file| !is_other(&file.text)) {
         let parsed = TopicFile::parse(&file.file, &file.text).and_then(|file| Ok(repartition::expand(file)?));
         for topic in parsed.map_err(|found| problems.extend(found.into_vec())).unwrap_or_default() {
             match topics.iter().find(|other| other.name.value == topic.name.value) {
@@ -235,6 +237,12 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     }
     let config = topic.table("config").map(|section| configs(&section)).unwrap_or_default();
     let view_of = view_of(root, &topic, &config);
+    let texts = config.iter().map(|(key, text)| (key.clone(), text.value.clone())).collect();
+    let settings = kafka_keys::TopicSchemas::of(name.as_ref().map_or("", |name| &name.value), &texts);
+    let schemas = schema_file::read(root, Some(&settings));
+    if view_of.is_some() && !schemas.is_empty() {
+        root.complain("schema", "a view has the schemas of its source; move this table into the file of that");
+    }
     topic.finish();
     Some(TopicFile {
         name: name?,
@@ -245,6 +253,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
         config,
         plugins,
         queues,
+        schemas,
     })
 }
 

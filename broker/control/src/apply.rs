@@ -8,6 +8,7 @@ mod connectors;
 mod grants;
 mod queues;
 mod rights;
+mod schemas;
 
 use crate::plan::{self, Desired, Plan};
 use crate::{Control, ControlError, Operation};
@@ -150,12 +151,15 @@ impl Control {
             self.admit(caller)?;
             let files = parse_all(&request.files)?;
             files.iter().try_for_each(|file| self.authorize_file(caller, image, &file.name.value))?;
+            let (of_schemas, with_schemas) = self.plan_schemas(caller, (request, &files), image).await?;
             let mut desired = plan::resolve(files, image, &request.components)?;
             let implied = self.settle_grants(&mut desired, image).await;
             desired.iter_mut().try_for_each(|topic| self.authorize_changes(caller, image, topic))?;
             self.check_attachments(&desired, image).await?;
-            let mut plan = Plan::new(&desired, image, self.defaults, self.state_limits, &*self.random)?;
-            plan.warnings.extend(implied);
+            let mut plan = Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, &*self.random)?;
+            plan.commands.splice(..0, of_schemas.commands);
+            plan.differences.extend(of_schemas.differences);
+            plan.warnings.extend(of_schemas.warnings.into_iter().chain(implied));
             plan.unnamed.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
             self.plan_queues(caller, &desired, image, &mut plan)?;
             self.plan_connectors(caller, request, image, &mut plan).await?;

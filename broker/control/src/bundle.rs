@@ -1,10 +1,11 @@
-//! Reads what `plan` and `apply` need from the disk: topic files, and the components that they name by path.
+//! Reads what `plan` and `apply` need from the disk: topic files, and the components and schemas that they name by path.
 
-use millrace_api::{ApplyRequest, Upload};
+use millrace_api::{ApplyRequest, SchemaText, Upload};
 use millrace_config::access::parse_access;
 use millrace_config::component::read_component;
 use millrace_config::connector::parse_connectors;
 use millrace_config::paths::check_topics;
+use millrace_config::schema_file::{SchemaFile, parse_schemas, read_schema};
 use millrace_config::topic::{Component, SourceFile, parse_all, read_files};
 use millrace_config::{Located, Place, Problem, Problems};
 use millrace_metadata::ContentHash;
@@ -65,14 +66,30 @@ impl Bundle {
         }
         let (topics, connectors) = (parse_all(&files), parse_connectors(&files));
         let access = parse_access(&files);
-        let problems = [topics.as_ref().err(), connectors.as_ref().err(), access.as_ref().err()].into_iter().flatten();
-        Problems::check(problems.flat_map(Problems::iter).cloned().collect())?;
+        let schemas = parse_schemas(&files, topics.as_deref().unwrap_or_default());
+        let problems =
+            [topics.as_ref().err(), connectors.as_ref().err(), access.as_ref().err(), schemas.as_ref().err()];
+        Problems::check(problems.into_iter().flatten().flat_map(Problems::iter).cloned().collect())?;
         let (topics, connectors) = (topics?, connectors?);
-        let mut bundle = Self { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() };
+        let mut bundle = Self { request: ApplyRequest { files, ..ApplyRequest::default() }, components: Vec::new() };
         let of_topics = topics.iter().flat_map(|topic| &topic.plugins).map(|plugin| &plugin.component);
         let components = of_topics.chain(connectors.iter().flat_map(|connector| connector.components.values()));
         Problems::check(components.filter_map(|component| bundle.add_component(component).err()).collect())?;
+        Problems::check(schemas?.iter().filter_map(|schema| bundle.add_schema(schema).err()).collect())?;
         Ok(bundle)
+    }
+
+    fn add_schema(
+        &mut self,
+        SchemaFile { path: Located { value: path, place }, .. }: &SchemaFile,
+    ) -> Result<(), Problem> {
+        let dir = Path::new(&place.file).parent().unwrap_or(Path::new(""));
+        let text = read_schema(&dir.join(path)).map_err(|reason| place.problem(reason))?;
+        let schema = SchemaText { file: place.file.clone(), path: path.clone(), text };
+        if !self.request.schemas.contains(&schema) {
+            self.request.schemas.push(schema);
+        }
+        Ok(())
     }
 
     /// The path of a component is relative to the file that names it.

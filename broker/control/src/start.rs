@@ -71,7 +71,12 @@ impl Control {
             self.access_at_start(caller, &access, !self.has_topics()).await?;
         }
         let files = &files;
-        if self.has_topics() {
+        // Files without a topic leave the cluster without one, so their schemas show that they were applied.
+        let has_only_schemas = |it: &Bundle| {
+            !it.request.schemas.is_empty() && it.request.files.iter().all(|file| named_topic(&file.text).is_none())
+        };
+        if self.has_topics() || self.image().schemas().schema_count() > 0 && files.as_ref().is_ok_and(has_only_schemas)
+        {
             return self.compare(caller, files).await;
         }
         match files {

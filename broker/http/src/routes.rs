@@ -63,6 +63,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/plan", post(to(Each, plan)))
         .route("/v1/preview", post(to(Each, preview)))
         .route("/v1/apply", post(to(Each, apply)))
+        .route("/v1/schemas/import", post(to(Cluster(Alter), import_schemas)))
         .route("/v1/moves", post(to(Cluster(Describe), moves)))
         .layer(DefaultBodyLimit::max(MAX_REQUEST))
         .merge(components)
@@ -159,6 +160,11 @@ async fn plugin_logs(call: Call) -> Answer {
 async fn topic_schema(call: Call) -> Answer {
     let query = call.query()?;
     Ok(json(&call.control().topic_schema(&call.caller, call.name(), &query).await?))
+}
+
+async fn import_schemas(call: Call) -> Answer {
+    let request = call.json().await?;
+    Ok(json(&call.control().import_schemas(&call.caller, request).await?))
 }
 
 async fn connector_logs(call: Call) -> Answer {

@@ -194,7 +194,7 @@ async fn a_start_applies_to_a_cluster_without_topics_and_only_compares_afterward
     let port = Port::open(None).await;
     let bundle = |text: &str| {
         let files = vec![SourceFile { file: "a.toml".to_owned(), text: text.to_owned() }];
-        Ok(Bundle { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() })
+        Ok(Bundle { request: ApplyRequest { files, ..ApplyRequest::default() }, components: Vec::new() })
     };
     let node = Caller::Node(NodeId::new(1));
     let first = port.control.at_start(&node, &bundle("[topic]\nname = \"a\"\n")).await.unwrap();

@@ -172,8 +172,8 @@ impl Node {
         let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::<AuditLog>::clone(&audit)));
         let (clock_of_schemas, offload) = (Arc::clone(&seams.clock), Arc::clone(&seams.offload));
         let schemas = Registry::new(cluster.clone(), Arc::clone(&authorizer), clock_of_schemas, offload);
-        plugins.set_catalogs(Arc::new(NodeCatalogs::new(&schemas)));
         let outside = Arc::new(OutsideRegistries::new(&options.registries, &seams.offload, cluster.problems()));
+        plugins.set_catalogs(Arc::new(NodeCatalogs::new(&schemas, Arc::clone(&outside))));
         let counts = Arc::new(counters::Appends::new(&metrics));
         let partitions = open_partitions(&dirs, options, &seams, &cluster, &plugins, counts).await?;
         report_lost_records(&cluster, |topic, at| {

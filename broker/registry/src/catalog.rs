@@ -1,6 +1,7 @@
 //! The registry as a [`Catalog`], for those who read and write records.
 
 use crate::handle::Lane;
+use crate::outside::OutsideRegistries;
 use crate::{Registration, Registry, RegistryError};
 use millrace_access::{Caller, Operation};
 use millrace_metadata::Image;
@@ -14,21 +15,22 @@ use std::sync::{Arc, Mutex};
 #[derive(Debug)]
 pub struct NodeCatalogs {
     own: Arc<dyn Catalog>,
+    outside: Arc<OutsideRegistries>,
 }
 
 impl NodeCatalogs {
     /// Creates them for a node.
-    pub fn new(registry: &Registry) -> Self {
-        Self { own: registry.catalog(Caller::Node(registry.0.cluster.node_id())) }
+    pub fn new(registry: &Registry, outside: Arc<OutsideRegistries>) -> Self {
+        Self { own: registry.catalog(Caller::Node(registry.0.cluster.node_id())), outside }
     }
 }
 
 impl Catalogs for NodeCatalogs {
     fn catalog(&self, registry: Option<&str>) -> Result<Arc<dyn Catalog>, CatalogError> {
-        match registry {
-            None => Ok(Arc::clone(&self.own)),
-            Some(name) => Err(CatalogError::Refused(format!("the node's file has no schema registry {name:?}"))),
-        }
+        Ok(match self.outside.choose(registry)? {
+            Some(outside) => Arc::new(outside.clone()),
+            None => Arc::clone(&self.own),
+        })
     }
 }
 
@@ -56,7 +58,7 @@ struct Readable {
     schemas: BTreeSet<(Arc<str>, i32)>,
 }
 
-fn find<'a>(schemas: &'a Schemas, query: &Query) -> Option<&'a Arc<StoredSchema>> {
+pub(crate) fn find<'a>(schemas: &'a Schemas, query: &Query) -> Option<&'a Arc<StoredSchema>> {
     match query {
         Query::Id { context, id: SchemaId::Number(id) } => schemas.schema(context, *id),
         Query::Id { context, id: SchemaId::Guid(guid) } => {

@@ -21,7 +21,9 @@ mod changes;
 mod compare;
 mod contract;
 mod error;
+mod fields;
 mod handle;
+mod import;
 pub mod outside;
 mod parser;
 mod prepare;
@@ -30,12 +32,15 @@ mod resolved;
 mod rights;
 #[cfg(test)]
 mod tests;
+mod texts;
 
 pub use catalog::NodeCatalogs;
 pub use compare::Conflict;
 pub use contract::guid;
 pub use error::RegistryError;
+pub use fields::{FieldChange, field_changes};
 pub use handle::Registry;
+pub use import::batches;
 pub use parser::{Parser, format_of, type_of};
 pub use prepare::{Prepared, Registration, prepare};
 pub use reader::{Deleted, Reader};

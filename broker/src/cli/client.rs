@@ -199,7 +199,13 @@ impl Client {
         if status.is_success() { Ok(bytes) } else { Err(self.refused(status, &bytes)) }
     }
 
-    fn exchange(&self, method: &str, path: &str, kind: &str, body: Vec<u8>) -> Result<(StatusCode, Vec<u8>), CliError> {
+    pub(super) fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        kind: &str,
+        body: Vec<u8>,
+    ) -> Result<(StatusCode, Vec<u8>), CliError> {
         let uri = format!("{}{path}", self.url);
         let mut request = Request::builder().method(method).uri(uri).header("content-type", kind);
         if let Some(token) = &self.token {
@@ -228,7 +234,7 @@ impl Client {
         Ok((status, bytes))
     }
 
-    fn refused(&self, status: StatusCode, bytes: &[u8]) -> CliError {
+    pub(super) fn refused(&self, status: StatusCode, bytes: &[u8]) -> CliError {
         let error = refused(status, bytes);
         match &self.target.token_file {
             Some(file) if error.kind == Some(ErrorKind::Unauthorized) => {
@@ -352,7 +358,7 @@ impl KafkaConnection {
     }
 }
 
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CliError> {
+pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CliError> {
     serde_json::from_slice(bytes).map_err(|error| {
         CliError::new(format!("the response is not from a Millrace broker, or from another version: {error}"))
             .next("check the address given with --broker")

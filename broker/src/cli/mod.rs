@@ -95,13 +95,13 @@ Examples:
   millrace serve --config node.toml
   millrace serve --listen 0.0.0.0:9092 --advertised broker.example:9092 --data-dir /var/lib/millrace --topics topics")]
     Serve(NodeArguments),
-    /// Show what applying topic files, connector files and access files would change.
+    /// Show what applying topic files, schemas, connector files and access files would change.
     #[command(after_help = "\
 Examples:
   millrace plan topics
   millrace plan topics --exit-code && echo 'nothing to do'")]
     Plan(PlanOptions),
-    /// Apply topic files, connector files and access files, either all of them or none.
+    /// Apply topic files, schemas, connector files and access files, either all of them or none.
     #[command(after_help = "\
 A file describes its topic or connector completely: configs and plugins that it does not contain are removed.
 Topics and connectors without a file do not change, and none is deleted.
@@ -134,6 +134,9 @@ Examples:
     /// Create, describe and delete topics.
     #[command(subcommand)]
     Topic(TopicCommand),
+    /// List, show, compare, register and delete schemas, and import those of another registry.
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
     /// List consumer groups, and show the offsets and the lag of a group.
     #[command(subcommand)]
     Group(GroupCommand),
@@ -238,6 +241,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Status(options) => remote::status(&options, output),
         Command::Plugin(command) => plugin::run(&command, output),
         Command::Topic(command) => return topics::run(&command, output),
+        Command::Schema(command) => return schema::run(&command, output),
         Command::Connector(command) => return connector::run(&command, output),
         Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),

@@ -28,7 +28,7 @@ pub(super) const DIFFERS: u8 = 3;
 /// `millrace plan`
 #[derive(Clone, Debug, Args)]
 pub struct PlanOptions {
-    /// Topic files, connector files, access files, and directories with such files (*.toml)
+    /// Topic files, schema files, connector files, access files, and directories with such files (*.toml)
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<PathBuf>,
     /// Exit with 3 if there are differences
@@ -69,7 +69,7 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
 /// `millrace apply`
 #[derive(Clone, Debug, Args)]
 pub struct ApplyOptions {
-    /// Topic files, connector files, access files, and directories with such files (*.toml)
+    /// Topic files, schema files, connector files, access files, and directories with such files (*.toml)
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<PathBuf>,
     /// Only show what would change, as `millrace plan` does

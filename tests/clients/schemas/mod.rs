@@ -1,7 +1,10 @@
 //! The schema registry, and typed topics. This file has what their tests need to register schemas.
 
 mod cluster;
+mod files;
+mod outside;
 mod rest;
+mod serializers;
 
 use serde_json::{Value, json};
 

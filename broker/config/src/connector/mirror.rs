@@ -1,6 +1,7 @@
 //! The settings of the connector `mirror`. They have the names of MirrorMaker 2 (KIP-382).
 
 use super::fields::{Definition, field, for_plugin};
+use super::mirror_schemas::{self, CopiedSchemas};
 use super::mirror_security::{self, misplaced_protocol};
 use super::{ConnectorSettings, Converter, DEAD_LETTERS, Reader, items, whole_names};
 use millrace_metadata::{Settings, check_topic_name};
@@ -66,7 +67,7 @@ const LOCAL_CONFIGS: [&str; 9] = [
 
 /// Returns the definitions of the settings of a mirror.
 pub fn mirror_fields() -> Vec<Field> {
-    FIELDS.iter().map(field).chain(mirror_security::fields()).collect()
+    FIELDS.iter().map(field).chain(mirror_schemas::fields()).chain(mirror_security::fields()).collect()
 }
 
 /// Patterns for whole names.
@@ -120,6 +121,8 @@ pub struct MirrorSettings {
     pub groups_interval: Option<Duration>,
     /// Whether ACLs and quotas are copied.
     pub access: CopiedAccess,
+    /// How schemas are imported, if they are.
+    pub schemas: Option<CopiedSchemas>,
     aliases: Option<Aliases>,
     /// What is included, and what is excluded.
     topics: [Patterns; 2],
@@ -133,7 +136,7 @@ impl Reader<'_> {
         Patterns(self.parsed(key, |text| items(text).map(whole_names).collect()).unwrap_or_default())
     }
 
-    fn seconds(&mut self, key: &str) -> Duration {
+    pub(super) fn seconds(&mut self, key: &str) -> Duration {
         Duration::from_secs(self.integer(key, 1, 86_400).unwrap_or(1))
     }
 
@@ -223,6 +226,7 @@ impl MirrorSettings {
                 quotas: reader.flag(QUOTAS) == Some(true),
                 interval: reader.seconds("sync.topic.acls.interval.seconds"),
             },
+            schemas: CopiedSchemas::read(&mut reader, is_inbound),
             aliases: reader.aliases(),
             topics: ["topics", "topics.exclude"].map(|key| reader.patterns(key)),
             groups: ["groups", "groups.exclude"].map(|key| reader.patterns(key)),
@@ -262,9 +266,11 @@ impl MirrorSettings {
     }
 
     /// Returns true if a topic config is copied. Another cluster would replace the timestamps if its topic had the type LogAppendTime.
+    /// The configs about schemas name the registries and contexts of one cluster, and a validation could refuse records that the original has.
     pub fn copies_config(&self, key: &str) -> bool {
         self.excluded_configs.as_ref().is_some_and(|excluded| !excluded.contain(key))
             && !LOCAL_CONFIGS.iter().any(|local| key.starts_with(local))
+            && !crate::kafka_keys::is_schema_key(key)
             && (self.is_inbound || key != "message.timestamp.type")
     }
 }
@@ -297,6 +303,13 @@ mod tests {
         for topic in ["west.orders", "north.west.orders", "__consumer_offsets", "mm2-offsets.west.internal"] {
             assert_eq!(settings.copy_of(topic), None, "{topic}");
         }
+    }
+
+    #[test]
+    fn the_configs_about_schemas_stay_in_their_cluster() {
+        let (settings, _) = read(&[]);
+        assert!(settings.copies_config("retention.ms"));
+        assert!(!crate::kafka_keys::schema_keys().iter().any(|key| settings.copies_config(key.name)));
     }
 
     #[test]

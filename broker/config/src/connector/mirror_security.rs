@@ -2,11 +2,12 @@
 //! `target.cluster.`.
 
 use super::{Resolved, items};
+use crate::HostPort;
 use crate::client::{ClientSecurity, Login, SECRET_KEYS, TokenSource, is_security_key};
 use crate::secrets::{has_references, without};
 use millrace_metadata::Settings;
 use millrace_plugin_host::connector::{Address, Field, FieldProblem, FieldType};
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 const PROTOCOL: &str = "security.protocol";
 
@@ -68,22 +69,49 @@ pub fn mirror_security(
     let security = ClientSecurity::read(&settings).map_err(|problems| {
         Vec::from_iter(problems.into_iter().map(|it| FieldProblem { field: format!("{prefix}{}", it.field), ..it }))
     })?;
-    let granted = |key: &str| items(stored.get(key).map_or("", String::as_str));
-    let is_granted = |file: &Path| {
-        file.components().all(|part| part != Component::ParentDir)
-            && granted("grants.read").any(|dir| file.starts_with(dir))
-    };
-    if let Some(file) = security.files().iter().find(|file| !is_granted(file)) {
-        let reason = format!("{} is in none of these directories: write its whole path, and grant one", file.display());
-        return Err(problem("grants.read", reason));
-    }
+    check_files(stored, security.files()).map_err(|problem| vec![problem])?;
     if let Some(Login::Bearer { source: TokenSource::Endpoint(endpoint), .. }) = &security.login {
-        let (address, parse) = (endpoint.url.address.to_string(), |text: &str| text.parse::<Address>().ok());
-        if !granted("grants.network").any(|text| parse(text) == parse(&address)) {
-            return Err(problem("grants.network", format!("{address} is missing: grant the identity provider")));
-        }
+        check_network(stored, &endpoint.url.address, "the identity provider").map_err(|problem| vec![problem])?;
     }
     Ok(security)
+}
+
+fn granted<'a>(stored: &'a Settings, key: &str) -> impl Iterator<Item = &'a str> {
+    items(stored.get(key).map_or("", String::as_str))
+}
+
+/// Fails for a file that is in no granted directory.
+pub(super) fn check_files(stored: &Settings, files: impl IntoIterator<Item = PathBuf>) -> Result<(), FieldProblem> {
+    let is_granted = |file: &Path| {
+        file.components().all(|part| part != Component::ParentDir)
+            && granted(stored, "grants.read").any(|dir| file.starts_with(dir))
+    };
+    let Some(file) = files.into_iter().find(|file| !is_granted(file)) else { return Ok(()) };
+    let reason = format!("{} is in none of these directories: write its whole path, and grant one", file.display());
+    Err(FieldProblem { field: "grants.read".to_owned(), reason })
+}
+
+/// Like [`check_files`], after the links on this node were followed. It blocks.
+pub(super) fn check_real_files(config: &Resolved, files: impl IntoIterator<Item = PathBuf>) -> Result<(), String> {
+    for file in files {
+        let real = std::fs::canonicalize(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+        if !real.is_file() || !config.grants.read.iter().any(|dir| real.starts_with(dir)) {
+            return Err(format!("grants.read: {} is not a file in these directories", file.display()));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the address of a server is not granted.
+pub(super) fn check_network(stored: &Settings, address: &HostPort, server: &str) -> Result<(), FieldProblem> {
+    let (address, parse) = (address.to_string(), |text: &str| text.parse::<Address>().ok());
+    match granted(stored, "grants.network").any(|text| parse(text) == parse(&address)) {
+        true => Ok(()),
+        false => Err(FieldProblem {
+            field: "grants.network".to_owned(),
+            reason: format!("{address} is missing: grant {server}"),
+        }),
+    }
 }
 
 /// Like [`mirror_security`], for a task that starts on this node, where links may lead out of the grants. It blocks.
@@ -107,13 +135,7 @@ pub fn granted_security(
             return Err(first(&config.problems));
         }
         let security = mirror_security(stored, &config.settings, is_inbound).map_err(|problems| first(&problems))?;
-        for file in security.files() {
-            let real = std::fs::canonicalize(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-            if !real.is_file() || !config.grants.read.iter().any(|dir| real.starts_with(dir)) {
-                return Err(format!("grants.read: {} is not a file in these directories", file.display()));
-            }
-        }
-        Ok(Some(security))
+        check_real_files(config, security.files()).map(|()| Some(security))
     };
     checked().map_err(|reason: String| without(&config.secrets, &reason))
 }
@@ -121,6 +143,7 @@ pub fn granted_security(
 /// Returns true if a key decides who gets the password of a mirror, or whether it is encrypted on its way.
 pub(super) fn guards_password(key: &str) -> bool {
     [true, false].into_iter().filter_map(|is_inbound| key.strip_prefix(prefix(is_inbound))).any(is_security_key)
+        || key.starts_with(super::mirror_schemas::REGISTRY)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod fields;
 mod file;
 mod foreign;
 mod mirror;
+mod mirror_schemas;
 mod mirror_security;
 mod router;
 mod transforms;
@@ -25,6 +26,7 @@ pub use fields::{
 pub use file::{ConnectorFile, describes_connector, parse_connectors};
 pub use foreign::Translation;
 pub use mirror::{CopiedAccess, MirrorSettings, mirror_fields};
+pub use mirror_schemas::CopiedSchemas;
 pub use mirror_security::{granted_security, mirror_security};
 pub use router::Router;
 pub use transforms::{Action, Predicate, Step, Transform, unlisted_transforms};

@@ -27,6 +27,7 @@ mod pace;
 mod progress;
 mod remote;
 mod rights;
+mod schemas;
 mod topics;
 mod uncopied;
 
@@ -39,7 +40,9 @@ use crate::worker::{Worker, retries};
 use crate::{ConnectError, Described};
 use futures::future::BoxFuture;
 use millrace_client::{Client, Producer};
-use millrace_config::connector::{ConnectorSettings, MirrorSettings, check_types, mirror_fields, mirror_security};
+use millrace_config::connector::{
+    ConnectorSettings, CopiedSchemas, MirrorSettings, check_types, mirror_fields, mirror_security,
+};
 use millrace_metadata::{
     ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Settings, THROTTLED,
 };
@@ -47,6 +50,8 @@ use millrace_metrics::ConnectorMetrics;
 use millrace_model::lock;
 use millrace_plugin_host::connector::{Failure, FieldProblem};
 use millrace_plugins::Plugins;
+use millrace_registry::Registry;
+use millrace_registry::outside::Rest;
 use millrace_writers::TopicIo;
 use progress::{PartitionName, Progress};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +76,7 @@ enum Subject {
     Groups,
     Access,
     Passwords,
+    Schemas,
 }
 
 /// What the parts of a task share.
@@ -88,6 +94,8 @@ struct MirrorTask {
     metrics: ConnectorMetrics,
     source: Client,
     target: Client,
+    /// The schema registries of the source and of this cluster, if the task imports schemas.
+    registries: Option<(Rest, Registry)>,
     topics: watch::Sender<Arc<Topics>>,
     /// Asks for a look at the topics, because a leader may have changed.
     outdated: Notify,
@@ -113,6 +121,7 @@ impl ConnectorClass for Mirror {
             problems = found.into_iter().chain(settings.outbound_access()).collect();
             if problems.is_empty() {
                 problems.extend(mirror_security(stored, resolved, settings.is_inbound).err().unwrap_or_default());
+                problems.extend(settings.schemas.and_then(|_| CopiedSchemas::registry(stored, resolved).err()));
             }
         }
         Box::pin(async { Ok((described, problems)) })
@@ -138,6 +147,10 @@ async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
         return Err(Failure::retriable(format!("{}: {}", problem.field, problem.reason)));
     }
     let (io, memory) = (Arc::clone(&worker.io), usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
+    let registries = match settings.schemas.is_some() && index == 0 {
+        true => Some(schemas::open(&io, &worker.connector.spec.settings, &config).await?),
+        false => None,
+    };
     let other = remote::client(&io, &settings, (&worker.connector.spec.settings, config), common.limits.memory).await?;
     let here = io.client.clone();
     let (source, target) = if settings.is_inbound { (other, here) } else { (here, other) };
@@ -155,6 +168,7 @@ async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
         metrics: worker.metrics.clone(),
         source,
         target,
+        registries,
         topics: watch::Sender::default(),
         outdated: Notify::new(),
         progress: Mutex::new(progress::read(&saved.entries, share)?),
@@ -203,6 +217,7 @@ impl MirrorTask {
             failure = planner.run() => Err(failure),
             () = groups::run(self) => Ok(()),
             () = access::run(self) => Ok(()),
+            () = schemas::run(self) => Ok(()),
         }
     }
 
@@ -219,7 +234,7 @@ impl MirrorTask {
         problems.retain(|subject, _| !matches!(subject, Subject::Partition(it) if !topics.partitions.contains_key(it)));
         let mut lasting = problems.iter().filter(|(_, (since, _))| since.elapsed() > REPORTED);
         let first = match lasting.next()? {
-            (Subject::Topics | Subject::Access | Subject::Passwords, (_, error)) => error.clone(),
+            (Subject::Topics | Subject::Access | Subject::Passwords | Subject::Schemas, (_, error)) => error.clone(),
             (Subject::Partition(partition), (_, error)) => format!("{partition} is not copied: {error}"),
             (Subject::Groups, (_, error)) => format!("the offsets of groups are not copied: {error}"),
         };

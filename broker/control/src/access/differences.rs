@@ -51,7 +51,7 @@ pub(super) fn between(before: &Security, after: &Security) -> Vec<Difference> {
 /// Returns the subject of a difference for the audit log. That of a user, a role or a quota also says what has changed.
 pub(crate) fn audited(Difference { topic, action, what, before, after }: &Difference) -> String {
     // No topic has a space in its name.
-    if !topic.contains(' ') || topic.starts_with("connector ") {
+    if !topic.contains(' ') || topic.starts_with("connector ") || topic.starts_with("subject ") {
         return topic.clone();
     }
     let values = Vec::from_iter(before.iter().chain(after).filter_map(Value::as_str));

@@ -48,6 +48,13 @@ pub enum SchemaChange {
         /// The scope of the context.
         scope: String,
     },
+    /// Lets a context assign only higher ids, so that the others stay free for imports.
+    ReserveIds {
+        /// Its name.
+        context: String,
+        /// The highest id that it does not assign.
+        last_id: i32,
+    },
     /// Takes an empty context off the list. Its ids stay used.
     DeleteContext {
         /// Its name.
@@ -107,6 +114,10 @@ impl Schemas {
                 for (covered, _) in before.settings().filter(|(other, _)| covers(scope, other)) {
                     self.change_settings(covered, |settings| settings.mode = None);
                 }
+            }
+            SchemaChange::ReserveIds { context, last_id } => {
+                let last_id = self.last_id(context).max(*last_id);
+                self.put_context(&context.as_str().into(), Context { last_id, deleted: false });
             }
             SchemaChange::DeleteContext { context } => self.delete_context(context)?,
         }

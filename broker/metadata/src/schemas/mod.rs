@@ -153,7 +153,7 @@ impl Schemas {
         std::iter::once(DEFAULT_CONTEXT).chain(others.map(|(name, _)| &**name))
     }
 
-    /// Returns the highest id that a context has ever had, or 0.
+    /// Returns the highest id that a context has ever had or reserved, or 0.
     pub fn last_id(&self, context: &str) -> i32 {
         self.contexts.run(move |(name, _)| (**name).cmp(context)).next().map_or(0, |(_, context)| context.last_id)
     }

@@ -70,7 +70,7 @@ impl Bench {
     async fn try_apply(&self, texts: &[&str]) -> Result<Plan, ControlError> {
         let files = texts.iter().enumerate();
         let files = files.map(|(at, text)| SourceFile { file: format!("{at}.toml"), text: (*text).to_owned() });
-        let request = ApplyRequest { files: files.collect(), components: Vec::new() };
+        let request = ApplyRequest { files: files.collect(), ..ApplyRequest::default() };
         self.node.control().apply(&self.node.caller(), &request).await
     }
 

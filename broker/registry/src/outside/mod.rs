@@ -12,6 +12,7 @@
 
 mod cache;
 mod catalog;
+mod export;
 mod named;
 mod network;
 mod references;
@@ -20,6 +21,7 @@ mod rest;
 mod tests;
 
 pub use catalog::{OutsideCatalog, Source, parse};
+pub use export::Export;
 pub use named::OutsideRegistries;
 pub use network::Network;
-pub use rest::{Document, Link, Reply, Rest, Transport, context_of, qualified};
+pub use rest::{Document, Link, Reply, Rest, Transport};

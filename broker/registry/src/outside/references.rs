@@ -1,7 +1,8 @@
 //! Fetches all that a schema refers to, and sorts it.
 
-use super::rest::{Link, Rest, context_of, qualified};
+use super::rest::{Link, Rest, context_of};
 use futures::{StreamExt, stream};
+use millrace_metadata::schemas::qualify;
 use millrace_schema::{CatalogError, limits};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ type Place = (String, i32);
 type Fetched = BTreeMap<Place, (String, Vec<(String, Place)>)>;
 
 fn placed(context: &str, links: &[Link]) -> Vec<(String, Place)> {
-    links.iter().map(|link| (link.name.clone(), (qualified(context, &link.subject), link.version))).collect()
+    links.iter().map(|link| (link.name.clone(), (qualify(context, &link.subject), link.version))).collect()
 }
 
 fn refused(rest: &Rest, what: &str) -> CatalogError {

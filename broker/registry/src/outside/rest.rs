@@ -2,6 +2,7 @@
 
 use super::{Source, references};
 use millrace_api::{SchemaAnswer, path_segment};
+use millrace_metadata::schemas::{qualify, split};
 use millrace_schema::{CatalogError, Fetch, Format, Query, SchemaId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,8 @@ pub struct Document {
     /// The rules that Confluent's serializers run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Value>,
+    /// When it was registered, in milliseconds since 1970.
+    pub ts: Option<i64>,
 }
 
 impl Document {
@@ -71,16 +74,8 @@ impl Document {
     }
 }
 
-/// Returns the context of a subject: `.` for the default one, otherwise such as `.eu`.
-pub fn context_of(subject: &str) -> &str {
-    let rest = subject.strip_prefix(':').filter(|rest| rest.starts_with('.'));
-    rest.map_or(".", |rest| rest.split(':').next().unwrap_or(rest))
-}
-
-/// Returns a subject with this context, unless it has another one than the default.
-pub fn qualified(context: &str, subject: &str) -> String {
-    let subject = subject.strip_prefix(":.:").unwrap_or(subject);
-    if context == "." || context_of(subject) != "." { subject.to_owned() } else { format!(":{context}:{subject}") }
+pub(super) fn context_of(subject: &str) -> &str {
+    split(subject).0
 }
 
 #[derive(Default, Deserialize)]
@@ -217,7 +212,7 @@ impl Rest {
         }
         let path = format!("/schemas/ids/{id}/versions{}", in_context(context_of(subject)));
         let uses: Vec<Use> = self.get(&path).await?.unwrap_or_default();
-        Ok(uses.iter().any(|it| qualified(context_of(subject), &it.subject) == qualified(".", subject)))
+        Ok(uses.iter().any(|it| qualify(context_of(subject), &it.subject) == qualify(".", subject)))
     }
 
     async fn answer(&self, query: &Query) -> Result<Option<SchemaAnswer>, CatalogError> {

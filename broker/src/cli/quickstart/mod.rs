@@ -27,7 +27,7 @@ const TOPIC_FILE: (&str, &str) =
 pub fn bundle() -> Bundle {
     let (file, text) = TOPIC_FILE;
     let files = vec![SourceFile { file: file.to_owned(), text: text.to_owned() }];
-    Bundle { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() }
+    Bundle { request: ApplyRequest { files, ..ApplyRequest::default() }, components: Vec::new() }
 }
 
 /// Prints commands to try next.

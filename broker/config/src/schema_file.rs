@@ -1,0 +1,241 @@
+//! The tables `[[schema]]`, in a topic file or in a file of their own. Each describes the latest version of one subject.
+//!
+//! ```toml
+//! [[schema]]
+//! subject = "orders-value"             # in a topic file, the default is that of its values, or with of = "key" of its keys
+//! path = "order.avsc"                  # relative to this file
+//! format = "avro"                      # or "protobuf", "json"; the default follows from .avsc, .proto and .json
+//! compatibility = "full"               # the default is that of the subject's context
+//! references = [{ name = "shop.Address", subject = "address", version = 2 }]
+//! ```
+
+use crate::document::{Document, Located, Section, has_key};
+use crate::kafka_keys::{SubjectName, TopicSchemas};
+use crate::problem::{Place, Problem, Problems};
+use crate::topic::{SourceFile, TopicFile};
+use millrace_metadata::schemas::{Compatibility, DEFAULT_CONTEXT, SchemaReference, SchemaType, qualify, split};
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::Path;
+
+/// The most bytes that are read of a schema. The largest one has a quarter of them, unless it is UTF-16.
+const LARGEST: u64 = 4 << 20;
+/// The version of a reference that names none.
+pub const LATEST: i32 = -1;
+
+/// One `[[schema]]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SchemaFile {
+    /// The subject, with its context.
+    pub subject: Located<String>,
+    /// The file with the schema, relative to that of the table.
+    pub path: Located<String>,
+    /// Its language.
+    pub schema_type: SchemaType,
+    /// The level of the subject.
+    pub compatibility: Option<Compatibility>,
+    /// The schemas that it uses directly.
+    pub references: Vec<SchemaReference>,
+}
+
+/// Returns true if a text has `[[schema]]` and describes nothing else, even if it is invalid.
+pub fn describes_schemas(text: &str) -> bool {
+    text.contains("schema")
+        && has_key(text, "schema")
+        && !["topic", "connector", "user", "role", "quota"].iter().any(|it| has_key(text, it))
+}
+
+/// Returns the language with this name.
+///
+/// # Errors
+/// Fails with the names.
+pub fn type_named(name: &str) -> Result<SchemaType, String> {
+    match &*name.to_ascii_lowercase() {
+        "avro" => Ok(SchemaType::Avro),
+        "protobuf" => Ok(SchemaType::Protobuf),
+        "json" => Ok(SchemaType::Json),
+        _ => Err("must be avro, protobuf or json".to_owned()),
+    }
+}
+
+/// Returns the language of a file by the end of its name.
+pub fn type_of_path(path: &Path) -> Option<SchemaType> {
+    match &*path.extension()?.to_str()?.to_ascii_lowercase() {
+        "avsc" => Some(SchemaType::Avro),
+        "proto" => Some(SchemaType::Protobuf),
+        "json" => Some(SchemaType::Json),
+        _ => None,
+    }
+}
+
+/// Returns the text of a schema, the same however an editor has saved it. It blocks.
+///
+/// # Errors
+/// Fails with the path and the reason.
+pub fn read_schema(path: &Path) -> Result<String, String> {
+    let (failed, mut bytes) = (|reason: String| format!("{}: {reason}", path.display()), Vec::new());
+    let read = std::fs::File::open(path).and_then(|file| file.take(LARGEST).read_to_end(&mut bytes));
+    if read.map_err(|error| failed(error.to_string()))? as u64 == LARGEST {
+        return Err(failed("the file has 4 MiB or more, and a schema can have 1 MiB".to_owned()));
+    }
+    let text = text_lines::to_text(&bytes).map_err(|error| failed(format!("the file {error}")))?;
+    if text.trim().is_empty() {
+        return Err(failed("the file is empty".to_owned()));
+    }
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// Returns the schemas of the topic files and of the schema files among `files`, each after those that it refers to.
+///
+/// # Errors
+/// Fails with all problems of the schema files, if two tables describe the same subject, and for references in a circle.
+pub fn parse_schemas(files: &[SourceFile], topics: &[TopicFile]) -> Result<Vec<SchemaFile>, Problems> {
+    let mut all = Vec::from_iter(topics.iter().flat_map(|topic| &topic.schemas).cloned());
+    let mut problems = Vec::new();
+    for file in files.iter().filter(|file| describes_schemas(&file.text)) {
+        let document = Document::new(&file.file, &file.text);
+        all.extend(document.read(|root| read(root, None)).unwrap_or_default());
+        problems.extend(document.into_problems());
+    }
+    let mut places = BTreeMap::<&str, &Place>::new();
+    for Located { value: subject, place } in all.iter().map(|schema| &schema.subject) {
+        if let Some(Place { file, line, .. }) = places.insert(subject, place) {
+            problems.push(place.problem(format!("{file}:{line} already describes the subject {subject}")));
+        }
+    }
+    Problems::check(problems)?;
+    Ok(sorted(all)?)
+}
+
+fn sorted(all: Vec<SchemaFile>) -> Result<Vec<SchemaFile>, Problem> {
+    let mut waiting: BTreeMap<_, _> = all.into_iter().map(|schema| (schema.subject.value.clone(), schema)).collect();
+    let mut done = Vec::new();
+    while let Some(first) = waiting.values().next() {
+        let is_ready = |schema: &SchemaFile| {
+            let mut used =
+                schema.references.iter().map(|it| (qualify(split(&schema.subject.value).0, &it.subject), it.version));
+            // A schema can use an earlier version of its own subject.
+            used.all(|(subject, version)| {
+                !waiting.contains_key(&subject) || subject == schema.subject.value && version != LATEST
+            })
+        };
+        let ready = Vec::from_iter(waiting.iter().filter(|(_, it)| is_ready(it)).map(|(subject, _)| subject.clone()));
+        if ready.is_empty() {
+            let subjects = Vec::from_iter(waiting.keys().take(10).map(String::as_str)).join(", ");
+            return Err(first
+                .subject
+                .place
+                .problem(format!("the references of these subjects lead into a circle: {subjects}")));
+        }
+        done.extend(ready.iter().filter_map(|subject| waiting.remove(subject)));
+    }
+    Ok(done)
+}
+
+/// Reads the tables of a file. `topic` has the settings of the topic that it describes.
+pub(crate) fn read(root: &Section<'_, '_>, topic: Option<&TopicSchemas>) -> Vec<SchemaFile> {
+    let read = |section: Section<'_, '_>| {
+        let schema = table(&section, topic);
+        section.finish();
+        schema
+    };
+    root.tables("schema").into_iter().filter_map(read).collect()
+}
+
+fn table(section: &Section<'_, '_>, topic: Option<&TopicSchemas>) -> Option<SchemaFile> {
+    let subject = subject(section, topic);
+    section.require("path", "missing: name the file of the schema, such as path = \"order.avsc\"");
+    let (path, named) = (section.text("path"), section.parsed("format", type_named));
+    let implied = path.as_ref().and_then(|path| type_of_path(path.value.as_ref()));
+    if path.is_some() && implied.is_none() {
+        section.require(
+            "format",
+            "missing: the path does not end in .avsc, .proto or .json, so write avro, protobuf or json",
+        );
+    }
+    let compatibility = section.parsed("compatibility", |name| {
+        let levels = Compatibility::ALL.map(|level| level.name().to_lowercase().replace('_', "-")).join(", ");
+        Compatibility::named(name).ok_or_else(|| format!("must be one of {levels}"))
+    });
+    let references = section.tables("references").into_iter().filter_map(reference).collect();
+    Some(SchemaFile {
+        subject: subject?,
+        path: path?,
+        schema_type: named.map(|it| it.value).or(implied)?,
+        compatibility: compatibility.map(|level| level.value),
+        references,
+    })
+}
+
+fn subject(section: &Section<'_, '_>, topic: Option<&TopicSchemas>) -> Option<Located<String>> {
+    let context = topic.map_or(DEFAULT_CONTEXT, |topic| &topic.context);
+    let named = section.parsed("subject", |name| Ok(qualify(context, name)));
+    let Some(topic) = topic else {
+        section.require("subject", "missing: write subject = \"NAME\"; only a topic file has a default");
+        return named;
+    };
+    let part = section.parsed("of", |part| match part {
+        "key" => Ok(&topic.key),
+        "value" => Ok(&topic.value),
+        _ => Err("must be key or value".to_owned()),
+    });
+    if section.has("subject") {
+        if part.is_some() {
+            section.complain("of", "it only chooses the default subject; remove one of both keys");
+        }
+        return named;
+    }
+    match &part.map_or(&topic.value, |part| part.value).subject {
+        SubjectName::Fixed(subject) => Some(Located { value: subject.to_string(), place: section.place() }),
+        SubjectName::ByRecord(_) => {
+            section.complain("subject", "missing: the subjects of this topic are named after their records");
+            None
+        }
+    }
+}
+
+fn reference(section: Section<'_, '_>) -> Option<SchemaReference> {
+    section.require("name", "missing: write the name of the Avro type, the path of the import, or the URL of the $ref");
+    let [name, subject] = ["name", "subject"].map(|key| section.text(key).map(|text| text.value));
+    let version = section.integer("version", 1, i32::MAX.into()).map_or(LATEST, |version| version.value);
+    section.finish();
+    Some(SchemaReference { subject: subject.or_else(|| name.clone())?, name: name?, version })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topic::parse_all;
+
+    fn subjects(texts: &[&str]) -> Result<Vec<String>, String> {
+        let file = |(at, text): (usize, &&str)| SourceFile { file: format!("{at}.toml"), text: (*text).to_owned() };
+        let files: Vec<_> = texts.iter().enumerate().map(file).collect();
+        let all = parse_all(&files).and_then(|topics| parse_schemas(&files, &topics)).map_err(|it| it.to_string())?;
+        Ok(all.into_iter().map(|schema| schema.subject.value).collect())
+    }
+
+    #[test]
+    fn subjects_default_to_those_of_the_topic_and_follow_their_references() {
+        let topic = "[topic]\nname = 'a'\nconfig = { 'confluent.schema.validation.context.name' = 'eu' }\n\
+                     [[schema]]\npath = 'v.proto'\nreferences = [{ name = 'z.proto' }]\n[[schema]]\nof = 'key'\npath = 'k.AVSC'";
+        let found = subjects(&[topic, "[[schema]]\nsubject = ':.eu:z.proto'\npath = 'z'\nformat = 'protobuf'"]);
+        assert_eq!(found.unwrap(), [":.eu:a-key", ":.eu:z.proto", ":.eu:a-value"]);
+    }
+
+    #[test]
+    fn a_mistake_is_named_with_its_line() {
+        let a = "[[schema]]\nsubject = 'a'\npath = 'a.avsc'\n";
+        for (text, expected) in [
+            ("[[schema]]\npath = 'a.avsc'".to_owned(), "0.toml:1: schema[0].subject: missing"),
+            ("[schema]\npath = 'a.avsc'".to_owned(), "written [[schema]]"),
+            (a.replace(".avsc", ".txt"), "schema[0].format: missing"),
+            (format!("{a}compatibility = 'both'"), "0.toml:4: schema[0].compatibility: must be one of none, backward,"),
+            (format!("{a}references = [{{ name = 'a' }}]"), "lead into a circle: a"),
+            (format!("{a}references = [{{ name = 'b', versoin = 1 }}]"), "did you mean version?"),
+            (format!("{a}{a}"), "0.toml:5: schema[1].subject: 0.toml:2 already describes the subject a"),
+        ] {
+            let refusal = subjects(&[&text]).unwrap_err();
+            assert!(refusal.contains(expected), "{refusal}");
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Plans the tables `[[schema]]`: the level of each subject, and its latest version. No file deletes a version.
+
+use crate::plan::{Differences, Plan};
+use crate::{Control, ControlError, Operation, Resource};
+use millrace_access::Caller;
+use millrace_api::ApplyRequest;
+use millrace_config::kafka_keys::TopicSchemas;
+use millrace_config::registries::BUILT_IN;
+use millrace_config::schema_file::{SchemaFile, parse_schemas};
+use millrace_config::topic::TopicFile;
+use millrace_config::{Problem, Problems};
+use millrace_metadata::schemas::{Compatibility, SchemaChange, SchemaReference, SubjectConfig, Version};
+use millrace_metadata::{Command, Image};
+use millrace_registry::{Conflict, FieldChange, Prepared, Registration, Registry, RegistryError, format_of};
+use serde_json::Value;
+use std::sync::Arc;
+
+/// The most reasons that are shown for one incompatible schema.
+const MOST_REASONS: usize = 20;
+
+/// The plan for the schemas so far.
+struct Planner<'a> {
+    control: &'a Control,
+    registry: &'a Registry,
+    caller: &'a Caller,
+    /// The metadata after the commands of the plan.
+    image: Image,
+    plan: Plan,
+}
+
+impl Control {
+    /// Returns the plan for the schemas of the files, and the metadata after it. Its commands must precede those for the topics.
+    pub(super) async fn plan_schemas(
+        &self,
+        caller: &Caller,
+        (request, topics): (&ApplyRequest, &[TopicFile]),
+        image: &Image,
+    ) -> Result<(Plan, Image), ControlError> {
+        let schemas = parse_schemas(&request.files, topics)?;
+        if schemas.is_empty() {
+            return Ok((Plan::default(), image.clone()));
+        }
+        Problems::check(topics.iter().filter_map(|topic| self.outside_registry(topic)).collect())?;
+        let mut planner =
+            Planner { control: self, registry: self.schemas()?, caller, image: image.clone(), plan: Plan::default() };
+        let mut problems = Vec::new();
+        for schema in &schemas {
+            let (file, path) = (&schema.path.place.file, &schema.path.value);
+            let Some(sent) = request.schemas.iter().find(|it| it.file == *file && it.path == *path) else {
+                problems.push(
+                    schema.path.place.problem(format!("the request lacks the text of {path}; use millrace apply")),
+                );
+                continue;
+            };
+            match planner.add(schema, &sent.text).await {
+                Ok(()) => {}
+                Err(RegistryError::Forbidden(denied)) => return Err(denied.into()),
+                Err(RegistryError::Unavailable(reason)) => return Err(ControlError::Unavailable(reason)),
+                Err(RegistryError::Incompatible(conflict)) => problems.extend(incompatible(schema, &conflict)),
+                Err(error) => problems.push(schema.path.place.problem(format!("{path}: {error}"))),
+            }
+        }
+        Problems::check(problems)?;
+        Ok((planner.plan, planner.image))
+    }
+
+    /// Returns the problem of a topic file with schemas that its topic would not find.
+    fn outside_registry(&self, topic: &TopicFile) -> Option<Problem> {
+        let (first, named) = (topic.schemas.first()?, TopicSchemas::of("", &topic.configs()).registry);
+        let is_built_in = matches!(self.services().ok()?.outside.choose(named.as_deref()), Ok(None));
+        (!is_built_in).then(|| {
+            first.subject.place.problem(format!(
+                "the topic uses an outside registry, and files change only that of the cluster; register the schema \
+                 there, or set \"millrace.schema.registry\" = \"{BUILT_IN}\""
+            ))
+        })
+    }
+}
+
+impl Planner<'_> {
+    async fn add(&mut self, schema: &SchemaFile, text: &str) -> Result<(), RegistryError> {
+        let subject = &schema.subject.value;
+        let heading = format!("subject {subject}");
+        let mut differences = Differences::of(&heading);
+        self.require(Operation::Read, subject)?;
+        self.level(subject, schema.compatibility, &mut differences)?;
+        let mut request = Registration::new(subject, format_of(schema.schema_type), text);
+        request.references.clone_from(&schema.references);
+        let mut prepared = self.registry.prepare(self.caller, &self.image, request.clone()).await?;
+        if let Prepared::Existing(found) = &prepared
+            && self.image.schemas().latest(&found.subject) != Some(found)
+        {
+            let warning = format!("{subject} returns to the schema of its version {}, as a new version", found.number);
+            prepared =
+                self.registry.prepare(self.caller, &self.image, Registration { version: Some(-1), ..request }).await?;
+            self.plan.warnings.extend(matches!(prepared, Prepared::New(_)).then_some(warning));
+        }
+        if let Prepared::New(new) = prepared {
+            let (subject, schemas) = (new.subject.clone(), self.image.schemas().clone());
+            self.apply(SchemaChange::Register(new))?;
+            if let Some(after) = self.image.schemas().latest(&subject) {
+                self.describe(schemas.latest(&subject), after, &mut differences).await?;
+            }
+        }
+        self.plan.differences.extend(differences.all);
+        Ok(())
+    }
+
+    fn require(&self, operation: Operation, subject: &str) -> Result<(), RegistryError> {
+        let right = millrace_access::Right::new(operation, Resource::subject(subject));
+        Ok(self.control.authorizer.require(&self.image, self.caller, &[right])?)
+    }
+
+    fn apply(&mut self, change: SchemaChange) -> Result<(), RegistryError> {
+        let command = Command::Schemas(change);
+        let (image, outcome) = self.image.apply(self.image.index() + 1, &command);
+        outcome.map_err(|error| RegistryError::NotPermitted(error.to_string()))?;
+        self.image = image;
+        self.plan.commands.push(command);
+        Ok(())
+    }
+
+    /// Sets or removes the subject's own level. The other fields of its config stay.
+    fn level(
+        &mut self,
+        subject: &str,
+        level: Option<Compatibility>,
+        differences: &mut Differences<'_>,
+    ) -> Result<(), RegistryError> {
+        let before = self.image.schemas().own_config(subject).cloned();
+        let present = before.as_ref().and_then(|config| config.compatibility_level);
+        if present == level {
+            return Ok(());
+        }
+        self.require(Operation::AlterConfigs, subject)?;
+        let config = SubjectConfig { compatibility_level: level, ..before.clone().unwrap_or_default() };
+        let config = (config != SubjectConfig::default()).then(|| Arc::new(config));
+        let name = |level: Compatibility| level.name().to_lowercase().replace('_', "-").into();
+        differences.push("compatibility", present.map(name), level.map(name));
+        self.apply(SchemaChange::SetConfig { scope: subject.to_owned(), before: before.map(Arc::new), config })
+    }
+
+    async fn describe(
+        &self,
+        before: Option<&Version>,
+        after: &Version,
+        differences: &mut Differences<'_>,
+    ) -> Result<(), RegistryError> {
+        differences.push("version", before.map(|it| it.number.into()), Some(after.number.into()));
+        let (old, new) = (before.map(|it| Arc::clone(&it.schema)), Arc::clone(&after.schema));
+        let [old_references, new_references] =
+            [old.as_ref(), Some(&new)].map(|it| references(&it?.definition.references));
+        if old_references != new_references {
+            differences.push("references", old_references, new_references);
+        }
+        for FieldChange { field, before, after } in
+            self.registry.field_changes((&self.image, self.caller), old, new).await?
+        {
+            differences.push(format!("field {field}"), before.map(Value::from), after.map(Value::from));
+        }
+        Ok(())
+    }
+}
+
+fn references(all: &[SchemaReference]) -> Option<Value> {
+    let each = Vec::from_iter(all.iter().map(|it| format!("{}@{}", it.subject, it.version)));
+    (!all.is_empty()).then(|| each.join(", ").into())
+}
+
+fn incompatible(
+    schema: &SchemaFile,
+    Conflict { subject, level, version, backward, forward, reserved }: &Conflict,
+) -> Vec<Problem> {
+    let (path, number) = (&schema.path.value, version.as_ref().map_or(0, |version| version.number));
+    let backward =
+        backward.iter().map(|it| format!("{path} cannot read version {number} of {subject}: {}", it.description));
+    let forward =
+        forward.iter().map(|it| format!("version {number} of {subject} cannot read {path}: {}", it.description));
+    let reasons =
+        reserved.iter().map(|reason| format!("{path}: {reason}")).chain(backward).chain(forward).take(MOST_REASONS);
+    let level = level.name().to_lowercase().replace('_', "-");
+    let advice =
+        format!("the level of {subject} is {level}; change {path}, or set another level with compatibility = \"…\"");
+    reasons.chain([advice]).map(|reason| schema.path.place.problem(reason)).collect()
+}
