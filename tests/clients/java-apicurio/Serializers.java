@@ -14,6 +14,8 @@ import io.apicurio.registry.serde.jsonschema.JsonSchemaKafkaSerializer;
 import io.apicurio.registry.serde.protobuf.ProtobufKafkaDeserializer;
 import io.apicurio.registry.serde.protobuf.ProtobufKafkaSerializer;
 import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStream;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -112,13 +114,27 @@ public class Serializers {
     return files.get(files.size() - 1).findMessageTypeByName(name.substring(name.indexOf('.') + 1));
   }
 
+  /** Stands for a class that protoc has generated. The deserializer skips the indexes of the message, so it needs one. */
+  public static class Generated {
+    private static Descriptor descriptor;
+
+    public static Message parseFrom(InputStream bytes) throws IOException {
+      return DynamicMessage.parseFrom(descriptor, bytes);
+    }
+  }
+
   private static JsonNode read(JsonNode command) throws Exception {
     Deserializer<?> deserializer = switch (command.get("format").asText()) {
       case "AVRO" -> new AvroKafkaDeserializer<>(registry);
       case "PROTOBUF" -> new ProtobufKafkaDeserializer<>(registry);
       default -> new JsonSchemaKafkaDeserializer<>(registry);
     };
-    deserializer.configure(config(), false);
+    var config = config();
+    if (deserializer instanceof ProtobufKafkaDeserializer) {
+      Generated.descriptor = descriptor(command);
+      config.put("apicurio.registry.deserializer.value.return-class", Generated.class.getName());
+    }
+    deserializer.configure(config, false);
     var value = deserializer.deserialize(command.get("topic").asText(), new RecordHeaders(), command.get("bytes").binaryValue());
     return JSON.readTree(value instanceof Message message ? JsonFormat.printer().print(message) : value.toString());
   }

@@ -8,6 +8,12 @@
     <apicurio.version>3.1.7</apicurio.version>
   </properties>
   <dependencies>
+    <!-- The parser for Protobuf needs a later release than the one that Maven chooses. -->
+    <dependency>
+      <groupId>org.jetbrains.kotlin</groupId>
+      <artifactId>kotlin-stdlib</artifactId>
+      <version>2.2.21</version>
+    </dependency>
     <dependency>
       <groupId>io.apicurio</groupId>
       <artifactId>apicurio-registry-avro-serde-kafka</artifactId>

@@ -53,11 +53,7 @@ impl Library {
         let input = dir.join("commands");
         fs::write(&input, String::from_iter(commands.iter().map(|command| format!("{command}\n")))).unwrap();
         let mut driver = self.command().unwrap();
-        // The directory of the drivers has a confluent.py, which would hide a package of that name.
-        driver
-            .env("PYTHONSAFEPATH", "1")
-            .arg(format!("http://127.0.0.1:{}", broker.http()))
-            .stdin(File::open(input).unwrap());
+        driver.arg(format!("http://127.0.0.1:{}", broker.http())).stdin(File::open(input).unwrap());
         let answers =
             Vec::from_iter(tools::stdout(&mut driver).lines().map(|line| serde_json::from_str(line).unwrap()));
         assert_eq!(answers.len(), commands.len(), "{self:?}");
@@ -65,76 +61,80 @@ impl Library {
     }
 }
 
-/// Returns the names and texts of a country, of an address that uses it, and of a version of an order that uses that.
-fn schemas(format: &str, version: u32) -> [(&'static str, String); 3] {
-    let id = |number: &'static str| if version == INCOMPATIBLE { "string" } else { number };
-    let has_note = version > 1;
-    match format {
-        "AVRO" => {
-            let record = |name: &str, fields: Value| json!({"type": "record", "name": name, "namespace": "shop", "fields": fields});
-            let mut fields =
-                vec![json!({"name": "id", "type": id("int")}), json!({"name": "to", "type": "shop.Address"})];
-            fields.extend(has_note.then(|| json!({"name": "note", "type": "string", "default": ""})));
-            [
-                (
-                    "shop.Country",
-                    json!({"type": "enum", "name": "Country", "namespace": "shop", "symbols": ["DE", "FR"]}),
-                ),
-                (
-                    "shop.Address",
-                    record(
-                        "Address",
-                        json!([{"name": "city", "type": "string"}, {"name": "country", "type": "shop.Country"}]),
-                    ),
-                ),
-                ("shop.Order", record("Order", fields.into())),
-            ]
-            .map(|(name, schema)| (name, schema.to_string()))
-        }
-        "PROTOBUF" => {
-            let (id, note) = (id("int32"), if has_note { "string note = 3;" } else { "" });
-            let order = format!("message Order {{ {id} id = 1; Address to = 2; {note} }}");
-            [
-                ("country.proto", "enum Country { DE = 0; FR = 1; }".to_owned()),
-                (
-                    "address.proto",
-                    "import \"country.proto\"; message Address { string city = 1; Country country = 2; }".to_owned(),
-                ),
-                (
-                    "order.proto",
-                    format!("import \"address.proto\"; message Cart {{ map<string, int32> counts = 1; }} {order}"),
-                ),
-            ]
-            .map(|(name, body)| (name, format!("syntax = \"proto3\"; package shop; {body}")))
-        }
-        _ => {
-            let object =
-                |properties: Value| json!({"type": "object", "properties": properties, "additionalProperties": false});
-            let mut order =
-                object(json!({"id": {"type": id("integer")}, "to": {"$ref": "https://shop.example/address.json"}}));
-            order["properties"]
-                .as_object_mut()
-                .unwrap()
-                .extend(has_note.then(|| ("note".to_owned(), json!({"type": "string"}))));
-            let address =
-                object(json!({"city": {"type": "string"}, "country": {"$ref": "https://shop.example/country.json"}}));
-            [
-                ("https://shop.example/country.json", json!({"type": "string", "enum": ["DE", "FR"]})),
-                ("https://shop.example/address.json", address),
-                ("https://shop.example/order.json", order),
-            ]
-            .map(|(name, mut schema)| {
-                schema["$schema"] = "http://json-schema.org/draft-07/schema#".into();
-                (name, schema.to_string())
-            })
-        }
+/// The schemas of a test, and a directory for their files.
+struct Shop {
+    /// Whether the country of an address is a schema of its own, so that an order refers to it indirectly.
+    is_nested: bool,
+    dir: tempfile::TempDir,
+}
+
+impl Shop {
+    /// Returns the names and texts of the schemas of a version of an order, each after the one that it uses.
+    fn schemas(&self, format: &str, version: u32) -> Vec<(&'static str, String)> {
+        let all = match format {
+            "AVRO" => avro(version, self.is_nested),
+            "PROTOBUF" => protobuf(version, self.is_nested),
+            _ => json_schema(version, self.is_nested),
+        };
+        all.into_iter().skip(usize::from(!self.is_nested)).collect()
     }
 }
 
-/// Compiles the versions of the Protobuf schema into `dir`, as `VERSION.descriptors`.
-fn compile(python: &Path, dir: &Path) {
+fn avro(version: u32, is_nested: bool) -> [(&'static str, String); 3] {
+    let record =
+        |name: &str, fields: Value| json!({"type": "record", "name": name, "namespace": "shop", "fields": fields});
+    let (id, country) =
+        (if version == INCOMPATIBLE { "string" } else { "int" }, if is_nested { "shop.Country" } else { "string" });
+    let mut fields = vec![json!({"name": "id", "type": id}), json!({"name": "to", "type": "shop.Address"})];
+    fields.extend((version > 1).then(|| json!({"name": "note", "type": "string", "default": ""})));
+    [
+        ("shop.Country", json!({"type": "enum", "name": "Country", "namespace": "shop", "symbols": ["DE", "FR"]})),
+        (
+            "shop.Address",
+            record("Address", json!([{"name": "city", "type": "string"}, {"name": "country", "type": country}])),
+        ),
+        ("shop.Order", record("Order", fields.into())),
+    ]
+    .map(|(name, schema)| (name, schema.to_string()))
+}
+
+/// The deserializer of JavaScript finds an imported type only by its full name.
+fn protobuf(version: u32, is_nested: bool) -> [(&'static str, String); 3] {
+    let (id, note) =
+        (if version == INCOMPATIBLE { "string" } else { "int32" }, if version > 1 { "string note = 3;" } else { "" });
+    let (import, country) = if is_nested { ("import \"country.proto\";", "Country") } else { ("", "string") };
+    let order = format!("message Order {{ {id} id = 1; .shop.Address to = 2; {note} }}");
+    [
+        ("country.proto", "enum Country { DE = 0; FR = 1; }".to_owned()),
+        ("address.proto", format!("{import} message Address {{ string city = 1; {country} country = 2; }}")),
+        ("order.proto", format!("import \"address.proto\"; message Cart {{ map<string, int32> counts = 1; }} {order}")),
+    ]
+    .map(|(name, body)| (name, format!("syntax = \"proto3\"; package shop; {body}")))
+}
+
+/// Apicurio finds a reference only by its `$id`. No library can fetch a URN.
+fn json_schema(version: u32, is_nested: bool) -> [(&'static str, String); 3] {
+    let object = |properties: Value| json!({"type": "object", "properties": properties, "additionalProperties": false});
+    let (id, text) = (if version == INCOMPATIBLE { "string" } else { "integer" }, json!({"type": "string"}));
+    let mut order = object(json!({"id": {"type": id}, "to": {"$ref": "urn:shop:address"}}));
+    order["properties"].as_object_mut().unwrap().extend((version > 1).then(|| ("note".to_owned(), text.clone())));
+    let country = if is_nested { json!({"$ref": "urn:shop:country"}) } else { text.clone() };
+    [
+        ("urn:shop:country", json!({"type": "string", "enum": ["DE", "FR"]})),
+        ("urn:shop:address", object(json!({"city": text, "country": country}))),
+        ("urn:shop:order", order),
+    ]
+    .map(|(name, mut schema)| {
+        (schema["$schema"], schema["$id"]) = ("http://json-schema.org/draft-07/schema#".into(), name.into());
+        (name, schema.to_string())
+    })
+}
+
+/// Compiles the versions of the Protobuf schema into the directory, as `VERSION.descriptors`.
+fn compile(python: &Path, shop: &Shop) {
+    let dir = shop.dir.path();
     for version in 1..=INCOMPATIBLE {
-        schemas("PROTOBUF", version).iter().for_each(|(name, text)| fs::write(dir.join(name), text).unwrap());
+        shop.schemas("PROTOBUF", version).iter().for_each(|(name, text)| fs::write(dir.join(name), text).unwrap());
         let mut protoc = Command::new(python);
         protoc.args([
             "-m",
@@ -148,24 +148,24 @@ fn compile(python: &Path, dir: &Path) {
     }
 }
 
-fn write_command(dir: &Path, library: Library, (format, version, in_header): (&str, u32, bool)) -> Value {
+fn write_command(shop: &Shop, library: Library, (format, version, in_header): (&str, u32, bool)) -> Value {
     let mut value = json!({"id": if version == INCOMPATIBLE { json!("7") } else { json!(7) }, "to": {"city": "Besançon", "country": "FR"}});
     value.as_object_mut().unwrap().extend((version > 1).then(|| ("note".to_owned(), json!("by noon"))));
     json!({
         "op": "write", "topic": format!("{library:?}-{format}"), "format": format, "in_header": in_header, "value": value,
-        "schemas": schemas(format, version).map(|(name, text)| json!({"name": name, "text": text})),
-        "descriptors": dir.join(format!("{version}.descriptors")), "message": "shop.Order", "version": version,
+        "schemas": Vec::from_iter(shop.schemas(format, version).iter().map(|(name, text)| json!({"name": name, "text": text}))),
+        "descriptors": shop.dir.path().join(format!("{version}.descriptors")), "message": "shop.Order", "version": version,
     })
 }
 
 /// Serializes values, and has a topic check and store them. Returns the commands that read them.
-fn write(broker: &Broker, dir: &Path, library: Library) -> Vec<Value> {
+fn write(broker: &Broker, shop: &Shop, library: Library) -> Vec<Value> {
     let cases = [(1, false), (2, false), (2, true), (INCOMPATIBLE, false)];
     let cases = FORMATS.iter().flat_map(|format| cases.map(|(version, in_header)| (*format, version, in_header)));
     let cases = cases.filter(|(.., in_header)| !in_header || library.knows_headers());
-    let commands = Vec::from_iter(cases.map(|case| write_command(dir, library, case)));
+    let commands = Vec::from_iter(cases.map(|case| write_command(shop, library, case)));
     let (mut client, mut reads) = (Librdkafka::new(&broker.bootstrap()), Vec::new());
-    for (mut command, answer) in commands.clone().into_iter().zip(library.ask(broker, dir, &commands)) {
+    for (mut command, answer) in commands.clone().into_iter().zip(library.ask(broker, shop.dir.path(), &commands)) {
         let topic = command["topic"].as_str().unwrap().to_owned();
         if command["version"] == INCOMPATIBLE {
             assert!(answer["error"].as_str().is_some_and(|error| error.contains("incompatible")), "{topic}: {answer}");
@@ -190,20 +190,20 @@ fn write(broker: &Broker, dir: &Path, library: Library) -> Vec<Value> {
     reads
 }
 
-fn exchange(libraries: &[Library]) {
+fn exchange(libraries: &[Library], is_nested: bool) {
     if skipped_on_kafka("it has no schema registry") || libraries.iter().any(|library| library.command().is_none()) {
         return;
     }
-    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
-    compile(tools::serializers().unwrap(), dir.path());
-    let written = Vec::from_iter(libraries.iter().flat_map(|library| write(&broker, dir.path(), *library)));
+    let (broker, shop) = (Broker::start(), Shop { is_nested, dir: tempfile::tempdir().unwrap() });
+    compile(tools::serializers().unwrap(), &shop);
+    let written = Vec::from_iter(libraries.iter().flat_map(|library| write(&broker, &shop, *library)));
     let mut wrong = Vec::new();
     for reader in libraries {
         let reads =
             Vec::from_iter(written.iter().filter(|it| it["in_header"] == false || reader.knows_headers()).cloned());
         let answers = reads
             .iter()
-            .zip(reader.ask(&broker, dir.path(), &reads))
+            .zip(reader.ask(&broker, shop.dir.path(), &reads))
             .filter(|(it, answer)| answer["ok"] != it["value"]);
         wrong.extend(
             answers.map(|(it, answer)| {
@@ -222,11 +222,12 @@ fn exchange(libraries: &[Library]) {
 
 #[test]
 fn the_serializers_of_python_and_go_read_each_others_values() {
-    exchange(&[Library::Python, Library::Go]);
+    exchange(&[Library::Python, Library::Go], true);
 }
 
+/// The library of JavaScript cannot use a reference of a reference in Avro and Protobuf: it parses them in the wrong order and the wrong format.
 #[test]
 #[ignore = "installs 250 MB of packages; .ci/campaign schemas"]
 fn the_serializers_of_four_languages_read_each_others_values() {
-    exchange(&[Library::Python, Library::Go, Library::JavaScript, Library::Apicurio]);
+    exchange(&[Library::Python, Library::Go, Library::JavaScript, Library::Apicurio], false);
 }
