@@ -33,6 +33,7 @@ mod owners;
 mod quotas;
 mod sasl;
 mod sasl_libraries;
+mod schema_tools;
 mod subjects;
 mod tls;
 mod users;

@@ -31,8 +31,12 @@ pub struct FieldChange {
 /// Returns the fields that differ in their name, their type, their tags, or in whether they are required. A type that is used twice is compared
 /// where it is met first. Without an old schema, these are the fields at the top of the new one.
 pub fn field_changes(old: Option<&Schema>, new: &Schema) -> Vec<FieldChange> {
-    let mut walk =
-        Walk { types: [old.unwrap_or(new).types(), new.types()], seen: BTreeSet::new(), changes: Vec::new() };
+    let mut walk = Walk {
+        types: [old.unwrap_or(new).types(), new.types()],
+        seen: BTreeSet::new(),
+        records: BTreeSet::new(),
+        changes: Vec::new(),
+    };
     let (mut before, after) = (old.map(roots).unwrap_or_default(), roots(new));
     let is_single = before.len() <= 1 && after.len() == 1;
     for (name, root) in after {
@@ -91,12 +95,14 @@ struct Walk<'a> {
     /// Those of the old and of the new schema.
     types: [&'a Types; 2],
     seen: BTreeSet<[TypeId; 2]>,
+    /// The addresses of the fields that were compared. Several unions can lead to one record.
+    records: BTreeSet<[*const Field; 2]>,
     changes: Vec<FieldChange>,
 }
 
 impl<'a> Walk<'a> {
     fn is_full(&self) -> bool {
-        self.changes.len() >= MOST_CHANGES || self.seen.len() >= MOST_PAIRS
+        self.changes.len() >= MOST_CHANGES || self.seen.len() + self.records.len() >= MOST_PAIRS
     }
 
     fn push(&mut self, path: &str, before: Option<String>, after: Option<String>) {
@@ -143,6 +149,9 @@ impl<'a> Walk<'a> {
     }
 
     fn fields(&mut self, path: &str, [old, new]: [&'a [Field]; 2], depth: usize) {
+        if !self.records.insert([old.as_ptr(), new.as_ptr()]) {
+            return;
+        }
         let path_of =
             |name: &str| if path.is_empty() { format!("{name:.300}") } else { format!("{path:.300}.{name:.300}") };
         let ([old_types, new_types], mut before) =

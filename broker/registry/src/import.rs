@@ -180,15 +180,16 @@ impl Batch {
                 owner.unwrap_or_default()
             )));
         }
-        match schemas.version(subject, *version).map(|present| present.schema.id) {
-            Some(other) if other != *id => {
+        match schemas.version(subject, *version).map(|present| (present.schema.id, present.is_deleted)) {
+            Some((other, _)) if other != *id => {
                 Err(Obstacle::Conflict(format!("it has the id {id} there, and {other} here")))
             }
-            Some(_) => {
+            Some((_, is_deleted)) if given.deleted || !is_deleted => {
                 self.answer.present += 1;
                 Ok(())
             }
-            None => {
+            // A server of the other registry that lags behind can make a version look deleted for one import.
+            _ => {
                 schemas.check_writable(subject)?;
                 let changes = if self.dry_run { Vec::new() } else { self.registration(subject, given, stored)? };
                 self.apply(changes).map(|()| self.answer.imported += 1)

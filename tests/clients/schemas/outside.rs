@@ -6,7 +6,10 @@ use crate::aggregates::files;
 use crate::commands::done;
 use crate::problems::await_problem;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_several_nodes};
+use millrace_tests::client::Commands as _;
+use millrace_tests::librdkafka::Librdkafka;
 use millrace_tests::patience::until;
+use millrace_tests::record::Record;
 use serde_json::{Value, json};
 
 /// Returns a broker whose registry has references, a soft-deleted version, a gap in its ids, a context, metadata, configs and a mode.
@@ -93,7 +96,7 @@ fn a_topic_has_the_schemas_of_an_outside_registry_also_while_that_is_down() {
     await_problem(broker.http(), "registry-unavailable", "schema registry confluent");
     source.restart();
     assert_eq!(ask("orders", "id=2").1["id"], 2);
-    assert_eq!(get(broker.http(), "/v1/problems")["problems"], json!([]));
+    until(|| get(broker.http(), "/v1/problems"), |all| all["problems"] == json!([]));
 }
 
 #[test]
@@ -109,6 +112,10 @@ fn an_import_copies_everything_and_can_be_repeated() {
         again,
         json!({"imported": 0, "present": 8, "deleted": 0, "settings": [], "conflicts": [], "skipped": []})
     );
+
+    done(&broker, &["schema", "delete", "orders-value", "2"], "");
+    expect(&broker, &["schema", "import", url], 0, &["imported 1 version;"]);
+    assert_eq!(content(&broker), content(&source));
 
     ["orders-value", "shared%2Faddress"]
         .iter()
@@ -208,6 +215,38 @@ fn a_mirror_keeps_importing_beside_registrations_here_until_a_topic_is_promoted(
     done(&broker, &["topic", "promote", "events"], "");
     until(problems, |all| all == "[]");
     ok(here, "PUT /config/events-value", &json!({"compatibility": "FULL"}));
+    register(there, "events-value", "AVRO", &avro_record("Event", &[]));
+    until(|| get(here, "/subjects/events-value/versions"), |versions| *versions == json!([1, 2]));
+    done(&broker, &["schema", "delete", "events-value", "2"], "");
     ["first", "second"].into_iter().for_each(await_import);
     assert_eq!(get(here, "/config/events-value")["compatibilityLevel"], "FULL");
+    assert_eq!(get(here, "/subjects/events-value/versions"), json!([1]));
+}
+
+#[test]
+fn records_are_validated_with_an_outside_registry_and_wait_while_it_is_down() {
+    let Some(mut source) = source() else { return };
+    let config = vec![("confluent.schema.registry.url".to_owned(), url(&source))];
+    let broker = Broker::with(Options { config, ..Options::default() });
+    let mut client = Librdkafka::new(&broker.bootstrap());
+    client.create("orders", 1, json!({"millrace.value.validation": "payload"}));
+    let mut is_stored = |id: u8, payload: &[u8]| {
+        client.produce("orders", "none", &[Record::new(None, Some(&[&[0, 0, 0, 0, id], payload].concat()), 1)])[0]
+            .is_ok()
+    };
+    // The id 2 is of another subject, 3 is deleted, and 7 is not given out yet.
+    let order = b"\x0e\x02a";
+    assert_eq!([2, 3, 4, 7].map(|id| is_stored(id, order)), [false, false, true, false]);
+    assert_eq!(register(source.http(), "orders-value", "AVRO", &avro_record("Order", &[("id", "long")])), 7);
+    source.kill();
+    assert_eq!([is_stored(4, order), is_stored(4, &order[..2])], [true, false]);
+    std::thread::scope(|scope| {
+        let bootstrap = broker.bootstrap();
+        let waiting = scope.spawn(move || {
+            Librdkafka::new(&bootstrap).produce("orders", "none", &[Record::new(None, Some(&[0, 0, 0, 0, 7, 14]), 1)])
+        });
+        await_problem(broker.http(), "registry-unavailable", "schema registry confluent");
+        source.restart();
+        assert!(waiting.join().unwrap()[0].is_ok());
+    });
 }

@@ -35,7 +35,7 @@ pub(super) async fn run(task: &MirrorTask) {
     let (Some((source, registry)), Some(wanted)) = (&task.registries, &task.settings.schemas) else {
         return std::future::pending().await;
     };
-    let mut known = Export::default();
+    let mut known = Arc::default();
     loop {
         match import(task, (source, registry), wanted.context.as_deref(), &mut known).await {
             Ok(answer) => {
@@ -54,16 +54,27 @@ async fn import(
     task: &MirrorTask,
     (source, registry): (&Rest, &Registry),
     context: Option<&str>,
-    known: &mut Export,
+    known: &mut Arc<Export>,
 ) -> Result<ImportAnswer, CatalogError> {
-    *known = Export::read(source, known, false).await?;
-    let (promoted, (mut steps, skipped)) = (promoted(task), known.steps(context));
+    *known = Export::read(source, known, false).await?.into();
+    let (export, context) = (Arc::clone(known), context.map(str::to_owned));
+    let planned =
+        task.io.compute(move || (export.reservations(context.as_deref()), export.steps(context.as_deref()))).await;
+    let (mut steps, (copies, skipped)) = planned.map_err(|error| CatalogError::Unavailable(error.to_string()))?;
+    let (promoted, image) = (promoted(task), task.io.cluster.image());
     let is_promoted = |scope: &str| {
         let name = split(scope).1;
         name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).is_some_and(|topic| promoted.contains(topic))
     };
-    steps.retain(|step| matches!(step, ImportStep::Version(_)) || !is_promoted(step.scope()));
-    let steps = [known.reservations(context), steps].concat();
+    steps.extend(copies.into_iter().filter_map(|step| match step {
+        _ if !is_promoted(step.scope()) => Some(step),
+        ImportStep::Version(mut version) => {
+            // One that was deleted here stays so.
+            version.deleted |= image.schemas().version(&version.subject, version.version).is_some();
+            Some(ImportStep::Version(version))
+        }
+        _ => None,
+    }));
     let mut answer = registry.import(&task.owner.caller, ImportRequest { steps, dry_run: false }).await?;
     answer.skipped.extend(skipped);
     [&mut answer.conflicts, &mut answer.skipped]

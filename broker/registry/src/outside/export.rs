@@ -132,8 +132,10 @@ impl Export {
             let number = if number == -1 { *scope.live.last()? } else { number };
             Some((subject.as_str(), number, &**scope.versions.get(&number)?))
         };
-        let all =
-            self.scopes.iter().flat_map(|(subject, scope)| scope.versions.keys().filter_map(move |it| find(subject, *it)));
+        let all = self
+            .scopes
+            .iter()
+            .flat_map(|(subject, scope)| scope.versions.keys().filter_map(move |it| find(subject, *it)));
         let (mut open, mut seen, mut sorted) =
             (Vec::from_iter(all.rev().map(|it| (it, false))), BTreeSet::new(), Vec::new());
         while let Some((version @ (subject, number, document), is_ready)) = open.pop() {

@@ -228,3 +228,26 @@ async fn the_transport_takes_the_next_address_follows_no_redirect_and_shows_no_p
         assert!(request.starts_with("GET /base/a ") && request.contains("Basic dTpodW50ZXIy"), "{request}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_registry_that_never_answers_costs_its_callers_one_timeout_together() {
+    #[derive(Debug)]
+    struct Silent;
+
+    impl millrace_peer::Dial for Silent {
+        fn dial(
+            &self,
+            _: &str,
+        ) -> futures::future::BoxFuture<'static, std::io::Result<Box<dyn millrace_peer::PeerStream>>> {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    let settings = RegistrySettings::read(&[(URL.to_owned(), "http://registry".to_owned())].into()).unwrap();
+    let rest = Rest::new(Arc::new(Network::new(settings, Arc::new(Silent), None)));
+    let (catalog, start) = (OutsideCatalog::new(Arc::new(rest), None, None), tokio::time::Instant::now());
+    for answer in futures::future::join_all((0..20).map(|_| catalog.fetch(&of_id(1)))).await {
+        assert!(answer.unwrap_err().to_string().ends_with("has not answered within 5s"));
+    }
+    assert_eq!(start.elapsed().as_secs(), 5);
+}

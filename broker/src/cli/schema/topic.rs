@@ -14,33 +14,32 @@ use std::sync::Arc;
 /// Fails if the address of the HTTP port is not known, or a file with credentials cannot be read.
 pub fn catalog_of_topic(connection: &Connection, topic: &str) -> Result<Arc<dyn Catalog>, CliError> {
     let path = format!("/v1/topics/{}/schema", path_segment(topic));
-    Ok(Arc::new(OutsideCatalog::new(Arc::new(OfTopic { client: Client::new(connection)?.into(), path }), None, None)))
+    Ok(Arc::new(OutsideCatalog::new(Arc::new(OfTopic { client: Client::new(connection)?, path }), None, None)))
 }
 
 #[derive(Debug)]
 struct OfTopic {
-    client: Arc<Client>,
+    client: Client,
     path: String,
 }
 
 impl Source for OfTopic {
+    /// It blocks. A command needs the schema before it can go on, and asks for each one once.
     fn find(&self, query: &Query) -> Fetch<Option<SchemaAnswer>> {
         let query = match query {
             Query::Id { id, .. } => format!("id={id}"),
             Query::InSubject { subject, id } => format!("id={id}&subject={}", path_segment(subject)),
             Query::Latest { subject } => format!("subject={}", path_segment(subject)),
         };
-        let (client, path) = (Arc::clone(&self.client), format!("{}?{query}", self.path));
-        Box::pin(async move {
-            let answer = tokio::task::spawn_blocking(move || client.get(&path)).await;
-            answer.map_err(CliError::new).and_then(|answer| answer).map_err(|CliError { error, kind, next, .. }| {
+        let answer =
+            self.client.get(&format!("{}?{query}", self.path)).map_err(|CliError { error, kind, next, .. }| {
                 let text = next.into_iter().fold(error, |text, next| format!("{text}; {next}"));
                 match kind {
                     None | Some(ErrorKind::Unavailable) => CatalogError::Unavailable(text),
                     Some(_) => CatalogError::Refused(text),
                 }
-            })
-        })
+            });
+        Box::pin(std::future::ready(answer))
     }
 
     fn register(&self, subject: &str, _format: Format, _text: &str) -> Fetch<i32> {
