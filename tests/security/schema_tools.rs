@@ -104,3 +104,20 @@ fn an_outside_registry_is_reached_with_tls_and_a_password_that_is_never_shown() 
     ];
     assert!(millrace(&import).starts_with("imported 1 version"));
 }
+
+#[test]
+fn a_registry_is_imported_with_a_bearer_token() {
+    let (mut source, node) = (Node::new(), Node::with("listen = '127.0.0.1:<kafka>'"));
+    std::fs::write(source.dir().join("token"), "a-token-of-some-length\n").unwrap();
+    source.start("listen = '127.0.0.1:<kafka>'\nhttp-token-file = 'token'");
+    let (url, properties) = (format!("http://{}", source.address("http")), node.dir().join("source"));
+    for (token, expected) in
+        [("a-wrong-token", "check the credentials"), ("a-token-of-some-length", "imported 0 versions")]
+    {
+        std::fs::write(&properties, format!("bearer.auth.token={token}")).unwrap();
+        let mut import = Command::new(broker::millrace());
+        import.args(["schema", "import", &url, "--broker", &node.address("http"), "--source-config"]).arg(&properties);
+        let printed = tools::everything(&import.output().unwrap());
+        assert!(printed.contains(expected) && !printed.contains(token), "{printed}");
+    }
+}

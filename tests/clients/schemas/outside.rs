@@ -187,13 +187,14 @@ fn a_mirror_keeps_importing_beside_registrations_here_until_a_topic_is_promoted(
     let mut config = json!({
         "connector.class": "mirror", "source.cluster.bootstrap.servers": source.bootstrap(), "grants.network": source.bootstrap(),
         "replication.policy.class": "IdentityReplicationPolicy", "sync.schemas.enabled": true, "sync.schemas.interval.seconds": 1,
-        "source.cluster.schema.registry.url": url,
+        "source.cluster.schema.registry.url": url, "source.cluster.schema.registry.basic.auth.user.info": "mirror:hunter2",
     });
     let deploy =
         |config: &Value| millrace_tests::rest::call(here, "PUT", "/connectors/in/config", Some(config)).unwrap();
     assert!(deploy(&config).1.contains("grant the schema registry"));
     config["grants.network"] = format!("{},127.0.0.1:{there}", source.bootstrap()).into();
     assert_eq!(deploy(&config).0, 201);
+    assert!(!get(here, "/connectors/in/config").to_string().contains("hunter2"));
     let expected = content(&source);
     until(|| content(&broker), |found| *found == expected);
     assert_eq!(get(here, "/mode/j?defaultToGlobal=true")["mode"], "READWRITE");
