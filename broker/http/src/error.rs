@@ -1,5 +1,6 @@
 //! Error responses and their statuses.
 
+use crate::schemas;
 use axum::extract::rejection::{BytesRejection, JsonRejection, QueryRejection};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -13,6 +14,11 @@ pub(crate) struct ApiError(pub(crate) ErrorAnswer);
 impl ApiError {
     pub(crate) fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
         Self(ErrorAnswer::new(kind, error))
+    }
+
+    /// Returns the response to a request that has not reached its route. Clients of the schema registry read only their form of errors.
+    pub(crate) fn for_path(self, path: &str) -> Response {
+        if schemas::serves(path) { schemas::RestError::from(self).into_response() } else { self.into_response() }
     }
 }
 

@@ -213,10 +213,7 @@ impl Guard {
             (false, _) => "Bearer",
         };
         let challenge = (error.0.kind == ErrorKind::Unauthorized).then_some([(header::WWW_AUTHENTICATE, challenge)]);
-        match crate::schemas::serves(path) {
-            true => (challenge, crate::schemas::RestError::from(error)).into_response(),
-            false => (challenge, error).into_response(),
-        }
+        (challenge, error.for_path(path)).into_response()
     }
 }
 

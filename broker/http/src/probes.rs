@@ -25,8 +25,10 @@ fn not_started(admission: &Admission, progress: &StartProgress, request: &Reques
     match (request.uri().path(), is_trusted.err()) {
         ("/health" | "/healthz", _) => line(StatusCode::OK, &text),
         ("/ready" | "/readyz" | "/in-sync", _) => line(StatusCode::SERVICE_UNAVAILABLE, &text),
-        (_, Some(refusal)) => refusal.into_response(),
-        (_, None) => ApiError::new(ErrorKind::Unavailable, format!("the node is {text}")).into_response(),
+        (path, refusal) => {
+            let error = refusal.unwrap_or_else(|| ApiError::new(ErrorKind::Unavailable, format!("the node is {text}")));
+            error.for_path(path)
+        }
     }
 }
 
