@@ -28,6 +28,8 @@ type Answer<T = Response> = Result<T, RestError>;
 
 /// The first segments of the paths of functions that this registry does not have.
 const NOT_SERVED: [&str; 4] = ["exporters", "dek-registry", "catalog", "keks"];
+/// The prefix with which every path is about one context.
+const IN_CONTEXT: &str = "/contexts/{context}";
 
 fn to<F: Future<Output = Answer> + Send + 'static>(handler: fn(Call) -> F) -> Endpoint {
     crate::call::to(Rule::Each, handler)
@@ -64,7 +66,7 @@ pub(super) fn router() -> Router<Arc<HttpContext>> {
     ];
     let mut router = Router::new().route("/contexts/{context}", delete(to(settings::delete_context)));
     for (path, methods) in routes {
-        for path in [path.to_owned(), format!("/contexts/{{context}}{path}")] {
+        for path in [path.to_owned(), format!("{IN_CONTEXT}{path}")] {
             router = router.route(&format!("{path}/"), methods.clone()).route(&path, methods.clone());
         }
     }
