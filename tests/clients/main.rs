@@ -92,6 +92,7 @@ mod times;
 mod transactions;
 mod trials;
 mod tutorial;
+mod typed;
 mod update_voter;
 mod upgrade;
 mod verifiable;

@@ -85,6 +85,12 @@ pub fn spring() -> Option<&'static Java> {
     once(&CELL, "Java", prepare_spring)
 }
 
+/// Returns Java with Kafka Streams, Avro and the application in `java-avro`. Only a measurement needs it.
+pub fn avro_streams() -> Option<&'static Java> {
+    static CELL: OnceLock<Option<Java>> = OnceLock::new();
+    once(&CELL, "Java", || project("java-avro", &["Mask.java"]))
+}
+
 /// Returns a directory for Kafka Connect's `plugin.path` with Debezium's connectors. Only campaigns need it.
 pub fn debezium() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();

@@ -9,6 +9,7 @@ mod grants;
 mod queues;
 mod rights;
 mod schemas;
+mod typed;
 
 use crate::plan::{self, Desired, Plan};
 use crate::{Control, ControlError, Operation};
@@ -161,6 +162,7 @@ impl Control {
             plan.differences.extend(of_schemas.differences);
             plan.warnings.extend(of_schemas.warnings.into_iter().chain(implied));
             plan.unnamed.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
+            self.check_types(&desired, image, &mut plan).await?;
             self.plan_queues(caller, &desired, image, &mut plan)?;
             self.plan_connectors(caller, request, image, &mut plan).await?;
             self.plan_access(caller, &request.files, image, &mut plan).await?;

@@ -1,9 +1,11 @@
 //! Operations that write records: those that a client posts, and dead letters that are sent back.
 
+mod typed;
+
 use crate::{Control, ControlError, Operation, Resource, Services, redrive};
 use bytes::Bytes;
 use millrace_access::Caller;
-use millrace_api::{Destination, IngestAnswer, RedriveReport, RedriveRequest};
+use millrace_api::{IngestAnswer, RedriveReport, RedriveRequest};
 use millrace_metadata::security::QuotaKey;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,14 +26,13 @@ impl Control {
         &self,
         caller: &Caller,
         topic: &str,
-        to: &Destination,
+        (partition, key): (Option<i32>, Option<&[u8]>),
         values: &[Bytes],
     ) -> Result<IngestAnswer, ControlError> {
         self.authorize(caller, Operation::Write, Resource::topic(topic))?;
-        let key = to.key.as_deref().map(str::as_bytes);
         let values = self.services()?.io.first_batch(topic, key, values)?;
         self.await_quota(caller, values.iter().map(|value| value.len() + key.map_or(0, <[u8]>::len)).sum()).await?;
-        let (partition, offset) = self.services()?.io.ingest(caller, topic, to.partition, key, values).await?;
+        let (partition, offset) = self.services()?.io.ingest(caller, topic, partition, key, values).await?;
         Ok(IngestAnswer {
             offset: offset.get(),
             partition: partition.get(),

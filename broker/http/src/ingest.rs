@@ -8,11 +8,13 @@ use crate::call::{Call, json, json_with};
 use crate::error::{ApiError, status};
 use crate::json_lines::{self, JsonLines, Part, invalid};
 use crate::routes::Answer;
+use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use millrace_api::{Destination, ErrorKind, IngestAnswer};
 use millrace_control::{ControlError, IngestError};
+use millrace_schema::Part as RecordPart;
 use serde_json::{Value, json};
 
 /// The ends of the errors about one batch.
@@ -67,6 +69,19 @@ enum Failure {
     Other(ApiError),
 }
 
+impl Failure {
+    /// Returns the failure for an error about the records of these lines.
+    fn new(error: ControlError, lines: &[usize]) -> Self {
+        let ControlError::Ingest(IngestError::Refused(reason, records)) = error else {
+            return Self::Other(error.into());
+        };
+        let line = |index: i32| lines.get(usize::try_from(index).ok()?);
+        let records =
+            records.iter().filter(|_| !lines.is_empty()).map(|it| json!({"line": line(it.index), "reason": it.reason}));
+        Self::Refused(reason, records.collect())
+    }
+}
+
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         Self::Other(unstored(error))
@@ -76,15 +91,18 @@ impl From<ApiError> for Failure {
 /// The progress of a request.
 struct Upload<'a> {
     call: &'a Call,
-    to: Destination,
+    partition: Option<i32>,
+    key: Option<Bytes>,
+    /// Whether the records are JSON, which is encoded for a typed topic.
+    is_json: bool,
     /// The stored records, and the line of the last one.
     stored: Option<(IngestAnswer, usize)>,
 }
 
 impl Upload<'_> {
-    async fn store_one(&mut self, is_json: bool) -> Result<(), Failure> {
+    async fn store_one(&mut self) -> Result<(), Failure> {
         let body = self.call.bytes().await.map_err(unread)?;
-        let value = if is_json { json_lines::whole(&body)? } else { body };
+        let value = if self.is_json { json_lines::whole(&body)? } else { body };
         self.store(Part { lines: vec![1], values: vec![value] }).await
     }
 
@@ -95,21 +113,28 @@ impl Upload<'_> {
         Ok(())
     }
 
+    async fn encode(&self, part: RecordPart, all: Vec<Bytes>) -> Result<Vec<Bytes>, ControlError> {
+        match self.is_json && !all.is_empty() {
+            true => self.call.control().encode(&self.call.caller, self.call.name(), part, all).await,
+            false => Ok(all),
+        }
+    }
+
     async fn store(&mut self, Part { lines, values }: Part) -> Result<(), Failure> {
         let (call, mut done) = (self.call, 0);
+        let key = self
+            .encode(RecordPart::Key, Vec::from_iter(self.key.clone()))
+            .await
+            .map_err(|it| Failure::new(it, &[]))?
+            .pop();
+        let values = self.encode(RecordPart::Value, values).await.map_err(|error| Failure::new(error, &lines))?;
         while let Some(rest @ [_, ..]) = values.get(done..) {
-            let line = |index: usize| lines.get(done + index).copied();
-            let batch = match call.control().ingest(&call.caller, call.name(), &self.to, rest).await {
-                Ok(batch) => batch,
-                Err(ControlError::Ingest(IngestError::Refused(reason, records))) => {
-                    let line = |index: i32| line(usize::try_from(index).ok()?);
-                    let records = records.iter().map(|it| json!({"line": line(it.index), "reason": it.reason}));
-                    return Err(Failure::Refused(reason, records.collect()));
-                }
-                Err(error) => return Err(Failure::Other(error.into())),
-            };
+            let lines = lines.get(done..).unwrap_or_default();
+            let batch = call.control().ingest(&call.caller, call.name(), (self.partition, key.as_deref()), rest).await;
+            let (batch, line) =
+                (batch.map_err(|error| Failure::new(error, lines))?, |index: usize| lines.get(index).copied());
             let (count, last) = (batch.records, line(batch.records - 1).unwrap_or_default());
-            self.to.partition = Some(batch.partition);
+            self.partition = Some(batch.partition);
             let all = self.stored.take().map_or(batch, |(it, _)| IngestAnswer { records: it.records + count, ..it });
             self.stored = Some((all, last));
             done += count;
@@ -156,9 +181,11 @@ pub(super) async fn store(call: Call) -> Answer {
             return Err(unstored(error));
         }
     };
-    let mut upload = Upload { call: &call, to, stored: None };
+    let Destination { key, partition } = to;
+    let is_json = !matches!(format, Format::Bytes);
+    let mut upload = Upload { call: &call, partition, key: key.map(Bytes::from), is_json, stored: None };
     let outcome = match format {
-        Format::Bytes | Format::Json => upload.store_one(matches!(format, Format::Json)).await,
+        Format::Bytes | Format::Json => upload.store_one().await,
         Format::JsonLines => {
             let mut body = JsonLines::new(call.chunks(), call.counted());
             let outcome = upload.store_lines(&mut body).await;

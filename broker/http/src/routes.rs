@@ -44,6 +44,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/versions", get(to(Cluster(Describe), versions)))
         .route("/v1/metadata", get(to(Cluster(Alter), metadata)))
         .route("/v1/topics", get(to(Each, topics)))
+        .route("/v1/topics/{name}/formats", get(to(Topic(Describe), formats)))
         .route("/v1/topics/{name}/refusals", get(to(Topic(Read), refusals)))
         .route("/v1/topics/{name}/logs", get(to(Topic(Read), plugin_logs)))
         .route("/v1/topics/{name}/schema", get(to(Each, topic_schema)))
@@ -113,6 +114,10 @@ async fn metrics(call: Call) -> Answer {
     call.control().authorize(&call.caller, Describe, Resource::CLUSTER)?;
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     Ok(([(header::CONTENT_TYPE, kind)], (call.context.metrics)().await).into_response())
+}
+
+async fn formats(call: Call) -> Answer {
+    Ok(json(&call.control().formats(&call.caller, call.name())?))
 }
 
 async fn usage(call: Call) -> Answer {

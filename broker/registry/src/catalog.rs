@@ -42,6 +42,20 @@ impl Registry {
     pub fn catalog(&self, caller: Caller) -> Arc<dyn Catalog> {
         Arc::new(ClusterCatalog { registry: self.clone(), caller, readable: Arc::default() })
     }
+
+    /// Returns the latest version of a subject in an image, which may be that of a plan.
+    ///
+    /// # Errors
+    /// Fails if the schema cannot be parsed.
+    pub async fn latest_in(&self, image: &Image, subject: &Arc<str>) -> Result<Option<Arc<Registered>>, RegistryError> {
+        let Some(stored) = find(image.schemas(), &Query::Latest { subject: Arc::clone(subject) }).cloned() else {
+            return Ok(None);
+        };
+        let (image, node) = (Arc::new(image.clone()), Caller::Node(self.0.cluster.node_id()));
+        self.run(Lane::Checks, (image, &node), move |it| it.parser.parsed(it.rights.image.schemas(), &stored))
+            .await
+            .map(Some)
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 //! A path is the names that lead to a field in the JSON of the value. It passes through arrays. Most schemas have the same paths for all values. If a
 //! map or a recursive type is on the way to a tag, they are taken from each value.
 
-use crate::{Field, Registered, Type, TypeId, Types, ValueError};
+use crate::{Field, Format, Registered, Type, TypeId, Types, ValueError};
 use json_scan::{Kind, Scanner};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +26,8 @@ pub struct TaggedFields {
     leading: BTreeSet<TypeId>,
     /// The JSON of the paths, if all values have the same.
     common: Option<Vec<u8>>,
+    /// The patterns of a JSON Schema's metadata, with the positions of their tags. They are about paths such as `$.items[0].sku`.
+    of_paths: Vec<(String, usize)>,
 }
 
 impl TaggedFields {
@@ -42,9 +44,16 @@ impl TaggedFields {
             }
         }
         let leading = containing(types, of_fields.keys().copied().collect());
-        let mut tagged = Self { registered, root, tags: tags.to_vec(), of_fields, leading, common: None };
+        let patterns = registered.tags.iter().filter(|_| registered.schema.format() == Format::Json);
+        let of_pattern = |(pattern, has): (&String, &BTreeSet<String>)| {
+            Vec::from_iter((0..).zip(tags).filter(|(_, tag)| has.contains(*tag)).map(|(at, _)| (pattern.clone(), at)))
+        };
+        let of_paths = patterns.flat_map(of_pattern).collect();
+        let mut tagged = Self { registered, root, tags: tags.to_vec(), of_fields, leading, common: None, of_paths };
         let (mut paths, mut steps) = (TaggedPaths::new(), MOST_STEPS);
-        tagged.common = tagged.list(&[root], &mut Vec::new(), &mut paths, &mut steps).map(|()| as_json(&paths));
+        let listed =
+            tagged.list(&[root], &mut Vec::new(), &mut paths, &mut steps).filter(|()| tagged.of_paths.is_empty());
+        tagged.common = listed.map(|()| as_json(&paths));
         tagged
     }
 
@@ -55,7 +64,14 @@ impl TaggedFields {
 
     /// Returns true if no value has a tagged field.
     pub fn is_empty(&self) -> bool {
-        !self.leading.contains(&self.root)
+        !self.leading.contains(&self.root) && self.of_paths.is_empty()
+    }
+
+    /// Returns the paths of all tags, if all values have the same.
+    pub fn common_paths(&self) -> Vec<Vec<String>> {
+        let by_tag =
+            self.common.as_ref().and_then(|json| serde_json::from_slice::<BTreeMap<String, Vec<_>>>(json).ok());
+        by_tag.into_iter().flat_map(BTreeMap::into_values).flatten().collect()
     }
 
     /// Appends the paths for the JSON of a value, as an object with a list of lists of names for each tag.
@@ -66,9 +82,10 @@ impl TaggedFields {
         match &self.common {
             Some(common) => out.extend_from_slice(common),
             None => {
-                let mut paths = TaggedPaths::new();
-                self.walk(&[self.root], &mut Scanner::new(json)?, &mut Vec::new(), &mut paths, &mut 0)?;
-                out.extend(as_json(&paths));
+                let (json, place) = (Scanner::new(json)?, "$".to_owned());
+                let mut walk = Walk { json, path: Vec::new(), place, paths: TaggedPaths::new(), bytes: 0 };
+                self.walk(&[self.root], &mut walk)?;
+                out.extend(as_json(&walk.paths));
             }
         }
         Ok(())
@@ -130,39 +147,57 @@ impl TaggedFields {
         Some(())
     }
 
-    /// Lists the paths of the next value. `bytes` counts their size.
-    fn walk<'a>(
-        &'a self,
-        of: &[TypeId],
-        json: &mut Scanner<'_>,
-        path: &mut Vec<String>,
-        paths: &mut TaggedPaths<'a>,
-        bytes: &mut usize,
-    ) -> Result<(), ValueError> {
-        let objects = self.objects(of);
-        match json.kind()? {
-            Kind::Array if !objects.is_empty() => {
-                json.enter()?;
-                while json.next_element()? {
-                    self.walk(of, json, path, paths, bytes)?;
+    /// Lists the paths of the next value.
+    fn walk<'a>(&'a self, of: &[TypeId], walk: &mut Walk<'a, '_>) -> Result<(), ValueError> {
+        let (objects, outer) = (self.objects(of), walk.place.len());
+        match walk.json.kind()? {
+            _ if objects.is_empty() && self.of_paths.is_empty() => walk.json.skip()?,
+            Kind::Array => {
+                walk.json.enter()?;
+                for index in 0.. {
+                    if !walk.json.next_element()? {
+                        break;
+                    }
+                    walk.place.push_str(&format!("[{index}]"));
+                    self.walk(of, walk)?;
+                    walk.place.truncate(outer);
                 }
             }
-            Kind::Object if !objects.is_empty() => {
-                json.enter()?;
-                while let Some(name) = json.next_field()? {
-                    path.push(String::from_utf8_lossy(&name.plain).into_owned());
-                    *bytes += path.iter().map(|name| name.len() + size_of::<String>()).sum::<usize>();
-                    if *bytes > crate::limits::JSON_BYTES {
+            Kind::Object => {
+                walk.json.enter()?;
+                while let Some(name) = walk.json.next_field()? {
+                    let name = String::from_utf8_lossy(&name.plain).into_owned();
+                    walk.place.extend([".", &name]);
+                    walk.path.push(name);
+                    walk.bytes += walk.place.len() + walk.path.len() * size_of::<String>();
+                    if walk.bytes > crate::limits::JSON_BYTES {
                         return Err(ValueError::new("the paths of its tagged fields are too long together"));
                     }
-                    self.walk(&self.visit(&objects, path, paths), json, path, paths, bytes)?;
-                    path.pop();
+                    let matching = self.of_paths.iter().filter(|(pattern, _)| matches(pattern, &walk.place));
+                    for tag in matching.filter_map(|(_, at)| self.tags.get(*at)) {
+                        walk.paths.entry(tag).or_default().insert(walk.path.clone());
+                    }
+                    self.walk(&self.visit(&objects, &walk.path, &mut walk.paths), walk)?;
+                    walk.path.pop();
+                    walk.place.truncate(outer);
                 }
             }
-            _ => json.skip()?,
+            _ => walk.json.skip()?,
         }
         Ok(())
     }
+}
+
+/// The search for the tagged fields of one value.
+struct Walk<'a, 'j> {
+    json: Scanner<'j>,
+    /// The names that lead to the next value.
+    path: Vec<String>,
+    /// The same with the indexes of arrays.
+    place: String,
+    paths: TaggedPaths<'a>,
+    /// The size of all paths that were visited.
+    bytes: usize,
 }
 
 fn as_json(paths: &TaggedPaths<'_>) -> Vec<u8> {
@@ -219,11 +254,15 @@ fn matches(pattern: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Format, Schema};
+    use crate::Schema;
 
     fn paths(fields: &str, patterns: &[&str], json: &str) -> String {
         let text = format!(r#"{{"type":"record","name":"shop.Order","fields":[{fields}]}}"#);
-        let schema = Arc::new(Schema::parse(Format::Avro, &text, &[]).unwrap());
+        paths_in(Schema::parse(Format::Avro, &text, &[]).unwrap(), patterns, json)
+    }
+
+    fn paths_in(schema: Schema, patterns: &[&str], json: &str) -> String {
+        let schema = Arc::new(schema);
         let (root, mut out) = (schema.root(&[]).unwrap(), Vec::new());
         let tags = patterns.iter().map(|it| ((*it).to_owned(), ["PII".to_owned()].into())).collect();
         let registered = Arc::new(Registered { id: 1, guid: None, schema, tags });
@@ -256,5 +295,11 @@ mod tests {
             assert_eq!(paths(fields, &[pattern], "{}"), r#"{"PII":[["ssn"]]}"#, "{pattern}");
         }
         assert_eq!(paths(fields, &["*.ssn", "ssn", "shop?Order.ssn"], "{}"), "{}");
+    }
+
+    #[test]
+    fn the_patterns_of_a_json_schema_are_about_the_paths_of_the_value() {
+        let (schema, json) = (Schema::parse(Format::Json, "{}", &[]).unwrap(), r#"{"a":1,"b":[{"a":2,"c":3}],"c":4}"#);
+        assert_eq!(paths_in(schema, &["$.a", "$.b*.c"], json), r#"{"PII":[["a"],["b","c"]]}"#);
     }
 }

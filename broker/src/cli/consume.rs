@@ -4,6 +4,7 @@ use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
 use super::output::{MOST_LISTED, Output, Paint, counted, printable};
+use super::typed::Reader;
 use clap::Args;
 use millrace_api::as_json;
 use millrace_client::ClientError;
@@ -50,12 +51,39 @@ pub struct ConsumeOptions {
     /// Print values only
     #[arg(long, conflicts_with = "json")]
     pub values: bool,
+    /// Print the bytes of typed keys and values, not their JSON
+    #[arg(long)]
+    pub raw: bool,
     /// Also print the records of open and aborted transactions
     #[arg(long)]
     pub uncommitted: bool,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,
+}
+
+/// Prints records, with JSON in place of typed keys and values.
+pub(super) struct Printer<'a> {
+    options: &'a ConsumeOptions,
+    reader: Reader<'a>,
+    /// The reason why it has stopped.
+    pub outcome: Result<(), CliError>,
+}
+
+impl<'a> Printer<'a> {
+    pub fn new(options: &'a ConsumeOptions) -> Self {
+        let (http, topic) = (&options.connection.http, &options.topic);
+        Self { options, reader: Reader::new(http, topic, !http.json && !options.values), outcome: Ok(()) }
+    }
+
+    /// Returns false if the records are not printed, because stdout is closed or they cannot be decoded now.
+    pub async fn print(&mut self, kafka: &mut Kafka, records: &mut [Record], output: &mut Output) -> bool {
+        if !self.options.raw {
+            self.outcome = self.reader.decode(kafka, records, output).await;
+        }
+        let bytes = Vec::from_iter(records.iter().flat_map(|record| shown(record, self.options, output)));
+        self.outcome.is_ok() && output.write(&bytes)
+    }
 }
 
 /// The position at which `consume` begins.
@@ -103,18 +131,27 @@ pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError
         } else if !options.uncommitted {
             kafka.read_committed();
         }
-        let mut consumer = Consumer::new(kafka, options, output).await?;
+        let (mut consumer, mut waiting_at) = (Consumer::new(kafka, options, output).await?, None);
         loop {
             match consumer.run(output).await {
                 Err(error) if options.follow && error.is_of_restart() && consumer.refused < REFUSED => {
                     consumer.reconnect(error, output).await?;
+                }
+                Err(error) if error.code() == Some(ErrorCode::KafkaStorageError) => {
+                    let cause = "`millrace status` names the cause, such as the plugins of a view or a missing schema";
+                    if !options.follow {
+                        return Err(CliError::from(error).next(cause));
+                    } else if waiting_at.replace(consumer.positions.clone()).as_ref() != Some(&consumer.positions) {
+                        output.note(format!("note: the next records cannot be read now; {cause}"));
+                    }
+                    tokio::time::sleep(RECONNECT).await;
                 }
                 Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => {
                     let next =
                         format!("if it is a view, `millrace plugin refusals {}` names the record", options.topic);
                     return Err(CliError::from(error).next(next));
                 }
-                outcome => return Ok(outcome?),
+                outcome => return outcome.map_err(CliError::from).and(consumer.printer.outcome),
             }
         }
     })
@@ -135,6 +172,7 @@ async fn await_topic(kafka: &mut Kafka, topic: &str, output: &mut Output) {
 struct Consumer<'a> {
     kafka: Kafka,
     options: &'a ConsumeOptions,
+    printer: Printer<'a>,
     /// The end offset of each partition at the start. Later records are read only with `--follow`.
     ends: BTreeMap<i32, Offset>,
     /// The next offset of each partition.
@@ -154,7 +192,16 @@ impl<'a> Consumer<'a> {
         let ends = kafka.offsets_at(&options.topic, &partitions, LATEST).await?;
         let positions = start(&mut kafka, options, &ends, output).await?;
         let left = options.max.unwrap_or(usize::MAX);
-        Ok(Self { kafka, options, ends, positions, committed: BTreeMap::new(), left, refused: 0 })
+        Ok(Self {
+            kafka,
+            options,
+            printer: Printer::new(options),
+            ends,
+            positions,
+            committed: BTreeMap::new(),
+            left,
+            refused: 0,
+        })
     }
 
     /// Prints records until the last one, or until stdout is closed.
@@ -188,8 +235,7 @@ impl<'a> Consumer<'a> {
         for record in records.drain(self.left.min(records.len())..).rev() {
             reading.insert(record.partition, record.offset);
         }
-        let bytes: Vec<u8> = records.iter().flat_map(|record| shown(record, options, output)).collect();
-        if !output.write(&bytes) {
+        if !self.printer.print(&mut self.kafka, &mut records, output).await {
             return Ok(false);
         }
         self.left -= records.len();
@@ -328,7 +374,7 @@ async fn last_offsets(
 }
 
 /// Formats a record as one line.
-pub(super) fn shown(record: &Record, options: &ConsumeOptions, output: &Output) -> Vec<u8> {
+fn shown(record: &Record, options: &ConsumeOptions, output: &Output) -> Vec<u8> {
     if options.connection.http.json {
         return format!("{}\n", record_as_json(record)).into_bytes();
     }

@@ -32,6 +32,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod typed;
 
 use attached::dead_letters::DeadLettersCommand;
 use attached::state::StateCommand;

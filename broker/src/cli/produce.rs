@@ -5,6 +5,7 @@ use super::error::CliError;
 use super::kafka::Kafka;
 use super::lines::{LineError, Lines};
 use super::output::{Output, counted, counted_are};
+use super::typed::{Encoder, configs_of};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use millrace_client::ClientError;
@@ -14,6 +15,7 @@ use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, Clock, SystemClock, Timestamp, partition_of_key};
 use millrace_protocol::ErrorCode;
+use millrace_schema::Part;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::StdinLock;
@@ -40,7 +42,7 @@ pub struct ProduceOptions {
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
     pub separator: Option<String>,
     /// Split stdin only at line feeds, and keep all other bytes [default: read it as text, without a byte order mark and
-    /// the CR at the end of a line, and decode UTF-16]
+    /// the CR at the end of a line, decode UTF-16, and encode JSON for a typed topic]
     #[arg(long, conflicts_with_all = ["value", "tombstone"])]
     pub raw: bool,
     /// Write a record with a null value
@@ -81,13 +83,13 @@ pub fn run(options: &ProduceOptions, output: &mut Output) -> Result<(), CliError
         if options.value.is_some() || options.tombstone {
             let bytes = |text: &Option<String>| text.clone().map(String::into_bytes);
             let record = NewRecord { line: 0, key: bytes(&options.key), value: bytes(&options.value) };
-            producer.send(&[record]).await?;
+            producer.send(vec![record]).await?;
         } else {
             let longest = Some(producer.limit).filter(|limit| *limit < usize::MAX).unwrap_or(0).max(LONGEST_LINE);
             let mut input =
                 Input { lines: Lines::new(std::io::stdin().lock(), options.raw, longest), longest, line: 0 };
             while let Some(records) = input.available(options).map_err(|error| error.next(stored(producer.sent)))? {
-                producer.send(&records).await?;
+                producer.send(records).await?;
             }
         }
         let Producer { sent, .. } = producer;
@@ -156,6 +158,8 @@ struct Producer<'a> {
     partitions: i32,
     /// The topic's `max.message.bytes`.
     limit: usize,
+    /// It is there if the topic is typed.
+    encoder: Option<Encoder>,
     /// The partition for the next records without a key.
     next: i32,
     sent: usize,
@@ -165,21 +169,35 @@ struct Producer<'a> {
 impl<'a> Producer<'a> {
     async fn new(mut kafka: Kafka, options: &'a ProduceOptions) -> Result<Self, CliError> {
         let partitions = kafka.partition_count(&options.topic, options.partition).await?;
-        let limit = match kafka.topic_config(&options.topic, "max.message.bytes").await {
-            // WRITE does not include DESCRIBE_CONFIGS. The broker then refuses a batch that is too large.
-            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => usize::MAX,
-            limit => limit?,
-        };
+        let configs = configs_of(&mut kafka, &options.connection.http, &options.topic).await?;
+        // If the user may not see it, the broker refuses a batch that is too large.
+        let limit = configs.get("max.message.bytes").and_then(|limit| limit.parse().ok()).unwrap_or(usize::MAX);
+        let encoder =
+            if options.raw { None } else { Encoder::new(&options.connection.http, &options.topic, &configs)? };
         let clock = SystemClock::default();
         // Records of several commands are spread, too.
         let next = i32::try_from(clock.now().get() % i64::from(partitions.max(1))).unwrap_or_default();
-        Ok(Self { kafka, options, partitions, limit, next, sent: 0, clock })
+        Ok(Self { kafka, options, partitions, limit, encoder, next, sent: 0, clock })
+    }
+
+    /// Encodes all of the records for a typed topic, or fails with those that do not fit.
+    async fn encode(&mut self, records: &mut [NewRecord]) -> Result<(), CliError> {
+        let (Some(encoder), mut problems) = (&mut self.encoder, Vec::new()) else { return Ok(()) };
+        for record in records {
+            let key = encoder.encode(Part::Key, &mut record.key).await?;
+            let outcome = key.and(encoder.encode(Part::Value, &mut record.value).await?);
+            problems.extend(outcome.err().map(|reason| record.place().problem(reason)));
+        }
+        let error = CliError::new(format!("not all records fit the schema of {}", self.options.topic));
+        let error = error.next(format!("{}; none of the lines after those is sent", stored(self.sent)));
+        if problems.is_empty() { Ok(()) } else { Err(CliError { problems, ..error }) }
     }
 
     /// Sends records with one request for each partition.
-    async fn send(&mut self, records: &[NewRecord]) -> Result<(), CliError> {
+    async fn send(&mut self, mut records: Vec<NewRecord>) -> Result<(), CliError> {
+        self.encode(&mut records).await?;
         let mut by_partition: BTreeMap<i32, Vec<&NewRecord>> = BTreeMap::new();
-        for record in records {
+        for record in &records {
             let partition = match (self.options.partition, &record.key) {
                 (Some(partition), _) => partition,
                 (None, Some(key)) => partition_of_key(key, self.partitions),

@@ -1,6 +1,6 @@
 //! `millrace consume --queue`: prints records as a member of a share group, and accepts those that are printed.
 
-use super::consume::{ConsumeOptions, shown};
+use super::consume::{ConsumeOptions, Printer};
 use super::error::CliError;
 use super::kafka::{Kafka, Worker, describe};
 use super::output::Output;
@@ -23,9 +23,9 @@ pub async fn consume(
     let is_new =
         kafka.queue_counts(group).await.is_ok_and(|counts| counts.keys().all(|(topic, _)| *topic != options.topic));
     let (mut worker, most) = (Worker::new(group, &options.topic), options.max.unwrap_or(usize::MAX));
-    let (mut left, mut failures) = (most, 0);
+    let (mut left, mut failures, mut printer) = (most, 0, Printer::new(options));
     let outcome = loop {
-        match show_next(kafka, &mut worker, (group, options), &mut left, output).await {
+        match show_next(kafka, &mut worker, (group, options), (&mut printer, &mut left), output).await {
             Ok(true) => failures = 0,
             Ok(false) => break Ok(()),
             Err(error) if Worker::survives(&error) && (options.follow || failures < PAUSE.1) => {
@@ -46,7 +46,7 @@ pub async fn consume(
     if outcome.is_ok() && left == most && is_new {
         output.note(format!("note: {group} had not read this topic. It begins at its end, unless a topic file describes it as a [[queue]]"));
     }
-    Ok(outcome?)
+    outcome.map_err(CliError::from).and(printer.outcome)
 }
 
 /// Returns false if there is nothing more to print.
@@ -54,13 +54,13 @@ async fn show_next(
     kafka: &mut Kafka,
     worker: &mut Worker<'_>,
     (group, options): (&str, &ConsumeOptions),
-    left: &mut usize,
+    (printer, left): (&mut Printer<'_>, &mut usize),
     output: &mut Output,
 ) -> Result<bool, ClientError> {
     if *left == 0 {
         return Ok(false);
     }
-    let Some(delivery) = worker.fetch(kafka, AT_ONCE.min(*left)).await? else {
+    let Some(mut delivery) = worker.fetch(kafka, AT_ONCE.min(*left)).await? else {
         if options.follow {
             return Ok(true);
         }
@@ -68,8 +68,7 @@ async fn show_next(
         counts.retain(|(topic, _), _| *topic == options.topic);
         return Ok(counts.values().any(|it| it.start_offset < 0 || it.available > 0));
     };
-    let bytes: Vec<u8> = delivery.records.iter().flat_map(|record| shown(record, options, output)).collect();
-    if !output.write(&bytes) {
+    if !printer.print(kafka, &mut delivery.records, output).await {
         return Ok(false);
     }
     *left = left.saturating_sub(delivery.records.len());

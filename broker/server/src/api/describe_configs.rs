@@ -89,8 +89,9 @@ fn entries(
             let source = image.source(topic);
             let shown =
                 if cx.would_allow(Operation::DescribeConfigs, Resource::topic(&source.name)) { source } else { topic };
-            describe_topic(&shown.config.clone().into_iter().chain(topic.config.clone()).collect(), keys)
-                .map_err(broken)
+            let formats = source.config.iter().filter(|(key, _)| millrace_metadata::VIEW_KEYS.contains(&key.as_str()));
+            let configs = shown.config.iter().chain(formats).chain(&topic.config);
+            describe_topic(&configs.map(|(key, value)| (key.clone(), value.clone())).collect(), keys).map_err(broken)
         }
         // An empty name stands for the dynamic configs of all brokers.
         BROKER if name.is_empty() => Ok(describe_cluster(image.cluster_config())),

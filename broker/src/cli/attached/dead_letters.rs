@@ -6,10 +6,12 @@ use crate::cli::consume::{on_one_line, record_as_json};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
+use crate::cli::typed::Reader;
 use clap::Subcommand;
 use millrace_model::Offset;
 use millrace_model::delivery::LETTER_HEADERS;
 use millrace_writers::dead_letters::DEAD_LETTER_HEADERS;
+use std::collections::BTreeMap;
 
 /// The headers of the letter of a connector that correspond to [`DEAD_LETTER_HEADERS`].
 const CONNECTOR_HEADERS: [&str; 6] = [
@@ -56,32 +58,60 @@ pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliE
         }),
         DeadLettersCommand::Show { of, at } => of.connection.run(async |mut kafka| {
             kafka.read_committed();
-            of.show(&record_at(&mut kafka, &of.topic, *at).await?, output)
+            let mut letter = record_at(&mut kafka, &of.topic, *at).await?;
+            of.decode(&mut kafka, &mut BTreeMap::new(), &mut letter, output).await;
+            of.show(&letter, output)
         }),
         DeadLettersCommand::Redrive(options) => redrive::run(options, output),
     }
 }
 
+/// Returns the names of the headers that say where a letter comes from, if it has any.
+fn header_names(letter: &Record) -> Option<[&'static str; 6]> {
+    let kinds = [DEAD_LETTER_HEADERS, CONNECTOR_HEADERS, LETTER_HEADERS];
+    letter.headers.iter().rev().find_map(|(key, _)| kinds.into_iter().find(|it| it[0] == key))
+}
+
 impl DeadLetterTopic {
+    /// Replaces the key and the value of a letter by their JSON if the topic from which it came is typed. `readers` are those of earlier letters.
+    async fn decode<'a>(
+        &'a self,
+        kafka: &mut Kafka,
+        readers: &mut BTreeMap<String, Option<Reader<'a>>>,
+        letter: &mut Record,
+        output: &mut Output,
+    ) {
+        let Some(topic) = header_names(letter).and_then(|names| letter.header(names[0])) else { return };
+        let (http, topic) = (&self.connection.http, topic.to_owned());
+        let known = readers.entry(topic.clone()).or_insert_with(|| Some(Reader::new(http, &topic, !http.json)));
+        if let Some(reader) = known
+            && let Err(error) = reader.decode(kafka, std::slice::from_mut(letter), output).await
+        {
+            output.note(on_one_line(format!("note: the records of {topic} stay bytes: {}", error.error).as_bytes()));
+            *known = None;
+        }
+    }
+
     async fn list(&self, kafka: &mut Kafka, output: &mut Output) -> Result<(), CliError> {
-        let (mut count, mut others) = (0, 0);
+        let (mut count, mut others, mut readers) = (0, 0, BTreeMap::new());
         for (at, range) in self.waiting(kafka).await? {
-            let print = |record: Record| {
-                count += 1;
-                let kinds = [DEAD_LETTER_HEADERS, CONNECTOR_HEADERS, LETTER_HEADERS];
-                let names = record.headers.iter().rev().find_map(|(key, _)| kinds.into_iter().find(|it| it[0] == key));
-                others += usize::from(names.is_none());
-                let names = names.unwrap_or(DEAD_LETTER_HEADERS);
-                let [topic, partition, offset, plugin, _, reason] =
-                    names.map(|name| on_one_line(record.header(name).unwrap_or("-").as_bytes()));
-                match self.connection.http.json {
-                    true => output.line(record_as_json(&record)),
-                    false => {
-                        output.line(format!("{at}:{}\t{topic} {partition}:{offset}\t{plugin}\t{reason}", record.offset))
+            let mut reading = BTreeMap::from([(at, range.start)]);
+            while reading.get(&at) < Some(&range.end) {
+                for mut letter in
+                    kafka.fetch(&self.topic, &mut reading).await?.into_iter().filter(|it| it.offset < range.end)
+                {
+                    let names = header_names(&letter);
+                    (count, others) = (count + 1, others + usize::from(names.is_none()));
+                    if self.connection.http.json {
+                        self.decode(kafka, &mut readers, &mut letter, output).await;
+                        output.line(record_as_json(&letter));
+                        continue;
                     }
+                    let text = |name| on_one_line(letter.header(name).unwrap_or("-").as_bytes());
+                    let [topic, partition, offset, plugin, _, reason] = names.unwrap_or(DEAD_LETTER_HEADERS).map(text);
+                    output.line(format!("{at}:{}\t{topic} {partition}:{offset}\t{plugin}\t{reason}", letter.offset));
                 }
-            };
-            kafka.read(&self.topic, at, range, print).await?;
+            }
         }
         output.note(format!("records that were not sent back: {count}"));
         if others > 0 {

@@ -174,18 +174,24 @@ impl Kafka {
         Ok(count)
     }
 
-    /// Returns a numeric config of a topic.
-    pub async fn topic_config(&mut self, topic: &str, key: &str) -> Result<usize, ClientError> {
+    /// Returns the configs of a topic that have a value.
+    pub async fn topic_configs(&mut self, topic: &str) -> Result<BTreeMap<String, String>, ClientError> {
         let resource = DescribeConfigsResource::default()
             .with_resource_type(TOPIC_RESOURCE)
             .with_resource_name(text(topic))
-            .with_configuration_keys(Some(vec![text(key)]));
+            .with_configuration_keys(None);
         let answer = self.ask(&DescribeConfigsRequest::default().with_resources(vec![resource])).await?;
-        let lacks = |missing| ClientError::Incomplete { request: "DescribeConfigs", missing };
-        let result = answer.results.into_iter().next().ok_or_else(|| lacks(topic.to_owned()))?;
+        let lacks = || ClientError::Incomplete { request: "DescribeConfigs", missing: topic.to_owned() };
+        let result = answer.results.into_iter().next().ok_or_else(lacks)?;
         check(result.error_code, result.error_message.as_ref())?;
-        let value = result.configs.first().and_then(|config| config.value.as_ref()?.parse().ok());
-        value.ok_or_else(|| lacks(format!("{key} of {topic}")))
+        Ok(result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string()))).collect())
+    }
+
+    /// Returns a numeric config of a topic.
+    pub async fn topic_config(&mut self, topic: &str, key: &str) -> Result<usize, ClientError> {
+        let value = self.topic_configs(topic).await?.get(key).and_then(|value| value.parse().ok());
+        value
+            .ok_or_else(|| ClientError::Incomplete { request: "DescribeConfigs", missing: format!("{key} of {topic}") })
     }
 
     /// Produces a batch with `acks=all`. Returns the offset of its first record.

@@ -13,6 +13,7 @@ use crate::cli::kafka::{Kafka, LATEST};
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::remote::{ApplyOptions, apply};
 use crate::cli::runtime::start_log;
+use crate::cli::typed::Reader;
 use clap::Args;
 use millrace_api::PluginInfo;
 use millrace_config::directory::{is_toml, near_misses};
@@ -158,7 +159,9 @@ impl Session<'_> {
         let mut records = self.kafka.fetch(topic, &mut reading).await?;
         records.retain(|record| self.positions.get(&record.partition) > Some(&record.offset));
         let is_partial = records.len() > SHOWN;
-        show(&records.into_iter().take(SHOWN).map(JsonRecord::from).collect::<Vec<_>>(), plugin.as_ref(), output)?;
+        records.truncate(SHOWN);
+        Reader::new(&self.options.connection.http, topic, false).decode(&mut self.kafka, &mut records, output).await?;
+        show(&Vec::from_iter(records.into_iter().map(JsonRecord::from)), plugin.as_ref(), output)?;
         if is_partial {
             output.line(output.paint(Paint::Dim, "more records are not shown"));
         }

@@ -10,7 +10,6 @@ use millrace_config::component::read_component;
 use millrace_config::connector::ConnectorPolicy;
 use millrace_metadata::Stage;
 use millrace_model::record::Records as RecordViews;
-use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::{ContentHash, SystemClock, SystemRandom};
 use millrace_plugin_host::{
     Applied, Attachment, AttachmentOptions, CancelToken, Compiler, Fault, KeyedStore, Kind, Limits, LoadError,
@@ -201,17 +200,7 @@ fn destination(route: &Route, outputs: &[String]) -> Option<String> {
 pub(super) fn encode(input: &[JsonRecord]) -> Result<Records, CliError> {
     let mut section = Vec::new();
     for (offset_delta, record) in (0..).zip(input) {
-        let headers = record.headers.iter();
-        let headers: Vec<(&[u8], Option<&[u8]>)> =
-            headers.map(|header| (header.key.as_bytes(), header.value.as_ref().map(|value| &*value.0))).collect();
-        let parts = RecordParts {
-            offset_delta,
-            timestamp_delta: record.timestamp,
-            key: record.key.as_ref().map(|key| &*key.0),
-            value: record.value.as_ref().map(|value| &*value.0),
-            headers: HeaderSource::Pairs(&headers),
-        };
-        encode::record(&mut section, &parts).map_err(CliError::new)?;
+        record.append_to(offset_delta, &mut section)?;
     }
     let mut records = Records::default();
     let count = i32::try_from(input.len()).unwrap_or(i32::MAX);

@@ -13,9 +13,11 @@ mod project;
 mod properties;
 mod records;
 mod replay;
+mod schema_files;
 mod shadow;
 mod test;
 mod trial;
+mod typed;
 
 use super::attached::logs::{self, LogsOptions};
 use super::attached::operate::{self, OperateCommand};

@@ -2,11 +2,13 @@
 
 use super::caller::CallerOptions;
 use super::language::Language;
+use super::typed::Shape;
 use crate::cli::error::CliError;
 use clap::Args;
 use millrace_config::connector::{CLASS, parse_connectors};
 use millrace_config::topic::{Component, PluginUse, read_files};
 use millrace_config::{Problems, TopicFile};
+use millrace_plugins::typed::PipelineTraits;
 use std::path::{self, Path, PathBuf};
 
 /// `millrace plugin build`
@@ -35,6 +37,8 @@ pub struct Project {
     pub topic: String,
     /// The topic whose stored records the plugin reads. There is none at the stage produce.
     pub input: Option<String>,
+    /// The topic file.
+    pub file: TopicFile,
     /// The plugin in the topic file.
     pub plugin: PluginUse,
     /// Who calls the plugin on this machine.
@@ -42,6 +46,14 @@ pub struct Project {
 }
 
 impl Project {
+    /// Returns what the plugin does, as far as schemas are concerned.
+    pub(super) fn shape(&self) -> Shape {
+        let (follow, config) = (self.plugin.follow.as_ref(), serde_json::from_str(&self.plugin.config.value));
+        let outputs = follow.map(|follow| follow.outputs.value.clone()).unwrap_or_default();
+        let tags = PipelineTraits::tags_in(&config.unwrap_or_default());
+        Shape::new(self.plugin.stage, outputs, follow.is_some_and(|follow| follow.state.is_some()), tags)
+    }
+
     /// Reads the topic file of a project.
     ///
     /// # Errors
@@ -62,7 +74,7 @@ impl Project {
                 .next("name the directory of a plugin; `millrace plugin new` creates one")
         })?;
         let topic = TopicFile::parse(&shown, &text)?;
-        let place = topic.name.place;
+        let (file, place) = (topic.clone(), topic.name.place);
         let of_file = |plugin: PluginUse| match &plugin.component.value {
             Component::File(path) => Some((path.clone(), plugin)),
             Component::Registered { .. } => None,
@@ -76,6 +88,7 @@ impl Project {
                     sources: Sources { dir: dir.to_owned(), component },
                     topic: topic.name.value,
                     input,
+                    file,
                     plugin,
                     caller: CallerOptions::default(),
                 })

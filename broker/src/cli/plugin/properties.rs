@@ -6,6 +6,7 @@ use super::local::{attach, run_in_calls, stores};
 use super::project::Project;
 use super::records::JsonRecord;
 use super::shadow::last_records;
+use super::typed::Types;
 use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
@@ -35,16 +36,18 @@ pub(super) fn check(
     faults_only: bool,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let partitions = connection.run(async |mut kafka| {
+    let (partitions, types) = connection.run(async |mut kafka| {
         kafka.read_committed();
-        last_records(&mut kafka, topic, last, output).await
+        let names = (if project.file.view_of.is_some() { &project.topic } else { topic }, topic);
+        let types = Types::load((&mut kafka, &connection.http), names, Some(project.shape())).await?;
+        Ok((last_records(&mut kafka, topic, last, output).await?, types))
     })?;
     let places: Vec<_> =
         partitions.iter().flatten().map(|it| format!("{topic}/{}@{}", it.partition, it.offset)).collect();
     if places.is_empty() {
         return Err(CliError::new(format!("{topic} has no records")));
     }
-    let Pass { results, time, memory } = pass(project, &partitions, None)?;
+    let Pass { results, time, memory } = pass((project, types.as_ref()), &partitions, None)?;
     let [dropped, rejected] =
         ["dropped", "rejected"].map(|name| results.iter().filter(|result| result.get(name).is_some()).count());
     let (count, memory) = (places.len(), show_bytes(memory));
@@ -59,7 +62,7 @@ pub(super) fn check(
     for (property, call_bytes) in
         [("the same results in a new instance", None), ("the same results with one record in each call", Some(0))]
     {
-        let others = pass(project, &partitions, call_bytes)?.results;
+        let others = pass((project, types.as_ref()), &partitions, call_bytes)?.results;
         let differences = places.iter().zip(&results).zip(&others).filter(|((_, first), other)| first != other);
         let differences: Vec<_> = differences
             .map(|((place, first), other)| format!("{place}:\n- {}\n+ {}", shown(first), shown(other)))
@@ -72,15 +75,21 @@ pub(super) fn check(
 }
 
 /// Runs all records through a new instance. Each partition begins with an empty state.
-fn pass(project: &Project, partitions: &[Vec<Record>], call_bytes: Option<usize>) -> Result<Pass, CliError> {
+fn pass(
+    (project, types): (&Project, Option<&Types>),
+    partitions: &[Vec<Record>],
+    call_bytes: Option<usize>,
+) -> Result<Pass, CliError> {
     let attached = attach(project)?;
     let mut pass = Pass { results: Vec::new(), time: Duration::ZERO, memory: attached.idle_memory() };
     for records in partitions {
         let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
         let call_bytes = call_bytes.unwrap_or_else(|| attached.call_bytes());
-        let (results, time) = run_in_calls(&attached, &stores(project)?, &input, call_bytes)?;
-        pass.results.extend(results);
-        pass.time += time;
+        pass.results.extend(Types::run(types, &input, |input| {
+            let (results, time) = run_in_calls(&attached, &stores(project)?, input, call_bytes)?;
+            pass.time += time;
+            Ok(results)
+        })?);
         pass.memory = pass.memory.max(attached.idle_memory());
     }
     Ok(pass)

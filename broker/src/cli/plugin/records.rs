@@ -1,9 +1,11 @@
 //! Records in the JSON that `millrace consume --json` prints.
 
 use super::caller::JsonCaller;
+use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use millrace_api::{as_json, from_hex};
 use millrace_model::record::RecordView;
+use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -34,6 +36,26 @@ pub struct JsonRecord {
     partition: i32,
     #[serde(skip_serializing)]
     offset: i64,
+}
+
+impl JsonRecord {
+    /// Returns it with a caller.
+    pub fn with_caller(self, caller: Option<JsonCaller>) -> Self {
+        Self { caller, ..self }
+    }
+
+    /// Appends it to the records of a batch whose timestamp is 0.
+    pub fn append_to(&self, offset_delta: i32, section: &mut Vec<u8>) -> Result<(), CliError> {
+        let headers = self.headers.iter().map(|it| (it.key.as_bytes(), it.value.as_ref().map(|value| &*value.0)));
+        let parts = RecordParts {
+            offset_delta,
+            timestamp_delta: self.timestamp,
+            key: self.key.as_ref().map(|key| &*key.0),
+            value: self.value.as_ref().map(|value| &*value.0),
+            headers: HeaderSource::Pairs(&Vec::from_iter(headers)),
+        };
+        encode::record(section, &parts).map_err(CliError::new)
+    }
 }
 
 /// A header.

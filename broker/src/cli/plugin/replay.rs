@@ -12,6 +12,7 @@
 use super::caller::CallerOptions;
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
+use super::typed::{Types, rejected};
 use crate::cli::attached::letters::{original, position, record_at};
 use crate::cli::attached::{find_topic, stored_in};
 use crate::cli::client::{Client, KafkaConnection};
@@ -19,6 +20,7 @@ use crate::cli::error::CliError;
 use crate::cli::kafka::Kafka;
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::runtime::start_log;
+use crate::cli::typed::Reader;
 use clap::Args;
 use millrace_api::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
 use millrace_follow::VersionHistory;
@@ -107,12 +109,13 @@ pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliErr
             }
             _ => (stored.clone(), Selection::of_stored(&topic, at, &mut kafka, &client).await?),
         };
-        let (record, trial) = (
-            JsonRecord::from(record),
-            Trial { kafka, client, topic: &topic.name, files: &[], caller: &options.caller },
-        );
-        let results = selection.run(trial, &topic, &record).await?;
-        selection.print(&record, &results, http.json, output)
+        let (source, caller) = (stored_in(&topic)?, &options.caller);
+        let mut trial = Trial { kafka, client, http, topic: &topic.name, source, files: &[], caller };
+        let results = selection.run(&mut trial, &topic, &JsonRecord::from(record.clone())).await?;
+        let mut shown = [record];
+        Reader::new(http, source, false).decode(&mut trial.kafka, &mut shown, output).await?;
+        let [shown] = shown.map(JsonRecord::from);
+        selection.print(&shown, &results, http.json, output)
     })
 }
 
@@ -242,16 +245,23 @@ impl Selection {
     /// Returns the result of each plugin. One at the stage follow gets the record, and the others get the output of the one before them.
     async fn run(
         &mut self,
-        mut trial: Trial<'_>,
+        trial: &mut Trial<'_>,
         topic: &TopicInfo,
         record: &JsonRecord,
     ) -> Result<Vec<Value>, CliError> {
-        let (mut chained, mut all) = (vec![record.clone()], Vec::new());
+        let chain = Vec::from_iter(self.plugins.iter().map(|it| &it.attachment).filter(|it| it.stage != Stage::Follow));
+        let (types, stored, mut left) = (trial.types(&chain).await?, std::slice::from_ref(record), chain.len());
+        let decoded = types.as_ref().map_or(Ok(None), |types| types.decode(stored).map(|mut all| all.pop()))?;
+        let mut unreadable = decoded.clone().and_then(Result::err);
+        let (mut chained, mut all) = (Vec::from_iter(decoded.unwrap_or_else(|| Ok(record.clone()))), Vec::new());
         for selected in &mut self.plugins {
             let is_chained = selected.attachment.stage != Stage::Follow;
             let input = if is_chained { std::mem::take(&mut chained) } else { vec![record.clone()] };
-            let (plugin, results) = match selected.start(&mut trial, topic).await {
-                Ok(mut plugin) => plugin.run(0, &input).map(|results| (plugin, results))?,
+            let own_types = if is_chained { None } else { trial.types(&[&selected.attachment]).await? };
+            let (plugin, mut results) = match selected.start(trial, topic).await {
+                Ok(mut plugin) => {
+                    (Types::run(own_types.as_ref(), &input, |it| plugin.run(0, it))).map(|it| (plugin, it))?
+                }
                 Err(error) => {
                     all.push(json!({"not run": error.error}));
                     continue;
@@ -264,6 +274,12 @@ impl Selection {
                     .flat_map(|(one, result)| plugin.outputs(one, result))
                     .flatten()
                     .collect();
+                results.extend(unreadable.take().map(rejected));
+                left -= 1;
+                // Only what the last plugin returns is encoded.
+                if let Some(types) = types.as_ref().filter(|_| left == 0) {
+                    results.chunks_mut(1).try_for_each(|result| types.check(stored, result))?;
+                }
             }
             all.push(match results.as_slice() {
                 [] => json!({"not run": "no record reaches it"}),

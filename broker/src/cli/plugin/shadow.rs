@@ -8,6 +8,7 @@
 use super::caller::CallerOptions;
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
+use super::typed::Types;
 use crate::cli::attached::{find_topic, note_repartition, stored_in};
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::consume::last;
@@ -75,7 +76,10 @@ struct Produced<'a> {
 
 /// Plugins of which each gets the output of the one before it.
 #[derive(Default)]
-struct Chain(Vec<LocalPlugin>);
+struct Chain {
+    plugins: Vec<LocalPlugin>,
+    types: Option<Types>,
+}
 
 #[derive(Serialize)]
 struct Example {
@@ -156,7 +160,15 @@ fn compare_locally(
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
         let client = Client::new(&options.connection.http)?;
-        let mut trial = Trial { kafka, client, topic: &topic.name, files: &bundle.components, caller: &options.caller };
+        let mut trial = Trial {
+            kafka,
+            client,
+            http: &options.connection.http,
+            topic: &topic.name,
+            source,
+            files: &bundle.components,
+            caller: &options.caller,
+        };
         comparisons = start(&mut trial, &topic.plugins, new).await?;
         let compare = |records: &[Record]| comparisons.iter_mut().try_for_each(|comparison| comparison.add(records));
         match options.live {
@@ -188,12 +200,14 @@ async fn start(
         let of_file: Vec<_> = new.iter().zip(&configs).filter(|(it, _)| pipeline(it) == key).collect();
         let mut sides = [Chain::default(), Chain::default()];
         for (chain, plugins) in sides.iter_mut().zip([in_force, &new]) {
-            for (at, plugin) in plugins.iter().filter(|it| pipeline(it) == key).enumerate() {
+            let plugins = Vec::from_iter(plugins.iter().filter(|it| pipeline(it) == key));
+            chain.types = trial.types(&plugins).await?;
+            for (at, plugin) in plugins.into_iter().enumerate() {
                 // Only the file has the secrets. They are those of the nearest plugin with this name.
                 let nearest = of_file.iter().enumerate();
                 let nearest = nearest
                     .min_by_key(|(other, (it, _))| (name(&it.plugin) != name(&plugin.plugin), other.abs_diff(at)));
-                chain.0.push(trial.start(plugin, nearest.map(|(_, (_, config))| *config)).await?);
+                chain.plugins.push(trial.start(plugin, nearest.map(|(_, (_, config))| *config)).await?);
             }
         }
         let ((stage, name), [in_force, new]) = (key, sides);
@@ -257,9 +271,13 @@ pub(super) async fn last_records(
 impl Chain {
     /// Returns for each record of one partition what the last plugin returns, or why the record does not get that far.
     fn run(&mut self, partition: i32, records: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+        Types::run(self.types.as_ref(), records, |records| Self::run_all(&mut self.plugins, partition, records))
+    }
+
+    fn run_all(plugins: &mut [LocalPlugin], partition: i32, records: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
         // A plugin can make several records of one.
         let mut outputs: Vec<Vec<Result<JsonRecord, Value>>> = records.iter().map(|it| vec![Ok(it.clone())]).collect();
-        for plugin in &mut self.0 {
+        for plugin in plugins {
             let input: Vec<_> = outputs.iter().flatten().flatten().cloned().collect();
             let mut results = plugin.run(partition, &input)?.into_iter();
             for parts in &mut outputs {
@@ -281,7 +299,7 @@ impl Chain {
 
 impl Serialize for Chain {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(|plugin| &plugin.totals))
+        serializer.collect_seq(self.plugins.iter().map(|plugin| &plugin.totals))
     }
 }
 
@@ -291,8 +309,13 @@ impl Comparison {
         let Some(first) = records.first() else { return Ok(()) };
         let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
         // Without a plugin, the stage follow has no output. The other stages leave the records unchanged.
-        let [in_force, new] = [&mut self.in_force, &mut self.new].map(|chain| match self.stage {
-            Stage::Follow if chain.0.is_empty() => Ok(vec![json!({"dropped": true}); input.len()]),
+        let types = self.in_force.types.as_ref().or(self.new.types.as_ref());
+        let is_one_sided = self.in_force.plugins.is_empty() || self.new.plugins.is_empty();
+        let unchanged =
+            is_one_sided.then(|| Types::run(types, &input, |all| Ok(all.iter().map(|it| json!(it)).collect())));
+        let [in_force, new] = [&mut self.in_force, &mut self.new].map(|chain| match (self.stage, &unchanged) {
+            (Stage::Follow, _) if chain.plugins.is_empty() => Ok(vec![json!({"dropped": true}); input.len()]),
+            (_, Some(unchanged)) if chain.plugins.is_empty() => unchanged.clone(),
             _ => chain.run(first.partition, &input),
         });
         self.records += records.len();
@@ -312,7 +335,7 @@ impl Comparison {
         output.line(
             output.paint(Paint::Bold, format!("{name}the stage {stage}: {different} of {records} results differ")),
         );
-        let totals = |chain: &Chain| chain.0.iter().map(|plugin| plugin.totals.clone()).collect::<Vec<_>>();
+        let totals = |chain: &Chain| chain.plugins.iter().map(|plugin| plugin.totals.clone()).collect::<Vec<_>>();
         print_totals(&totals(&self.in_force), &totals(&self.new), output);
         for Example { record, in_force, new } in &self.examples {
             output.line(record);

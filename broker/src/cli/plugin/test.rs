@@ -11,7 +11,8 @@ use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
 use super::properties::{self, SHOWN};
 use super::records::JsonRecord;
-use super::{cost, pitfalls};
+use super::typed::Types;
+use super::{cost, pitfalls, schema_files};
 use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
@@ -20,6 +21,7 @@ use clap::Args;
 use millrace_config::units::show_bytes;
 use serde_json::Value;
 use std::fs;
+use std::time::Duration;
 
 /// `millrace plugin test`
 #[derive(Clone, Debug, Args)]
@@ -64,15 +66,23 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
         return properties::check(&project, topic, &options.connection, options.last, options.faults_only, output);
     }
     let (input, expected) = (project.sources.path("test/input.jsonl"), project.sources.path("test/expected.jsonl"));
-    let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+    let mut records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+    let types = schema_files::encode_input(&project, &mut records)?;
     if options.cost {
+        let records = types
+            .map_or(Ok(records.clone()), |it| it.decode(&records).map(|all| all.into_iter().flatten().collect()))?;
         return cost::measure(&project, &records, &options.batches, output);
     }
     let attached = attach(&project)?;
-    let (results, time) = run(&attached, &stores(&project)?, &records)?;
-    for warning in pitfalls::warnings(&project, attached.kind(), &records, &results) {
-        output.note(format!("warning: {warning}"));
-    }
+    let mut time = Duration::ZERO;
+    let results = Types::run(types.as_ref(), &records, |records| {
+        let results;
+        (results, time) = run(&attached, &stores(&project)?, records)?;
+        for warning in pitfalls::warnings(&project, attached.kind(), records, &results) {
+            output.note(format!("warning: {warning}"));
+        }
+        Ok(results)
+    })?;
     if attached.uses_caller() && options.caller.identity().is_none() && records.iter().all(|it| it.caller.is_none()) {
         output.note("note: the plugin uses the caller and gets none; name one with --caller, or with \"caller\" in test/input.jsonl");
     }

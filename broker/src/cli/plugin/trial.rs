@@ -4,9 +4,11 @@ use super::caller::CallerOptions;
 use super::local;
 use super::local::load;
 use super::records::JsonRecord;
-use crate::cli::client::Client;
+use super::typed::{Shape, Types};
+use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
-use crate::cli::kafka::{Kafka, Record};
+use crate::cli::kafka::Kafka;
+use crate::cli::typed::Reader;
 use millrace_api::{AttachmentInfo, PluginTotals};
 use millrace_config::connector::ConnectorPolicy;
 use millrace_config::secrets;
@@ -25,7 +27,10 @@ use std::time::Duration;
 pub(super) struct Trial<'a> {
     pub kafka: Kafka,
     pub client: Client,
+    pub http: &'a Connection,
     pub topic: &'a str,
+    /// The topic that has its records.
+    pub source: &'a str,
     /// The components that the broker may not have.
     pub files: &'a [ComponentFile],
     pub caller: &'a CallerOptions,
@@ -96,17 +101,25 @@ impl Trial<'_> {
         })
     }
 
+    /// Returns the schemas of a pipeline, unless nothing is typed.
+    pub async fn types(&mut self, plugins: &[&AttachmentInfo]) -> Result<Option<Types>, CliError> {
+        Types::load((&mut self.kafka, self.http), (self.topic, self.source), Shape::of(plugins)).await
+    }
+
     async fn read_table(&mut self, topic: &str) -> Result<KeyedStore, CliError> {
-        let table = KeyedStore::new(0);
+        let (table, mut reader) = (KeyedStore::new(0), Reader::new(self.http, topic, false));
         for (partition, range) in self.kafka.ranges(topic, None).await? {
-            let insert = |record: Record| {
-                let Some(key) = record.key else { return };
-                table.restore((
-                    key.into(),
-                    record.value.map(|value| StoredValue { bytes: value.into(), expires: None }),
-                ));
-            };
-            self.kafka.read(topic, partition, range, insert).await?;
+            let mut reading = BTreeMap::from([(partition, range.start)]);
+            while reading.get(&partition) < Some(&range.end) {
+                for mut record in
+                    self.kafka.fetch(topic, &mut reading).await?.into_iter().filter(|it| it.offset < range.end)
+                {
+                    let unreadable = |reason| CliError::new(format!("the table {topic} cannot be decoded: {reason}"));
+                    reader.decode_one(&mut self.kafka, &mut record).await?.map_err(unreadable)?;
+                    let value = record.value.map(|value| StoredValue { bytes: value.into(), expires: None });
+                    record.key.into_iter().zip([value]).for_each(|(key, value)| table.restore((key.into(), value)));
+                }
+            }
         }
         Ok(table)
     }
