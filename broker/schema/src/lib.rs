@@ -28,7 +28,7 @@ pub mod wire;
 pub use catalog::{Cached, Catalog, CatalogError, Catalogs, Fetch, Query, Registered};
 pub use error::{SchemaError, ValueError};
 pub use lookups::{Datum, Lookups, ReadError, Writer};
-pub use schema::{Format, Incompatibility, Reference, Schema};
+pub use schema::{Earlier, FieldEnd, Format, Incompatibility, Reference, Schema};
 pub use tagged::TaggedFields;
 pub use types::{Field, TimeUnit, Type, TypeId, Types};
 pub use wire::{Part, SchemaId};

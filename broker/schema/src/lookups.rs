@@ -4,7 +4,7 @@
 //! [`Lookups::fetch`] and repeats it, as [`Lookups::until_known`] does.
 
 use crate::{Cached, Catalog, CatalogError, Format, Part, Query, Registered, SchemaId, Type, TypeId, ValueError};
-use crate::{json, wire};
+use crate::{Earlier, FieldEnd, json, wire};
 use json_scan::Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -142,6 +142,33 @@ impl Datum<'_> {
             json.extend_from_slice(&text.content_bytes());
         }
         Ok(())
+    }
+
+    /// Like [`Self::decode`] for a value. It also appends the ends of its fields, for [`Self::encode_changed`].
+    ///
+    /// # Errors
+    /// Fails like [`Self::decode`].
+    pub fn decode_fields(&self, json: &mut Vec<u8>, ends: &mut Vec<FieldEnd>) -> Result<(), ReadError> {
+        let Writer { registered, root, .. } = &*self.writer;
+        registered.schema.decode_fields(*root, self.payload, json, ends).map_err(|error| self.writer.mismatch(error))
+    }
+
+    /// Like [`Self::encode`] for a value, with what [`Self::decode_fields`] has made of it.
+    ///
+    /// # Errors
+    /// Fails like [`Self::encode`].
+    pub fn encode_changed(
+        &self,
+        json: &[u8],
+        earlier: (&[u8], &[FieldEnd]),
+        out: &mut Vec<u8>,
+    ) -> Result<(), ReadError> {
+        let Writer { registered, root, frame, .. } = &*self.writer;
+        if !self.is_in_header {
+            out.extend_from_slice(frame);
+        }
+        let earlier = Earlier { payload: self.payload, json: earlier.0, ends: earlier.1 };
+        registered.schema.encode_changed(*root, json, &earlier, out).map_err(|error| self.writer.mismatch(error))
     }
 
     /// Appends what replaces it if its JSON has changed to this. The frame stays where it was.

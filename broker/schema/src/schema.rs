@@ -53,6 +53,24 @@ pub struct Incompatibility {
     pub description: String,
 }
 
+/// Where a field of the outermost record ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FieldEnd {
+    pub(crate) json: usize,
+    pub(crate) payload: usize,
+}
+
+/// A payload with what [`Schema::decode_fields`] has made of it.
+#[derive(Clone, Copy, Debug)]
+pub struct Earlier<'a> {
+    /// The payload.
+    pub payload: &'a [u8],
+    /// Its JSON.
+    pub json: &'a [u8],
+    /// The ends of its fields.
+    pub ends: &'a [FieldEnd],
+}
+
 /// What each format implements. The methods of [`Schema`] describe it.
 pub(crate) trait Codec {
     fn canonical(&self) -> String;
@@ -62,6 +80,21 @@ pub(crate) trait Codec {
     fn validate(&self, root: TypeId, payload: &[u8]) -> Result<(), ValueError>;
     fn decode(&self, root: TypeId, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError>;
     fn encode(&self, root: TypeId, json: &[u8], original: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), ValueError>;
+
+    fn decode_fields(
+        &self,
+        root: TypeId,
+        payload: &[u8],
+        json: &mut Vec<u8>,
+        _: &mut Vec<FieldEnd>,
+    ) -> Result<(), ValueError> {
+        self.decode(root, payload, json)
+    }
+
+    /// Like `encode` with the bytes of the unchanged fields, or else `None`.
+    fn splice(&self, _: TypeId, _json: &[u8], _: &Earlier<'_>, _out: &mut Vec<u8>) -> Option<()> {
+        None
+    }
 
     fn indexes(&self, _message: &str) -> Option<Vec<i32>> {
         None
@@ -193,6 +226,39 @@ impl Schema {
     /// Fails if it is not a value of the type, or exceeds the [`limits`]. `json` then has a part of it.
     pub fn decode(&self, root: TypeId, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
         self.codec().decode(root, payload, json)
+    }
+
+    /// Like [`Self::decode`], but also appends the ends of the fields, if the format can use those in [`Self::encode_changed`].
+    ///
+    /// # Errors
+    /// Fails like [`Self::decode`].
+    pub fn decode_fields(
+        &self,
+        root: TypeId,
+        payload: &[u8],
+        json: &mut Vec<u8>,
+        ends: &mut Vec<FieldEnd>,
+    ) -> Result<(), ValueError> {
+        self.codec().decode_fields(root, payload, json, ends)
+    }
+
+    /// Like [`Self::encode`] with an original, but faster if few fields have changed.
+    ///
+    /// # Errors
+    /// Fails like [`Self::encode`].
+    pub fn encode_changed(
+        &self,
+        root: TypeId,
+        json: &[u8],
+        earlier: &Earlier<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ValueError> {
+        let start = out.len();
+        if self.codec().splice(root, json, earlier, out).is_some() {
+            return Ok(());
+        }
+        out.truncate(start);
+        self.encode(root, json, Some(earlier.payload), out)
     }
 
     /// Appends the payload for JSON. `original` is the payload of which the JSON was made before it was changed. It supplies what JSON lacks:

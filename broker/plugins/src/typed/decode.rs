@@ -8,7 +8,8 @@ use millrace_metadata::Stage;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{RecordError, RecordView, Records};
 use millrace_partition::RecordRejection;
-use millrace_schema::{Datum, Lookups, Part, ReadError, TaggedFields, wire};
+use millrace_schema::{Datum, FieldEnd, Lookups, Part, ReadError, TaggedFields, wire};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A record as it is stored, with the schemas of its key and its value if those were decoded.
@@ -18,6 +19,8 @@ pub(super) struct Origin<'a> {
     pub data: [Option<Datum<'a>>; 2],
     /// True if it cannot be decoded. No plugin gets it.
     pub is_unreadable: bool,
+    /// Its part of [`Decoded::ends`].
+    pub ends: Range<usize>,
 }
 
 /// The records of a batch as plugins get them, and what is needed to encode their results.
@@ -32,6 +35,8 @@ pub struct Decoded<'a> {
     /// The offset delta of the first record that is left for the next run. It is never that of the first record.
     pub deferred: Option<i32>,
     pub(super) origins: Vec<Origin<'a>>,
+    /// The ends of the fields of all values.
+    pub(super) ends: Vec<FieldEnd>,
     /// Those for the keys and for the values of each target.
     pub(super) encoders: Vec<[Encoder; 2]>,
 }
@@ -42,6 +47,7 @@ struct Decoder<'s> {
     lookups: Option<&'s mut Lookups>,
     /// The JSON of the present key and value.
     json: [Vec<u8>; 2],
+    ends: Vec<FieldEnd>,
     /// The tagged fields of the last value, and their header.
     tagged: (Option<Arc<TaggedFields>>, Vec<u8>),
 }
@@ -85,7 +91,10 @@ impl Decoder<'_> {
         let (datum, [key, value]) = (lookups.open(part, bytes, header)?, &mut self.json);
         let json = part.of(key, value);
         json.clear();
-        datum.decode(part, json)?;
+        match part {
+            Part::Key => datum.decode(part, json)?,
+            Part::Value => datum.decode_fields(json, &mut self.ends)?,
+        }
         if part == Part::Value && !self.typing.traits.tags.is_empty() {
             let (known, header) = &mut self.tagged;
             known.take_if(|it| !it.is_for(&datum.writer.registered, datum.writer.root));
@@ -111,19 +120,26 @@ impl Session {
     pub fn decode<'a>(&mut self, section: &'a [u8], count: i32, limit: usize) -> Result<Decoded<'a>, TypedError> {
         let typing = Arc::clone(&self.typing);
         let (lookups, is_stored) = (self.source.as_mut(), typing.stage != Stage::Produce);
-        let mut decoder = Decoder { typing: &typing, lookups, json: Default::default(), tagged: Default::default() };
+        let mut decoder = Decoder {
+            typing: &typing,
+            lookups,
+            json: Default::default(),
+            ends: Vec::new(),
+            tagged: Default::default(),
+        };
         let records = Records::new(section, count);
         let mut origins = Vec::with_capacity(records.size_hint().1.unwrap_or(0));
         let (mut json, mut unreadable, mut deferred) = (Vec::with_capacity(section.len() * 2), Vec::new(), None);
         for stored in records {
             let (stored, index) = stored.map(|stored| (stored, stored.offset_delta()))?;
-            if json.len() > limit {
+            if json.len() + size_of_val(&decoder.ends[..]) > limit {
                 deferred = Some(is_stored.then_some(index).ok_or(TypedError::TooLarge(limit))?);
                 break;
             }
+            let first = decoder.ends.len();
             let (part, error) = match decoder.parts(&stored) {
                 Ok(data) => {
-                    let origin = Origin { stored, data, is_unreadable: false };
+                    let origin = Origin { stored, data, is_unreadable: false, ends: first..decoder.ends.len() };
                     decoder.append(&origin, &mut json)?;
                     origins.push(origin);
                     continue;
@@ -138,14 +154,14 @@ impl Session {
                 break;
             }
             json.extend_from_slice(stored.bytes());
-            origins.push(Origin { stored, data: [None, None], is_unreadable: true });
+            origins.push(Origin { stored, data: [None, None], is_unreadable: true, ends: 0..0 });
             unreadable.push(RecordRejection { index, reason });
         }
-        let encoders = self.encoders(&origins);
+        let (ends, encoders) = (decoder.ends, self.encoders(&origins));
         if self.is_pending() {
             return Err(TypedError::Pending);
         }
         let count = i32::try_from(origins.len()).unwrap_or(count);
-        Ok(Decoded { section: json.into(), count, unreadable, deferred, origins, encoders })
+        Ok(Decoded { section: json.into(), count, unreadable, deferred, origins, ends, encoders })
     }
 }

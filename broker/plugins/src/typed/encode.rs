@@ -14,7 +14,7 @@ use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{RecordView, Records};
 use millrace_plugin_host::Route;
-use millrace_schema::{Datum, Lookups, Part, Query, ReadError, SchemaId, Writer, wire};
+use millrace_schema::{Datum, FieldEnd, Lookups, Part, Query, ReadError, SchemaId, Writer, wire};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -116,6 +116,7 @@ struct Encoding<'s> {
     typing: &'s Typing,
     lookups: &'s mut [Option<Lookups>],
     encoders: &'s mut [[Encoder; 2]],
+    ends: &'s [FieldEnd],
     buffers: [Vec<u8>; 2],
     out: Encoded,
 }
@@ -207,11 +208,17 @@ impl Encoding<'_> {
         if let Some(datum) =
             datum.filter(|it| encoder.format != RecordFormat::Json && !encoder.foreign.contains(&it.id))
         {
-            if source.is_some_and(|(_, given)| part.of(given.key(), given.value()) == Some(json)) {
+            let given = source.and_then(|(_, given)| part.of(given.key(), given.value())).unwrap_or_default();
+            if given == json {
                 return Ok(Form::Stored);
             }
             out.clear();
-            match datum.encode(part, json, out) {
+            let ends = source.and_then(|(origin, _)| self.ends.get(origin.ends.clone())).unwrap_or_default();
+            let encoded = match part {
+                Part::Key => datum.encode(part, json, out),
+                Part::Value => datum.encode_changed(json, (given, ends), out),
+            };
+            match encoded {
                 Ok(()) => return Ok(Form::Own),
                 Err(_) if target.is_mixed() => return Ok(Form::Result),
                 Err(_) if self.typing.stage == Stage::Follow && encoder.latest.is_some() => {}
@@ -327,6 +334,7 @@ impl Decoded<'_> {
             typing: &session.typing,
             lookups: &mut session.targets,
             encoders: &mut self.encoders,
+            ends: &self.ends,
             buffers: Default::default(),
             out: Encoded { bytes, ..Encoded::default() },
         };

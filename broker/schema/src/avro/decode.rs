@@ -4,16 +4,16 @@ use super::binary::{Blocks, Input};
 use super::decimal::Stored;
 use super::logical::Logical;
 use super::model::{Model, Node, Record, Shape};
-use crate::{TypeId, ValueError, json, limits};
+use crate::{FieldEnd, TypeId, ValueError, json, limits};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// Reads a whole payload. With `WRITES`, it appends the JSON.
+/// Reads a whole payload. With `WRITES`, it appends the JSON, and for a record the ends of its fields.
 pub(super) fn read<const WRITES: bool>(
     model: &Model,
     root: TypeId,
     payload: &[u8],
-    json: &mut Vec<u8>,
+    (json, ends): (&mut Vec<u8>, Option<&mut Vec<FieldEnd>>),
 ) -> Result<(), ValueError> {
     let mut reader = Reader::<WRITES>::new(model, Input(payload), json);
     match &model[root] {
@@ -22,6 +22,7 @@ pub(super) fn read<const WRITES: bool>(
             let bytes = reader.input.take(payload.len())?;
             binary::<WRITES>(node, bytes, reader.json)?;
         }
+        Node { shape: Shape::Record(record), .. } => reader.record(record, 1, ends)?,
         _ => reader.value(root, 0)?,
     }
     match reader.input.0.len() {
@@ -145,7 +146,7 @@ impl<'a, 'r, const WRITES: bool> Reader<'a, 'r, WRITES> {
             }
             Shape::Array(items) => return self.array(*items, deeper(depth)?),
             Shape::Map(values) => return self.map(*values, deeper(depth)?),
-            Shape::Record(record) => return self.record(record, deeper(depth)?),
+            Shape::Record(record) => return self.record(record, deeper(depth)?, None),
             Shape::Union(union) => {
                 let branch = union.branches.get(self.input.length()?);
                 let branch = branch.ok_or_else(|| ValueError::new("the union has no branch with this index"))?;
@@ -166,12 +167,20 @@ impl<'a, 'r, const WRITES: bool> Reader<'a, 'r, WRITES> {
     }
 
     #[inline(never)]
-    fn record(&mut self, record: &Record, depth: usize) -> Result<(), ValueError> {
+    fn record(
+        &mut self,
+        record: &Record,
+        depth: usize,
+        mut ends: Option<&mut Vec<FieldEnd>>,
+    ) -> Result<(), ValueError> {
         let before = self.input.0.len();
         self.put(b"{");
         for field in &record.fields {
             self.put(&field.key);
             self.value(field.of, depth).and_then(|()| self.check_size()).map_err(|it| it.in_field(&field.name))?;
+            if let Some(ends) = &mut ends {
+                ends.push(FieldEnd { json: self.json.len() - self.start, payload: before - self.input.0.len() });
+            }
         }
         self.put(b"}");
         if self.input.0.len() == before { self.count_empty() } else { Ok(()) }

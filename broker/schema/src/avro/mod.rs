@@ -22,7 +22,9 @@ mod tests;
 mod tree;
 
 use crate::schema::Codec;
-use crate::{Format, Incompatibility, Reference, Schema, SchemaError, TypeId, Types, ValueError, limits};
+use crate::{
+    Earlier, FieldEnd, Format, Incompatibility, Reference, Schema, SchemaError, TypeId, Types, ValueError, limits,
+};
 use model::{Model, Shape};
 use print::Form;
 
@@ -110,11 +112,25 @@ impl Codec for AvroSchema {
     }
 
     fn validate(&self, root: TypeId, payload: &[u8]) -> Result<(), ValueError> {
-        decode::read::<false>(&self.model, self.own(root)?, payload, &mut Vec::new())
+        decode::read::<false>(&self.model, self.own(root)?, payload, (&mut Vec::new(), None))
     }
 
     fn decode(&self, root: TypeId, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
-        decode::read::<true>(&self.model, self.own(root)?, payload, json)
+        decode::read::<true>(&self.model, self.own(root)?, payload, (json, None))
+    }
+
+    fn decode_fields(
+        &self,
+        root: TypeId,
+        payload: &[u8],
+        json: &mut Vec<u8>,
+        ends: &mut Vec<FieldEnd>,
+    ) -> Result<(), ValueError> {
+        decode::read::<true>(&self.model, self.own(root)?, payload, (json, Some(ends)))
+    }
+
+    fn splice(&self, root: TypeId, json: &[u8], earlier: &Earlier<'_>, out: &mut Vec<u8>) -> Option<()> {
+        encode::splice(&self.model, self.own(root).ok()?, json, earlier, out)
     }
 
     fn encode(&self, root: TypeId, json: &[u8], original: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), ValueError> {

@@ -4,7 +4,10 @@
 //! place: the same field, the same key, or the same index. Where the original has no such place, it is `None` meanwhile.
 
 mod scalars;
+mod splice;
 mod unions;
+
+pub(super) use splice::splice;
 
 use super::binary::{Blocks, Input, Prefix, write_length};
 use super::decode::{self, deeper, too_large, too_many_empty};
@@ -26,12 +29,10 @@ pub(super) fn write(
         return Err(ValueError::new(format!("the JSON has more than {} bytes", limits::JSON_BYTES)));
     }
     let mut scanner = Scanner::new(json)?;
-    let (start, fuel) = (out.len(), (json.len() + original.map_or(0, <[u8]>::len)).min(2 << 20) * 128 + (16 << 20));
-    let original = original.map(Input);
-    let mut encoder = Encoder { model, out, start, original, fuel, trials: 0, liberties: 0, choices: BTreeMap::new() };
+    let mut encoder = Encoder::new(model, json, original, out);
     match &model[root] {
         // Confluent's serializers write such a value without its length, whatever its logical type is.
-        node @ Node { shape: Shape::Bytes, .. } => encoder.binary(node, scanner.value()?, original.map(|it| it.0))?,
+        node @ Node { shape: Shape::Bytes, .. } => encoder.binary(node, scanner.value()?, original)?,
         _ => encoder.value(root, &mut scanner, 0)?,
     }
     Ok(scanner.end()?)
@@ -55,6 +56,20 @@ struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
+    fn new(model: &'a Model, json: &[u8], original: Option<&'a [u8]>, out: &'a mut Vec<u8>) -> Self {
+        let (start, fuel) = (out.len(), (json.len() + original.map_or(0, <[u8]>::len)).min(2 << 20) * 128 + (16 << 20));
+        Self {
+            model,
+            out,
+            start,
+            original: original.map(Input),
+            fuel,
+            trials: 0,
+            liberties: 0,
+            choices: BTreeMap::new(),
+        }
+    }
+
     /// Reads from the original, if there is one.
     #[inline(always)]
     fn follow<T>(&mut self, read: impl FnOnce(&mut Input<'a>) -> Result<T, ValueError>) -> Option<T> {

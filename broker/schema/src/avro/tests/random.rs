@@ -165,6 +165,18 @@ fn check(seed: [u8; 32]) {
             "{text} {json}"
         );
 
+        let (root, mut text_again, mut ends) = (schema.root(&[]).unwrap(), Vec::new(), Vec::new());
+        schema.decode_fields(root, &bytes, &mut text_again, &mut ends).unwrap();
+        let earlier = crate::Earlier { payload: &bytes, json: &text_again, ends: &ends };
+        let other = decode(&schema, &writer.write_value_to_vec(value(rng)).unwrap()).unwrap();
+        for changed in
+            [json.clone().into(), other.into(), mutate(rng, json.clone().into()), mutate(rng, json.clone().into())]
+        {
+            let (mut short, mut long) = (Vec::new(), Vec::new());
+            let spliced = schema.encode_changed(root, &changed, &earlier, &mut short).map(|()| short);
+            assert_eq!(spliced, schema.encode(root, &changed, Some(&bytes), &mut long).map(|()| long), "{text} {json}");
+        }
+
         for _ in 0..4 {
             let mutated = mutate(rng, bytes.clone());
             if let Ok(json) = decode(&schema, &mutated) {
