@@ -14,6 +14,7 @@
 
 mod avro;
 mod catalog;
+pub mod connect;
 mod error;
 mod json;
 mod json_schema;

@@ -1,0 +1,238 @@
+//! Finds the schema of what transforms have made of a record. They see only JSON, so the types come from the record before them.
+//!
+//! A field keeps its type if it keeps its name, or if its value has moved to another name. Any other field gets the type of its JSON. The schema
+//! only changes for a record that does not fit it, and a null fits every optional field.
+
+use super::{ConnectSchema, Evidence, Kind, MOST_TYPES, NUMBER, UUID, logical, squashed};
+use crate::ValueError;
+use json_scan::{Json, Kind as Token, Scanner};
+
+/// A key or a value before the transforms.
+#[derive(Clone, Copy, Debug)]
+pub struct Original<'a> {
+    /// Its schema.
+    pub schema: &'a ConnectSchema,
+    /// Its JSON.
+    pub json: &'a [u8],
+}
+
+/// A part of the original.
+#[derive(Clone, Copy)]
+struct Hint<'a> {
+    schema: &'a ConnectSchema,
+    value: Option<Json<'a>>,
+}
+
+impl<'a> Hint<'a> {
+    fn fields(self) -> impl Iterator<Item = Self> {
+        let values = self.value.map(members).unwrap_or_default();
+        let value = move |name: &str| values.iter().find(|it| it.0 == name).map(|it| it.1);
+        self.schema.fields.iter().map(move |schema| Self { schema, value: value(&schema.field) })
+    }
+
+    fn has(self, value: Json<'_>) -> bool {
+        self.value.map_or(&b"null"[..], |own| own.text) == value.text
+    }
+}
+
+/// Returns the names and the values of an object, or the elements of an array without names. The JSON is valid.
+fn members(json: Json<'_>) -> Vec<(String, Json<'_>)> {
+    let read = || {
+        let (mut scanner, mut all) = (Scanner::new(json.text)?, Vec::new());
+        scanner.enter()?;
+        while json.kind == Token::Array && scanner.next_element()? {
+            all.push((String::new(), scanner.value()?));
+        }
+        while json.kind == Token::Object
+            && let Some(name) = scanner.next_field()?
+        {
+            all.push((String::from_utf8_lossy(&name.plain).into_owned(), scanner.value()?));
+        }
+        Ok::<_, json_scan::ValueError>(all)
+    };
+    if matches!(json.kind, Token::Object | Token::Array) { read().unwrap_or_default() } else { Vec::new() }
+}
+
+/// Returns true for a value that does not show what the transforms do with its field.
+fn is_blank(value: Json<'_>) -> bool {
+    matches!(value.text, b"null" | b"[]") || value.is_unavailable()
+}
+
+impl ConnectSchema {
+    /// Returns the schema of the result of transforms, or `None` if `known`, that of the earlier results, describes it.
+    ///
+    /// # Errors
+    /// Fails if it is no JSON, or if the schema would have too many fields.
+    pub fn after_transforms(
+        known: Option<&Self>,
+        json: &[u8],
+        original: Original<'_>,
+    ) -> Result<Option<Self>, ValueError> {
+        let value = Json::parse(json)?;
+        if known.is_some_and(|known| known.fits(value)) {
+            return Ok(None);
+        }
+        let root = Hint { schema: original.schema, value: Json::parse(original.json).ok() };
+        let mut learner = Learner { parts: Vec::new() };
+        learner.add(String::new(), root);
+        let learned = learner.learn(known, value, Some(root).filter(|_| root.schema.kind != Kind::Struct));
+        if learned.size() > MOST_TYPES {
+            return Err(ValueError::new(format!("its schema would have more than {MOST_TYPES} fields")));
+        }
+        Ok(Some(learned).filter(|learned| Some(learned) != known))
+    }
+
+    fn fits(&self, value: Json<'_>) -> bool {
+        let items = |items: &Self| members(value).iter().all(|(_, item)| items.fits(*item));
+        match (value.kind, self.kind) {
+            (Token::Null, _) => self.optional,
+            _ if self.evidence == Evidence::Assumed || self.is_unknown() => is_blank(value),
+            (_, Kind::Any) | (Token::True | Token::False, Kind::Boolean) => true,
+            (Token::Number, kind) if kind.is_integer() => {
+                let number = value.content().parse::<i64>();
+                number.is_ok_and(|number| kind == Kind::Int64 || i32::try_from(number).is_ok())
+            }
+            (Token::Number | Token::String, _) if self.is_decimal() => logical::is_decimal(&value.content_bytes()),
+            (Token::Number, Kind::Float | Kind::Double) | (Token::String, Kind::String | Kind::Bytes) => true,
+            (_, Kind::Float | Kind::Double) => matches!(value.text, br#""NaN""# | br#""Infinity""# | br#""-Infinity""#),
+            (Token::Array, Kind::Array) | (Token::Object, Kind::Map) => self.items.as_deref().is_some_and(items),
+            (Token::Object, Kind::Struct) => {
+                let mut required = self.fields.iter().filter(|field| !field.optional).count();
+                let fits = members(value).iter().enumerate().all(|(at, (name, value))| {
+                    let field = self.find(at, |field| field.field == *name);
+                    required -= usize::from(required > 0 && field.is_some_and(|field| !field.optional));
+                    field.is_some_and(|field| field.fits(*value))
+                });
+                fits && required == 0
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns true if a value that a transform has changed still has this type. A number or a string does not tell whether it is still in
+    /// microseconds or in Base64.
+    fn keeps(&self, value: Json<'_>) -> bool {
+        let is_opaque = self.count().is_some() || self.kind == Kind::Bytes && !self.is_decimal();
+        let is_plain = self.name.is_empty() || self.is_decimal() || self.name == UUID && value.text.len() == 38;
+        !is_opaque && is_plain && self.kind != Kind::Array && self.fits(value)
+    }
+}
+
+struct Learner<'a> {
+    /// The original and the fields of its structs, each with its squashed path.
+    parts: Vec<(String, Hint<'a>)>,
+}
+
+impl<'a> Learner<'a> {
+    fn add(&mut self, path: String, hint: Hint<'a>) {
+        self.parts.push((path.clone(), hint));
+        hint.fields().for_each(|field| self.add(format!("{path}{}", squashed(&field.schema.field)), field));
+    }
+
+    fn learn(&self, known: Option<&ConnectSchema>, value: Json<'_>, hint: Option<Hint<'a>>) -> ConnectSchema {
+        let declared = hint.map(|hint| hint.schema);
+        let optional = value.kind == Token::Null || known.or(declared).is_none_or(|it| it.optional);
+        let known = known.filter(|known| !known.is_unknown());
+        let seen = known.filter(|known| known.evidence != Evidence::Assumed);
+        let learned = match (known, hint) {
+            (Some(known), _) if known.fits(value) || is_blank(value) => known.clone(),
+            (_, Some(hint)) if is_blank(value) => ConnectSchema { evidence: Evidence::Assumed, ..hint.schema.clone() },
+            _ if matches!(value.text, b"null" | b"[]") => ConnectSchema::default(),
+            _ if value.kind == Token::Object && declared.is_none_or(|it| !matches!(it.kind, Kind::Map | Kind::Any)) => {
+                self.learn_struct(seen.filter(|it| it.kind == Kind::Struct), value, hint)
+            }
+            (_, Some(hint)) if hint.has(value) || hint.schema.keeps(value) => hint.schema.clone(),
+            _ => self.infer(seen, value),
+        };
+        ConnectSchema { optional, ..learned }
+    }
+
+    fn infer(&self, known: Option<&ConnectSchema>, value: Json<'_>) -> ConnectSchema {
+        let mut items = known.and_then(|known| known.items.clone()).filter(|_| value.kind == Token::Array);
+        let kind = match value.kind {
+            Token::True | Token::False => Kind::Boolean,
+            Token::Number if value.content().parse::<i64>().is_ok() => Kind::Int64,
+            Token::Number if value.text.iter().any(|byte| b".eE".contains(byte)) => Kind::Double,
+            Token::Number => return ConnectSchema::new(Kind::Bytes, super::DECIMAL),
+            Token::String => Kind::String,
+            Token::Object => return self.learn_struct(None, value, None),
+            Token::Null => Kind::Unknown,
+            Token::Array => {
+                for (_, item) in members(value) {
+                    items = Some(self.learn(items.as_deref(), item, None).into());
+                }
+                Kind::Array
+            }
+        };
+        ConnectSchema { kind, items, evidence: Evidence::Inferred, ..ConnectSchema::default() }
+    }
+
+    /// Returns the struct of the original that has most of these names. Of equal ones, it is one with a value.
+    fn closest(&self, members: &[(String, Json<'_>)]) -> Option<Hint<'a>> {
+        let rank = |hint: &Hint<'_>| {
+            let shared = hint.schema.fields.iter().filter(|it| members.iter().any(|(name, _)| *name == it.field));
+            (shared.count(), hint.value.is_some_and(|value| value.kind == Token::Object))
+        };
+        self.parts.iter().map(|(_, hint)| *hint).filter(|hint| rank(hint).0 > 0).max_by_key(rank)
+    }
+
+    /// Returns the part of the original for each field of an object that was made of `base`.
+    fn hints(&self, members: &[(String, Json<'_>)], base: Option<Hint<'a>>) -> Vec<Option<Hint<'a>>> {
+        let all = Vec::from_iter(base.into_iter().flat_map(Hint::fields).enumerate());
+        let (kept, mut gone): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|(_, hint)| members.iter().any(|(name, _)| *name == hint.schema.field));
+        let hint = |(at, (name, value)): (usize, &(String, Json<'_>))| {
+            let same = kept.iter().map(|it| it.1).find(|hint| hint.schema.field == *name);
+            let by_path = || {
+                let path = squashed(name);
+                self.parts.iter().skip(1).find(|it| it.0 == path && it.1.has(*value)).map(|it| it.1)
+            };
+            same.or_else(by_path).or_else(|| {
+                let equal = gone.iter().enumerate().filter(|(_, (_, hint))| hint.has(*value));
+                let (nearest, _) = equal.min_by_key(|(_, (position, _))| position.abs_diff(at))?;
+                Some(gone.remove(nearest).1)
+            })
+        };
+        members.iter().enumerate().map(hint).collect()
+    }
+
+    fn learn_struct(&self, known: Option<&ConnectSchema>, value: Json<'_>, hint: Option<Hint<'a>>) -> ConnectSchema {
+        let members = members(value);
+        let base = hint.filter(|hint| hint.schema.kind == Kind::Struct).or_else(|| self.closest(&members));
+        let named = || ConnectSchema {
+            version: base.and_then(|it| it.schema.version),
+            ..ConnectSchema::new(Kind::Struct, base.map_or("", |it| &it.schema.name))
+        };
+        let mut learned = known.cloned().unwrap_or_else(named);
+        learned.fields.iter_mut().for_each(|it| it.optional |= members.iter().all(|(name, _)| *name != it.field));
+        // The two rows of a change event have one type, although an event may have only one of them.
+        let is_row = |name: &str| {
+            ["before", "after"].contains(&name) && base.is_some_and(|it| it.schema.name.ends_with(".Envelope"))
+        };
+        let mut row = learned.fields.iter().find(|it| is_row(&it.field) && it.kind == Kind::Struct).cloned();
+        for ((name, value), hint) in members.iter().zip(self.hints(&members, base)) {
+            let at = learned.fields.iter().position(|field| field.field == *name);
+            let mut field = match value.kind {
+                Token::Object if is_row(name) => row.insert(self.learn(row.as_ref(), *value, hint)).clone(),
+                Token::Null if is_row(name) => ConnectSchema { optional: true, ..ConnectSchema::default() },
+                _ => self.learn(at.and_then(|at| learned.fields.get(at)), *value, hint),
+            };
+            // The number of a field from another struct may be taken in this one.
+            let own = hint
+                .filter(|hint| base.is_some_and(|it| it.schema.fields.iter().any(|it| std::ptr::eq(it, hint.schema))));
+            field.parameters.remove(NUMBER);
+            field
+                .parameters
+                .extend(own.and_then(|it| it.schema.parameters.get(NUMBER)).map(|it| (NUMBER.to_owned(), it.clone())));
+            (field.field, field.optional) = (name.clone(), field.optional || at.is_none() && known.is_some());
+            match at.and_then(|at| learned.fields.get_mut(at)) {
+                Some(earlier) => *earlier = field,
+                None => learned.fields.push(field),
+            }
+        }
+        for (field, row) in learned.fields.iter_mut().filter(|it| is_row(&it.field)).zip(row.iter().cycle()) {
+            (field.kind, field.name, field.fields) = (Kind::Struct, row.name.clone(), row.fields.clone());
+        }
+        learned
+    }
+}

@@ -1,0 +1,259 @@
+//! The schemas of Kafka Connect, in which connectors describe their records, and their translation from and to the three formats.
+//!
+//! ```text
+//! source: ConnectSchema ─after_transforms─▶ ConnectSchema ─derive─▶ text ─▶ registry ─of─▶ ConnectSchema ─convert─▶ JSON for Schema::encode
+//! sink:   Schema ─of─▶ ConnectSchema ─convert─▶ JSON for the plugin
+//! ```
+//!
+//! The JSON that a [`ConnectSchema`] describes is the same for all formats: a decimal is a string of its digits, bytes are Base64, a time is its
+//! number, and a field has its name even if a format does not allow that name.
+//!
+//! Source of the names and the layouts: `AvroData`, `ProtobufData` and `JsonSchemaData` of Confluent's converters.
+
+mod derive;
+mod evolve;
+mod learn;
+mod logical;
+mod notes;
+mod read;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub use derive::{Derivation, Style};
+pub use learn::Original;
+pub use values::Conversion;
+
+use crate::{SchemaError, TimeUnit};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+const DATE: &str = "org.apache.kafka.connect.data.Date";
+const TIME: &str = "org.apache.kafka.connect.data.Time";
+const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
+const ZONED_TIMESTAMP: &str = "io.debezium.time.ZonedTimestamp";
+const UUID: &str = "io.debezium.data.Uuid";
+/// The record as which Avro and JSON Schema have a decimal without a fixed scale.
+const VARIABLE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
+
+const SCALE: &str = "scale";
+const PRECISION: &str = "connect.decimal.precision";
+/// The parameter with the number of a field in Protobuf.
+const NUMBER: &str = "io.confluent.connect.protobuf.Tag";
+/// The parameter of a timestamp that is an instant, and not the time of a clock in some zone.
+const UTC: &str = "millrace.utc";
+/// The parameter of a timestamp as text that can have nanoseconds.
+const NANOS: &str = "millrace.nanos";
+/// The property of a registered field whose name the format does not allow.
+const ORIGINAL_NAME: &str = "millrace.name";
+
+/// The parameter of a boolean in Protobuf that is true if the repeated field with this name is null, and not empty.
+const NULL_OF: &str = "millrace.null.of";
+
+/// The most types of a schema that is read or inferred.
+const MOST_TYPES: usize = 10_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Boolean,
+    Int8,
+    Int16,
+    Int32,
+    Int64,
+    Float,
+    Double,
+    String,
+    Bytes,
+    Array,
+    Map,
+    Struct,
+    /// Any JSON. Kafka Connect lacks this; it stands for unions and for types that contain themselves.
+    Any,
+    /// Nothing tells the type, because all values so far were null.
+    #[default]
+    Unknown,
+}
+
+impl Kind {
+    const fn is_integer(self) -> bool {
+        matches!(self, Self::Int8 | Self::Int16 | Self::Int32 | Self::Int64)
+    }
+
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+/// How a registered schema holds a value, if that differs from the JSON of connectors.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Notation {
+    #[default]
+    Same,
+    /// A decimal as its unscaled bytes.
+    Base64,
+    /// A decimal as a number.
+    Number,
+    /// A decimal as an object of `scale` and `value`.
+    Scaled,
+    /// `google.type.Date`.
+    Date,
+    /// `google.type.TimeOfDay`.
+    TimeOfDay,
+    /// `google.protobuf.Timestamp`.
+    Timestamp,
+}
+
+/// How the type of a field is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Evidence {
+    #[default]
+    Declared,
+    /// By the JSON of its values.
+    Inferred,
+    /// It is that of the field before the transforms, and no value has confirmed it yet.
+    Assumed,
+}
+
+/// The schema of a key, a value or a field. It is serialized as Kafka's `JsonConverter` writes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ConnectSchema {
+    #[serde(rename = "type")]
+    kind: Kind,
+    optional: bool,
+    /// The name of a struct or of a logical type.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u32>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    parameters: BTreeMap<String, String>,
+    /// Its name in the struct that has it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    field: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<Self>,
+    /// The elements of an array, or the values of a map.
+    #[serde(alias = "values", skip_serializing_if = "Option::is_none")]
+    items: Option<Box<Self>>,
+    /// The name of the field in a registered schema, if that is another one.
+    #[serde(skip)]
+    label: Option<String>,
+    /// The name of the field with [`NULL_OF`] for this one.
+    #[serde(skip)]
+    null_flag: Option<String>,
+    #[serde(skip)]
+    notation: Notation,
+    #[serde(skip)]
+    evidence: Evidence,
+    /// Whether a struct of JSON Schema allows further fields.
+    #[serde(skip)]
+    is_open: bool,
+}
+
+/// What the number of a logical type counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Count {
+    Days,
+    Time(TimeUnit),
+    Timestamp(TimeUnit),
+}
+
+impl ConnectSchema {
+    /// Parses the JSON of a schema.
+    ///
+    /// # Errors
+    /// Fails if it is none.
+    pub fn parse(json: &[u8]) -> Result<Self, SchemaError> {
+        serde_json::from_slice(json).map_err(|error| SchemaError(format!("{:.200}", error.to_string())))
+    }
+
+    /// Returns its JSON.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// Returns true if its values are strings. A key is then its text, without quotes.
+    pub fn is_text(&self) -> bool {
+        self.kind == Kind::String
+    }
+
+    fn new(kind: Kind, name: &str) -> Self {
+        Self { kind, name: name.to_owned(), ..Self::default() }
+    }
+
+    fn label(&self) -> &str {
+        self.label.as_deref().unwrap_or(&self.field)
+    }
+
+    fn parameter<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
+        self.parameters.get(name)?.parse().ok()
+    }
+
+    fn is_decimal(&self) -> bool {
+        self.name == DECIMAL
+    }
+
+    /// Returns true if the type, or that of its elements, is not known.
+    fn is_unknown(&self) -> bool {
+        self.kind == Kind::Unknown || self.items.as_ref().is_some_and(|items| items.is_unknown())
+    }
+
+    /// Returns the first field that meets a condition. The search begins at the position that it probably has.
+    fn find(&self, position: usize, is_it: impl Fn(&Self) -> bool) -> Option<&Self> {
+        self.fields.get(position).into_iter().chain(&self.fields).find(|field| is_it(field))
+    }
+
+    /// Returns the field of a registered schema for that of a connector. Debezium adjusts names without noting the original.
+    fn counterpart(&self, position: usize, name: &str) -> Option<&Self> {
+        self.find(position, |field| field.field == name).or_else(|| {
+            let adjusted = adjusted(name);
+            self.find(position, |field| field.field == adjusted)
+        })
+    }
+
+    fn count(&self) -> Option<Count> {
+        let name = self.name.strip_prefix("io.debezium.time.");
+        Some(match name.or(self.name.strip_prefix("org.apache.kafka.connect.data."))? {
+            "Date" => Count::Days,
+            "Time" => Count::Time(TimeUnit::Millis),
+            "MicroTime" | "MicroDuration" => Count::Time(TimeUnit::Micros),
+            "NanoTime" | "NanoDuration" => Count::Time(TimeUnit::Nanos),
+            "Timestamp" => Count::Timestamp(TimeUnit::Millis),
+            "MicroTimestamp" => Count::Timestamp(TimeUnit::Micros),
+            "NanoTimestamp" => Count::Timestamp(TimeUnit::Nanos),
+            _ => return None,
+        })
+    }
+
+    fn size(&self) -> usize {
+        1 + self.fields.iter().chain(self.items.as_deref()).map(Self::size).sum::<usize>()
+    }
+}
+
+/// Shows the type for messages, such as `int32`, `Decimal(10,2)` or `MicroTimestamp[]`.
+impl fmt::Display for ConnectSchema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.items, self.parameters.get(PRECISION), self.parameters.get(SCALE)) {
+            (Some(items), ..) if self.kind == Kind::Array => write!(f, "{items}[]"),
+            (Some(items), ..) => write!(f, "map of {items}"),
+            (_, precision, Some(scale)) => write!(f, "Decimal({},{scale})", precision.map_or("64", String::as_str)),
+            _ if self.name.is_empty() || self.kind == Kind::Struct => f.write_str(&self.kind.name()),
+            _ => f.write_str(self.name.rsplit('.').next().unwrap_or_default()),
+        }
+    }
+}
+
+/// Returns a name that Avro and Protobuf allow, as Debezium's adjustment mode `avro` does.
+fn adjusted(name: &str) -> String {
+    let name = name.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    if name.starts_with(|first: char| !first.is_ascii_digit()) { name } else { format!("_{name}") }
+}
+
+/// Returns a name without what transforms and Protobuf put between its words.
+fn squashed(name: &str) -> String {
+    name.chars().filter(|character| character.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
