@@ -1,10 +1,11 @@
-//! The converters for Avro and Protobuf, with bytes that fastavro and protobuf for Python write and read.
+//! The converters that have their schemas in the config, with bytes that fastavro and protobuf for Python write and read.
 //!
 //! The broker does not contain their plugin. The variable MILLRACE_OPTIONAL_PLUGINS names the directory of its component. PATH must have a
 //! `python3` with fastavro and grpcio-tools.
 
 use crate::runtime::{Target, broker, header, source, stored};
 use crate::support::{command, deploy, produce, push, refusal, rest};
+use crate::typed::{AVRO, PROTOBUF};
 use millrace_tests::broker::Broker;
 use millrace_tests::paths;
 use millrace_tests::record::Record;
@@ -13,9 +14,6 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-const AVRO: &str = "io.confluent.connect.avro.AvroConverter";
-const PROTOBUF: &str = "io.confluent.connect.protobuf.ProtobufConverter";
 
 fn python(dir: &Path, arguments: &[&str]) -> String {
     let script = paths::root().join("tests/connectors/converters/formats.py");
@@ -34,10 +32,8 @@ fn apply(broker: &Broker, dir: &Path, format: &str, text: &str) {
 }
 
 #[test]
-fn a_converter_without_its_schemas_or_its_plugin_says_how_to_get_them() {
+fn a_converter_with_schemas_in_its_config_says_how_to_get_its_plugin() {
     let broker = broker();
-    let refused = refusal(broker.http(), "x", source(json!({"value.converter": AVRO})));
-    assert!(refused.contains("value.converter.schemas: missing") && refused.contains("fetch-schemas"), "{refused}");
     let refused =
         refusal(broker.http(), "x", source(json!({"key.converter": PROTOBUF, "key.converter.schemas": "{}"})));
     assert!(refused.contains("key.converter: this converter needs the plugin convert-schema"), "{refused}");

@@ -42,3 +42,4 @@ mod slow_topic;
 mod spreadsheets;
 mod syslog;
 mod tls;
+mod typed;

@@ -16,6 +16,7 @@ mod sink;
 mod sink_cases;
 mod tls;
 mod tutorials;
+mod typed;
 
 use millrace_tests::patience::until;
 use serde_json::{Value, json};

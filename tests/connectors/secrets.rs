@@ -2,6 +2,7 @@
 
 use crate::runtime::{Target, broker, source, with};
 use crate::support::{command, deploy, refusal, rest, task_in_state};
+use millrace_config::connector::is_of_registry_access;
 use serde_json::json;
 use std::fs;
 
@@ -60,6 +61,7 @@ fn a_setting_whose_value_is_shown_cannot_refer_to_a_secret() {
         let common = fields.as_array().unwrap().iter().filter(|it| it["group"] == "Common");
         let keys =
             common.map(|it| it["name"].as_str().unwrap()).filter(|key| !["name", "connector.class"].contains(key));
+        let keys = keys.filter(|key| !is_of_registry_access(key));
         for key in keys.chain(["topic", "topic.prefix", "transforms.t.predicate"]) {
             let key = if key.ends_with('.') { format!("{key}t.type") } else { key.to_owned() };
             let refused = refusal(http, "x", with(config.clone(), json!({&key: reference})));

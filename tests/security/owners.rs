@@ -284,6 +284,26 @@ fn a_source_creates_and_writes_only_what_its_owner_may() {
 }
 
 #[test]
+fn a_converter_reads_only_the_subjects_that_its_owner_may() {
+    let (site, dir) = (Site::start(), tempfile::tempdir().unwrap());
+    let (path, dir) = (dir.path().join("in"), dir.path().display());
+    fs::write(&path, "{\"number\":1}\n").unwrap();
+    site.ok("admin", "POST /subjects/Line/versions", &json!({"schemaType": "JSON", "schema": "{}"}));
+    let grant = format!("read grant dir:{dir}/");
+    let rights = ["all connector import", &grant, "all topic lines", "read subject Line"];
+    site.grant("alice", &rights[..3]);
+    let config = json!({
+        "connector.class": "file-source", "topic": "lines", "file": path, "grants.read": dir.to_string(),
+        "value.converter": "JsonSchemaConverter", "value.converter.message": "Line", "errors.retry.delay.max.ms": "100",
+        "value.converter.value.subject.name.strategy": "RecordNameStrategy",
+    });
+    site.ok("alice", "POST /connectors", &json!({"name": "import", "config": config}));
+    site.await_problem("task-failed", "User:alice lacks READ on the subject \"Line\"");
+    site.grant("alice", &rights);
+    site.await_no_problem();
+}
+
+#[test]
 fn a_mirror_copies_only_what_its_owner_may_in_both_directions() {
     let (here, there) = (Site::start(), Site(Node::with("listen = '127.0.0.1:<kafka>'")));
     here.create(&["out-orders", "out-secrets"]);

@@ -6,8 +6,8 @@ use crate::{ConnectError, Connectors, class, resolve};
 use millrace_access::{Caller, rights};
 use millrace_config::connector::{
     CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, Translation, check_connector_name, common_fields, find_plugin,
-    has_password_in_url, is_of_creation_group, key_of_java_class, may_have_password, take_misplaced_secrets,
-    unlisted_transforms,
+    has_password_in_url, is_of_creation_group, is_registry_secret, key_of_java_class, may_have_password,
+    take_misplaced_secrets, unlisted_transforms,
 };
 use millrace_config::secrets::{UNKNOWN_PROVIDER, has_unknown_provider, without};
 use millrace_config::units::show_bytes;
@@ -99,7 +99,7 @@ impl Connectors {
         let (Described { plugin, kind, fields }, of_plugin) =
             class.describe(&self.plugins, plugin, config.secrets.clone(), usable).await?;
         self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
-        let Resolved { settings, mut secrets, problems: of_node, translation, .. } = config;
+        let Resolved { settings, mut secrets, problems: of_node, translation, grants } = config;
         let Translation { mut refused, origins, .. } = translation;
         let too_old = format!("{plugin} would ignore this key; remove it, or use the newest version of the plugin");
         refused.extend(ignored.iter().map(|key| problem(key, &too_old)));
@@ -110,6 +110,10 @@ impl Connectors {
         problems.extend(self.check_placement(image, &common));
         // Another node has other directories and secrets. It reports their problems when it starts a task.
         let is_here = common.node.is_none_or(|node| node == self.io.cluster.node_id());
+        let has_grants = of_node.iter().all(|it| it.field != "grants.network");
+        problems.extend(
+            self.schemas.missing_grants(image, &common, &grants.network).into_iter().filter(|_| has_grants && is_here),
+        );
         problems.extend(of_node.into_iter().filter(|_| is_here));
         problems.extend(of_plugin);
         problems.extend(unlisted_transforms(&stored));
@@ -138,7 +142,7 @@ impl Connectors {
             let ours = renamed.map_or(*key, |(ours, _)| ours);
             fields.iter().any(|it| it.kind == FieldType::Password && it.defines(ours))
                 || !is_known(ours) && stored.get(*key).is_some_and(|text| may_have_password(key, text))
-                || stored.get(*key).is_some_and(|text| has_password_in_url(key, text))
+                || stored.get(*key).is_some_and(|text| has_password_in_url(key, text) || is_registry_secret(key, text))
                 || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
         };
         secrets.extend(stored.keys().filter(is_password).filter_map(|key| settings.get(key)).cloned());
@@ -147,6 +151,11 @@ impl Connectors {
         let too_early = key_of_java_class(&stored).filter(|_| image.version() < MetadataVersion::V10);
         refused.extend(
             too_early.map(|key| problem(key, "this class needs metadata version 10; upgrade the cluster first")),
+        );
+        let typed = ["key.converter", "value.converter"].into_iter().zip(&common.typed.parts);
+        let too_early = typed.filter(|(_, part)| part.converter().is_some() && image.version() < MetadataVersion::V11);
+        refused.extend(
+            too_early.map(|(key, _)| problem(key, "a registry needs metadata version 11; upgrade the cluster first")),
         );
         problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
         problems.extend(misplaced);

@@ -62,6 +62,9 @@ pub enum TaskError {
     Topic(TopicError),
     #[error("{0}")]
     Halted(String),
+    /// A schema is missing or refused, or its registry does not answer.
+    #[error(transparent)]
+    Schema(Failure),
     #[error("a topic was deleted")]
     TopicDeleted,
     #[error("the topic of the offsets was deleted")]
@@ -90,6 +93,6 @@ impl<E: Into<TopicError>> From<E> for TaskError {
 
 impl From<TaskError> for Failure {
     fn from(error: TaskError) -> Self {
-        Self::retriable(error)
+        if let TaskError::Schema(failure) = error { failure } else { Self::retriable(error) }
     }
 }

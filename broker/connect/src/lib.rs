@@ -31,6 +31,7 @@ mod sink;
 mod source;
 mod topics;
 mod transforms;
+mod typed;
 mod wasm;
 mod worker;
 
@@ -38,6 +39,7 @@ pub use check::{Checked, Described};
 pub use error::{ConnectError, TaskError};
 pub use mirror::MirrorError;
 pub use redrive::{SinkProgress, is_sink_of, routed_topic};
+pub use typed::SchemaAccess;
 
 use futures::future::BoxFuture;
 use millrace_config::connector::Resolved;
@@ -57,6 +59,7 @@ pub struct Connectors {
     io: Arc<TopicIo>,
     plugins: Plugins,
     metrics: Metrics,
+    schemas: SchemaAccess,
     /// True when the node shuts down. Each worker that is at work has a receiver.
     closing: Arc<watch::Sender<bool>>,
 }
@@ -70,8 +73,8 @@ struct Workers {
 
 impl Connectors {
     /// Returns the connectors without tasks.
-    pub fn new(io: Arc<TopicIo>, plugins: Plugins, metrics: Metrics) -> Self {
-        Self { io, plugins, metrics, closing: Arc::default() }
+    pub fn new(io: Arc<TopicIo>, plugins: Plugins, metrics: Metrics, schemas: SchemaAccess) -> Self {
+        Self { io, plugins, metrics, schemas, closing: Arc::default() }
     }
 
     /// Starts and stops workers as the metadata changes. They end when this is dropped.

@@ -15,7 +15,7 @@ const PLACE: &[u8] = b"__connect.place";
 /// Where records are from and where they go, by their positions among those that were polled or fetched.
 #[derive(Debug, Default)]
 pub(crate) struct Places {
-    /// The topic of each, after the routers so far. It is empty if no transform uses topics.
+    /// The topic of each, after the routers so far. It is empty if neither a transform nor a converter uses topics.
     topics: Vec<Arc<str>>,
     /// The partition and the offsets from which a sink has read them.
     read_from: Option<(PartitionId, Vec<Offset>)>,
@@ -36,6 +36,20 @@ impl Places {
 
     pub fn topic(&self, source: usize) -> Option<&str> {
         self.topics.get(source).map(|topic| &**topic)
+    }
+
+    /// Names a record of a sink for a message.
+    pub fn describe(&self, source: usize) -> String {
+        let topic = self.topic(source).unwrap_or_default();
+        match self.read_from.as_ref().and_then(|(partition, offsets)| Some((partition, offsets.get(source)?))) {
+            Some((partition, offset)) => format!("the record at offset {offset} of {topic}-{partition}"),
+            None => format!("a record for {topic}"),
+        }
+    }
+
+    /// Returns the distinct topics, after the routers so far.
+    pub fn topics(&self) -> BTreeSet<&str> {
+        self.topics.chunk_by(Arc::ptr_eq).filter_map(|run| run.first()).map(|topic| &**topic).collect()
     }
 
     /// Gives these records the topics that a router chooses.

@@ -1,16 +1,19 @@
 //! What a redrive needs to know of connectors.
 
 use crate::feed::is_saved_by_task;
+use crate::owner::Owner;
 use crate::places::Places;
 use crate::transforms::{Rows, Transforms};
+use crate::typed::{Converters, Registries};
 use crate::{Connectors, TaskError, resolve};
 use millrace_client::GroupOffset;
-use millrace_config::connector::ConnectorSettings;
+use millrace_config::connector::{ConnectorSettings, is_of_registry_access};
 use millrace_metadata::{Connector, ConnectorKind};
 use millrace_model::Offset;
 use millrace_model::builder::BatchBuilder;
 use millrace_writers::letter::OwnedRecord;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Where a sink is, compared with a record that it has refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,18 +64,25 @@ impl Connectors {
         let resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
         let (settings, invalid) = ConnectorSettings::read(spec.kind, &resolved.settings);
         // The secrets and the grants of the source itself may exist only on its own node.
-        let is_of_step = |key: &str| key.starts_with("transforms.") || key.starts_with("predicates.");
+        let is_of_step =
+            |key: &str| key.starts_with("transforms.") || key.starts_with("predicates.") || is_of_registry_access(key);
         if let Some(problem) = resolved.problems.iter().find(|it| is_of_step(&it.field)).or(invalid.first()) {
             return Err(TaskError::UnusableSetting { connector: name.to_owned(), field: problem.field.clone() });
         }
-        let (transforms, mut results, mut rest) =
-            (Transforms::new(&self.io, &self.plugins, name, spec, &settings), Vec::new(), records.as_slice());
+        let (settings, owner) = (Arc::new(settings), Owner::new(&self.io, spec).caller);
+        let registries = Registries::new(&self.io, &self.schemas, owner, &settings, &resolved);
+        let converters = Converters::new(&self.io, spec.kind, &settings, registries, false);
+        let (transforms, mut results, mut rest) = (
+            Transforms::new(&self.io, &self.plugins, name, spec, &settings, converters),
+            Vec::new(),
+            records.as_slice(),
+        );
         while !rest.is_empty() {
             let mut batch = BatchBuilder::new();
             rest.iter().try_for_each(|(_, record)| record.lend(|record| record.append_to(&mut batch)))?;
             let rows = Rows::new(Some(batch.build()?), (0..rest.len()).collect());
             let mut places = Places::polled(rest.iter().map(|_| polled));
-            let (rows, effects) = transforms.apply(rows, &mut places).await?;
+            let (rows, effects) = transforms.apply(rows, Vec::new(), &mut places).await?;
             let number = |source: usize| rest.get(source).map(|(number, _)| *number);
             let reason = |reason| format!("the source {name} refuses the record: {reason}");
             refused.extend(effects.refused.into_iter().filter_map(|it| Some((number(it.source)?, reason(it.reason)))));

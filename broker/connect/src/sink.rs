@@ -1,10 +1,12 @@
 //! The task of a sink: passes the committed records of its partitions to the plugin, and saves the positions that the plugin has confirmed.
 
+use crate::TaskError;
 use crate::feed::{Assigned, Feed, Fetched, Missing};
 use crate::ledger::{Fate, Ledger};
 use crate::places::Places;
 use crate::topics::{self, Refused};
 use crate::transforms::{Effects, Rows, Transforms};
+use crate::typed::{self, Schemas};
 use crate::wasm::{ALIASES, Attempt};
 use crate::worker::{FIRST_PAUSE, Worker, retries};
 use millrace_client::{GroupOffset, Producer};
@@ -47,6 +49,8 @@ struct Delivery {
     next: Offset,
     /// Those that the sink has yet to confirm.
     rows: Rows,
+    /// The schemas of these, if the sink takes any.
+    schemas: Vec<Schemas>,
     /// The refused ones to which `errors.tolerance` was not applied yet.
     refused: Vec<Refused>,
     /// The sources of the records that the transforms have returned. `None` if there are no transforms.
@@ -168,19 +172,25 @@ impl SinkTask<'_> {
             self.worker.propose(ConnectorChange::UseTopics([topic.to_string()].into())).await?;
         }
         let fetched = Rows::new(records, (0..offsets.len()).collect());
-        let mut places = match self.transforms.uses_topics() {
+        let is_typed = self.transforms.typed.converts(&topic);
+        let mut places = match self.transforms.uses_topics() || is_typed {
             true => Places::fetched(&topic, at.partition, origins.as_ref().unwrap_or(&offsets)),
             false => Places::default(),
         };
-        let (mut rows, Effects { refused, rest, balances }) =
-            self.transforms.apply(fetched.clone(), &mut places).await?;
+        let applied = self.transforms.apply(fetched.clone(), Vec::new(), &mut places).await;
+        // Otherwise each attempt would deliver the records before the missing schema again.
+        if matches!(applied, Err(TaskError::Schema(_))) && self.feed.has_moved() {
+            self.flush(true).await?;
+        }
+        let (mut rows, Effects { refused, rest, balances, schemas }) = applied?;
         // The next fetch begins with the rest.
         if let Some(rest) = rest {
             next = offsets.get(rest).copied().unwrap_or(next);
             offsets.truncate(rest);
         }
         self.worker.ledger.transformed(at, next, balances);
-        let (count, results) = (offsets.len() as u64, (!self.transforms.is_empty()).then(|| rows.sources.clone()));
+        let (count, results) =
+            (offsets.len() as u64, (!self.transforms.is_empty() || is_typed).then(|| rows.sources.clone()));
         // The records before the first refused one are delivered, even if that one ends the task.
         if let Some(halt) = refused.iter().map(|it| it.source).min().filter(|_| !self.settings.tolerates) {
             rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < halt))?;
@@ -195,6 +205,7 @@ impl SinkTask<'_> {
             offsets,
             next,
             rows,
+            schemas,
             refused,
             results,
             skipped,
@@ -269,9 +280,10 @@ impl SinkTask<'_> {
 
     /// Passes the open records to the sink, as far as they fit its memory. Returns those that it wants again, and those that it did not get.
     async fn put(&mut self, delivery: &mut Delivery) -> Result<Vec<Unconfirmed>, Failure> {
-        let Delivery { known_as, offsets, rows, refused, .. } = delivery;
+        let Delivery { known_as, offsets, rows, schemas, refused, .. } = delivery;
         let most = usize::try_from(self.settings.limits.memory / SHARE_OF_MEMORY).unwrap_or(usize::MAX);
-        let records = first_records(rows, most)?;
+        let announced = (!schemas.is_empty()).then(|| typed::announce(rows, schemas, most)).transpose()?;
+        let records = first_records(announced.as_ref().unwrap_or(rows), most)?;
         let count = records.len();
         if count == 0 {
             return Ok(Vec::new());
@@ -420,6 +432,7 @@ impl Delivery {
         }
         let again: BTreeSet<_> = again.iter().map(|it| it.index as usize).collect();
         self.rows = self.rows.select(|at| again.contains(&at))?;
+        self.schemas = again.iter().filter_map(|at| self.schemas.get(*at).cloned()).collect();
         Ok(())
     }
 }

@@ -141,11 +141,24 @@ impl Written {
 enum StoreError {
     /// The brokers did not accept it now. It can be repeated.
     #[error(transparent)]
-    Aborted(#[from] TaskError),
+    Aborted(TaskError),
+    /// A schema is missing, or its registry does not answer.
+    #[error(transparent)]
+    Held(Failure),
     #[error("it may be committed; only the saved offsets tell")]
     Unknown,
     #[error(transparent)]
     Failed(#[from] Failure),
+}
+
+impl From<TaskError> for StoreError {
+    fn from(error: TaskError) -> Self {
+        match error {
+            TaskError::Schema(failure) if failure.retriable => Self::Held(failure),
+            TaskError::Schema(failure) => Self::Failed(failure),
+            other => Self::Aborted(other),
+        }
+    }
 }
 
 impl From<TopicError> for StoreError {
@@ -229,12 +242,19 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
 }
 
 impl SourceTask<'_> {
-    /// Stores a round. While leaders change, the source stays open, because it may be unable to read these records again.
+    /// Stores a round. While leaders change or a schema is missing, the source stays open, because it may be unable to read these records again.
     async fn store(&mut self, round: Arc<Round>) -> Result<(), StoreError> {
         let mut retries = retries();
         loop {
             match self.transaction(&round).await {
                 Err(StoreError::Aborted(error)) => retries.after(error).await.map_err(Failure::from)?,
+                Err(StoreError::Held(failure)) => {
+                    if !self.worker.recovers(failure.clone(), &self.settings).await {
+                        return Err(Failure { retriable: false, ..failure }.into());
+                    }
+                    // Another producer is not needed, because no transaction is open.
+                    continue;
+                }
                 other => return other,
             }
             self.producer = self.worker.claim().await?;
@@ -247,6 +267,8 @@ impl SourceTask<'_> {
             // A new producer aborts the transaction, so that consumers do not wait for its timeout.
             if written.is_open && matches!(error, StoreError::Failed(_)) {
                 drop(self.worker.claim().await);
+            } else if written.is_open && matches!(error, StoreError::Held(_)) {
+                self.producer = self.worker.claim().await?;
             }
             return Err(error);
         }
@@ -305,20 +327,24 @@ impl SourceTask<'_> {
     ) -> Result<(Vec<OutputBatch>, Effects), StoreError> {
         let polled: BTreeSet<_> = round.polls.iter().flat_map(|polled| &polled.topics).map(String::as_str).collect();
         self.check_polled(&polled)?;
-        let mut places = match self.transforms.uses_topics() {
+        let is_typed = polled.iter().any(|topic| self.transforms.typed.converts(topic));
+        let mut places = match self.transforms.uses_topics() || is_typed {
             true => Places::polled(round.records().map(|(topic, ..)| topic)),
             false => Places::default(),
         };
         let (io, codec, round) = (Arc::clone(&self.worker.io), self.settings.codec, Arc::clone(round));
         let rejected = written.skipped.clone();
         let (mut transformed, mut effects) = (None, Effects::default());
-        if !self.transforms.is_empty() {
-            let (all, rejected) = (Arc::clone(&round), rejected.clone());
+        if !self.transforms.is_empty() || is_typed {
+            let (all, rejected, typed) = (Arc::clone(&round), rejected.clone(), Arc::clone(&self.transforms.typed));
             let is_open = move |at: usize| at >= from && !rejected.contains(&at);
-            let collect =
-                move || Rows::collect(all.records().map(|it| it.2).enumerate().filter(|(at, _)| is_open(*at)));
-            let rows;
-            (rows, effects) = self.transforms.apply(io.compute(collect).await??, &mut places).await?;
+            let collect = move || {
+                let rows = Rows::collect(all.records().map(|it| it.2).enumerate().filter(|(at, _)| is_open(*at)));
+                (rows, typed.announced(all.records().map(|(topic, _, record)| (topic, record))))
+            };
+            let (rows, schemas) = io.compute(collect).await?;
+            let (rows, of_rows) = self.transforms.apply(rows?, schemas?, &mut places).await?;
+            effects = of_rows;
             written.transformed(from..effects.rest.unwrap_or(round.records), &rows);
             transformed = Some(rows);
         }

@@ -1,7 +1,7 @@
 //! The topics to which connectors write: their creation, and the records of dead-letter topics.
 
-use crate::TaskError;
 use crate::worker::{Worker, retried};
+use crate::{TaskError, typed};
 use millrace_access::Operation;
 use millrace_client::OffsetSpec;
 use millrace_cluster::ProposeError;
@@ -200,7 +200,13 @@ impl DeadLetter<'_> {
             ("__connect.errors.exception.message", Some(self.refused.reason.clone())),
         ];
         let added = context.iter().filter_map(|(name, text)| Some((name.as_bytes(), Some(text.as_ref()?.as_bytes()))));
-        let headers: Vec<_> = self.record.headers.to_pairs().into_iter().chain(added.clone()).collect();
+        let own = self
+            .record
+            .headers
+            .to_pairs()
+            .into_iter()
+            .filter(|(name, _)| self.place.is_some() || !typed::HEADERS.contains(name));
+        let headers: Vec<_> = own.chain(added.clone()).collect();
         let mut record = NewRecord { headers: HeaderSource::Pairs(&headers), ..self.record };
         // A record that was refused for its size is also too large for this topic, unless that has a higher limit.
         let (size, shortened);

@@ -5,6 +5,7 @@ use crate::convert::{convert, is_null_with_schema};
 use crate::ledger::TransformBalances;
 use crate::places::Places;
 use crate::topics::Refused;
+use crate::typed::{Converters, Schemas};
 use bytes::Bytes;
 use millrace_config::connector::{Action, ConnectorSettings, Converter, Predicate, Step, Transform};
 use millrace_metadata::{
@@ -49,7 +50,7 @@ impl Rows {
         Self::built(batch, sources)
     }
 
-    fn built(batch: BatchBuilder, sources: Vec<usize>) -> Result<Self, TaskError> {
+    pub fn built(batch: BatchBuilder, sources: Vec<usize>) -> Result<Self, TaskError> {
         Ok(Self::new((!batch.is_empty()).then(|| batch.build()).transpose()?, sources))
     }
 
@@ -109,6 +110,16 @@ pub(crate) struct Effects {
     /// The source from which on the records are not handled, because the results of the earlier ones take all the room.
     pub rest: Option<usize>,
     pub balances: TransformBalances,
+    /// The schemas of each result of a sink. It is empty if they have none.
+    pub schemas: Vec<Schemas>,
+}
+
+impl Effects {
+    /// Leaves the records from a source on for later.
+    pub fn defer(&mut self, source: usize) {
+        self.refused.retain(|it| it.source < source);
+        self.rest = Some(source);
+    }
 }
 
 /// The transforms and converters of a task.
@@ -118,6 +129,7 @@ pub(crate) struct Transforms {
     kind: ConnectorKind,
     converters: [Converter; 2],
     converts_first: bool,
+    pub typed: Arc<Converters>,
     chain: Vec<Transform<Started>>,
     uses_topics: bool,
     has_dead_letters: bool,
@@ -130,6 +142,7 @@ impl Transforms {
         name: &str,
         spec: &ConnectorSpec,
         settings: &ConnectorSettings,
+        typed: Arc<Converters>,
     ) -> Self {
         let (subject, mut earlier) = (connector_subject(name), Vec::new());
         let mut stage = |step: &Step| {
@@ -146,13 +159,14 @@ impl Transforms {
             kind: spec.kind,
             converters: settings.converters,
             converts_first: settings.converts_first,
+            typed,
             chain,
             uses_topics: settings.transforms.iter().any(Transform::uses_topic),
             has_dead_letters: settings.dead_letter_topic.is_some(),
         }
     }
 
-    /// Returns true if records remain as they are.
+    /// Returns true if the records of topics that need no registry remain as they are.
     pub fn is_empty(&self) -> bool {
         self.chain.is_empty() && self.converters == [Converter::Bytes; 2]
     }
@@ -163,11 +177,54 @@ impl Transforms {
     }
 
     /// Returns the records after all transforms and converters. The caller must pass [`Effects::rest`] again. The first record is never part of it.
-    pub async fn apply(&self, mut rows: Rows, places: &mut Places) -> Result<(Rows, Effects), TaskError> {
-        let mut effects = Effects::default();
+    /// `schemas` are those that a source has announced, by the sources of the rows.
+    pub async fn apply(
+        &self,
+        mut rows: Rows,
+        mut schemas: Vec<Schemas>,
+        places: &mut Places,
+    ) -> Result<(Rows, Effects), TaskError> {
+        let (mut effects, is_source) = (Effects::default(), self.kind == ConnectorKind::Source);
+        let is_typed = |places: &Places| places.topics().into_iter().any(|topic| self.typed.converts(topic));
+        if !is_source && is_typed(places) {
+            (rows, effects, schemas) = Box::pin(self.typed.decode(rows, places)).await?;
+        }
         if self.converts_first {
             rows = self.convert(rows, &mut effects.refused).await?;
         }
+        let is_plugin = |link: &Transform<Started>| {
+            matches!(link.action, Action::Plugin(_)) || matches!(link.predicate, Some(Predicate::Plugin(_)))
+        };
+        let originals = (!schemas.is_empty() && self.chain.iter().any(is_plugin)).then(|| rows.clone());
+        if originals.is_some() {
+            let typed = Arc::clone(&self.typed);
+            let expose = move || typed.expose(&rows, &schemas, &mut effects).map(|rows| (rows, schemas, effects));
+            (rows, schemas, effects) = self.io.compute(expose).await??;
+        }
+        rows = self.run_chain(rows, places, &mut effects).await?;
+        if !self.converts_first && !is_source {
+            rows = self.convert(rows, &mut effects.refused).await?;
+        }
+        if let Some(originals) = originals {
+            let typed = Arc::clone(&self.typed);
+            let describe = move || typed.describe(rows, (&originals, &schemas), &mut effects).map(|it| (it, effects));
+            ((rows, schemas), effects) = self.io.compute(describe).await??;
+        } else if !schemas.is_empty() {
+            schemas = rows.sources.iter().map(|source| schemas.get(*source).cloned().unwrap_or_default()).collect();
+        }
+        if !is_source {
+            return Ok((
+                rows,
+                Effects { schemas: if self.typed.exchanges_schemas { schemas } else { Vec::new() }, ..effects },
+            ));
+        }
+        if is_typed(places) {
+            rows = Box::pin(self.typed.encode(rows, &schemas, places, &mut effects)).await?;
+        }
+        Ok((self.convert(rows, &mut effects.refused).await?, effects))
+    }
+
+    async fn run_chain(&self, mut rows: Rows, places: &mut Places, effects: &mut Effects) -> Result<Rows, TaskError> {
         for link in &self.chain {
             let mut of_link = Effects::default();
             let changed = self.run_link(link, &rows, places, &mut of_link).await?;
@@ -185,14 +242,9 @@ impl Transforms {
                 let reason = "the results of its transforms are too large together".to_owned();
                 effects.refused.push(Refused { source: first, stage: TRANSFORMATION, reason });
             }
-            let rest = rest.max(first + 1);
-            effects.refused.retain(|it| it.source < rest);
-            effects.rest = Some(rest);
+            effects.defer(rest.max(first + 1));
         }
-        if !self.converts_first {
-            rows = self.convert(rows, &mut effects.refused).await?;
-        }
-        Ok((rows, effects))
+        Ok(rows)
     }
 
     /// Runs one transform. The sources of its results and of its effects are positions in `input`.

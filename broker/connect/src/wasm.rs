@@ -3,6 +3,7 @@
 use crate::check::problem;
 use crate::class::{ConnectorClass, StoredAndResolved};
 use crate::transforms::Transforms;
+use crate::typed::{self, Converters, Registries};
 use crate::worker::Worker;
 use crate::{ConnectError, Described, sink, source};
 use futures::future::BoxFuture;
@@ -75,7 +76,8 @@ impl ConnectorClass for WasmConnector {
 
     fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
         Box::pin(async move {
-            let (mut instance, config, ConnectorSettings { most_tasks, .. }, _) = start_with_grants(worker).await?;
+            let Started { mut instance, config, settings, .. } = start_with_grants(worker).await?;
+            let most_tasks = settings.most_tasks;
             let tasks = instance.split(config, most_tasks).await?;
             let count = tasks.len();
             if !(1..=most_tasks as usize).contains(&count) {
@@ -91,13 +93,14 @@ impl ConnectorClass for WasmConnector {
     fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             // What only runs at the start is boxed, so that an idle task does not keep the memory of its future.
-            let (instance, mut config, settings, takes_aliases) = Box::pin(start_with_grants(worker)).await?;
+            let Started { instance, mut config, settings, converters, takes_aliases } =
+                Box::pin(start_with_grants(worker)).await?;
             let Connector { name, spec, tasks, .. } = &*worker.connector;
             config.extend(tasks.get(index as usize).into_iter().flat_map(|task| task.settings.clone()));
             let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
             let setup = TaskSetup { connector: name.clone(), index, count, config };
-            let transforms = Transforms::new(&worker.io, &worker.plugins, name, spec, &settings);
-            let attempt = Attempt { instance, setup, settings: Arc::new(settings), transforms, takes_aliases };
+            let transforms = Transforms::new(&worker.io, &worker.plugins, name, spec, &settings, converters);
+            let attempt = Attempt { instance, setup, settings, transforms, takes_aliases };
             match spec.kind {
                 ConnectorKind::Source => source::run(worker, attempt).await,
                 ConnectorKind::Sink => sink::run(worker, attempt).await,
@@ -125,17 +128,29 @@ async fn start_without_grants(
     Ok((Described { plugin, kind, fields }, instance))
 }
 
-/// Starts an instance with the grants and secrets of the config. Also returns the settings for it and for the broker, and whether it
-/// takes aliases.
-async fn start_with_grants(
-    worker: &Worker,
-) -> Result<(ConnectorInstance, Vec<(String, String)>, ConnectorSettings, bool), Failure> {
-    let spec = &worker.connector.spec;
-    let (Resolved { settings, mut secrets, grants, .. }, common) = worker.config().await?;
-    secrets.extend(spec.passwords.iter().filter_map(|key| settings.get(key)).cloned());
-    let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&worker.connector.name).into());
+/// An instance with the grants and secrets of its config.
+struct Started {
+    instance: ConnectorInstance,
+    /// The settings for it.
+    config: Vec<(String, String)>,
+    settings: Arc<ConnectorSettings>,
+    converters: Arc<Converters>,
+    takes_aliases: bool,
+}
+
+async fn start_with_grants(worker: &Worker) -> Result<Started, Failure> {
+    let Worker { io, schemas, owner, connector, .. } = worker;
+    let (spec, (mut resolved, common)) = (&connector.spec, worker.config().await?);
+    resolved.secrets.extend(spec.passwords.iter().filter_map(|key| resolved.settings.get(key)).cloned());
+    let registries = Registries::new(io, schemas, owner.caller.clone(), &common, &resolved);
+    let Resolved { mut settings, secrets, grants, .. } = resolved;
+    let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&connector.name).into());
     let options = ConnectorOptions { plugin, subject, limits: common.limits, grants, secrets };
     let mut instance = worker.plugins.connect(spec.plugin.hash, options).await?;
-    let fields = instance.fields().await?;
-    Ok((instance, for_plugin(&fields, &settings), common, fields.iter().any(|field| field.name == ALIASES)))
+    let (fields, common) = (instance.fields().await?, Arc::new(common));
+    let defines = |name: &str| fields.iter().any(|field| field.name == name);
+    let converters = Converters::new(io, spec.kind, &common, registries, defines(typed::SETTING));
+    settings.insert(typed::SETTING.to_owned(), converters.setting());
+    let config = for_plugin(&fields, &settings);
+    Ok(Started { instance, config, settings: common, converters, takes_aliases: defines(ALIASES) })
 }

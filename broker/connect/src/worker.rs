@@ -3,7 +3,7 @@
 use crate::class::{self, ConnectorClass};
 use crate::ledger::Ledger;
 use crate::owner::{self, Owner};
-use crate::{Connectors, resolve};
+use crate::{Connectors, SchemaAccess, resolve};
 use millrace_access::Denied;
 use millrace_client::{Backoff, Producer, Retry};
 use millrace_cluster::ProposeError;
@@ -93,6 +93,7 @@ pub(crate) struct Worker {
     pub io: Arc<TopicIo>,
     pub plugins: Plugins,
     pub node_metrics: Metrics,
+    pub schemas: SchemaAccess,
     /// The connector as it was when the run began.
     pub connector: Arc<Connector>,
     pub owner: Arc<Owner>,
@@ -135,6 +136,7 @@ impl Worker {
             io,
             plugins: connectors.plugins.clone(),
             node_metrics: connectors.metrics.clone(),
+            schemas: connectors.schemas.clone(),
             connector,
             id,
             ledger: Ledger::new(metrics.balance.clone()),
@@ -309,7 +311,7 @@ impl Worker {
     }
 
     /// Reports a failure. Returns true after a pause if there is to be another attempt.
-    async fn recovers(&mut self, Failure { reason, retriable }: Failure, settings: &ConnectorSettings) -> bool {
+    pub async fn recovers(&mut self, Failure { reason, retriable }: Failure, settings: &ConnectorSettings) -> bool {
         if self.must_stop() {
             return false;
         }

@@ -37,7 +37,7 @@ use millrace_client::Client;
 use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use millrace_config::{HostPort, NodeOptions};
-use millrace_connect::Connectors;
+use millrace_connect::{Connectors, SchemaAccess};
 use millrace_control::plan::Defaults;
 use millrace_control::{Control, Services};
 use millrace_coordinator::NodeContext;
@@ -245,7 +245,8 @@ impl Node {
         let for_logs = (Arc::clone(&io), plugins.clone());
         tasks.push(keep_running("logs of plugins", for_logs, |(io, plugins)| logs::store(io, plugins)));
         tasks.push(keep_running("audit log", (Arc::clone(&audit), Arc::clone(&io)), |(audit, io)| audit.run(io)));
-        let connectors = Connectors::new(Arc::clone(&io), plugins.clone(), Metrics::clone(&metrics));
+        let registries = SchemaAccess { own: schemas.clone(), named: Arc::clone(&outside), http: options.http.clone() };
+        let connectors = Connectors::new(Arc::clone(&io), plugins.clone(), Metrics::clone(&metrics), registries);
         let states = (cluster.watch(), plugins.runtime().clone());
         tasks.push(keep_running("connectors", connectors.clone(), Connectors::run));
         metrics

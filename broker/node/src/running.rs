@@ -99,7 +99,9 @@ impl Running {
                     once(millrace_http::serve_with(tls.clone(), listener, port, Box::pin(until_true(stopped))))
                 })
             });
-            let node = Node::start_on(options, seams, listeners).await;
+            // Connectors recognize the registry of this cluster by the port that is really open.
+            let opened_http = HostPort { port: http.map_or(0, |address| address.port()), ..options.http.clone() };
+            let node = Node::start_on(&NodeOptions { http: opened_http, ..options.clone() }, seams, listeners).await;
             let node = node.inspect_err(|_| serving.iter().for_each(JoinHandle::abort))?;
             port.open(context(&node, admission, options, (opened, stopped)));
             let topics = (node.cluster().clone(), Arc::clone(node.control()));

@@ -1,7 +1,7 @@
 //! What the connectors and the plugins of a node may be granted, and the secrets that their configs refer to.
 
 use super::foreign::{Translation, translate};
-use super::items;
+use super::{items, typed};
 use crate::document::Section;
 use crate::{secret_file, secrets, units};
 use millrace_metadata::Settings;
@@ -136,6 +136,17 @@ impl ConnectorPolicy {
             write: granted((stored, problems), "write", |text| self.path(text, "write", writable, Path::is_dir)),
             env: granted((stored, problems), "env", variable).into_iter().flatten().collect(),
         };
+        for file in typed::registry_files(&resolved.settings) {
+            let is_granted =
+                |real: PathBuf| real.is_file() && resolved.grants.read.iter().any(|dir| real.starts_with(dir));
+            if !fs::canonicalize(&file).is_ok_and(is_granted) {
+                let reason = format!(
+                    "{} is not a file in these directories: write its whole path, and grant one",
+                    file.display()
+                );
+                resolved.problems.push(FieldProblem { field: "grants.read".to_owned(), reason });
+            }
+        }
         resolved
     }
 

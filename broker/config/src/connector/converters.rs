@@ -1,15 +1,15 @@
-//! The settings `key.converter` and `value.converter`. The broker converts JSON itself. Avro and Protobuf become a step of the transforms,
-//! because their libraries would add minutes to its build.
+//! The settings `key.converter` and `value.converter`. A converter that has its schemas in the config, and not in a registry, becomes a step
+//! of the transforms.
 
 use super::classes::{is_java_transform, is_native, simple_name};
-use super::{Action, Reader, Step, Transform};
+use super::{Action, Reader, SchemaFormat, Step, Transform, TypedSettings, Typing};
 use millrace_metadata::ConnectorKind;
 use serde_json::{Map, Value};
 
-/// The plugin that converts Avro and Protobuf.
+/// The plugin that converts Avro and Protobuf with the schemas of a config.
 pub const SCHEMA_PLUGIN: &str = "convert-schema";
 
-/// A format of keys or values that the broker converts itself.
+/// A format of keys or values that needs no registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Converter {
     /// The bytes that the connector reads or writes.
@@ -35,10 +35,11 @@ impl Step {
 }
 
 impl Reader<'_> {
-    /// Returns the converters of keys and values, and whether they come first, and all steps. A source converts after its transforms, and
-    /// a sink before them.
-    pub(super) fn conversions(&mut self, kind: ConnectorKind) -> ([Converter; 2], bool, Vec<Transform>) {
-        let [(of_key, key_step), (of_value, value_step)] = ["key", "value"].map(|part| self.converter(kind, part));
+    /// Returns the converters of keys and values, and whether they come first, all steps, and the use of registries. A source converts
+    /// after its transforms, and a sink before them.
+    pub(super) fn conversions(&mut self, kind: ConnectorKind) -> ([Converter; 2], bool, Vec<Transform>, TypedSettings) {
+        let [(of_key, key_step, key_typing), (of_value, value_step, value_typing)] =
+            ["key", "value"].map(|part| self.converter(kind, part));
         let has_schemas = |converter| matches!(converter, Converter::Json { envelope: true, .. });
         // Connect's transforms need the schemas that the converters of a sink remove. `ValueToKey` gives the key one if the value has one.
         let needs_schemas = has_schemas(of_value)
@@ -47,13 +48,15 @@ impl Reader<'_> {
         let converts_first = kind == ConnectorKind::Sink && !needs_schemas;
         let mut transforms =
             self.transforms(kind, if converts_first { [Converter::Bytes; 2] } else { [of_key, of_value] });
+        let typed =
+            self.typed_settings([key_typing, value_typing], transforms.iter().any(|it| it.steps().next().is_some()));
         let at = if kind == ConnectorKind::Source { transforms.len() } else { 0 };
         let steps = key_step.into_iter().chain(value_step);
         transforms.splice(
             at..at,
             steps.map(|step| Transform { action: Action::Plugin(step), predicate: None, negate: false }),
         );
-        ([of_key, of_value], converts_first, transforms)
+        ([of_key, of_value], converts_first, transforms, typed)
     }
 
     /// Returns true if all transforms and predicates are those of Kafka Connect. Other plugins need a payload without its schema.
@@ -72,28 +75,37 @@ impl Reader<'_> {
         })
     }
 
-    fn converter(&mut self, kind: ConnectorKind, part: &str) -> (Converter, Option<Step>) {
+    pub(super) fn converter(&mut self, kind: ConnectorKind, part: &str) -> (Converter, Option<Step>, Typing) {
         let key = format!("{part}.converter");
         let envelope = self.flag(&format!("{key}.schemas.enable")).unwrap_or(true);
-        let class = self.text(&key).unwrap_or("bytes");
-        match class.rsplit('.').next().unwrap_or(class).trim_end_matches("Converter") {
-            "ByteArray" | "String" | "bytes" | "string" => {}
-            "Json" | "json" => return (Converter::Json { envelope, scalars: self.makes_scalars(part) }, None),
-            "Avro" | "avro" | "Protobuf" | "protobuf" => return (Converter::Bytes, self.schema_step(kind, part, key)),
-            _ => self.complain(
-                &key,
-                "the converters are ByteArrayConverter, StringConverter, JsonConverter, AvroConverter and ProtobufConverter",
-            ),
+        let Some(class) = self.text(&key) else { return (Converter::Bytes, None, Typing::ByTopic) };
+        let format = match class.rsplit('.').next().unwrap_or(class).trim_end_matches("Converter") {
+            "ByteArray" | "String" | "bytes" | "string" => return (Converter::Bytes, None, Typing::Never),
+            "Json" | "json" => {
+                return (Converter::Json { envelope, scalars: self.makes_scalars(part) }, None, Typing::Never);
+            }
+            "Avro" | "avro" => SchemaFormat::Avro,
+            "Protobuf" | "protobuf" => SchemaFormat::Protobuf,
+            "JsonSchema" | "json-schema" => SchemaFormat::Json,
+            _ => {
+                let known = "ByteArrayConverter, StringConverter, JsonConverter, AvroConverter, ProtobufConverter and JsonSchemaConverter";
+                self.complain(&key, format!("the converters are {known}"));
+                return (Converter::Bytes, None, Typing::Never);
+            }
+        };
+        let of_schemas = format!("{key}.schemas");
+        match (self.text(&of_schemas), format) {
+            (None, _) => return (Converter::Bytes, None, Typing::Always(self.registry_converter(part, format).into())),
+            (_, SchemaFormat::Json) => {
+                self.complain(&of_schemas, "this converter takes its schemas from a registry; remove the key")
+            }
+            _ => {}
         }
-        (Converter::Bytes, None)
+        (Converter::Bytes, self.schema_step(kind, part, key), Typing::Never)
     }
 
     fn schema_step(&mut self, kind: ConnectorKind, part: &str, key: String) -> Option<Step> {
         let of_schemas = format!("{key}.schemas");
-        if self.text(&of_schemas).is_none() {
-            let reason = "missing: the converter asks no registry; plugins/optional/validate-schema/fetch-schemas copies the schemas from one";
-            self.complain(&of_schemas, reason);
-        }
         let object = |text: &str| serde_json::from_str(text).map_err(|error| format!("must be a JSON object: {error}"));
         let schemas: Map<_, _> = self.parsed(&of_schemas, object)?;
         // Confluent's default of -1 chooses no schema.

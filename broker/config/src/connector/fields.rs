@@ -3,7 +3,7 @@
 use super::foreign::hide_passwords;
 use super::mirror_security::guards_password;
 use super::transforms::is_run_by_broker;
-use super::{CLASS, URL};
+use super::{CLASS, URL, typed};
 use crate::secrets::{self, HIDDEN};
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Settings};
 use millrace_plugin_host::connector::FieldType::{Boolean, Integer, Text, Texts};
@@ -22,10 +22,15 @@ const COMMON: [Definition; 32] = [
         "key.converter",
         Text,
         None,
-        "The format of keys in the topics: ByteArrayConverter, StringConverter, JsonConverter, AvroConverter or ProtobufConverter.",
+        "The format of keys in the topics: ByteArrayConverter, StringConverter, JsonConverter, AvroConverter, ProtobufConverter or JsonSchemaConverter.",
     ),
-    ("key.converter.schemas", Text, None, "The schemas of Avro or Protobuf by their ids, as JSON."),
-    ("key.converter.use.schema.id", Integer, None, "The schema that a source writes. The default is the highest id."),
+    (
+        "key.converter.schemas",
+        Text,
+        None,
+        "The schemas of Avro or Protobuf by their ids, as JSON, in place of a registry.",
+    ),
+    ("key.converter.use.schema.id", Integer, None, "The id of the schema that a source writes."),
     ("key.converter.message", Text, None, "The message of Protobuf that a source writes."),
     ("key.converter.schemas.enable", Boolean, Some("true"), "Whether JSON keys have the fields schema and payload."),
     ("value.converter", Text, None, "The format of values in the topics, as for key.converter."),
@@ -111,7 +116,12 @@ pub(super) fn field(&(name, kind, default, documentation): &Definition) -> Field
 
 /// Returns the definitions of the settings that the broker reads.
 pub fn common_fields(kind: ConnectorKind) -> Vec<Field> {
-    COMMON.iter().chain(if kind == ConnectorKind::Source { OF_SOURCES } else { OF_SINKS }).map(field).collect()
+    COMMON
+        .iter()
+        .chain(if kind == ConnectorKind::Source { OF_SOURCES } else { OF_SINKS })
+        .map(field)
+        .chain(typed::fields())
+        .collect()
 }
 
 /// Returns the settings that are missing or have the wrong type.
@@ -165,6 +175,7 @@ pub fn take_misplaced_secrets(settings: &mut Settings) -> Vec<FieldProblem> {
             let mut names = COMMON.iter().chain(OF_SOURCES).chain(OF_SINKS).map(|(name, ..)| *name);
             ["topic", "topic.prefix", "database.server.name"].contains(&key)
                 || key.starts_with("topic.creation.")
+                || typed::fields().any(|field| field.name == key) && !typed::is_of_registry_access(key)
                 || names.any(|name| key == name || name.ends_with('.') && key.starts_with(name))
         }
     };
@@ -209,7 +220,8 @@ pub fn shown(spec: &ConnectorSpec) -> Settings {
 /// Restores the passwords of a config that was read, changed and sent back. Returns a problem for each if the change would send it elsewhere.
 pub fn keep_hidden(settings: &mut Settings, before: &ConnectorSpec) -> Vec<FieldProblem> {
     let of_mirror = settings.keys().chain(before.settings.keys()).map(String::as_str);
-    let of_mirror = of_mirror.filter(|key| guards_password(key) && !before.passwords.contains(*key));
+    let of_mirror = of_mirror
+        .filter(|key| (guards_password(key) || typed::is_of_registry_access(key)) && !before.passwords.contains(*key));
     let is_changed = |key: &&str| settings.get(*key) != before.settings.get(*key);
     let changed = [CLASS, "grants.network"].into_iter().chain(of_mirror).find(is_changed).map(str::to_owned);
     let mut problems = Vec::new();

@@ -173,8 +173,11 @@ impl Reader<'_> {
         let unchanged = "a mirror copies all records as they are; use a view or a plugin at the stage follow";
         let used = [
             ("transforms", !common.transforms.is_empty()),
-            ("key.converter", common.converters[0] != Converter::Bytes),
-            ("value.converter", common.converters[1] != Converter::Bytes),
+            ("key.converter", common.converters[0] != Converter::Bytes || common.typed.parts[0].converter().is_some()),
+            (
+                "value.converter",
+                common.converters[1] != Converter::Bytes || common.typed.parts[1].converter().is_some(),
+            ),
             ("errors.tolerance", common.tolerates),
             (DEAD_LETTERS, common.dead_letter_topic.is_some()),
         ];
@@ -327,6 +330,7 @@ mod tests {
             ("target.cluster.security.protocol", "SASL_SSL"),
             ("transforms", "mask"),
             ("value.converter", "JsonConverter"),
+            ("key.converter", "AvroConverter"),
             ("refresh.topics.interval.seconds", "0"),
         ] {
             assert_eq!(read(&[(key, text)]).1, [key]);

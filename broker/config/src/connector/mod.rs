@@ -14,6 +14,7 @@ mod mirror_schemas;
 mod mirror_security;
 mod router;
 mod transforms;
+mod typed;
 
 pub use access::{ConnectorPolicy, Resolved};
 pub use classes::{find_plugin, key_of_java_class};
@@ -30,6 +31,10 @@ pub use mirror_schemas::CopiedSchemas;
 pub use mirror_security::{granted_security, mirror_security};
 pub use router::Router;
 pub use transforms::{Action, Predicate, Step, Transform, unlisted_transforms};
+pub use typed::{
+    RegistryConverter, SchemaChoice, SchemaFormat, SubjectStrategy, TypedSettings, Typing, is_of_registry_access,
+    is_registry_secret,
+};
 
 use super::units;
 use creation::{CreationGroup, TOPIC_CREATION};
@@ -102,8 +107,10 @@ pub struct ConnectorSettings {
     pub converters: [Converter; 2],
     /// Whether the converters run before the transforms, and not after them.
     pub converts_first: bool,
-    /// Its transforms in order, with the steps that convert Avro and Protobuf.
+    /// Its transforms in order, with the steps of converters that have their schemas in the config.
     pub transforms: Vec<Transform>,
+    /// What it does with the schemas of a registry.
+    pub typed: TypedSettings,
 }
 
 /// The limits of a task whose config has none.
@@ -220,7 +227,7 @@ impl ConnectorSettings {
         let codecs: Vec<_> = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().zip(codecs).collect();
         let retry_timeout =
             reader.integer::<i64>("errors.retry.timeout", -1, 1 << 40).and_then(|ms| ms.try_into().ok());
-        let (converters, converts_first, transforms) = reader.conversions(kind);
+        let (converters, converts_first, transforms, typed) = reader.conversions(kind);
         let creation = reader.creation(TOPIC_CREATION);
         let read = Self {
             most_tasks: reader.integer("tasks.max", 1, MOST_TASKS.into()).unwrap_or(1),
@@ -243,6 +250,7 @@ impl ConnectorSettings {
             converters,
             converts_first,
             transforms,
+            typed,
         };
         if kind == ConnectorKind::Sink && read.dead_letter_topic.as_ref().is_some_and(|it| read.topics.contains(it)) {
             reader.complain(DEAD_LETTERS, "the sink reads this topic itself; choose another one");
@@ -297,7 +305,7 @@ mod tests {
             ("tasks.max", "0"),
             ("topic", "__consumer_offsets"),
             ("topic.creation.default.retention.ms", "long"),
-            ("value.converter", "io.confluent.connect.json.JsonSchemaConverter"),
+            ("value.converter", "org.example.XmlConverter"),
         ];
         let (_, mut named) = read(ConnectorKind::Source, &pairs);
         named.sort();
@@ -330,7 +338,12 @@ mod tests {
             ["{}", r#"{"id":7,"part":"value","schemas":{"7":{}},"to":"schema"}"#]
         );
         assert_eq!(configs(ConnectorKind::Sink), [r#"{"part":"value","schemas":{"7":{}},"to":"json"}"#, "{}"]);
-        assert_eq!(read(ConnectorKind::Sink, &pairs[..5]).1, ["value.converter.schemas"]);
+        let (live, problems) = read(ConnectorKind::Sink, &pairs[..5]);
+        assert_eq!(
+            live.typed.parts.each_ref().map(|it| it.converter().map(|it| it.choice)),
+            [None, Some(SchemaChoice::Id(7))]
+        );
+        assert_eq!((live.steps().count(), problems), (1, Vec::new()));
     }
 
     #[test]

@@ -32,6 +32,7 @@ mod topics;
 mod uncopied;
 
 pub use error::MirrorError;
+pub(crate) use remote::GrantedDial;
 
 use crate::class::{ConnectorClass, StoredAndResolved};
 use crate::offsets::{Changes, SavedOffsets};

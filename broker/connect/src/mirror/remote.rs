@@ -45,7 +45,7 @@ pub(super) async fn client(
 }
 
 #[derive(Debug)]
-pub(super) struct GrantedDial(pub Arc<Grants>);
+pub(crate) struct GrantedDial(pub Arc<Grants>);
 
 impl Dial for GrantedDial {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>> {

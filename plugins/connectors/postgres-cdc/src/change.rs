@@ -2,10 +2,12 @@
 
 use crate::columns::lacks_chosen_key;
 use crate::definition::Drift;
-use crate::event::{Cell, Event, NoRow, Operation, TableFormat};
+use crate::event::{Cell, Event, NoRow, Operation};
+use crate::format::TableFormat;
 use crate::order::KeyOrder;
 use crate::progress::{Lsn, TableOffset};
 use crate::table::{Column, Oid, TableName};
+use crate::types::ColumnType;
 use crate::{Capture, drift};
 use millrace::connector::{Error, Polled};
 use pg_walstream::{ColumnData, ColumnInfo, TupleData};
@@ -58,21 +60,27 @@ impl StreamedTable {
         oid: Oid,
         columns: &[ColumnInfo],
         key: &[String],
-        capture: &Capture,
+        capture: &mut Capture,
     ) -> Result<Self, Error> {
         let column = |column: &ColumnInfo| Column {
             name: column.name.to_string(),
             type_id: column.type_id,
+            modifier: Some(column.type_modifier),
             is_key: key.iter().any(|name| *column.name == *name),
         };
         let columns: Vec<_> = columns.iter().map(column).collect();
+        let Capture { config, session, .. } = capture;
+        let types = match config.has_schemas() {
+            true => ColumnType::read_all(config, session.get(config)?, oid, &columns)?,
+            false => Vec::new(),
+        };
         let partitioned = capture.watch.catalog.tables.get(&oid).filter(|table| table.is_partitioned);
         let provisional_until = capture.progress.table(&name).and_then(|offset| match offset.ranges.is_empty() {
             true => offset.incomplete_until,
             false => Some(Lsn::new(u64::MAX)),
         });
         Ok(Self {
-            format: TableFormat::new(&capture.config, &name, &columns)?,
+            format: TableFormat::new(&capture.config, &name, &columns, types)?,
             has_key: !key.is_empty(),
             are_old_rows_whole: partitioned.map(|it| it.has_full_identity).filter(|is_full| key.is_empty() || !is_full),
             provisional_until: provisional_until.unwrap_or_default(),

@@ -4,7 +4,7 @@ use crate::columns::{ColumnRules, KeyColumns};
 use crate::event::Operation;
 use crate::table::TableName;
 use millrace::connector::{Field, Problem};
-use postgres_client::{Options, TlsSettings, sql, tls};
+use postgres_client::{Options, RECORD_SCHEMAS, TlsSettings, sql, tls};
 use regex_lite::{Regex, RegexBuilder};
 use serde::Deserialize;
 use std::time::Duration;
@@ -46,14 +46,38 @@ pub const FIELDS: &[Field] = &[
     ),
     Field::text("message.key.columns", "Other keys for the records of some tables, as SCHEMA.TABLE:COLUMN,COLUMN;…")
         .default(""),
-    Field::text("decimal.handling.mode", "string, or double for numbers of JSON.").default("string"),
+    Field::text(
+        "decimal.handling.mode",
+        "precise for decimals in a schema and strings without one, string, or double.",
+    )
+    .default("precise"),
+    Field::text("time.precision.mode", "With a schema: adaptive, adaptive_time_microseconds or connect.")
+        .default("adaptive"),
+    Field::text("interval.handling.mode", "With a schema: string, or numeric for microseconds.").default("string"),
+    RECORD_SCHEMAS,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DecimalMode {
+    Precise,
     String,
     Double,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TimeMode {
+    Adaptive,
+    AdaptiveTimeMicroseconds,
+    Connect,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IntervalMode {
+    String,
+    Numeric,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -130,6 +154,11 @@ pub struct Config {
     pub column: ColumnRules,
     pub message_key_columns: KeyColumns,
     pub decimal_handling_mode: DecimalMode,
+    pub time_precision_mode: TimeMode,
+    pub interval_handling_mode: IntervalMode,
+    /// The parts that the broker stores with a schema: `key`, `value` or both.
+    #[serde(default)]
+    pub record_schemas: Vec<String>,
 }
 
 /// Returns true if the name of a topic may contain the character, apart from the dot.
@@ -190,6 +219,10 @@ impl Config {
     /// Returns true if the config says which tables or schemas it wants.
     pub fn names_tables(&self) -> bool {
         !self.table_include_list.0.is_empty() || !self.schema_include_list.0.is_empty()
+    }
+
+    pub const fn has_schemas(&self) -> bool {
+        !self.record_schemas.is_empty()
     }
 
     pub fn skips(&self, operation: Operation) -> bool {

@@ -116,8 +116,12 @@ pub struct Table {
 
 impl Table {
     pub fn columns(&self) -> Vec<Column> {
-        let column =
-            |it: &Attribute| Column { name: it.name.clone(), type_id: it.type_id, is_key: self.is_key(&it.name) };
+        let column = |it: &Attribute| Column {
+            name: it.name.clone(),
+            type_id: it.type_id,
+            modifier: None,
+            is_key: self.is_key(&it.name),
+        };
         self.attributes.iter().map(column).collect()
     }
 

@@ -20,6 +20,7 @@ mod definition;
 mod description;
 mod drift;
 mod event;
+mod format;
 mod membership;
 mod omission;
 mod order;
@@ -30,12 +31,15 @@ mod replication;
 mod retrofit;
 mod rewrite;
 mod scan;
+mod schema;
 mod server;
 mod session;
 mod setup;
 mod snapshot;
 mod stream;
 mod table;
+mod typed;
+mod types;
 mod watch;
 
 use catalog::Catalog;
@@ -204,7 +208,7 @@ impl Source for PostgresCdc {
     }
 
     fn poll(&mut self, wait: Duration, polled: &mut Polled) -> Result<(), Error> {
-        self.capture.writer.set_time(millrace::now());
+        self.capture.writer.begin_poll(millrace::now());
         let phase = std::mem::replace(&mut self.phase, Phase::Planning);
         self.phase = phase.poll(&mut self.capture, Instant::now() + wait.min(LONGEST_WAIT), polled)?;
         self.capture.save(polled);

@@ -17,7 +17,7 @@ enum Decision {
     Unchecked,
     /// The offsets have changed since the last decision.
     Outdated,
-    Streamed(StreamedTable),
+    Streamed(Box<StreamedTable>),
     LeftOut,
 }
 
@@ -45,7 +45,7 @@ impl Relation {
     }
 
     /// Returns the table if its changes become events.
-    pub const fn streamed(&mut self) -> Option<&mut StreamedTable> {
+    pub fn streamed(&mut self) -> Option<&mut StreamedTable> {
         if let Decision::Streamed(table) = &mut self.decision { Some(table) } else { None }
     }
 
@@ -79,7 +79,7 @@ impl Relation {
             is_included && capture.progress.is_streamed(name, oid)
         };
         self.decision = match is_streamed {
-            true => Decision::Streamed(StreamedTable::new(name.clone(), oid, &self.columns, &key, capture)?),
+            true => Decision::Streamed(StreamedTable::new(name.clone(), oid, &self.columns, &key, capture)?.into()),
             false => Decision::LeftOut,
         };
         Ok(())

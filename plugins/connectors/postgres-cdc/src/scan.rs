@@ -3,10 +3,12 @@
 use crate::Capture;
 use crate::columns::lacks_chosen_key;
 use crate::description::Table;
-use crate::event::{Cell, Event, Operation, TableFormat};
+use crate::event::{Cell, Event, Operation};
+use crate::format::TableFormat;
 use crate::order::KeyOrder;
 use crate::progress::{KeyRange, TableOffset};
 use crate::table::TableName;
+use crate::types::ColumnType;
 use millrace::connector::{Error, Polled};
 use postgres_client::{Cells, Connection, Message, PostgresError, sql};
 use std::time::Instant;
@@ -83,7 +85,11 @@ impl Scan {
         let session = readers.first_mut().ok_or_else(|| Error::fatal("`snapshot.max.threads` must be at least 1"))?;
         let selection = Selection::lock(session, table)?;
         let (table, order) = (&selection.table, selection.order.signature());
-        let format = TableFormat::new(&capture.config, &table.name, &table.columns())?;
+        let types = match capture.config.has_schemas() {
+            true => ColumnType::read_all(&capture.config, session, table.oid, &table.columns())?,
+            false => Vec::new(),
+        };
+        let format = TableFormat::new(&capture.config, &table.name, &table.columns(), types)?;
         let has_edits = [Operation::Update, Operation::Delete].iter().any(|it| !capture.config.skips(*it));
         if format.has_chosen_key && has_edits && !table.has_full_identity {
             return Err(lacks_chosen_key(&table.name));

@@ -66,5 +66,7 @@ pub struct Column {
     pub name: String,
     /// The number of its type in `pg_type`.
     pub type_id: u32,
+    /// Its length or precision, if the stream has told it.
+    pub modifier: Option<i32>,
     pub is_key: bool,
 }

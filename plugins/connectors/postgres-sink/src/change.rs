@@ -127,6 +127,7 @@ impl<'a> Builder<'_, 'a> {
         self.parsed.is_event
             && !self.parsed.is_read
             && self.parsed.before.is_empty()
+            && !self.parsed.is_from_typed_postgres_cdc()
             && self.changes.cells.get(cells.clone()).unwrap_or_default().iter().any(is_doubtful)
     }
 
@@ -268,9 +269,9 @@ impl<'a> Builder<'_, 'a> {
             }
             match (self.parsed.key()?, table.columns.get(column).filter(|_| table.key.len() == 1)) {
                 (Key::Object(fields, schema), _) => {
-                    _ = self.append(&fields, schema.as_ref(), |other| other == column)?;
+                    _ = self.append(&fields, schema.as_deref(), |other| other == column)?;
                 }
-                (Key::Scalar(json, schema), Some(_)) => self.append_cell(column, json, schema.as_ref())?,
+                (Key::Scalar(json, schema), Some(_)) => self.append_cell(column, json, schema.as_deref())?,
                 (Key::Text(text), Some(only)) => {
                     self.reading.for_key().check(text, true, only).map_err(|reason| format!("the key: {reason}"))?;
                     self.changes.cells.push(Cell { column, text: Some(text.into()) });

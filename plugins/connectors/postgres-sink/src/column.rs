@@ -56,6 +56,8 @@ pub struct Column {
     pub has_default: bool,
     /// True if the sink has chosen its type by a value.
     pub is_inferred: bool,
+    /// True if the sink has taken its type from a registered schema, and follows that.
+    pub is_derived: bool,
     /// True if values are equal only if they are written alike.
     pub is_literal: bool,
     /// True if the empty text is a value of the type.
@@ -67,6 +69,11 @@ pub struct Column {
 /// Returns the comment that marks a column as inferred. It names the type, so it lapses when somebody chooses another.
 pub fn inference_mark(column_type: &str) -> String {
     format!("Millrace has inferred the type {column_type}, and widens it if a value needs that.")
+}
+
+/// Does the same for a column whose type is that of a registered schema.
+pub fn derivation_mark(column_type: &str) -> String {
+    format!("Millrace has taken the type {column_type} from a schema, and widens it with the schema.")
 }
 
 /// The columns of the table `$1`. The chain leads from the declared type through domains and an array to the type of the elements.
@@ -148,6 +155,7 @@ impl Column {
             is_required: row.is_true(10),
             has_default: row.is_true(15),
             is_inferred: row.text(11).is_some_and(|comment| comment == inference_mark(&full_type)),
+            is_derived: row.text(11).is_some_and(|comment| comment == derivation_mark(&full_type)),
             is_literal: !is_array
                 && (kind == Kind::Integer || (matches!(element, "text" | "varchar") && row.is_true(12))),
             has_empty: !lacks_empty,

@@ -2,7 +2,7 @@
 
 use crate::record::Parsed;
 use millrace::connector::{Field, Problem};
-use postgres_client::{Options, TlsSettings, sql, tls};
+use postgres_client::{Options, RECORD_SCHEMAS, TlsSettings, sql, tls};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +41,7 @@ pub const FIELDS: &[Field] = &[
     Field::boolean("quote.identifiers", "Whether the names of tables and columns keep their case.").default("true"),
     Field::text("connection.search.path", "The schemas in which a table without a schema is found."),
     Field::text("topic.alias.", "The name that stands for a topic in the other settings. RegexRouter sets it."),
+    RECORD_SCHEMAS,
 ];
 const MODE: &str = "record_key or record_value: the key of a row comes from the value, or else from the record's key. With record_key, the two must agree. With none, each record is a new row.";
 

@@ -78,6 +78,7 @@ impl<'d, 'a> Decoder<'d, 'a> {
 
     fn add(&mut self, index: usize, record: Record<'a>) -> Result<(), WriteError> {
         let (config, earlier) = (self.config, self.decoded.deleted.take());
+        self.parsed.read_headers(record).map_err(WriteError::Rejected)?;
         let operation =
             self.parsed.parse(record.key(), record.value(), config.value_format).map_err(WriteError::Rejected)?;
         config.map(self.records.topic, &mut self.parsed, self.table).map_err(WriteError::Rejected)?;
@@ -147,7 +148,9 @@ impl<'d, 'a> Decoder<'d, 'a> {
                 _ if operation != Operation::Create => continue,
                 _ if parsed.is_read => (Movement::Read, "after"),
                 _ if record.header(OLD_KEY).is_some() => (Movement::MovedIn, "after"),
-                _ if config.pk_fields.is_empty() && parsed.is_from_postgres_cdc() => {
+                _ if config.pk_fields.is_empty()
+                    && (parsed.is_from_postgres_cdc() || parsed.is_from_typed_postgres_cdc()) =>
+                {
                     (Movement::InsertedUniquely, "after")
                 }
                 _ => (Movement::Inserted, "after"),
@@ -218,7 +221,9 @@ fn is_spread(
 
 /// Without the replica identity FULL, Debezium fills the required columns of `before` that are outside its key with such values.
 fn is_empty(raw: &str) -> bool {
-    matches!(raw, "0" | "0.0" | "false" | "\"\"" | "\"AA==\"") || raw.starts_with("\"1970-01-01")
+    matches!(raw, "0" | "0.0" | "false" | "\"\"" | "\"AA==\"")
+        || raw.starts_with("\"1970-01-01")
+        || raw.starts_with("\"0") && raw.trim_matches(['"', '0', '.']).is_empty()
 }
 
 /// Returns true if `before` has a real value outside the key.

@@ -1,9 +1,9 @@
-//! Creates tables and columns, and widens the columns whose types were inferred from values.
+//! Creates tables and columns, and widens the columns whose types were inferred from values or taken from a registered schema.
 //!
 //! An inferred type only moves along `bigint` → `numeric` → `text` or `boolean` → `text`, so the values that were accepted for it
 //! earlier in a batch stay valid.
 
-use crate::column::{Kind, inference_mark};
+use crate::column::{Kind, derivation_mark, inference_mark};
 use crate::config::Config;
 use crate::json::{Fields, Json};
 use crate::record::{Key, Parsed};
@@ -25,7 +25,7 @@ struct Need<'f> {
     value: Json<'f>,
     schema: Option<&'f Schema>,
     /// The wider type if the column exists.
-    wider: Option<&'static str>,
+    wider: Option<String>,
 }
 
 /// Returns true for the number that only a float has. `bigint` and `numeric` would drop its sign.
@@ -66,6 +66,41 @@ fn wider_type(kind: Kind, value: Json<'_>) -> Option<&'static str> {
     }
 }
 
+/// Returns the digits that a type for exact numbers has before and after the point.
+fn digits(column_type: &str) -> Option<(u32, u32)> {
+    let limits = || {
+        let (precision, scale) = column_type.strip_prefix("numeric(")?.strip_suffix(')')?.split_once(',')?;
+        let scale = scale.parse().ok()?;
+        Some((precision.parse::<u32>().ok()?.checked_sub(scale)?, scale))
+    };
+    let known = [("smallint", (5, 0)), ("integer", (10, 0)), ("bigint", (19, 0)), ("numeric", (u32::MAX, u32::MAX))];
+    known.iter().find(|(name, _)| *name == column_type).map(|(_, digits)| *digits).or_else(limits)
+}
+
+fn is_number(column_type: &str) -> bool {
+    digits(column_type).is_some() || matches!(column_type, "real" | "double precision")
+}
+
+/// Returns a type that holds the values of a column of numbers and those of a newer schema, unless the column does.
+fn covering_type(present: &str, wanted: &str) -> Option<String> {
+    let is_integer = |column_type: &str| !column_type.starts_with("numeric");
+    let covering = match (digits(present), digits(wanted)) {
+        _ if present == wanted => return None,
+        (Some(old), Some(new)) if is_integer(present) && is_integer(wanted) => {
+            return (new > old).then(|| wanted.into());
+        }
+        (Some(old), Some(new)) => match (old.0.max(new.0), old.1.max(new.1)) {
+            (whole, scale) if whole.saturating_add(scale) <= 1000 => format!("numeric({},{scale})", whole + scale),
+            _ => "numeric".into(),
+        },
+        _ if wanted == "text" => wanted.into(),
+        _ if wanted == "double precision" && matches!(present, "real" | "smallint" | "integer") => wanted.into(),
+        (Some(_), None) if is_number(wanted) => "numeric".into(),
+        _ => return None,
+    };
+    (covering != present).then_some(covering)
+}
+
 /// Makes a table fit the new row of a record.
 pub struct Evolution<'e, 'a> {
     pub record: &'e Parsed<'a>,
@@ -96,12 +131,15 @@ impl<'e> Evolution<'e, '_> {
         self.record.after.iter().enumerate().filter_map(move |(hint, (name, value))| {
             let schema = || row.and_then(|row| row.field(name, hint));
             let wider = match table.find(name, hint).and_then(|index| table.columns.get(index)) {
+                Some(column) if column.is_derived && self.config.auto_evolve => {
+                    Some(covering_type(&column.full_type, schema()?.announced_type.as_deref()?)?)
+                }
                 Some(column) if !column.is_inferred || value.is_null() => return None,
                 Some(column) => {
                     let wider = wider_type(column.kind, *value).filter(|_| !value.is_unavailable())?;
                     // What is not known to be the value itself is decoded or refused later.
                     schema().map_or(!self.dialect.is_debezium(), |schema| schema.encoding().is_none()).then_some(())?;
-                    Some(wider)
+                    Some(wider.to_owned())
                 }
                 // Only a schema tells the type of a null.
                 None if value.is_null() && (schema().is_none() || (table.exists && !self.config.auto_evolve)) => {
@@ -127,7 +165,17 @@ impl<'e> Evolution<'e, '_> {
             )));
         }
         let name = sql::identifier(need.name);
-        let column_type = match (need.wider, need.schema) {
+        let is_inferred =
+            table.find(need.name, 0).and_then(|at| table.columns.get(at)).is_some_and(|it| it.is_inferred);
+        let comment = |mark: &str| format!("; COMMENT ON COLUMN {}.{name} IS {mark}", table.name);
+        if let Some(announced) = need.schema.and_then(|schema| schema.announced_type.as_ref()).filter(|_| !is_inferred)
+        {
+            let column_type = need.wider.as_ref().unwrap_or(announced);
+            let mark = is_number(column_type).then(|| sql::literal(&derivation_mark(column_type)));
+            marks.push(comment(mark.as_deref().unwrap_or("NULL")));
+            return Ok((name, column_type.clone()));
+        }
+        let column_type = match (need.wider.as_deref(), need.schema) {
             (Some(wider), _) => wider,
             (None, Some(schema)) => return Ok((name, schema.column_type())),
             (None, None) if self.dialect.is_debezium() => {
@@ -140,7 +188,7 @@ impl<'e> Evolution<'e, '_> {
             (None, None) => inferred_type(need.value),
         };
         let mark = if column_type == "text" { "NULL".into() } else { sql::literal(&inference_mark(column_type)) };
-        marks.push(format!("; COMMENT ON COLUMN {}.{name} IS {mark}", table.name));
+        marks.push(comment(&mark));
         Ok((name, column_type.into()))
     }
 
@@ -148,7 +196,7 @@ impl<'e> Evolution<'e, '_> {
         let (mut clauses, mut marks) = (Vec::new(), Vec::new());
         for need in self.needs(table) {
             if !(self.config.auto_evolve || (self.config.auto_create && need.wider.is_some())) {
-                let lack = match need.wider {
+                let lack = match &need.wider {
                     Some(wider) => format!("the column {} needs the type {wider} for this value; change it", need.name),
                     None => format!("there is no column {:.100}; add it", need.name),
                 };
@@ -183,7 +231,7 @@ impl<'e> Evolution<'e, '_> {
             if !needs.iter().any(|need| need.name == name) {
                 let schema = match &record_key {
                     Key::Object(_, schema) => schema.as_ref().and_then(|schema| schema.field(name, 0)),
-                    Key::Scalar(_, schema) => schema.as_ref(),
+                    Key::Scalar(_, schema) => schema.as_deref(),
                     Key::Text(_) | Key::Absent => None,
                 };
                 needs.push(Need { name, value: crate::json::field(key_fields, name), schema, wider: None });
@@ -205,6 +253,25 @@ impl<'e> Evolution<'e, '_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_derived_type_only_gets_wider() {
+        let cases = [
+            ("integer", "bigint", Some("bigint")),
+            ("bigint", "smallint", None),
+            ("numeric(10,2)", "numeric(9,4)", Some("numeric(12,4)")),
+            ("numeric(10,2)", "smallint", None),
+            ("integer", "numeric", Some("numeric")),
+            ("numeric", "numeric(5,1)", None),
+            ("real", "double precision", Some("double precision")),
+            ("bigint", "double precision", Some("numeric")),
+            ("bigint", "text", Some("text")),
+            ("bigint", "date", None),
+        ];
+        for (present, wanted, expected) in cases {
+            assert_eq!(covering_type(present, wanted).as_deref(), expected, "{present} for {wanted}");
+        }
+    }
 
     #[test]
     fn an_inferred_type_is_kept_only_if_it_prints_the_value_as_it_came() {

@@ -65,11 +65,13 @@ impl KeyEvent<'_> {
         let source = self.source.fields().ok()?;
         let number = |text: &str| text.trim_matches(|it: char| !it.is_ascii_digit()).parse().unwrap_or(0);
         let transaction = Some(field(&source, "txId")).filter(|id| !id.is_null())?;
+        let version = field(&source, "version");
+        let is_of_debezium = version.is_string() && version.raw() != "\"millrace\"";
         Some(Place {
             transaction: digest(transaction.raw().bytes()),
             // `sequence` is a string with the JSON array of the last commit and `lsn`.
             commit: field(&source, "sequence").raw().split_once(',').map_or(0, |(commit, _)| number(commit)),
-            lsn: if field(&source, "version").is_string() { number(field(&source, "lsn").raw()) } else { 0 },
+            lsn: if is_of_debezium { number(field(&source, "lsn").raw()) } else { 0 },
             time: number(field(&source, "ts_ms").raw()),
             row: digest(self.row.raw().bytes()),
         })

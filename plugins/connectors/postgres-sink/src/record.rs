@@ -3,6 +3,9 @@
 use crate::config::ValueFormat;
 use crate::json::{Fields, Json, field, parse_row};
 use crate::schema::Schema;
+use millrace::Record;
+use postgres_client::{KEY_SCHEMA, VALUE_SCHEMA};
+use std::rc::Rc;
 
 /// What a record asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,14 +34,17 @@ pub struct Parsed<'a> {
     /// The last schema, and its JSON.
     schema: Option<(Schema, &'a str)>,
     has_schema: bool,
+    /// The schemas that the broker has announced for this record and the following ones.
+    key_schema: Option<Rc<Schema>>,
+    value_schema: Option<Rc<Schema>>,
     key: Option<&'a [u8]>,
 }
 
 /// The key of a record.
 pub enum Key<'a> {
-    Object(Fields<'a>, Option<Schema>),
+    Object(Fields<'a>, Option<Rc<Schema>>),
     /// The value of a single column.
-    Scalar(Json<'a>, Option<Schema>),
+    Scalar(Json<'a>, Option<Rc<Schema>>),
     /// The text of a single column, which is no JSON.
     Text(&'a str),
     Absent,
@@ -58,6 +64,19 @@ fn envelope<'a>(fields: &Fields<'a>) -> Option<(Json<'a>, Json<'a>)> {
 }
 
 impl<'a> Parsed<'a> {
+    /// Notes the schemas in the headers of a record. Call it before [`Self::parse`].
+    pub fn read_headers(&mut self, record: Record<'_>) -> Result<(), String> {
+        for header in record.headers() {
+            let schema = match header.name {
+                KEY_SCHEMA => &mut self.key_schema,
+                VALUE_SCHEMA => &mut self.value_schema,
+                _ => continue,
+            };
+            *schema = Schema::announced(header.value.unwrap_or_default())?.map(Rc::new);
+        }
+        Ok(())
+    }
+
     pub fn parse(
         &mut self,
         key: Option<&'a [u8]>,
@@ -77,7 +96,9 @@ impl<'a> Parsed<'a> {
         let no_object = |error: serde_json::Error| format!("the value is no JSON object: {:.200}", error.to_string());
         parse_row(value, &mut self.event).map_err(no_object)?;
         json_scan::check_names(value.as_bytes()).map_err(|error| error.to_string())?;
-        if let Some((schema, payload)) = envelope(&self.event).filter(|_| format != ValueFormat::Plain) {
+        if let Some((schema, payload)) =
+            envelope(&self.event).filter(|_| format != ValueFormat::Plain && self.value_schema.is_none())
+        {
             if payload.is_null() {
                 return Ok(Operation::Delete);
             }
@@ -123,7 +144,8 @@ impl<'a> Parsed<'a> {
 
     /// Returns the schema of the row `before` or `after`.
     pub fn schema(&self, row: &str) -> Option<&Schema> {
-        let (schema, _) = self.schema.as_ref().filter(|_| self.has_schema)?;
+        let of_envelope = self.schema.as_ref().filter(|_| self.has_schema).map(|(schema, _)| schema);
+        let schema = self.value_schema.as_deref().or(of_envelope)?;
         if self.is_event { schema.field(row, 0) } else { Some(schema) }
     }
 
@@ -137,7 +159,7 @@ impl<'a> Parsed<'a> {
         field(&field(&self.event, "source").fields().unwrap_or_default(), name)
     }
 
-    /// Returns true for an event that Debezium has written. Those of postgres-cdc have no version.
+    /// Returns true for an event with the types of Debezium. Those of postgres-cdc have them, and a version, only with a schema.
     pub fn is_from_debezium(&self) -> bool {
         let source = field(&self.event, "source").raw();
         // Searching for one character is much faster than for a word.
@@ -148,6 +170,11 @@ impl<'a> Parsed<'a> {
     pub fn is_from_postgres_cdc(&self) -> bool {
         field(&self.event, "source").raw().starts_with(r#"{"connector":"postgresql","name":"#)
             && !self.is_from_debezium()
+    }
+
+    /// Returns true for an event that postgres-cdc has written with a schema.
+    pub fn is_from_typed_postgres_cdc(&self) -> bool {
+        field(&self.event, "source").raw().starts_with(r#"{"version":"millrace","#)
     }
 
     /// Returns true for a row that `ExtractNewRecordState` or unwrap-debezium has made of a deletion.
@@ -179,12 +206,17 @@ impl<'a> Parsed<'a> {
     fn written_key(&self) -> Result<Key<'a>, String> {
         let text = self.key.and_then(|key| str::from_utf8(key).ok()).filter(|text| !text.contains('\0'));
         let Some(text) = text else { return Ok(Key::Absent) };
+        if self.key_schema.as_ref().is_some_and(|schema| schema.is_text()) {
+            return Ok(Key::Text(text));
+        }
         let mut fields = Fields::new();
         let (json, schema) = match parse_row(text, &mut fields).map(|()| envelope(&fields)) {
-            Ok(None) => return Ok(Key::Object(fields, None)),
-            Ok(Some((schema, payload))) => (payload, (!schema.is_null()).then(|| Schema::parse(schema)).transpose()?),
+            Ok(None) => return Ok(Key::Object(fields, self.key_schema.clone())),
+            Ok(Some((schema, payload))) => {
+                (payload, (!schema.is_null()).then(|| Schema::parse(schema).map(Rc::new)).transpose()?)
+            }
             Err(_) => match Json::parse(text).filter(|json| json.raw() == text) {
-                Some(json) => (json, None),
+                Some(json) => (json, self.key_schema.clone()),
                 None => return Ok(Key::Text(text)),
             },
         };

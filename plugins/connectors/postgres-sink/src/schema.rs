@@ -1,4 +1,5 @@
-//! The schemas that Connect's `JsonConverter` writes beside a payload, with the logical types of Connect and of Debezium.
+//! The schemas that Connect's `JsonConverter` writes beside a payload, or that the broker announces in a header, with the logical types of
+//! Connect and of Debezium.
 
 use crate::encoding::{Encoding, Unit};
 use crate::json::Json;
@@ -9,6 +10,11 @@ use serde::Deserialize;
 struct Parameters {
     scale: Option<serde_json::Value>,
     length: Option<serde_json::Value>,
+    #[serde(rename = "connect.decimal.precision")]
+    precision: Option<serde_json::Value>,
+    /// It is present if a timestamp is an instant.
+    #[serde(rename = "millrace.utc")]
+    utc: Option<serde_json::Value>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -25,6 +31,9 @@ pub struct Schema {
     /// The schema of the elements of an array, or of the values of a map.
     #[serde(alias = "values")]
     items: Option<Box<Self>>,
+    /// The type for its column, if the broker has announced it. A decimal is then its digits.
+    #[serde(skip)]
+    pub announced_type: Option<String>,
 }
 
 /// Connect writes the numbers in parameters as strings.
@@ -39,13 +48,47 @@ impl Schema {
             .map_err(|error| format!("the schema is not valid ({:.200})", error.to_string()))
     }
 
+    /// Reads the header in which the broker announces a schema, or with `null` that there is none.
+    pub fn announced(header: &[u8]) -> Result<Option<Self>, String> {
+        let json = str::from_utf8(header).ok().and_then(Json::parse).ok_or("the header with its schema is no JSON")?;
+        let mut schema = (!json.is_null()).then(|| Self::parse(json)).transpose()?;
+        schema.iter_mut().for_each(Self::mark_announced);
+        Ok(schema)
+    }
+
+    fn mark_announced(&mut self) {
+        self.fields.iter_mut().chain(self.items.as_deref_mut()).for_each(Self::mark_announced);
+        let parameter =
+            |of: fn(&Parameters) -> Option<&serde_json::Value>| number(self.parameters.as_ref().and_then(of));
+        let is_instant = self.parameters.as_ref().is_some_and(|it| it.utc.is_some());
+        let limits = (parameter(|it| it.precision.as_ref()), parameter(|it| it.scale.as_ref()));
+        self.announced_type = Some(match (self.column_type().as_str(), limits) {
+            ("numeric", (Some(precision @ 1..=1000), Some(scale @ 0..))) if scale <= precision => {
+                format!("numeric({precision},{scale})")
+            }
+            ("timestamp", _) if is_instant => "timestamptz".into(),
+            (other, _) => other.into(),
+        });
+    }
+
+    pub fn is_text(&self) -> bool {
+        self.kind == "string"
+    }
+
+    /// Returns true if it allows JSON of any kind, so that a string is not the text of some JSON.
+    pub fn is_any(&self) -> bool {
+        self.kind == "any"
+    }
+
     /// Returns the schema of a field of a struct or a map. The search begins at `hint`.
     pub fn field(&self, name: &str, hint: usize) -> Option<&Self> {
         let mut fields = self.fields.get(hint).into_iter().chain(&self.fields);
         // Without `quote.identifiers`, the name has lost its capital letters.
         let folded =
             || self.fields.iter().find(|field| field.field.as_ref().is_some_and(|it| it.to_ascii_lowercase() == name));
-        fields.find(|field| field.field.as_deref() == Some(name)).or_else(folded).or(self.items.as_deref())
+        let found = fields.find(|field| field.field.as_deref() == Some(name)).or_else(folded);
+        // The broker does not know the type of a field that a transform has added as null.
+        found.or(self.items.as_deref()).filter(|field| field.kind != "unknown")
     }
 
     /// Returns the schema of the elements of an array.
@@ -71,6 +114,7 @@ impl Schema {
             "MicroTimestamp" => Encoding::Timestamp(Unit::Micro),
             "NanoTimestamp" => Encoding::Timestamp(Unit::Nano),
             "ZonedTimestamp" | "IsoTimestamp" | "IsoDate" => Encoding::Iso,
+            "Decimal" if self.announced_type.is_some() => return None,
             "Decimal" => Encoding::Decimal(parameters.and_then(|it| number(it.scale.as_ref()))),
             "VariableScaleDecimal" => Encoding::VariableDecimal,
             "Bits" => Encoding::Bits(self.bits()),
@@ -94,6 +138,9 @@ impl Schema {
 
     /// Returns the type for a column that is created for it.
     pub fn column_type(&self) -> String {
+        if let Some(announced) = &self.announced_type {
+            return announced.clone();
+        }
         match (self.logical_name(), self.kind.as_str()) {
             ("Date" | "IsoDate", _) => "date",
             ("Time" | "MicroTime" | "NanoTime" | "IsoTime", _) => "time",

@@ -162,7 +162,7 @@ impl Reading {
         };
         let text = match (column.kind, encoding) {
             (Kind::Json, _) if schema.is_some_and(Schema::has_encodings) => decoded_json(json, schema)?.into(),
-            (Kind::Json, _) if column.is_inferred => json.raw().into(),
+            (Kind::Json, _) if column.is_inferred || schema.is_some_and(Schema::is_any) => json.raw().into(),
             (Kind::Bits | Kind::VaryingBits, None) if json.is_boolean() => {
                 if json.raw() == "true" { "1" } else { "0" }.into()
             }

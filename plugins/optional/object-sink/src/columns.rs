@@ -1,6 +1,7 @@
 //! The columns of a Parquet object, and the JSON values that fit them.
 
 use crate::line::{Text, each_field};
+use base64::Engine as _;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -8,6 +9,13 @@ use std::collections::BTreeMap;
 pub const MOST_COLUMNS: usize = 1000;
 /// A double holds all integers up to this one.
 const LARGEST_EXACT: u64 = 1 << 53;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    Millis,
+    Micros,
+    Nanos,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -18,6 +26,18 @@ pub enum Kind {
     String,
     Timestamp,
     Json,
+    // Only the schema of a record gives the others.
+    /// It can also be NaN or infinite. It has whether it is a double.
+    Float(bool),
+    Bytes,
+    /// It has the precision and the scale.
+    Decimal(u32, u32),
+    Date,
+    Time(Unit),
+    /// A timestamp as a number. It has whether that is in UTC.
+    Counted(Unit, bool),
+    /// A timestamp in the notation of RFC 3339.
+    Zoned(Unit),
 }
 
 const KINDS: [(&str, Kind); 7] = [
@@ -43,21 +63,53 @@ pub fn timestamp(json: &str) -> Option<i64> {
     json.parse().ok().or_else(|| Some(chrono::DateTime::parse_from_rfc3339(&string(json)?).ok()?.timestamp_millis()))
 }
 
+pub fn float<T: std::str::FromStr>(json: &str) -> Option<T> {
+    json.trim_matches('"').parse().ok()
+}
+
+pub fn bytes(json: &str) -> Option<Vec<u8>> {
+    base64::prelude::BASE64_STANDARD.decode(string(json)?.as_bytes()).ok()
+}
+
+/// Returns a decimal without its point, if it needs no rounding.
+pub fn unscaled(json: &str, precision: u32, scale: u32) -> Option<i128> {
+    let (whole, fraction) = json.trim_matches('"').split_once('.').unwrap_or((json.trim_matches('"'), ""));
+    let (fraction, places) = (fraction.trim_end_matches('0'), scale as usize);
+    let number: i128 = format!("{whole}{fraction:0<places$}").parse().ok()?;
+    (fraction.len() <= places && number.unsigned_abs() < 10_u128.pow(precision)).then_some(number)
+}
+
+/// Returns the units since 1970 for a time in the notation of RFC 3339, if it needs no rounding.
+pub fn zoned(json: &str, unit: Unit) -> Option<i64> {
+    let time = chrono::DateTime::parse_from_rfc3339(&string(json)?).ok()?;
+    match unit {
+        Unit::Nanos => time.timestamp_nanos_opt(),
+        _ => time.timestamp_subsec_nanos().is_multiple_of(1000).then(|| time.timestamp_micros()),
+    }
+}
+
 impl Kind {
     fn fits(self, json: &str) -> bool {
         match self {
             Self::Boolean => matches!(json, "true" | "false"),
-            Self::Int32 => json.parse::<i32>().is_ok(),
-            Self::Int64 => json.parse::<i64>().is_ok(),
+            Self::Int32 | Self::Date | Self::Time(Unit::Millis) => json.parse::<i32>().is_ok(),
+            Self::Int64 | Self::Time(_) | Self::Counted(..) => json.parse::<i64>().is_ok(),
             Self::Double => double(json).is_some(),
             Self::String => string(json).is_some(),
             Self::Timestamp => timestamp(json).is_some(),
             Self::Json => true,
+            Self::Float(_) => float::<f64>(json).is_some(),
+            Self::Bytes => bytes(json).is_some(),
+            Self::Decimal(precision, scale) => unscaled(json, precision, scale).is_some(),
+            Self::Zoned(unit) => zoned(json, unit).is_some(),
         }
     }
 
     fn name(self) -> &'static str {
-        KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
+        KINDS
+            .iter()
+            .find(|(_, kind)| *kind == self)
+            .map_or("of its schema; declare the columns in `schema`", |(name, _)| name)
     }
 }
 
@@ -94,7 +146,7 @@ impl Inferred {
     }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum ColumnType {
     Declared(Kind),
     Inferred(Inferred),
@@ -108,7 +160,7 @@ enum OnUnknown {
     Ignore,
 }
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Columns {
     /// The position and the type for each name.
     by_name: BTreeMap<String, (usize, ColumnType)>,
@@ -141,6 +193,25 @@ impl Columns {
             return Err(format!("at `{name}`: give each column its own name"));
         }
         Ok(())
+    }
+
+    /// Returns the columns for records whose schema has these fields. Those of the setting `schema` take precedence.
+    pub fn with_fields(&self, fields: Vec<(String, Kind)>) -> Result<Self, String> {
+        let mut columns = self.clone();
+        for (name, kind) in fields {
+            let is_other_count =
+                matches!(kind, Kind::Date | Kind::Time(_) | Kind::Counted(Unit::Micros | Unit::Nanos, _));
+            match self.by_name.get(&name) {
+                Some((_, ColumnType::Declared(Kind::Timestamp))) if is_other_count => {
+                    return Err(format!(
+                        "the field `{name}` counts no milliseconds since 1970; declare it as int64, or remove `schema`"
+                    ));
+                }
+                None if self.on_unknown == OnUnknown::Infer => columns.declare(&name, kind)?,
+                _ => {}
+            }
+        }
+        Ok(columns)
     }
 
     /// Fails with the reason for a rejection if a line does not fit. Inferred columns have no influence on this.

@@ -6,6 +6,7 @@ use crate::line::{LineFormat, Metadata};
 use millrace::connector::{Field, Problem};
 use object_storage::{self as storage, Format, StorageConfig};
 use serde::Deserialize;
+use std::rc::Rc;
 use std::time::Duration;
 
 pub const FIELDS: &[Field] = &[
@@ -38,6 +39,7 @@ pub const FIELDS: &[Field] = &[
         .default("8388608"),
     Field::integer("object.max.age.ms", "An object is finished this long after it was begun.").default("60000"),
     Field::integer("buffer.memory", "The bytes that a task buffers for all partitions.").default("16777216"),
+    Field::texts("record.schemas", "The parts of records that have a schema. The broker sets it."),
 ];
 
 #[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
@@ -83,7 +85,7 @@ pub struct Options {
     pub layout: Layout,
     pub lines: LineFormat,
     /// For Parquet, the columns with which each object begins.
-    pub columns: Option<Columns>,
+    pub columns: Option<Rc<Columns>>,
     pub ignores_tombstones: bool,
     pub most_records: usize,
     pub most_bytes: usize,
@@ -110,7 +112,7 @@ impl Config {
             root: storage::prefix("topics.dir", &self.topics_dir)?,
             layout,
             lines: LineFormat::new(metadata),
-            columns: (self.format == Format::Parquet).then_some(columns),
+            columns: (self.format == Format::Parquet).then(|| columns.into()),
             ignores_tombstones: self.behavior_on_null_values == OnNull::Ignore,
             most_records,
             most_bytes: self.object_max_bytes,

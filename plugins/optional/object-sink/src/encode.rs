@@ -1,9 +1,11 @@
 //! Converts lines of JSON to a Parquet file. All columns are optional, and compressed with Snappy.
 
-use crate::columns::{self, Columns, Kind};
+use crate::columns::{self, Columns, Kind, Unit};
 use crate::line::each_field;
 use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
-use parquet::data_type::{BoolType, ByteArrayType, DataType, DoubleType, Int32Type, Int64Type};
+use parquet::data_type::{
+    BoolType, ByteArrayType, DataType, DoubleType, FixedLenByteArrayType, FloatType, Int32Type, Int64Type,
+};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
@@ -40,19 +42,35 @@ pub fn parquet(columns: &Columns, lines: &[u8]) -> Result<Vec<u8>> {
 }
 
 fn field(name: &str, kind: Kind) -> Result<Type> {
+    let time_unit = |unit| match unit {
+        Unit::Millis => TimeUnit::MILLIS,
+        Unit::Micros => TimeUnit::MICROS,
+        Unit::Nanos => TimeUnit::NANOS,
+    };
     let (physical, logical) = match kind {
         Kind::Boolean => (Physical::BOOLEAN, None),
         Kind::Int32 => (Physical::INT32, None),
         Kind::Int64 => (Physical::INT64, None),
-        Kind::Double => (Physical::DOUBLE, None),
+        Kind::Double | Kind::Float(true) => (Physical::DOUBLE, None),
         Kind::String => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
         Kind::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS))),
         Kind::Json => (Physical::BYTE_ARRAY, Some(LogicalType::Json)),
+        Kind::Float(false) => (Physical::FLOAT, None),
+        Kind::Bytes => (Physical::BYTE_ARRAY, None),
+        Kind::Decimal(precision, scale) => {
+            (Physical::FIXED_LEN_BYTE_ARRAY, Some(LogicalType::decimal(scale.cast_signed(), precision.cast_signed())))
+        }
+        Kind::Date => (Physical::INT32, Some(LogicalType::Date)),
+        Kind::Time(Unit::Millis) => (Physical::INT32, Some(LogicalType::time(false, TimeUnit::MILLIS))),
+        Kind::Time(unit) => (Physical::INT64, Some(LogicalType::time(false, time_unit(unit)))),
+        Kind::Counted(unit, is_utc) => (Physical::INT64, Some(LogicalType::timestamp(is_utc, time_unit(unit)))),
+        Kind::Zoned(unit) => (Physical::INT64, Some(LogicalType::timestamp(true, time_unit(unit)))),
     };
-    Type::primitive_type_builder(name, physical)
-        .with_repetition(Repetition::OPTIONAL)
-        .with_logical_type(logical)
-        .build()
+    let mut builder = Type::primitive_type_builder(name, physical);
+    if let Kind::Decimal(precision, scale) = kind {
+        builder = builder.with_length(16).with_precision(precision.cast_signed()).with_scale(scale.cast_signed());
+    }
+    builder.with_repetition(Repetition::OPTIONAL).with_logical_type(logical).build()
 }
 
 /// Takes the lines of a row group. Returns their number, and the cells of each column.
@@ -78,12 +96,23 @@ fn next_row_group<'a>(
 fn write_column(writer: &mut SerializedColumnWriter<'_>, kind: Kind, rows: usize, cells: &Cells<'_>) -> Result<()> {
     match kind {
         Kind::Boolean => write::<BoolType>(writer, rows, cells, |json| json.parse().ok()),
-        Kind::Int32 => write::<Int32Type>(writer, rows, cells, |json| json.parse().ok()),
-        Kind::Int64 => write::<Int64Type>(writer, rows, cells, |json| json.parse().ok()),
+        Kind::Int32 | Kind::Date | Kind::Time(Unit::Millis) => {
+            write::<Int32Type>(writer, rows, cells, |json| json.parse().ok())
+        }
+        Kind::Int64 | Kind::Time(_) | Kind::Counted(..) => {
+            write::<Int64Type>(writer, rows, cells, |json| json.parse().ok())
+        }
         Kind::Double => write::<DoubleType>(writer, rows, cells, columns::double),
         Kind::String => write::<ByteArrayType>(writer, rows, cells, |json| Some((*columns::string(json)?).into())),
         Kind::Timestamp => write::<Int64Type>(writer, rows, cells, columns::timestamp),
         Kind::Json => write::<ByteArrayType>(writer, rows, cells, |json| Some(json.into())),
+        Kind::Float(true) => write::<DoubleType>(writer, rows, cells, columns::float),
+        Kind::Float(false) => write::<FloatType>(writer, rows, cells, columns::float),
+        Kind::Bytes => write::<ByteArrayType>(writer, rows, cells, |json| Some(columns::bytes(json)?.into())),
+        Kind::Decimal(precision, scale) => write::<FixedLenByteArrayType>(writer, rows, cells, |json| {
+            Some(columns::unscaled(json, precision, scale)?.to_be_bytes().to_vec().into())
+        }),
+        Kind::Zoned(unit) => write::<Int64Type>(writer, rows, cells, |json| columns::zoned(json, unit)),
     }
 }
 
@@ -91,7 +120,7 @@ fn write<T: DataType>(
     writer: &mut SerializedColumnWriter<'_>,
     rows: usize,
     cells: &Cells<'_>,
-    convert: fn(&str) -> Option<T::T>,
+    convert: impl Fn(&str) -> Option<T::T>,
 ) -> Result<()> {
     let (mut cells, mut values, mut levels) = (cells.iter().peekable(), Vec::new(), Vec::new());
     for start in (0..rows).step_by(STEP) {

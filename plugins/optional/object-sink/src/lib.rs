@@ -7,9 +7,11 @@ mod journal;
 mod layout;
 mod line;
 mod partition;
+mod schema;
 #[cfg(test)]
 mod tests;
 
+use columns::Columns;
 use config::{Config, Options};
 use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
 use object_storage::Storage;
@@ -26,6 +28,19 @@ struct ObjectSink {
     /// The positions of the storage that are ahead of those of the broker.
     stored: Vec<Position>,
     line: Vec<u8>,
+    /// The columns for the latest schemas. Equal ones are shared, which makes them cheap to compare.
+    recent: Vec<Rc<Columns>>,
+}
+
+/// Returns the columns for the values whose schema a header announces.
+fn announced(options: &Options, recent: &mut Vec<Rc<Columns>>, header: &[u8]) -> Result<Option<Rc<Columns>>, String> {
+    const KEPT: usize = 100;
+    let Some(configured) = &options.columns else { return Ok(None) };
+    let columns = configured.with_fields(schema::fields(header)?)?;
+    let columns = recent.iter().position(|it| **it == columns).map_or_else(|| columns.into(), |at| recent.remove(at));
+    recent.truncate(KEPT);
+    recent.insert(0, Rc::clone(&columns));
+    Ok(Some(columns))
 }
 
 impl ObjectSink {
@@ -37,7 +52,7 @@ impl ObjectSink {
             partitions.insert((saved.topic.clone(), saved.partition), partition);
             stored.extend(next.filter(|next| *next > saved.offset).map(|offset| Position { offset, ..saved.clone() }));
         }
-        Ok(Self { storage, options, partitions, stored, line: Vec::new() })
+        Ok(Self { storage, options, partitions, stored, line: Vec::new(), recent: Vec::new() })
     }
 
     /// Commits the batches that are due, and then the largest partitions until the rest fits `buffer.memory`.
@@ -77,7 +92,8 @@ impl Sink for ObjectSink {
         // Only records of earlier calls are committed. The position must not pass a rejected record before the broker has stored
         // its dead letter, or has ended the task.
         self.commit(false)?;
-        let Self { options, partitions, line, .. } = self;
+        let Self { options, partitions, line, recent, .. } = self;
+        let mut columns = Ok(options.columns.clone());
         let partition = partitions.get_mut(&(records.topic.to_owned(), records.partition));
         let partition = partition.ok_or_else(|| Error::retriable("the partition is not assigned to this task"))?;
         for (index, (offset, record)) in records.iter().enumerate() {
@@ -85,12 +101,22 @@ impl Sink for ObjectSink {
                 unconfirmed.retry(index..records.offsets.len(), "uploading");
                 break;
             }
+            if let Some(header) = record.header(schema::VALUE_SCHEMA) {
+                columns = announced(options, recent, header.value.unwrap_or_default());
+            }
             if options.ignores_tombstones && record.value().is_none() {
                 continue;
             }
             let written = options.lines.write(line, record, records.partition, offset);
-            match written.and_then(|()| options.columns.iter().try_for_each(|columns| columns.check(line))) {
-                Ok(()) => partition.add(options, offset, record.timestamp(), line)?,
+            let checked = written.and_then(|()| {
+                let columns = columns.as_ref().map_err(String::clone)?.as_ref();
+                columns.iter().try_for_each(|columns| columns.check(line)).map(|()| columns)
+            });
+            match checked {
+                Ok(columns) if partition.has_begun_other(offset, columns) => {
+                    unconfirmed.reject(index, "the transforms have made records with different schemas of it");
+                }
+                Ok(columns) => partition.add(options, columns, (offset, record.timestamp()), line)?,
                 Err(reason) => unconfirmed.reject(index, reason),
             }
         }

@@ -1,6 +1,6 @@
 //! The buffered records of a partition.
 //!
-//! A batch is a range of offsets, with one object for each subdirectory. It is committed as a whole. Only the last batch grows, and
+//! A batch is a range of offsets, with one object for each subdirectory and schema. It is committed as a whole. Only the last batch grows, and
 //! records with the same offset are in the same batch.
 
 use crate::columns::{Columns, MOST_COLUMNS};
@@ -9,7 +9,8 @@ use crate::encode;
 use crate::journal::Journal;
 use millrace::connector::Error;
 use object_storage::Storage;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::Instant;
 
 /// The number of objects at which a batch is finished, and at which finished batches must be committed.
@@ -23,6 +24,8 @@ struct BufferedObject {
     first: i64,
     records: usize,
     lines: Vec<u8>,
+    /// The columns with which it has begun.
+    declared: Option<Rc<Columns>>,
     columns: Option<Columns>,
 }
 
@@ -37,7 +40,7 @@ impl BufferedObject {
         self.lines.extend_from_slice(line);
         self.lines.push(b'\n');
         self.records += 1;
-        let (declared, columns) = (column_count(&options.columns), column_count(&self.columns));
+        let (declared, columns) = (column_count(self.declared.as_deref()), column_count(self.columns.as_ref()));
         Ok(self.records >= options.most_records
             || self.lines.len() >= options.most_bytes
             || columns - declared >= MOST_COLUMNS
@@ -52,8 +55,8 @@ impl BufferedObject {
     }
 }
 
-fn column_count(columns: &Option<Columns>) -> usize {
-    columns.as_ref().map_or(0, Columns::count)
+fn column_count(columns: Option<&Columns>) -> usize {
+    columns.map_or(0, Columns::count)
 }
 
 struct Batch {
@@ -61,7 +64,8 @@ struct Batch {
     last: i64,
     begun: Instant,
     is_full: bool,
-    objects: BTreeMap<String, BufferedObject>,
+    /// The objects with their subdirectories.
+    objects: Vec<(String, BufferedObject)>,
 }
 
 pub struct Partition {
@@ -78,8 +82,21 @@ impl Partition {
         Ok((Self { topic: topic.to_owned(), number, journal, batches: VecDeque::new() }, next))
     }
 
+    /// Returns true if an earlier result of the record with this offset has begun an object with other columns. Two would get one name.
+    pub fn has_begun_other(&self, offset: i64, columns: Option<&Rc<Columns>>) -> bool {
+        let mut objects =
+            self.batches.back().into_iter().filter(|batch| batch.last == offset).flat_map(|it| &it.objects);
+        objects.any(|(_, object)| object.first == offset && object.declared.as_ref() != columns)
+    }
+
     /// Buffers a line that fits the columns.
-    pub fn add(&mut self, options: &mut Options, offset: i64, timestamp: i64, line: &[u8]) -> Result<(), Error> {
+    pub fn add(
+        &mut self,
+        options: &mut Options,
+        columns: Option<&Rc<Columns>>,
+        (offset, timestamp): (i64, i64),
+        line: &[u8],
+    ) -> Result<(), Error> {
         let batch = match self.batches.back_mut() {
             Some(batch) if !batch.is_full || batch.last == offset => batch,
             _ => self.batches.push_back_mut(Batch {
@@ -87,18 +104,20 @@ impl Partition {
                 last: offset,
                 begun: Instant::now(),
                 is_full: false,
-                objects: BTreeMap::new(),
+                objects: Vec::new(),
             }),
         };
         let subdirectory = options.layout.subdirectory(timestamp);
-        let object = match batch.objects.get_mut(subdirectory) {
-            Some(object) => object,
-            None => batch.objects.entry(subdirectory.to_owned()).or_insert(BufferedObject {
-                first: offset,
-                records: 0,
-                lines: Vec::new(),
-                columns: options.columns.clone(),
-            }),
+        let is_its = |(path, object): &&mut (String, BufferedObject)| {
+            path == subdirectory && object.declared.as_ref() == columns
+        };
+        let (_, object) = match batch.objects.iter_mut().rfind(is_its) {
+            Some(found) => found,
+            None => {
+                let (declared, columns) = (columns.cloned(), columns.map(|it| Columns::clone(it)));
+                let object = BufferedObject { first: offset, records: 0, lines: Vec::new(), declared, columns };
+                batch.objects.push_mut((subdirectory.to_owned(), object))
+            }
         };
         batch.is_full |= object.add(options, line)? || batch.objects.len() >= MOST_OBJECTS;
         batch.last = offset;
@@ -132,7 +151,7 @@ impl Partition {
     }
 
     pub fn buffered_bytes(&self) -> usize {
-        let objects = self.batches.iter().flat_map(|batch| batch.objects.values());
-        objects.map(|object| object.lines.capacity() + COLUMN_BYTES * column_count(&object.columns)).sum()
+        let objects = self.batches.iter().flat_map(|batch| batch.objects.iter().map(|(_, object)| object));
+        objects.map(|object| object.lines.capacity() + COLUMN_BYTES * column_count(object.columns.as_ref())).sum()
     }
 }

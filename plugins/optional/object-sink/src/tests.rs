@@ -169,3 +169,39 @@ fn a_problem_names_its_setting() {
         assert_eq!(ObjectSink::validate(&config)[0].field, setting.0);
     }
 }
+
+#[test]
+fn the_schema_of_the_records_gives_the_columns_and_each_schema_has_its_own_object() {
+    use parquet::file::reader::{FileReader, SerializedFileReader};
+    let decimal =
+        r#""name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2","connect.decimal.precision":"4"}"#;
+    let first = format!(
+        r#"{{"fields":[{{"field":"total","type":"bytes",{decimal}}},{{"field":"raw","type":"bytes"}},{{"field":"n","type":"int32"}},
+        {{"field":"day","type":"int32","name":"io.debezium.time.Date"}},{{"field":"at","type":"string","name":"io.debezium.time.ZonedTimestamp"}}]}}"#
+    );
+    let record = |value: &str| TestRecord::new().value(value);
+    let batch = TestBatch::from_iter([
+        record(r#"{"total":"-1.5","raw":"AP8=","n":null,"day":1,"at":"1970-01-01T01:00:00.000001+01:00"}"#)
+            .header(schema::VALUE_SCHEMA, Some(&first)),
+        record(r#"{"total":"1.234"}"#),
+        record(r#"{"total":"many"}"#).header(schema::VALUE_SCHEMA, Some("null")),
+    ]);
+    let (storage, mut unconfirmed) = (Rc::new(Memory::default()), Unconfirmed::default());
+    let mut sink = open(&storage, &[("format", "parquet")]).unwrap();
+    sink.put(SinkRecords { topic: "t", partition: 0, offsets: &[0, 1, 2], batch: batch.batch() }, &mut unconfirmed)
+        .unwrap();
+    assert!(
+        matches!(unconfirmed.outcomes()[..], [(1, _, reason)] if reason.starts_with("the field `total` does not fit"))
+    );
+    sink.flush(true).unwrap();
+    let rows = |bytes: &Vec<u8>| {
+        let reader = SerializedFileReader::new(bytes::Bytes::from(bytes.clone())).unwrap();
+        String::from_iter(reader.get_row_iter(None).unwrap().map(|row| row.unwrap().to_string()))
+    };
+    let objects = storage.objects.borrow();
+    let found = Vec::from_iter(
+        objects.iter().filter(|(key, _)| key.starts_with("topics/t/")).map(|(_, (_, bytes))| rows(bytes)),
+    );
+    let typed = "{total: -1.50, raw: [0, 255], n: null, day: 1970-01-02, at: 1970-01-01 00:00:00.000001 +00:00}";
+    assert_eq!(found, [typed, r#"{total: "many"}"#]);
+}

@@ -1,6 +1,8 @@
 //! The keys of Debezium's connector for PostgreSQL.
 
 use super::{Limit, NO_CLASSES, Translator};
+use crate::connector::Reader;
+use millrace_metadata::ConnectorKind;
 
 /// The names of Debezium before 2.0.
 const OLD_NAMES: &[(&str, &str)] = &[
@@ -24,10 +26,11 @@ const DEFAULTS: &[(&str, &str)] = &[
 const AS_TEXT: &str = "such values are PostgreSQL's text; remove the key: the JDBC sinks here read that text, and other consumers must parse it";
 const TIMES: &str = "dates and times are PostgreSQL's text; remove the key: the JDBC sinks here store that text exactly, and for a \
     consumer that needs numbers, add ExtractNewRecordState and then for each field TimestampConverter$Value with the target.type \
-    Timestamp, Date or Time";
+    Timestamp, Date or Time, or a converter that uses a schema registry";
 const PLACEHOLDER: &str = "the placeholder is __debezium_unavailable_value; remove the key";
 const AS_THEY_ARE: &str = "names stay as they are; remove the key, and rename fields with ReplaceField";
-const NO_SCHEMAS: &str = "events have no schema that could say this; remove the key";
+const ADJUSTED: &str = "a character that the format does not allow becomes _; remove the key";
+const NO_SCHEMAS: &str = "no schema of the events says this; remove the key";
 const TOPICS: &str = "topics are PREFIX.SCHEMA.TABLE; remove the key, and rename them with RegexRouter";
 const STOPS: &str = "an event that cannot be read stops the task; remove the key";
 const CONFIRMS: &str = "the connector confirms what the broker has stored; remove the key";
@@ -35,13 +38,28 @@ const NO_MESSAGES: &str = "logical messages are not captured; remove the key";
 const NO_SIGNALS: &str = "remove the key; to read a table again, set the oid in its offset to 0";
 const ROW_FILTER: &str = "give the table a column list or a row filter in the publication, and remove the key";
 
-const LIMITS: &[Limit] = &[
+/// The keys that only events with a schema can honour.
+const WITHOUT_SCHEMAS: &[Limit] = &[
     // Debezium's default modes mean the same as a config without the key. Intervals are in ISO 8601, which `string` asks for.
     ("time.precision.mode", &["adaptive", "adaptive_time_microseconds"], TIMES),
     ("interval.handling.mode", &["numeric", "string"], AS_TEXT),
     ("binary.handling.mode", &["bytes"], AS_TEXT),
     ("hstore.handling.mode", &["json"], AS_TEXT),
     ("money.fraction.digits", &["2"], AS_TEXT),
+    ("field.name.adjustment.mode", &["none"], AS_THEY_ARE),
+    ("sanitize.field.names", &["false"], AS_THEY_ARE),
+];
+
+const WITH_SCHEMAS: &[Limit] = &[
+    ("binary.handling.mode", &["bytes"], "bytea is written as bytes; remove the key"),
+    ("hstore.handling.mode", &["json"], "hstore is written as JSON; remove the key"),
+    ("money.fraction.digits", &["2"], "money has two decimals; remove the key"),
+    ("field.name.adjustment.mode", &["none", "avro"], ADJUSTED),
+    ("schema.name.adjustment.mode", &["none", "avro"], ADJUSTED),
+    ("sanitize.field.names", &["false", "true"], ADJUSTED),
+];
+
+const LIMITS: &[Limit] = &[
     (
         "include.unknown.datatypes",
         &["true"],
@@ -49,8 +67,6 @@ const LIMITS: &[Limit] = &[
     ),
     ("unavailable.value.placeholder", &["__debezium_unavailable_value"], PLACEHOLDER),
     ("toasted.value.placeholder", &["__debezium_unavailable_value"], PLACEHOLDER),
-    ("field.name.adjustment.mode", &["none"], AS_THEY_ARE),
-    ("sanitize.field.names", &["false"], AS_THEY_ARE),
     ("column.propagate.source.type", &[], NO_SCHEMAS),
     ("datatype.propagate.source.type", &[], NO_SCHEMAS),
     ("include.schema.comments", &["false"], NO_SCHEMAS),
@@ -104,6 +120,7 @@ impl Translator<'_> {
         self.driver_keys(&["database.", "driver."], "database.");
         self.lower_case(&["snapshot.mode", "publication.autocreate.mode", "decimal.handling.mode", "database.sslmode"]);
         self.limit(LIMITS);
+        self.limit_types(is_java_class);
         if let Some(truncates) = self.take("truncate.handling.mode") {
             self.truncate_handling(&truncates);
         }
@@ -123,6 +140,19 @@ impl Translator<'_> {
                 let port = self.get("database.port").unwrap_or("5432").to_owned();
                 self.require_grants(&host, &port, "database.");
             }
+        }
+    }
+
+    /// Debezium's types need a converter that uses a registry.
+    fn limit_types(&mut self, is_java_class: bool) {
+        let mut reader = Reader { settings: self.settings, problems: Vec::new() };
+        if ["key", "value"].iter().all(|part| reader.converter(ConnectorKind::Source, part).2.converter().is_none()) {
+            return self.limit(WITHOUT_SCHEMAS);
+        }
+        self.lower_case(&["time.precision.mode", "interval.handling.mode"]);
+        self.limit(WITH_SCHEMAS);
+        if is_java_class {
+            self.default(&[("interval.handling.mode", "numeric")]);
         }
     }
 

@@ -51,6 +51,13 @@ fn foreign_and_old_keys_become_those_of_the_plugins() {
 }
 
 #[test]
+fn the_modes_of_debeziums_types_need_a_converter_with_a_registry() {
+    let typed = "value.converter=AvroConverter time.precision.mode=CONNECT field.name.adjustment.mode=avro";
+    check(SOURCE, typed, "time.precision.mode=connect interval.handling.mode=numeric field.name.adjustment.mode=");
+    assert_eq!(refused("postgres-cdc", &format!("{typed} value.converter.schemas={{}}")).len(), 2);
+}
+
+#[test]
 fn the_parameters_of_a_url_become_keys_and_its_password_is_a_secret() {
     let url =
         "connection.url=jdbc:postgresql://[::1]/d%2Db?user=u&password=a%26b+c&currentSchema=s&ssl&tcpKeepAlive=true";

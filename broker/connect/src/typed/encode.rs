@@ -1,0 +1,103 @@
+//! Turns the JSON of a source into the keys and values of its topics.
+
+use super::{Converters, Item, Mapped, RecordSchema, Schemas, address, map, quoted};
+use crate::TaskError;
+use crate::places::Places;
+use crate::transforms::{Effects, Rows};
+use millrace_schema::connect::Conversion;
+use millrace_schema::{Part, Writer, wire};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+/// Writes keys or values of one schema to one topic.
+struct Encoder {
+    writer: Arc<Writer>,
+    /// The schema of the writer.
+    registered: Arc<RecordSchema>,
+    /// That of the records, if they have one.
+    declared: Option<Arc<RecordSchema>>,
+}
+
+impl Encoder {
+    fn encode(&self, item: Item<'_>, converted: &mut Vec<u8>, out: &mut Vec<u8>) -> Result<(), String> {
+        let json = match &self.declared {
+            Some(declared) => declared.json_of(item.part, item.bytes)?,
+            // A line of text is a string.
+            None if self.registered.schema.is_text() && (item.part == Part::Key || !item.bytes.starts_with(b"\"")) => {
+                quoted(item.bytes)?.into()
+            }
+            None => item.bytes.into(),
+        };
+        converted.clear();
+        let done = self.registered.schema.convert(Conversion::ToRegistered, &json, converted);
+        done.map_err(|error| format!("it does not match the schema {}: {error}", self.writer.registered.id))?;
+        // The JSON of a key has its quotes by now.
+        self.writer.encode(Part::Value, converted, out).map_err(|error| error.to_string())
+    }
+}
+
+impl Converters {
+    /// Encodes the records of a source. `schemas` has an entry for each, or none.
+    ///
+    /// # Errors
+    /// Fails if a schema is missing or cannot be registered.
+    pub async fn encode(
+        &self,
+        rows: Rows,
+        schemas: &[Schemas],
+        places: &Places,
+        effects: &mut Effects,
+    ) -> Result<Rows, TaskError> {
+        let encoders = self.encoders(&rows, schemas, places).await?;
+        let encode_all = move || {
+            let (mut effects, mut converted) = (Effects::default(), Vec::new());
+            let step = |item: Item<'_>, out: &mut Vec<u8>| match item.of(encoders.get(item.row)) {
+                Some(encoder) => encoder.encode(item, &mut converted, out).into(),
+                None => Mapped::Same,
+            };
+            map(&rows, &mut effects, usize::MAX, step).map(|(rows, _)| (rows, effects.refused))
+        };
+        let (rows, refused) = self.io.compute(encode_all).await??;
+        effects.refused.extend(refused);
+        Ok(rows)
+    }
+
+    /// Returns the encoders for the key and the value of each record. Schemas are registered in the order of their records.
+    async fn encoders(
+        &self,
+        rows: &Rows,
+        schemas: &[Schemas],
+        places: &Places,
+    ) -> Result<Vec<[Option<Arc<Encoder>>; 2]>, TaskError> {
+        let (mut targets, mut known, mut all) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        for (row, (source, record)) in rows.iter().enumerate() {
+            let (topic, mut both) = (places.topic(source).unwrap_or_default(), [None, None]);
+            for (target, slot) in targets.entry(topic).or_insert_with(|| self.targets(topic)).iter().zip(&mut both) {
+                let Some(target) = target else { continue };
+                let (part, headers) = (target.part, &record.headers.to_pairs());
+                let Some(bytes) = part.of(record.key, record.value) else { continue };
+                let item = Item { row, source, part, bytes, headers };
+                // Without a converter, what is encoded already stays as it is.
+                if self.typing(part).converter().is_none() && wire::read_id(item.frame().unwrap_or(bytes)).is_some() {
+                    continue;
+                }
+                let declared = item.of(schemas.get(row));
+                let encoder = match known.entry((topic, part.name(), declared.map(address))) {
+                    Entry::Occupied(entry) => entry.into_mut(),
+                    Entry::Vacant(entry) => {
+                        let writer = self.writer(target, declared).await?;
+                        entry.insert(Arc::new(Encoder {
+                            registered: self.schema_of(&writer),
+                            writer,
+                            declared: declared.cloned(),
+                        }))
+                    }
+                };
+                *slot = Some(Arc::clone(encoder));
+            }
+            all.push(both);
+        }
+        Ok(all)
+    }
+}

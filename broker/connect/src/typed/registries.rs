@@ -1,0 +1,173 @@
+//! Chooses the registry and the subject for the records of a topic.
+
+use super::Converters;
+use crate::TaskError;
+use crate::mirror::GrantedDial;
+use millrace_access::Caller;
+use millrace_config::HostPort;
+use millrace_config::client::HttpUrl;
+use millrace_config::connector::{ConnectorSettings, RegistryConverter, Resolved, SubjectStrategy, Typing};
+use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, is_schema_key};
+use millrace_config::registries::RegistrySettings;
+use millrace_config::secrets::without;
+use millrace_metadata::{ConnectorKind, Image};
+use millrace_plugin_host::connector::{Address, Failure, FieldProblem};
+use millrace_registry::Registry;
+use millrace_registry::outside::{Network, OutsideCatalog, OutsideRegistries, Rest};
+use millrace_schema::{Catalog, Part};
+use millrace_writers::TopicIo;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// The schema registries that the connectors of a node can use.
+#[derive(Clone, Debug)]
+pub struct SchemaAccess {
+    /// That of the cluster.
+    pub own: Registry,
+    /// Those of the node file.
+    pub named: Arc<OutsideRegistries>,
+    /// The address at which this node serves that of the cluster.
+    pub http: HostPort,
+}
+
+impl SchemaAccess {
+    /// Returns true if the addresses lead to the HTTP port of this cluster. All brokers are taken to have the same port.
+    fn is_own(&self, image: &Image, registry: &RegistrySettings) -> bool {
+        let is_own = |HttpUrl { address, path, .. }: &HttpUrl| {
+            let is_local = address.host == "localhost" && self.http.is_loopback()
+                || address.is_loopback() && self.http.is_unspecified();
+            let is_broker = || !address.is_loopback() && image.brokers().any(|it| it.registration.host == address.host);
+            path == "/" && address.port == self.http.port && (address.host == self.http.host || is_local || is_broker())
+        };
+        registry.urls.iter().any(is_own)
+    }
+
+    /// Returns a problem for each outside registry of a config that it is not granted.
+    pub(crate) fn missing_grants(
+        &self,
+        image: &Image,
+        settings: &ConnectorSettings,
+        granted: &[Address],
+    ) -> Vec<FieldProblem> {
+        let registries = settings.typed.parts.iter().filter_map(|part| part.converter()?.registry.as_ref());
+        let urls = registries.filter(|registry| !self.is_own(image, registry)).flat_map(|registry| &registry.urls);
+        let mut missing = urls.filter(|url| !url.address.to_string().parse().is_ok_and(|it| granted.contains(&it)));
+        let problem = |url: &HttpUrl| FieldProblem {
+            field: "grants.network".to_owned(),
+            reason: format!(
+                "the schema registry is missing: add {}, or remove schema.registry.url to use the registry of this cluster",
+                url.address
+            ),
+        };
+        Vec::from_iter(missing.next().map(problem))
+    }
+}
+
+/// The registries of a task.
+pub(crate) struct Registries {
+    own: Arc<dyn Catalog>,
+    named: Arc<OutsideRegistries>,
+    /// Those of `schema.registry.url`, for keys and for values.
+    by_url: [Option<Arc<dyn Catalog>>; 2],
+    secrets: Vec<String>,
+}
+
+impl Registries {
+    pub fn new(
+        io: &TopicIo,
+        schemas: &SchemaAccess,
+        owner: Caller,
+        settings: &ConnectorSettings,
+        config: &Resolved,
+    ) -> Self {
+        let (own, image) = (schemas.own.catalog(owner), io.cluster.image());
+        let open = |registry: &RegistrySettings| -> Arc<dyn Catalog> {
+            if schemas.is_own(&image, registry) {
+                return Arc::clone(&own);
+            }
+            let (dial, offload) =
+                (Arc::new(GrantedDial(config.grants.clone().into())), io.partitions.heavy().offload());
+            let rest = Rest::new(Arc::new(Network::new(registry.clone(), dial, Some(Arc::clone(&offload)))));
+            Arc::new(OutsideCatalog::new(Arc::new(rest), Some(offload), None))
+        };
+        let by_url = settings.typed.parts.each_ref().map(|part| part.converter()?.registry.as_ref().map(open));
+        Self { own, named: Arc::clone(&schemas.named), by_url, secrets: config.secrets.clone() }
+    }
+
+    /// Returns the error with which a task waits for a schema or a registry.
+    pub(super) fn wait(&self, reason: impl Display) -> TaskError {
+        TaskError::Schema(Failure::retriable(without(&self.secrets, &reason.to_string())))
+    }
+
+    /// Returns the error with which it fails.
+    pub(super) fn fail(&self, reason: impl Display) -> TaskError {
+        TaskError::Schema(Failure::fatal(without(&self.secrets, &reason.to_string())))
+    }
+
+    pub(super) fn catalog(&self, target: &Target) -> Result<Arc<dyn Catalog>, TaskError> {
+        let [key, value] = &self.by_url;
+        if let Some(catalog) = target.part.of(key, value) {
+            return Ok(Arc::clone(catalog));
+        }
+        Ok(match self.named.choose(target.registry.as_deref()).map_err(|error| self.wait(error))? {
+            Some(named) => Arc::new(named.clone()),
+            None => Arc::clone(&self.own),
+        })
+    }
+}
+
+/// Where the schemas of the keys or the values of a topic are.
+#[derive(Clone, Debug)]
+pub(super) struct Target {
+    pub part: Part,
+    /// The registry by its name in the node file, unless the converter has a URL.
+    pub registry: Option<String>,
+    pub context: Arc<str>,
+    pub subject: SubjectName,
+    /// The full name of the record or the message.
+    pub message: Option<String>,
+}
+
+impl Converters {
+    /// Returns the targets for the keys and for the values of a topic, if those are converted.
+    pub(super) fn targets(&self, name: &str) -> [Option<Target>; 2] {
+        let (image, typed) = (self.io.cluster.image(), &self.settings.typed);
+        let topic = image.topic(name);
+        // The records of a view are those of its topic, and a source creates a missing topic.
+        let stored = topic.map(|topic| image.source(topic));
+        let configs = [stored.map(|it| &it.config), topic.map(|it| &it.config)];
+        let configs = configs.map(|config| config.unwrap_or_else(|| &self.settings.creation_of(name).config));
+        let configs = configs.into_iter().flatten().filter(|(key, _)| is_schema_key(key));
+        let configs: BTreeMap<_, _> = configs.map(|(key, text)| (key.clone(), text.clone())).collect();
+        if configs.is_empty() && typed.parts.iter().all(|part| part.converter().is_none()) {
+            return [None, None];
+        }
+        let name = stored.map_or(name, |stored| &stored.name);
+        let of_topic = TopicSchemas::of(name, &configs);
+        let follows_topic = self.kind == ConnectorKind::Source || typed.reads_json || self.exchanges_schemas;
+        Part::BOTH.map(|part| match self.typing(part) {
+            Typing::Always(converter) => Some(target(name, &of_topic, part, Some(converter))),
+            Typing::ByTopic
+                if follows_topic && part.of(&of_topic.key, &of_topic.value).format == RecordFormat::Registry =>
+            {
+                Some(target(name, &of_topic, part, None))
+            }
+            Typing::ByTopic | Typing::Never => None,
+        })
+    }
+}
+
+/// The settings of a converter take precedence over those of the topic.
+fn target(topic: &str, of_topic: &TopicSchemas, part: Part, converter: Option<&RegistryConverter>) -> Target {
+    let (own, context) = (part.of(&of_topic.key, &of_topic.value), &of_topic.context);
+    let prefix = if &**context == "." { String::new() } else { format!(":{context}:") };
+    let subject = match converter.and_then(|converter| converter.strategy) {
+        Some(SubjectStrategy::Topic) => SubjectName::Fixed(format!("{prefix}{topic}-{}", part.name()).into()),
+        Some(SubjectStrategy::Record) => SubjectName::ByRecord(prefix),
+        Some(SubjectStrategy::TopicAndRecord) => SubjectName::ByRecord(format!("{prefix}{topic}-")),
+        None => own.subject.clone(),
+    };
+    let message = converter.and_then(|converter| converter.message.clone()).or_else(|| own.message.clone());
+    Target { part, registry: of_topic.registry.clone(), context: Arc::clone(context), subject, message }
+}

@@ -1,0 +1,266 @@
+//! Writes rows as JSON. All that is constant for a table is prepared once.
+
+use crate::columns::Concealment;
+use crate::config::{Config, DecimalMode};
+use crate::event::Cell;
+use crate::schema;
+use crate::table::{Column, TableName};
+use crate::types::{ColumnType, Scalar};
+use millrace::connector::Error;
+use postgres_client::UNAVAILABLE_VALUE;
+use serde_json::json;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+const NUMERIC: u32 = 1700;
+
+/// How the text of a type becomes JSON.
+#[derive(Clone, Copy, Debug)]
+enum Notation {
+    Boolean,
+    Integer,
+    Float,
+    Text,
+    Concealed(Concealment),
+}
+
+impl Notation {
+    fn configured(config: &Config, table: &TableName, column: &Column) -> Self {
+        // These are name, text, character and varchar. A part of the text of another type would be a wrong value.
+        let is_text = matches!(column.type_id, 19 | 25 | 1042 | 1043);
+        match config.column.concealment(table, &column.name) {
+            Some(concealment) if is_text || matches!(concealment, Concealment::Mask(_)) => Self::Concealed(concealment),
+            _ if column.type_id == NUMERIC && config.decimal_handling_mode == DecimalMode::Double => Self::Float,
+            _ => Self::of(column.type_id),
+        }
+    }
+
+    const fn of(type_id: u32) -> Self {
+        match type_id {
+            16 => Self::Boolean,
+            // These are int8, int2, int4 and oid.
+            20 | 21 | 23 | 26 => Self::Integer,
+            700 | 701 => Self::Float,
+            _ => Self::Text,
+        }
+    }
+
+    fn write(self, text: &[u8], json: &mut Vec<u8>) {
+        let is_integer = || {
+            let digits = text.strip_prefix(b"-").unwrap_or(text);
+            !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
+        };
+        match self {
+            Self::Boolean => json.extend_from_slice(if text == b"t" { b"true" } else { b"false" }),
+            Self::Integer if is_integer() => json.extend_from_slice(text),
+            // The fraction tells a consumer without a schema that the column is no integer.
+            Self::Float if is_integer() => json.extend(text.iter().chain(b".0")),
+            Self::Float if serde_json::from_slice::<f64>(text).is_ok() => json.extend_from_slice(text),
+            Self::Concealed(concealment) => write_string(concealment.apply(text).as_bytes(), json),
+            _ => write_string(text, json),
+        }
+    }
+}
+
+pub fn write_float(text: &[u8], json: &mut Vec<u8>) {
+    Notation::Float.write(text, json);
+}
+
+pub fn write_string(text: &[u8], json: &mut Vec<u8>) {
+    let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) & (*byte != b'"') & (*byte != b'\\');
+    if text.iter().all(is_plain) {
+        json.push(b'"');
+        json.extend_from_slice(text);
+        json.push(b'"');
+    } else {
+        // Writing a string to a vector cannot fail.
+        drop(serde_json::to_writer(json, &String::from_utf8_lossy(text)));
+    }
+}
+
+#[derive(Debug)]
+pub struct ColumnFormat {
+    name: String,
+    /// The quoted name and the colon.
+    label: String,
+    notation: Notation,
+    /// Its type, if the keys or the values have schemas.
+    typed: Option<ColumnType>,
+    /// Whether the key of the record has it.
+    pub is_key: bool,
+    /// Whether the rows in the value have it.
+    pub is_included: bool,
+}
+
+impl ColumnFormat {
+    fn write(&self, cell: Cell<'_>, json: &mut Vec<u8>) {
+        match cell {
+            Cell::Text(text) => self.notation.write(text, json),
+            _ if matches!(self.notation, Notation::Concealed(Concealment::Mask(_))) => self.notation.write(&[], json),
+            Cell::Unchanged => write_string(UNAVAILABLE_VALUE.as_bytes(), json),
+            Cell::Null | Cell::Absent => json.extend_from_slice(b"null"),
+        }
+    }
+
+    /// Returns the reason if the type cannot hold the value. The JSON then has its text.
+    fn write_typed(&self, of: &ColumnType, cell: Cell<'_>, json: &mut Vec<u8>) -> Option<String> {
+        let start = json.len();
+        let misfit = match (cell, self.notation) {
+            (Cell::Null, _)
+            | (_, Notation::Concealed(Concealment::Mask(_)))
+            | (Cell::Text(_), Notation::Concealed(_)) => {
+                self.write(cell, json);
+                return None;
+            }
+            (Cell::Absent, _) => {
+                json.extend_from_slice(of.absent().as_bytes());
+                return None;
+            }
+            (Cell::Text(text), _) => of.write(text, json).err()?,
+            (Cell::Unchanged, _) => of.write_unchanged(json).err()?,
+        };
+        json.truncate(start);
+        self.write(cell, json);
+        Some(format!("the column {} {misfit}", self.name))
+    }
+}
+
+/// The schemas of the keys and of the values of a table. A part without one has `null`.
+pub type Schemas = Rc<[String; 2]>;
+
+/// The constant parts of the events of a table.
+#[derive(Debug)]
+pub struct TableFormat {
+    pub topic: String,
+    /// The beginning of the field `source`.
+    pub source: String,
+    columns: Vec<ColumnFormat>,
+    pub has_key: bool,
+    /// Whether the keys, and whether the values, have Debezium's types.
+    pub is_typed: [bool; 2],
+    /// The schemas, once an event has needed them.
+    schemas: RefCell<Option<Schemas>>,
+    /// Whether the records have another key than the table.
+    pub has_chosen_key: bool,
+}
+
+impl TableFormat {
+    /// `types` is empty unless the events have schemas.
+    pub fn new(config: &Config, name: &TableName, columns: &[Column], types: Vec<ColumnType>) -> Result<Self, Error> {
+        let mut columns = columns.to_vec();
+        let has_chosen_key = config.message_key_columns.apply(name, &mut columns)?;
+        let notation = |column: &Column| Notation::configured(config, name, column);
+        if let Some(column) = columns.iter().find(|it| it.is_key && matches!(notation(it), Notation::Concealed(_))) {
+            let advice = "choose another key with `message.key.columns`, or use the transform hash-fields";
+            return Err(Error::fatal(format!(
+                "{name}.{} is in the key, so it cannot be masked or truncated; {advice}",
+                column.name
+            )));
+        }
+        let texts = [&config.topic_prefix, &config.database_dbname, &name.schema, &name.table];
+        let [server, db, schema, table] = texts.map(|text| json!(text));
+        let is_typed = ["key", "value"].map(|part| config.record_schemas.iter().any(|it| it == part));
+        let of_debezium = if is_typed[1] { r#""version":"millrace","sequence":null,"xmin":null,"# } else { "" };
+        let mut types = types.into_iter();
+        let format = |column: &Column| ColumnFormat {
+            name: column.name.clone(),
+            label: format!("{}:", json!(column.name)),
+            notation: notation(column),
+            typed: types.next().map(|of| match notation(column) {
+                Notation::Concealed(_) => ColumnType { scalar: Scalar::Text(""), is_array: false, ..of },
+                _ => of,
+            }),
+            is_key: column.is_key,
+            is_included: config.column.includes(name, &column.name),
+        };
+        Ok(Self {
+            topic: name.topic(&config.topic_prefix),
+            source: format!(
+                r#","source":{{{of_debezium}"connector":"postgresql","name":{server},"db":{db},"schema":{schema},"table":{table}"#
+            ),
+            columns: columns.iter().map(format).collect(),
+            has_key: columns.iter().any(|column| column.is_key),
+            is_typed,
+            schemas: RefCell::default(),
+            has_chosen_key,
+        })
+    }
+
+    pub fn schemas(&self) -> Schemas {
+        let columns = |wanted: fn(&ColumnFormat) -> bool| {
+            self.columns.iter().filter(move |it| wanted(it)).filter_map(|it| Some((&*it.name, it.typed.as_ref()?)))
+        };
+        let describe = || {
+            let key = (self.is_typed[0] && self.has_key).then(|| schema::key(&self.topic, columns(|it| it.is_key)));
+            let value = self.is_typed[1].then(|| schema::envelope(&self.topic, columns(|it| it.is_included)));
+            Rc::new([key, value].map(|schema| schema.unwrap_or_else(|| "null".to_owned())))
+        };
+        Rc::clone(self.schemas.borrow_mut().get_or_insert_with(describe))
+    }
+
+    /// Returns true if the records of two rows have different keys.
+    pub fn keys_differ<'a, 'b>(&self, pairs: impl Iterator<Item = (Cell<'a>, Cell<'b>)>) -> bool {
+        self.columns.iter().zip(pairs).any(|(column, (one, other))| column.is_key && one != other)
+    }
+
+    /// Returns the key of a row as JSON.
+    pub fn key<'a>(&self, row: impl Iterator<Item = Cell<'a>>) -> Vec<u8> {
+        let mut json = Vec::new();
+        self.write_row(row, |column| column.is_key, false, &mut json);
+        json
+    }
+
+    /// Returns the reason if the type of a column cannot hold its value.
+    pub fn write_row<'a>(
+        &self,
+        row: impl Iterator<Item = Cell<'a>>,
+        wanted: impl Fn(&ColumnFormat) -> bool,
+        is_typed: bool,
+        json: &mut Vec<u8>,
+    ) -> Option<String> {
+        json.push(b'{');
+        let (start, mut misfit) = (json.len(), None);
+        for (column, cell) in
+            self.columns.iter().zip(row).filter(|(column, cell)| wanted(column) && (is_typed || *cell != Cell::Absent))
+        {
+            if json.len() > start {
+                json.push(b',');
+            }
+            json.extend_from_slice(column.label.as_bytes());
+            let Some(of) = column.typed.as_ref().filter(|_| is_typed) else {
+                column.write(cell, json);
+                continue;
+            };
+            if cell == Cell::Null && of.is_required.replace(false) {
+                self.schemas.take();
+            }
+            misfit = misfit.or(column.write_typed(of, cell, json));
+        }
+        json.push(b'}');
+        misfit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_that_json_has_no_number_for_are_strings() {
+        let cases: [(u32, &[u8], &str); 8] = [
+            (20, b"-9223372036854775808", "-9223372036854775808"),
+            (23, b"1,\"x\":2", r#""1,\"x\":2""#),
+            (701, b"3", "3.0"),
+            (701, b"1e+30", "1e+30"),
+            (700, b"-Infinity", "\"-Infinity\""),
+            (1700, b"1.50", "\"1.50\""),
+            (16, b"f", "false"),
+            (25, b"\\\n\x01\xc3\xa4\xff", "\"\\\\\\n\\u0001\u{e4}\u{fffd}\""),
+        ];
+        for (type_id, text, expected) in cases {
+            let mut json = Vec::new();
+            Notation::of(type_id).write(text, &mut json);
+            assert_eq!(String::from_utf8(json).unwrap(), expected);
+        }
+    }
+}

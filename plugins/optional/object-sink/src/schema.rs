@@ -1,0 +1,64 @@
+//! The schemas that the broker announces for the values of typed topics, in the JSON of Kafka Connect.
+
+use crate::columns::{Kind, Unit};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// The header with the schema of a value and of the following ones.
+pub const VALUE_SCHEMA: &str = "__connect.value.schema";
+/// The most digits of a decimal that readers of Parquet accept.
+const MOST_DIGITS: u32 = 38;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Schema {
+    #[serde(rename = "type")]
+    kind: String,
+    name: String,
+    field: String,
+    parameters: BTreeMap<String, String>,
+    fields: Vec<Self>,
+}
+
+impl Schema {
+    /// Returns `None` if nothing tells the type.
+    fn column(&self) -> Option<Kind> {
+        let prefixes = ["org.apache.kafka.connect.data.", "io.debezium.time."];
+        let logical = prefixes.iter().find_map(|prefix| self.name.strip_prefix(prefix)).unwrap_or_default();
+        let number = |name: &str| self.parameters.get(name).and_then(|text| text.parse::<u32>().ok());
+        let timestamp = |unit| Kind::Counted(unit, self.parameters.contains_key("millrace.utc"));
+        Some(match (logical, self.kind.as_str()) {
+            ("Decimal", _) => match (number("connect.decimal.precision"), number("scale")) {
+                (Some(precision @ 1..=MOST_DIGITS), Some(scale)) if scale <= precision => {
+                    Kind::Decimal(precision, scale)
+                }
+                _ => Kind::String,
+            },
+            ("Date", _) => Kind::Date,
+            ("Time", _) => Kind::Time(Unit::Millis),
+            ("MicroTime", _) => Kind::Time(Unit::Micros),
+            ("NanoTime", _) => Kind::Time(Unit::Nanos),
+            ("Timestamp", _) => timestamp(Unit::Millis),
+            ("MicroTimestamp", _) => timestamp(Unit::Micros),
+            ("NanoTimestamp", _) => timestamp(Unit::Nanos),
+            ("ZonedTimestamp", _) if self.parameters.contains_key("millrace.nanos") => Kind::Zoned(Unit::Nanos),
+            ("ZonedTimestamp", _) => Kind::Zoned(Unit::Micros),
+            (_, "boolean") => Kind::Boolean,
+            (_, "int8" | "int16" | "int32") => Kind::Int32,
+            (_, "int64") => Kind::Int64,
+            (_, "float" | "double") => Kind::Float(self.kind == "double"),
+            (_, "string") => Kind::String,
+            (_, "bytes") => Kind::Bytes,
+            (_, "unknown") => return None,
+            _ => Kind::Json,
+        })
+    }
+}
+
+/// Returns the names and the types of the fields. There are none for `null`, which means that the values have no schema.
+pub fn fields(header: &[u8]) -> Result<Vec<(String, Kind)>, String> {
+    let schema: Option<Schema> =
+        serde_json::from_slice(header).map_err(|why| format!("the header {VALUE_SCHEMA} has no schema: {why}"))?;
+    let column = |field: Schema| field.column().map(|kind| (field.field, kind));
+    Ok(schema.unwrap_or_default().fields.into_iter().filter_map(column).collect())
+}
