@@ -11,6 +11,7 @@
 //! txn-records              `__transaction_state`: the same
 //! share-records            `__share_group_state`: the same
 //! client-metrics           the metrics that clients push
+//! schemas                  Avro, Protobuf and JSON Schema: the texts of schemas, payloads, and their JSON
 //! partition                the directory of a log: segments, indexes, aborted transactions, snapshots, epochs, generations, swaps
 //! data-dir                 the shared files of a data directory: meta.properties, checkpoints, partition.metadata
 //! kraft                    the records of Kafka's metadata log, at a takeover
@@ -63,6 +64,7 @@ mod meter;
 mod model;
 mod requests;
 mod responses;
+mod schemas;
 mod telemetry;
 mod text;
 
@@ -108,6 +110,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "txn-records", run: groups::txn_records, seeds: groups::txn_seeds },
     Target { name: "share-records", run: groups::share_records, seeds: groups::share_seeds },
     Target { name: "client-metrics", run: telemetry::run, seeds: telemetry::seeds },
+    Target { name: "schemas", run: schemas::run, seeds: schemas::seeds },
     Target { name: "partition", run: disk::partition, seeds: disk::partition_seeds },
     Target { name: "data-dir", run: disk::data_dir, seeds: disk::data_dir_seeds },
     Target { name: "kraft", run: kraft::run, seeds: kraft::seeds },
