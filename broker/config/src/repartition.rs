@@ -76,9 +76,10 @@ fn output(file: &TopicFile, plugin: &mut PluginUse) -> Result<Option<TopicFile>,
                 .filter(|(key, _)| SCHEMA_SOURCES.contains(&key.as_str()))
                 .map(|(key, it)| (key.clone(), it.clone())),
         );
-        let typed =
-            VIEW_KEYS.into_iter().zip([types.key, types.value]).filter(|(_, it)| it.format == RecordFormat::Registry);
-        config.extend(typed.map(|(key, _)| (key.to_owned(), at(place, "registry".to_owned()))));
+        // The bytes of a key choose its partition, so it must have only one form.
+        let formats = VIEW_KEYS.into_iter().zip([(types.key, "json"), (types.value, "registry")]);
+        let typed = formats.filter(|(_, (part, _))| part.format == RecordFormat::Registry);
+        config.extend(typed.map(|(key, (_, format))| (key.to_owned(), at(place, format.to_owned()))));
     }
     config.extend(CONFIG.map(|(key, value)| (key.to_owned(), at(place, value.to_owned()))));
     let assigned = file.replica_assignment.as_ref().and_then(|lists| i16::try_from(lists.value.first()?.len()).ok());

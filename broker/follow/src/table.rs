@@ -16,6 +16,8 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+type Report<'a> = &'a (dyn Fn(String) + Sync);
+
 /// The table of an attachment. It is read when a task first needs it.
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -41,7 +43,13 @@ impl Table {
     }
 
     /// Returns the entries, with all records that were committed before this call. After an error the whole topic is read again.
-    pub async fn current(&self, io: &TopicIo, plugins: &Plugins) -> Result<KeyedStore, FollowError> {
+    /// `report` gets the reason for each record that cannot be decoded.
+    pub async fn current(
+        &self,
+        io: &TopicIo,
+        plugins: &Plugins,
+        report: Report<'_>,
+    ) -> Result<KeyedStore, FollowError> {
         let (asked, name) = (Instant::now(), &self.options.topic);
         let mut known = self.copy.lock().await;
         if let Some(copy) = known.as_ref().filter(|copy| copy.complete_at > asked) {
@@ -71,7 +79,7 @@ impl Table {
             complete_at: began,
         });
         for (partition, end) in ends {
-            copy.read(io, topic, (partition, end), lookups.as_mut(), self.options.memory_bytes).await?;
+            copy.read(io, topic, (partition, end), (lookups.as_mut(), report), self.options.memory_bytes).await?;
         }
         copy.complete_at = began;
         Ok(known.insert(copy).entries.clone())
@@ -94,7 +102,7 @@ impl TableCopy {
         io: &TopicIo,
         topic: &Topic,
         (partition, end): (PartitionId, Offset),
-        mut lookups: Option<&mut Lookups>,
+        (mut lookups, report): (Option<&mut Lookups>, Report<'_>),
         limit: u64,
     ) -> Result<(), FollowError> {
         let mut next = match self.positions.get(&partition) {
@@ -108,7 +116,16 @@ impl TableCopy {
                 Records::new(&section, i32::try_from(chunk.offsets.len()).unwrap_or(0)).zip(&chunk.offsets)
             {
                 let inserted = self.insert(&record?, lookups.as_deref_mut()).await;
-                inserted.map_err(|error| unreadable(topic, &format!("its record at {partition}:{offset}: {error}")))?;
+                match inserted.map_err(|error| (format!("its record at {partition}:{offset}: {error}"), error)) {
+                    Ok(()) => {}
+                    Err((reason, ReadError::Catalog(_) | ReadError::UnknownId(_))) => {
+                        return Err(unreadable(topic, &reason));
+                    }
+                    Err((reason, _)) => report(format!(
+                        "{}; the key has no value until it gets another one",
+                        unreadable(topic, &reason)
+                    )),
+                }
             }
             if self.entries.bytes() > limit {
                 return Err(FollowError::TableTooLarge { table: topic.name.clone(), limit });
@@ -120,18 +137,19 @@ impl TableCopy {
     }
 
     async fn insert(&self, record: &RecordView<'_>, mut lookups: Option<&mut Lookups>) -> Result<(), ReadError> {
-        let mut parts = [record.key(), record.value()].map(|bytes| bytes.map(Cow::Borrowed));
+        let (mut parts, mut outcome) = ([record.key(), record.value()].map(|bytes| bytes.map(Cow::Borrowed)), Ok(()));
         for (part, bytes) in Part::BOTH.into_iter().zip(&mut parts) {
             let is_typed = part.of(&self.schemas.key, &self.schemas.value).format == RecordFormat::Registry;
-            if let (Some(bytes), Some(lookups), true) = (bytes, &mut lookups, is_typed) {
+            if let (Some(typed), Some(lookups), true) = (&bytes, &mut lookups, is_typed) {
                 let header = record.headers().last(part.header()).and_then(|header| header.value);
-                *bytes = lookups.json_of(part, bytes, header).await?.into();
+                let json = lookups.json_of(part, typed, header).await;
+                *bytes = json.map_err(|error| outcome = Err(error)).ok().map(Cow::Owned);
             }
         }
         if let [Some(key), value] = parts {
             self.entries.restore(((*key).into(), value.map(|it| StoredValue { bytes: (*it).into(), expires: None })));
         }
-        Ok(())
+        outcome
     }
 }
 

@@ -417,7 +417,9 @@ impl Task {
     async fn stores(&self, changelog: Option<&Changelog>) -> Result<Stores, FollowError> {
         let mut stores = Stores { state: changelog.map(|changelog| changelog.state.clone()), ..Stores::default() };
         if let Some(table) = &self.attached.table {
-            stores.table = Some(table.current(&self.io, &self.plugins).await?);
+            let report =
+                |reason| self.attached.stage.keep_refusal(&self.context(RecordOffsets::None), reason, Effect::Dropped);
+            stores.table = Some(table.current(&self.io, &self.plugins, &report).await?);
         }
         Ok(stores)
     }

@@ -4,7 +4,7 @@
 //! The next pass treats such a record as one that the plugin has refused. So its fault policy applies as to any other, and under `pass` the later
 //! plugins get the record as this one did.
 
-use crate::typed::Unfit;
+use crate::typed::{TypedError, Unfit};
 use bytes::Bytes;
 use millrace_model::record::Records;
 use millrace_partition::RecordRejection;
@@ -53,19 +53,33 @@ impl KnownFaults {
         self.pass == 0 || self.get(index, position).is_some_and(|fault| fault.pass == self.pass)
     }
 
-    /// Begins the next pass. Each unfit record is then a fault of the last plugin that has changed the unfit part. `snapshots` are the records before
-    /// the first plugin and after each one. Returns false if no plugin has changed any of them.
-    pub fn blame(&mut self, unfit: &[Unfit], snapshots: &[Snapshot]) -> bool {
-        let parts: BTreeMap<_, _> = unfit.iter().map(|it| (it.index, it.part)).collect();
-        let versions = Vec::from_iter(snapshots.iter().map(|snapshot| versions(snapshot, &parts)));
-        let known = self.all.len();
+    /// Begins the next pass. Each unfit record is then a fault of the plugin after which it has never fitted again. `snapshots` are the records before the
+    /// first plugin and after each one. Returns false if no plugin has changed any of them.
+    ///
+    /// # Errors
+    /// Fails like `unfit_in`, which encodes a snapshot.
+    pub fn blame(
+        &mut self,
+        unfit: &[Unfit],
+        snapshots: &[Snapshot],
+        mut unfit_in: impl FnMut(&Snapshot) -> Result<Vec<Unfit>, TypedError>,
+    ) -> Result<bool, TypedError> {
+        let (known, parts) = (self.all.len(), unfit.iter().map(|it| (it.index, it.part)).collect());
+        let mut open: BTreeMap<_, _> = unfit.iter().map(|it| (it.index, it.reason.clone())).collect();
         self.pass += 1;
-        for Unfit { index, reason, .. } in unfit {
-            if let Some(position) = versions.array_windows().rposition(|[old, new]| old.get(index) != new.get(index)) {
-                self.all.insert((*index, Some(position)), KnownFault { reason: reason.clone(), pass: self.pass });
+        for (position, [before, after]) in snapshots.array_windows().enumerate().rev() {
+            let earlier = if position > 0 && !open.is_empty() { unfit_in(before)? } else { Vec::new() };
+            let mut earlier: BTreeMap<_, _> = earlier.into_iter().map(|it| (it.index, it.reason)).collect();
+            let (old, new) = (versions(before, &parts), versions(after, &parts));
+            for (index, reason) in std::mem::take(&mut open) {
+                match earlier.remove(&index) {
+                    Some(reason) => drop(open.insert(index, reason)),
+                    None if old.get(&index) == new.get(&index) => {}
+                    None => drop(self.all.insert((index, Some(position)), KnownFault { reason, pass: self.pass })),
+                }
             }
         }
-        self.all.len() > known
+        Ok(self.all.len() > known)
     }
 }
 

@@ -13,7 +13,7 @@ mod typed;
 use super::known_faults::{KnownFaults, Snapshot};
 use super::refusals::KEPT;
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
-use super::typed::{Session, Typing, UndeclaredFormat};
+use super::typed::{Pace, Session, Turn, Typing, TypingProblems};
 use super::{AttachmentError, Halt, PluginsInner};
 use bytes::Bytes;
 use millrace_api::{Effect, RefusalInfo};
@@ -332,6 +332,10 @@ impl Pipeline {
         let (stores, base) = (with_caller.as_ref().unwrap_or(stores), batch.header().base_timestamp.get());
         let run =
             BatchRun { pipeline: self, context, stores, cancel, base, is_undeclared: types.typing.is_undeclared() };
+        if let Some(session) = &mut types.session {
+            let (threads, clock) = (Arc::clone(&self.plugins.threads), Arc::clone(&self.plugins.clock));
+            session.pace = Some(Pace { threads, clock, cancel: cancel.clone() });
+        }
         let outcome = run.transform(batch, types, &mut records);
         records.clear();
         let mut buffers = lock(&self.buffers);
@@ -346,8 +350,8 @@ impl Pipeline {
 pub(super) struct BatchTypes {
     pub typing: Arc<Typing>,
     pub session: Option<Session>,
-    /// The problem of typed records whose topic does not say so.
-    pub undeclared: Option<Arc<UndeclaredFormat>>,
+    /// A shadow has none.
+    pub problems: Option<Arc<TypingProblems>>,
 }
 
 /// The run of one batch through a pipeline.
@@ -427,21 +431,18 @@ impl BatchRun<'_> {
 
     /// Validates the records if the topic asks for that, and replaces them by the results of the plugins.
     fn process(&self, types: &mut BatchTypes, records: &mut Records) -> Result<Passed, StageOutcome> {
-        if let Some(problem) = types.undeclared.as_ref().filter(|_| self.is_undeclared) {
-            problem.observe(records.record(0));
+        if let Some(problems) = types.problems.as_ref().filter(|_| self.is_undeclared) {
+            problems.observe(records.record(0));
         }
         let Some(session) = &mut types.session else { return self.pass(records, &KnownFaults::default()) };
-        // Plugins that get bytes may be what encodes the records.
-        let validates_results = types.typing.gives_bytes();
-        if !validates_results {
-            self.validate(session, records)?;
-        }
+        self.validate(session, records, Turn::BeforePlugins)?;
         let passed = match types.typing.converts() {
             true => self.pass_typed(session, records)?,
             false => self.pass(records, &KnownFaults::default())?,
         };
-        if validates_results {
-            self.validate(session, records)?;
+        self.validate(session, records, Turn::AfterPlugins)?;
+        if let Some((problems, id)) = types.problems.as_ref().zip(session.untagged) {
+            problems.untagged(id);
         }
         Ok(passed)
     }

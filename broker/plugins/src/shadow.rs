@@ -157,7 +157,7 @@ impl Side {
     fn run(&self, batch: &Batch, context: &StageContext, cancel: &CancelToken, limit: usize) -> Option<Output> {
         let none = |refused, fate, others| Output { section: Bytes::new(), count: 0, refused, fate, others };
         let session = self.typing.session(self.pipeline.plugins.catalogs.get()).ok()?;
-        let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, undeclared: None };
+        let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, problems: None };
         Some(match self.pipeline.run((batch, context), &mut types, &Stores::default(), cancel) {
             Err(_) if types.session.is_some_and(|session| session.is_pending()) => return None,
             Ok(Processed { batch: changed, mut dead_letters, .. }) => {

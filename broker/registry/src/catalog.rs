@@ -147,6 +147,14 @@ impl Catalog for ClusterCatalog {
         }
     }
 
+    fn versions(&self, subject: &str) -> Option<Vec<i32>> {
+        let image = self.registry.0.cluster.image();
+        let (schemas, is_node) = (image.schemas(), matches!(self.caller, Caller::Node(_)));
+        let alias = schemas.alias(subject);
+        let live = schemas.versions(alias.as_deref().unwrap_or(subject)).filter(|version| !version.is_deleted);
+        is_node.then(|| live.map(|version| version.schema.id).collect())
+    }
+
     fn fetch(&self, query: &Query) -> Fetch<Option<Arc<Registered>>> {
         let (catalog, query) = (self.clone(), query.clone());
         Box::pin(async move { Ok(catalog.load(&query).await?) })

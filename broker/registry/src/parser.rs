@@ -89,7 +89,8 @@ impl Parser {
             .map_err(|error| RegistryError::InvalidSchema(format!("the stored schema {id}: {error}")))?;
         let tags = definition.metadata.as_ref().map(|metadata| metadata.tags.clone()).unwrap_or_default();
         let parsed = Arc::new(Registered { id: *id, guid: Some(*guid), schema: Arc::new(schema), tags });
-        let bytes = ENTRY + definition.bytes() + used.iter().map(|it| it.text.len()).sum::<usize>();
+        let bytes =
+            ENTRY + parsed.schema.surcharge() + definition.bytes() + used.iter().map(|it| it.text.len()).sum::<usize>();
         let entry = Entry { stored: Arc::clone(stored), parsed: Arc::clone(&parsed), bytes, last_use: 0 };
         // Large schemas take long to drop, so that is done without the lock.
         let evicted = lock(&self.0).insert(entry);

@@ -78,6 +78,11 @@ pub trait Catalog: Send + Sync + fmt::Debug {
     /// Asks the registry. `None` means that it had no such schema when this was called.
     fn fetch(&self, query: &Query) -> Fetch<Option<Arc<Registered>>>;
 
+    /// Returns the ids of a subject's versions that are not deleted, if it has all subjects in memory.
+    fn versions(&self, _subject: &str) -> Option<Vec<i32>> {
+        None
+    }
+
     /// Makes a schema without references a version of a subject, unless it is one.
     fn register(&self, subject: &str, format: Format, text: &str) -> Fetch<Arc<Registered>>;
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// The most unknown ids about which the registry is asked for one batch.
-const MOST_ABSENT: usize = 16;
+const MOST_ABSENT: usize = 256;
 
 /// The reason why a key or a value cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -25,6 +25,9 @@ pub enum ReadError {
     /// It has no frame.
     #[error("it does not begin with a zero and the id of a schema")]
     NoFrame,
+    /// It has no frame, and seems to be JSON.
+    #[error("it is plain JSON, which names no schema; send it with a serializer, with `millrace produce` or over HTTP")]
+    PlainJson,
     /// The registry has no schema with its id.
     #[error("the registry has no schema with the id {0}")]
     UnknownId(SchemaId),
@@ -235,20 +238,51 @@ impl Lookups {
         !self.wanted.is_empty()
     }
 
-    /// Asks for the answers that are pending. After 16 schemas that do not exist, the others count as absent unless they are cached, so a batch of
-    /// random bytes causes few requests.
+    /// Asks for the answers that are pending. A catalog that has just confirmed an absence is up to date, so a batch of random bytes causes one request
+    /// to the registry of the cluster.
     ///
     /// # Errors
-    /// Fails if the registry gives no answer.
+    /// Fails if the registry gives no answer, or after 256 requests for schemas that do not exist.
     pub async fn fetch(&mut self) -> Result<(), CatalogError> {
-        let mut absent = self.answers.values().filter(|answer| answer.is_none()).count();
+        let mut absent = 0;
         while let Some(query) = self.wanted.pop_first() {
-            let is_futile = absent >= MOST_ABSENT && !matches!(query, Query::Latest { .. });
-            let answer = if is_futile { None } else { self.catalog.fetch(&query).await? };
-            absent += usize::from(answer.is_none());
+            let is_absent = absent > 0
+                && self.catalog.versions("").is_some()
+                && matches!(self.catalog.cached(&query), Cached::Absent);
+            let answer = if is_absent { None } else { self.catalog.fetch(&query).await? };
+            absent += usize::from(answer.is_none() && !is_absent);
+            if absent > MOST_ABSENT {
+                return Err(CatalogError::Unavailable(format!(
+                    "one batch names more than {MOST_ABSENT} schemas that do not exist"
+                )));
+            }
             self.answers.insert(query, answer);
         }
         Ok(())
+    }
+
+    /// Returns the ids of a subject's versions, and whether that is all of them. Of an outside registry only the latest is known.
+    ///
+    /// # Errors
+    /// Fails with [`ReadError::Pending`].
+    pub fn versions(&mut self, subject: &Arc<str>) -> Result<(Vec<i32>, bool), ReadError> {
+        match self.catalog.versions(subject) {
+            Some(all) => Ok((all, true)),
+            None => Ok((
+                Vec::from_iter(self.get_recent(Query::Latest { subject: Arc::clone(subject) })?.map(|it| it.id)),
+                false,
+            )),
+        }
+    }
+
+    /// Returns the schemas with these ids that exist.
+    ///
+    /// # Errors
+    /// Fails with [`ReadError::Pending`].
+    pub fn with_ids(&mut self, ids: &[i32]) -> Result<Vec<Arc<Registered>>, ReadError> {
+        let get = |id: &i32| self.get(Query::Id { context: Arc::clone(&self.context), id: SchemaId::Number(*id) });
+        // All that are pending are fetched together.
+        Vec::from_iter(ids.iter().map(get)).into_iter().filter_map(Result::transpose).collect()
     }
 
     /// Repeats a step until it has the answers that it needs.
@@ -283,7 +317,9 @@ impl Lookups {
     }
 
     fn read_frame(&mut self, part: Part, framed: &[u8]) -> Result<(SchemaId, Arc<Writer>), ReadError> {
-        let (id, rest) = wire::read_id(framed).ok_or(ReadError::NoFrame)?;
+        let is_json = matches!(framed.trim_ascii(), [b'{', .., b'}']);
+        let (id, rest) =
+            wire::read_id(framed).ok_or(if is_json { ReadError::PlainJson } else { ReadError::NoFrame })?;
         let registered = self.get(Query::Id { context: Arc::clone(&self.context), id })?;
         let registered = registered.ok_or(ReadError::UnknownId(id))?;
         let (indexes, rest) = match registered.schema.format() {

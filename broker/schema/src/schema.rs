@@ -96,6 +96,10 @@ pub(crate) trait Codec {
         None
     }
 
+    fn compiled_bytes(&self) -> usize {
+        0
+    }
+
     fn indexes(&self, _message: &str) -> Option<Vec<i32>> {
         None
     }
@@ -184,6 +188,12 @@ impl Schema {
                 vec![Incompatibility { kind: "SCHEMA_TYPE_MISMATCH", location: String::new(), description }]
             }
         }
+    }
+
+    /// Returns what a cache that counts the bytes of texts must add for it. A parsed schema takes about eight times its text, but a short pattern can
+    /// take megabytes.
+    pub fn surcharge(&self) -> usize {
+        self.codec().compiled_bytes() / 8
     }
 
     /// Returns its types.

@@ -26,34 +26,57 @@ pub struct TaggedFields {
     leading: BTreeSet<TypeId>,
     /// The JSON of the paths, if all values have the same.
     common: Option<Vec<u8>>,
+    /// The paths that all values have.
+    listed: BTreeSet<Vec<String>>,
     /// The patterns of a JSON Schema's metadata, with the positions of their tags. They are about paths such as `$.items[0].sku`.
     of_paths: Vec<(String, usize)>,
 }
 
 impl TaggedFields {
-    /// Finds these tags in a schema and in its metadata, for values of the type `root`.
-    pub fn new(registered: Arc<Registered>, root: TypeId, tags: &[String]) -> Self {
-        let types = registered.schema.types();
+    /// Finds these tags in a schema and in its metadata, for values of the type `root`. A field also has the tags that it has in other `versions` of
+    /// its subject. So a new tag covers stored records, and a producer that leaves one out changes nothing.
+    pub fn new(registered: Arc<Registered>, root: TypeId, tags: &[String], versions: &[Arc<Registered>]) -> Self {
+        let (types, all) = (registered.schema.types(), versions.iter().chain([&registered]));
+        let mut by_name = BTreeMap::<_, BTreeSet<usize>>::new();
+        for (version, (_, name, field)) in versions
+            .iter()
+            .filter(|it| it.id != registered.id)
+            .flat_map(|it| fields_of(it.schema.types()).map(move |field| (it, field)))
+        {
+            for (at, _) in tags.iter().enumerate().filter(|(_, tag)| has_tag(version, name, field, tag)) {
+                by_name.entry((identity(version, name), &field.name)).or_default().insert(at);
+            }
+        }
         let mut of_fields = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
-        for (id, record) in types.iter().enumerate() {
-            let Type::Record { name, fields, .. } = record else { continue };
-            for field in fields {
-                for (at, _) in tags.iter().enumerate().filter(|(_, tag)| has_tag(&registered, name, field, tag)) {
-                    of_fields.entry(TypeId(id)).or_default().entry(field.name.clone()).or_default().push(at);
-                }
+        for (id, name, field) in fields_of(types) {
+            let matching = (0..)
+                .zip(tags)
+                .filter(|(_, tag)| field.tags.contains(tag) || all.clone().any(|it| has_pattern(it, name, field, tag)));
+            let named = by_name.get(&(identity(&registered, name), &field.name)).into_iter().flatten().copied();
+            for at in named.chain(matching.map(|(at, _)| at)) {
+                of_fields.entry(id).or_default().entry(field.name.clone()).or_default().push(at);
             }
         }
         let leading = containing(types, of_fields.keys().copied().collect());
-        let patterns = registered.tags.iter().filter(|_| registered.schema.format() == Format::Json);
+        let patterns = all.flat_map(|it| &it.tags).filter(|_| registered.schema.format() == Format::Json);
         let of_pattern = |(pattern, has): (&String, &BTreeSet<String>)| {
             Vec::from_iter((0..).zip(tags).filter(|(_, tag)| has.contains(*tag)).map(|(at, _)| (pattern.clone(), at)))
         };
         let of_paths = patterns.flat_map(of_pattern).collect();
-        let mut tagged = Self { registered, root, tags: tags.to_vec(), of_fields, leading, common: None, of_paths };
+        let mut tagged = Self {
+            registered,
+            root,
+            tags: tags.to_vec(),
+            of_fields,
+            leading,
+            common: None,
+            listed: BTreeSet::new(),
+            of_paths,
+        };
         let (mut paths, mut steps) = (TaggedPaths::new(), MOST_STEPS);
         let listed =
             tagged.list(&[root], &mut Vec::new(), &mut paths, &mut steps).filter(|()| tagged.of_paths.is_empty());
-        tagged.common = listed.map(|()| as_json(&paths));
+        (tagged.common, tagged.listed) = (listed.map(|()| as_json(&paths)), paths.into_values().flatten().collect());
         tagged
     }
 
@@ -67,11 +90,9 @@ impl TaggedFields {
         !self.leading.contains(&self.root) && self.of_paths.is_empty()
     }
 
-    /// Returns the paths of all tags, if all values have the same.
+    /// Returns the paths of the tagged fields that are in no map and not deep in a recursive type.
     pub fn common_paths(&self) -> Vec<Vec<String>> {
-        let by_tag =
-            self.common.as_ref().and_then(|json| serde_json::from_slice::<BTreeMap<String, Vec<_>>>(json).ok());
-        by_tag.into_iter().flat_map(BTreeMap::into_values).flatten().collect()
+        self.listed.iter().cloned().collect()
     }
 
     /// Appends the paths for the JSON of a value, as an object with a list of lists of names for each tag.
@@ -138,13 +159,14 @@ impl TaggedFields {
             let is_tagged = |field: &Field| self.of_fields.get(id).is_some_and(|it| it.contains_key(&field.name));
             names.extend(fields.iter().filter(|it| is_tagged(it) || self.leading.contains(&it.of)).map(|it| &it.name));
         }
+        let mut is_complete = Some(());
         for name in names {
             *steps = steps.checked_sub(1).filter(|_| path.len() < 16)?;
             path.push(name.clone());
-            self.list(&self.visit(&objects, path, paths), path, paths, steps)?;
+            is_complete = self.list(&self.visit(&objects, path, paths), path, paths, steps).and(is_complete);
             path.pop();
         }
-        Some(())
+        is_complete
     }
 
     /// Lists the paths of the next value.
@@ -225,10 +247,28 @@ fn containing(types: &Types, mut open: Vec<TypeId>) -> BTreeSet<TypeId> {
     found
 }
 
+/// Returns all fields, each with its record and the name of that.
+fn fields_of(types: &Types) -> impl Iterator<Item = (TypeId, &str, &Field)> {
+    types.iter().enumerate().flat_map(|(id, record)| {
+        let (name, fields) =
+            if let Type::Record { name, fields, .. } = record { (&**name, &fields[..]) } else { ("", &[][..]) };
+        fields.iter().map(move |field| (TypeId(id), name, field))
+    })
+}
+
+/// Returns the part of a record's name that stays the same in a compatible version.
+fn identity<'a>(registered: &Registered, record: &'a str) -> &'a str {
+    if registered.schema.format() == Format::Json { "" } else { record.rsplit('.').next().unwrap_or(record) }
+}
+
 /// Returns true if a field of a record has a tag in the schema or in its metadata.
 fn has_tag(registered: &Registered, record: &str, field: &Field, tag: &String) -> bool {
+    field.tags.contains(tag) || has_pattern(registered, record, field, tag)
+}
+
+fn has_pattern(registered: &Registered, record: &str, field: &Field, tag: &String) -> bool {
     let mut patterns = registered.tags.iter().filter(|(_, tags)| tags.contains(tag));
-    field.tags.contains(tag) || patterns.any(|(pattern, _)| matches(pattern, &format!("{record}.{}", field.name)))
+    patterns.any(|(pattern, _)| matches(pattern, &format!("{record}.{}", field.name)))
 }
 
 /// Matches a full name as Confluent's serializers do: `?` is one character and `*` any within a name, and `**` also has dots.
@@ -266,7 +306,7 @@ mod tests {
         let (root, mut out) = (schema.root(&[]).unwrap(), Vec::new());
         let tags = patterns.iter().map(|it| ((*it).to_owned(), ["PII".to_owned()].into())).collect();
         let registered = Arc::new(Registered { id: 1, guid: None, schema, tags });
-        TaggedFields::new(registered, root, &["PII".to_owned()]).write(json.as_bytes(), &mut out).unwrap();
+        TaggedFields::new(registered, root, &["PII".to_owned()], &[]).write(json.as_bytes(), &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -277,6 +317,12 @@ mod tests {
     fn a_tag_is_found_behind_arrays_and_unions() {
         let fields = format!(r#"{{"name":"users","type":["null",{{"type":"array","items":{USER}}}]}}"#);
         assert_eq!(paths(&fields, &[], "not read"), r#"{"PII":[["users","email"]]}"#);
+    }
+
+    #[test]
+    fn a_tag_also_counts_as_a_text_and_in_the_type_of_its_field() {
+        let fields = r#"{"name":"a","type":"string","confluent:tags":"PII"},{"name":"b","type":["null",{"type":"string","confluent:tags":["PII"]}]}"#;
+        assert_eq!(paths(fields, &[], "{}"), r#"{"PII":[["a"],["b"]]}"#);
     }
 
     #[test]

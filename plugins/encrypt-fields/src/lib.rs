@@ -72,8 +72,8 @@ fn process(record: &Record, config: &Config) -> Change {
 fn process_fields(record: &Record, config: &Config, fields: &Paths) -> Change {
     config.fallbacks.with_fields(record, fields, &|scanner| {
         let replaced = fields.replace(scanner, &|at, value, out| {
-            // Earlier versions did not encrypt what a path implies.
-            if config.decrypts && fields.is_implied(at) && !value.content().starts_with(PREFIX) {
+            // Earlier versions did not encrypt what a path implies, and a field can get its tag after a record was stored.
+            if config.decrypts && config.fields.is_implied(at) && !value.content().starts_with(PREFIX) {
                 out.extend_from_slice(value.text);
                 return Ok(());
             }

@@ -138,3 +138,15 @@ fn the_plugin_of_the_tutorial_masks_avro_in_every_language_at_every_stage() {
         }
     }
 }
+
+#[test]
+fn a_large_default_cannot_make_gigabytes_of_a_small_request() {
+    let Some(broker) = start() else { return };
+    let schema = json!({"type": "record", "name": "R", "fields": [{"name": "a", "type": "string", "default": "x".repeat(500_000)}]});
+    let body = json!({"schema": schema.to_string(), "metadata": {"properties": {"major": 1}}});
+    crate::schemas::register_body(broker.http(), "large-value", &body);
+    apply(&broker, &[("large", TYPED)]);
+    let posted =
+        rest::send(broker.http(), "POST", "/v1/topics/large/records", "application/x-ndjson", &"{}\n".repeat(2000));
+    has(&posted.unwrap().1, "post fewer at a time");
+}

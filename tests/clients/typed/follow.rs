@@ -100,7 +100,57 @@ fn a_typed_table_is_looked_up_by_its_decoded_keys() {
         "outputs = ['out']\ntable = { topic = 'regions' }\nconfig = { field = 'region', into = 'in' }",
     );
     apply(&broker, &[("orders", &format!("{TYPED}{enrich}")), ("regions", &regions), ("out", AS_JSON)]);
+    store(&broker, "regions", &[Record::new(Some(&[frame(2), b"\x04eu".to_vec()].concat()), Some(b"broken"), 1)]);
     done(&broker, &["produce", "regions", r#"{"tax":19}"#, "--key", "eu"], "");
     store(&broker, "orders", &[record(&order(1, "a", "eu"))]);
     assert_eq!(values(&broker, "out", 1), [r#"{"id":1,"email":"a","region":"eu","in":{"tax":19}}"#]);
+    has(
+        &done(&broker, &["plugin", "refusals", "orders"], ""),
+        "the table regions cannot be decoded: its record at 0:0",
+    );
+}
+
+#[test]
+fn a_field_that_means_something_else_in_the_schema_of_the_output_is_a_fault() {
+    let Some(broker) = start() else { return };
+    register(
+        broker.http(),
+        "out-value",
+        "AVRO",
+        &ORDER.replace(r#""region","type":"string""#, r#""region","type":"bytes""#),
+    );
+    let copy = plugin("filter-fields", "follow", "outputs = ['out']\non-fault = 'drop'\nconfig = { where = 'id > 0' }");
+    let reason = "field region: it is a string in the schema of the record, and bytes here";
+    has(&apply(&broker, &[("orders", &format!("{TYPED}{copy}")), ("out", TYPED)]), reason);
+    store(&broker, "orders", &[record(&order(1, "a", "west"))]);
+    until(|| done(&broker, &["plugin", "refusals", "orders"], ""), |refusals| refusals.contains(reason));
+}
+
+#[test]
+fn a_new_key_has_one_form_whatever_the_old_one_was() {
+    let Some(broker) = start() else { return };
+    let key = register(broker.http(), "orders-key", "AVRO", "\"string\"");
+    let by_region = plugin("set-key", "follow", "repartition = 1\nconfig = { field = 'region' }");
+    let copy = plugin("filter-fields", "follow", "outputs = ['out']\nconfig = { where = 'id > 0' }");
+    apply(
+        &broker,
+        &[("orders", &format!("{TYPED}'millrace.key.format' = 'registry'\n{by_region}{copy}")), ("out", TYPED)],
+    );
+    let keyed = |key: Option<&[u8]>| Record::new(key, Some(&order(1, "a", "eu")), 1);
+    let in_header = keyed(Some(b"\x02k")).header("__key_schema_id", Some(&frame(key)));
+    store(&broker, "orders", &[keyed(None), keyed(Some(&[frame(key), b"\x02k".to_vec()].concat())), in_header]);
+    assert_eq!(Vec::from_iter(read(&broker, "out", &["--raw"], 3).iter().map(|it| it["key"].clone())), ["eu"; 3]);
+    assert_eq!(stored(&broker, "out", 3)[2], order(1, "a", "eu"));
+}
+
+#[test]
+fn the_fault_policy_applies_to_a_window_that_the_clock_closes() {
+    let Some(broker) = start() else { return };
+    let window = "outputs = ['out']\non-fault = 'drop'\nstate = '1MiB'\nidle-timeout = '200ms'\nconfig = { window = { tumbling = '100ms' } }";
+    register(broker.http(), "out-value", "AVRO", ORDER);
+    apply(&broker, &[("in", &(BYTES.to_owned() + &plugin("count-by-window", "follow", window))), ("out", TYPED)]);
+    store(&broker, "in", &[Record::new(Some(b"k"), Some(b"v"), 1000)]);
+    let refusals =
+        until(|| done(&broker, &["plugin", "refusals", "in"], ""), |refusals| refusals.contains("field start"));
+    has(&refusals, "dropped");
 }

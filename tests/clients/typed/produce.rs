@@ -95,7 +95,7 @@ fn a_record_that_cannot_be_decoded_reaches_no_plugin() {
     let mask = plugin("mask-fields", "produce", "config = { fields = ['email'], invalid = 'keep' }");
     apply(&broker, &[("orders", &format!("{TYPED}{mask}"))]);
     for (bytes, reason) in [
-        (&br#"{"email":"a@b.c"}"#[..], "it does not begin with a zero and the id of a schema"),
+        (&br#"{"email":"a@b.c"}"#[..], "it is plain JSON, which names no schema; send it with a serializer"),
         (&frame(99), "the registry has no schema with the id 99"),
         (&order(1, "a@b.c", "eu")[..9], "field email: "),
     ] {
@@ -150,4 +150,16 @@ fn plan_finds_masks_that_cannot_fit() {
     }
     has(&plan(TYPED.to_owned() + &mask("fields = ['mail']")).1, "the field mail of orders, which the schema 1 lacks");
     has(&plan(TYPED.to_owned() + &mask("tags = ['pii']")).1, "no field of the schema 1 of orders has the tag pii");
+}
+
+#[test]
+fn a_mask_after_a_plugin_whose_result_does_not_fit_is_not_blamed() {
+    let Some(broker) = start() else { return };
+    let rename = plugin("rename-fields", "produce", "on-fault = 'pass'\nconfig = { fields = { region = 'r' } }");
+    let mask = plugin("mask-fields", "produce", "on-fault = 'pass'\nconfig = { fields = ['email'] }");
+    apply(&broker, &[("orders", &format!("{TYPED}{rename}{mask}"))]);
+    // Unknown ids do not keep the node from loading the schema of a later record.
+    let unknown = Vec::from_iter((1..400).map(|id| record(&frame(-id))));
+    store(&broker, "orders", &[unknown, vec![record(&order(1, "secret", "eu"))]].concat());
+    assert_eq!(stored(&broker, "orders", 400)[399], order(1, "***", "eu"));
 }

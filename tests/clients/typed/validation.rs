@@ -41,7 +41,7 @@ fn a_refusal_names_each_record_and_its_field_and_tombstones_pass() {
     let other = register(broker.http(), "other-value", "AVRO", "\"string\"");
     let (good, cut) = (order(1, "a@b.c", "eu"), &order(1, "a@b.c", "eu")[..9]);
     let (foreign, unknown) = ([frame(other), vec![0]].concat(), frame(77));
-    let all = [Some(&good[..]), Some(b"{}"), None, Some(&foreign), Some(&unknown), Some(cut)];
+    let all = [Some(&good[..]), Some(b"text"), None, Some(&foreign), Some(&unknown), Some(cut)];
     let of_ids = [
         (1, "the value is not valid: it does not begin with a zero and the id of a schema".to_owned()),
         (3, "the value is not valid: its schema 2 is no version of the subject orders-value".to_owned()),

@@ -64,3 +64,16 @@ fn a_view_decrypts_the_fields_that_a_tag_has_encrypted() {
     has(&values(&broker, "orders", 1)[0], r#"{"id":1,"email":"enc:v1:1:"#);
     assert_eq!(stored(&broker, "clear", 1), [order(1, "a@b.c", "eu")]);
 }
+
+#[test]
+fn a_tag_of_any_version_covers_the_records_of_all() {
+    let Some(broker) = start() else { return };
+    let view = format!("{VIEW}{AS_JSON}{}", plugin("mask-fields", "fetch", "config = { tags = ['PII'] }"));
+    apply(&broker, &[("orders", TYPED), ("masked", &view)]);
+    let untagged = register(broker.http(), "orders-value", "AVRO", &ORDER.replace(r#","confluent:tags":["PII"]"#, ""));
+    store(&broker, "orders", &[record(&[frame(untagged), payload(1, "a", "eu")].concat())]);
+    assert_eq!(values(&broker, "masked", 1), [order_json(1, "***", "eu")]);
+    let tagged = ORDER.replace(r#""region","#, r#""region","confluent:tags":["PII"],"#);
+    register(broker.http(), "orders-value", "AVRO", &tagged);
+    until(|| values(&broker, "masked", 1), |values| *values == [order_json(1, "***", "***")]);
+}

@@ -24,7 +24,7 @@ impl Decoder {
     fn decode(&mut self, converters: &Converters, item: Item<'_>, out: &mut Vec<u8>) -> Mapped {
         let datum = match self.lookups.open(item.part, item.bytes, item.frame()) {
             Ok(datum) => datum,
-            Err(ReadError::NoFrame) if self.passes_plain => return Mapped::Same,
+            Err(ReadError::NoFrame | ReadError::PlainJson) if self.passes_plain => return Mapped::Same,
             Err(ReadError::Pending) => return Mapped::Later,
             Err(ReadError::UnknownId(id)) => {
                 self.missing = Some(id);

@@ -3,11 +3,11 @@
 use crate::plan::{Desired, Plan};
 use crate::{Control, ControlError};
 use json_scan::path;
-use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
+use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key};
 use millrace_config::{Place, Problem, Problems};
 use millrace_metadata::{Attachment, Command, Image, REPARTITION_PREFIX, Stage, Topic};
 use millrace_plugins::typed::PipelineTraits;
-use millrace_schema::{Query, TaggedFields, Type, Writer};
+use millrace_schema::{Catalog as _, ChangeOfMeaning, Query, TaggedFields, Type, Writer};
 use serde_json::Value;
 
 /// The first-party plugins that replace the fields of their config by strings.
@@ -47,13 +47,17 @@ impl Control {
         image: &Image,
         plan: &mut Plan,
     ) -> Result<(), ControlError> {
-        if desired.iter().all(|topic| topic.attachments.is_empty()) {
+        if desired
+            .iter()
+            .all(|topic| topic.attachments.is_empty() && topic.file.schemas.is_empty() && !has_formats(topic))
+        {
             return Ok(());
         }
         let (planned, _) = image.apply(image.index() + 1, &Command::All(plan.commands.clone()));
         for wanted in desired {
             let Some(topic) = planned.topic(&wanted.file.name.value) else { continue };
             let (mut findings, mut is_new) = (Findings::default(), image.topic(&topic.name) != Some(topic));
+            findings.warnings.extend(self.warning_about_formats(&planned, topic, wanted).await);
             for (at, (plugin, attachment)) in wanted.file.plugins.iter().zip(&topic.attachments).enumerate() {
                 let values = self.values(&planned, topic, at, &mut findings).await;
                 is_new |= values.written.as_ref().is_some_and(|(_, it)| is_unregistered(image, it));
@@ -66,6 +70,24 @@ impl Control {
             }
         }
         Ok(())
+    }
+
+    /// Returns a warning if the configs of a topic or a view do not fit the schemas that there are.
+    async fn warning_about_formats(&self, image: &Image, topic: &Topic, wanted: &Desired) -> Option<String> {
+        const LINE: &str = "\"millrace.value.format\" = \"registry\"";
+        let (name, source, value) =
+            (&topic.name, image.source(topic), TopicSchemas::of(&topic.name, &topic.config).value);
+        let SubjectName::Fixed(subject) = &value.subject else { return None };
+        if topic.view_of.is_some() {
+            let is_futile = value.format == RecordFormat::Json && !is_typed(source);
+            is_futile.then(|| format!("{name} shows the values of {} as they are, until that has {LINE}", source.name))
+        } else if !value.is_declared && wanted.file.schemas.iter().any(|schema| schema.subject.value == **subject) {
+            Some(format!("{name} has a schema, but plugins and commands get its bytes; add {LINE} to [topic.config]"))
+        } else if value.validation > Validation::None && is_typed(topic) && self.latest(image, topic).await.is_none() {
+            Some(format!("{name} refuses all values until the subject {subject} has a schema"))
+        } else {
+            None
+        }
     }
 
     /// Finds the schemas of the plugin at a position of a topic.
@@ -87,6 +109,14 @@ impl Control {
             }
             let own = if attachment.stage == Stage::Follow { self.latest(image, target).await } else { None };
             values.keeps_schema = own.is_none();
+            for change in
+                values.read.iter().zip(&own).flat_map(|(read, own)| ChangeOfMeaning::between(read, own)).take(10)
+            {
+                let (output, error) = (&target.name, change.error);
+                findings.warnings.push(format!(
+                    "in the schema of {output}, {error}; unless a plugin converts it, the record is at fault"
+                ));
+            }
             let needs_own = attachment.stage == Stage::Follow && (is_aggregate || !is_typed(source));
             if let (None, SubjectName::Fixed(subject), true) = (&own, &settings.subject, needs_own && is_typed(target))
             {
@@ -106,11 +136,15 @@ impl Control {
         let TopicSchemas { registry, value, .. } = TopicSchemas::of(&topic.name, &topic.config);
         let (SubjectName::Fixed(subject), RecordFormat::Registry) = (value.subject, value.format) else { return None };
         let registered = match self.services().ok()?.outside.choose(registry.as_deref()).ok()? {
-            Some(_) => self.catalog(registry.as_deref()).ok()?.fetch(&Query::Latest { subject }).await.ok()?,
+            Some(outside) => outside.fetch(&Query::Latest { subject }).await.ok()?,
             None => self.schemas().ok()?.latest_in(image, &subject).await.ok()?,
         };
         Writer::new(registered?, value.message.as_deref()).ok()
     }
+}
+
+fn has_formats(topic: &Desired) -> bool {
+    topic.file.config.keys().any(|key| is_schema_key(key))
 }
 
 fn is_typed(topic: &Topic) -> bool {
@@ -133,6 +167,12 @@ impl Findings {
                  a view or an output can have \"millrace.value.format\" = \"json\" (this goes to {target})"
             ));
         }
+        if let Some((target, _)) = values.written.as_ref().filter(|_| name == "project-fields") {
+            self.warnings.push(format!(
+                "in {target}, a field that {name} removes gets the default of the schema or null, and without either the record is at \
+                 fault; a view or an output with \"millrace.value.format\" = \"json\" leaves it out"
+            ));
+        }
         if !HIDING.contains(&name) {
             return;
         }
@@ -150,7 +190,7 @@ impl Findings {
             match found.iter().find(|it| **it != &Type::Null) {
                 _ if found.iter().any(|it| matches!(it, Type::Text | Type::Any)) => {}
                 Some(other) => self.problems.push(place.problem(format!(
-                    "{name} makes a string of the field {field}, which is {} in the schema {id}; remove the field with project-fields, \
+                    "{name} makes a string of the field {field}, which is {} in the schema {id}; \
                      let its type allow a string, or write to a view or an output with \"millrace.value.format\" = \"json\"",
                     other.name()
                 ))),
@@ -175,7 +215,7 @@ impl Findings {
             self.problems.push(place.problem(reason));
         }
         let Some(schema) = &values.read else { return Vec::new() };
-        let tagged = TaggedFields::new(schema.registered.clone(), schema.root, &[tag.to_owned()]);
+        let tagged = TaggedFields::new(schema.registered.clone(), schema.root, &[tag.to_owned()], &[]);
         if tagged.is_empty() {
             self.warnings.push(format!(
                 "no field of the schema {} of {source} has the tag {tag} of {name}",

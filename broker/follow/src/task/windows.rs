@@ -54,7 +54,9 @@ impl Task {
         let mut balance = None;
         while stores.state.as_ref().is_some_and(|state| state.is_due(until)) && began.elapsed() < LONGEST_TRANSACTION {
             let woken = stage.wake(stores.clone(), until).await;
-            let woken = woken.map_err(|halt| timekeeper.fail(self, halt.reason))?;
+            let (woken, unfit) = woken.map_err(|halt| timekeeper.fail(self, halt.reason))?;
+            let applied = stage.refused_by_output(unfit, &self.context(RecordOffsets::None));
+            applied.map_err(|halt| timekeeper.fail(self, halt.reason))?;
             if !stage.can_wake().await.map_err(stopped)? {
                 break;
             }

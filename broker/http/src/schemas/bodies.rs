@@ -10,6 +10,7 @@ use millrace_registry::{Reader, Registration, RegistryError};
 use millrace_schema::Format;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::sync::Arc;
 
 #[derive(Deserialize)]
@@ -34,9 +35,27 @@ struct PostedReference {
     version: Option<i32>,
 }
 
+/// Accepts a version in quotes, and a property that is a number or a boolean, as Confluent's registry does.
+fn coerce(body: &mut Value) {
+    let references = body.get_mut("references").and_then(Value::as_array_mut).into_iter().flatten();
+    for version in references.filter_map(|reference| reference.get_mut("version")) {
+        if let Some(number) = version.as_str().and_then(|text| text.parse::<i32>().ok()) {
+            *version = number.into();
+        }
+    }
+    let properties = body.pointer_mut("/metadata/properties").and_then(Value::as_object_mut);
+    for value in properties.into_iter().flat_map(|all| all.values_mut()).filter(|it| it.is_number() || it.is_boolean())
+    {
+        *value = value.to_string().into();
+    }
+}
+
 /// Reads the schema in the body of a request, for the subject of its path.
 pub(super) async fn registration(call: &Call) -> Answer<Registration> {
-    let posted: Posted = call.object().await?;
+    let mut body: Value = call.object().await?;
+    coerce(&mut body);
+    let posted = Posted::deserialize(body)
+        .map_err(|error| RestError::invalid(format!("the body is invalid: {:.500}", error.to_string())))?;
     let invalid = |reason: &str| RestError::from(RegistryError::InvalidSchema(reason.to_owned()));
     let has_tags = posted.schema_tags_to_add.iter().chain(&posted.schema_tags_to_remove).any(|it| !it.is_empty());
     if has_tags || posted.propagate_schema_tags == Some(true) {

@@ -1,15 +1,15 @@
 //! The part of a pipeline that typed records need: validation, and the passes between decoding and encoding.
 
-use super::{BatchRun, Changed, Passed, malformed, unencodable};
+use super::{BatchRun, Changed, Passed, malformed, replace, unencodable};
 use crate::known_faults::KnownFaults;
 use crate::refusals::KEPT;
-use crate::typed::{Decoded, Encoded, Session, TypedError};
+use crate::typed::{Decoded, Encoded, Session, Turn, TypedError};
 use bytes::Bytes;
 use millrace_api::{Effect, RefusalInfo};
 use millrace_model::Offset;
 use millrace_model::batch::HEADER_LEN;
 use millrace_partition::{RecordRejection, StageOutcome};
-use millrace_plugin_host::Records;
+use millrace_plugin_host::{Applied, Records};
 use millrace_schema::Part;
 
 /// The passes over a batch beyond one for each plugin. Only plugins that use random numbers or the clock need any.
@@ -27,8 +27,8 @@ impl From<TypedError> for StageOutcome {
 
 impl BatchRun<'_> {
     /// Refuses a batch with records that the topic's validation does not accept.
-    pub(super) fn validate(&self, session: &mut Session, records: &Records) -> Result<(), StageOutcome> {
-        let refused = session.validate(records.data(), count_of(records))?;
+    pub(super) fn validate(&self, session: &mut Session, records: &Records, turn: Turn) -> Result<(), StageOutcome> {
+        let refused = session.validate(records.data(), count_of(records), turn)?;
         let Some(first) = refused.first() else { return Ok(()) };
         let message = format!(
             "schema validation refuses {} of {} records; record {}: {}",
@@ -70,11 +70,18 @@ impl BatchRun<'_> {
         if self.pipeline.attachments.is_empty() {
             self.report("schema", &decoded.unreadable, Effect::StoredUnchanged);
         }
-        let mut faults = KnownFaults::of_unreadable(&decoded.unreadable);
+        let (mut faults, mut end) = (KnownFaults::of_unreadable(&decoded.unreadable), decoded.deferred);
         loop {
             records.parse(decoded.section.clone(), decoded.count, self.base).map_err(unencodable)?;
+            // A slow plugin would reach further records in each pass.
+            if let Some(at) = end.and_then(|end| (0..records.len()).find(|at| records.offset_delta(*at) == Some(end))) {
+                let mut before = Applied::with_capacity(0);
+                records.keep(0..at, &mut before);
+                replace(records, before, self.base)?;
+            }
             let mut passed = self.pass(records, &faults)?;
-            passed.deferred = passed.deferred.or(decoded.deferred);
+            end = passed.deferred.or(end);
+            passed.deferred = end;
             let is_untouched = passed.changed.is_none() && passed.deferred.is_none() && !self.pipeline.is_shadow;
             if is_untouched && decoded.keeps(session.typing(), &Part::BOTH) {
                 records.parse(stored.clone(), decoded.count, self.base).map_err(malformed)?;
@@ -82,7 +89,11 @@ impl BatchRun<'_> {
             }
             let encoded = decoded.encode(session, records.data(), count_of(records), &passed.processed.routes)?;
             // The state of an aggregate already has its records, so its results count as refused by the output.
-            if encoded.unfit.is_empty() || self.pipeline.has_state() || !faults.blame(&encoded.unfit, &passed.snapshots)
+            if encoded.unfit.is_empty()
+                || self.pipeline.has_state()
+                || !faults.blame(&encoded.unfit, &passed.snapshots, |(section, count)| {
+                    decoded.encode(session, section, *count, &[]).map(|it| it.unfit)
+                })?
             {
                 return self.finish(session, &mut decoded, encoded, passed, records);
             }

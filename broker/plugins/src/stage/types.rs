@@ -2,7 +2,7 @@
 
 use super::TopicStage;
 use crate::pipeline::BatchTypes;
-use crate::typed::{TypedError, Typing, UndeclaredFormat};
+use crate::typed::{Turn, TypedError, Typing, TypingProblems};
 use millrace_metadata::{Attachment, Image, Stage};
 use millrace_model::codec::Compression;
 use millrace_model::{Batch, lock, rewrite};
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 #[derive(Debug)]
 pub(super) struct StageTypes {
     known: Mutex<KnownTyping>,
-    undeclared: Option<Arc<UndeclaredFormat>>,
+    problems: Arc<TypingProblems>,
 }
 
 #[derive(Debug)]
@@ -22,15 +22,15 @@ struct KnownTyping {
     index: u64,
     /// The index of the first one, unless no topic says anything about schemas.
     since: u64,
+    /// The size of the registry at that index, if a plugin uses tags. A new version can tag the fields of stored records.
+    schemas: (usize, usize),
 }
 
 impl StageTypes {
     pub fn new(problems: &Problems, (topic, stage): (&str, Stage), attachments: &[Attachment]) -> Self {
         let typing = Typing::in_image(&Image::default(), topic, stage, attachments);
-        Self {
-            known: KnownTyping { typing, index: 0, since: 0 }.into(),
-            undeclared: UndeclaredFormat::new(problems, topic, attachments).map(Arc::new),
-        }
+        let problems = Arc::new(TypingProblems::new(problems, topic, attachments, typing.uses_tags()));
+        Self { known: KnownTyping { typing, index: 0, since: 0, schemas: (0, 0) }.into(), problems }
     }
 }
 
@@ -42,8 +42,10 @@ impl TopicStage {
         if let Some(image) = image.filter(|image| image.index() > known.index) {
             let typing = Typing::in_image(&image, &self.topic, self.stage, &self.attachments);
             known.index = image.index();
-            if typing != known.typing {
-                self.types.undeclared.iter().for_each(|problem| problem.clear());
+            let schemas =
+                if typing.uses_tags() { (image.schemas().schema_count(), image.schemas().bytes()) } else { (0, 0) };
+            if std::mem::replace(&mut known.schemas, schemas) != schemas || typing != known.typing {
+                self.types.problems.clear();
                 (known.typing, known.since) = (typing, image.index());
             }
         }
@@ -56,7 +58,7 @@ impl TopicStage {
         Ok(BatchTypes {
             session: typing.session(self.plugins.catalogs.get())?,
             typing,
-            undeclared: self.types.undeclared.clone(),
+            problems: Some(Arc::clone(&self.types.problems)),
         })
     }
 
@@ -70,6 +72,8 @@ impl TopicStage {
             Ok(Compression::None) => Some(batch.records_section()),
             _ => (batch.bytes().len() <= limit).then(|| rewrite::plain_records(batch, limit).ok()).flatten(),
         };
-        section.is_some_and(|it| session.validate(&it, batch.header().records_count).is_ok_and(|it| it.is_empty()))
+        section.is_some_and(|it| {
+            session.validate(&it, batch.header().records_count, Turn::BeforePlugins).is_ok_and(|it| it.is_empty())
+        })
     }
 }

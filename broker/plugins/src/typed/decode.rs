@@ -1,6 +1,7 @@
 //! Turns the typed keys and values of a batch into JSON.
 
 use super::encode::Encoder;
+use super::pace::paced;
 use super::{Session, TypedError, Typing, part_of};
 use bytes::Bytes;
 use json_scan::tags::HEADER as TAGS_HEADER;
@@ -50,6 +51,7 @@ struct Decoder<'s> {
     ends: Vec<FieldEnd>,
     /// The tagged fields of the last value, and their header.
     tagged: (Option<Arc<TaggedFields>>, Vec<u8>),
+    untagged: &'s mut Option<i32>,
 }
 
 impl Decoder<'_> {
@@ -99,7 +101,13 @@ impl Decoder<'_> {
             let (known, header) = &mut self.tagged;
             known.take_if(|it| !it.is_for(&datum.writer.registered, datum.writer.root));
             header.clear();
-            let written = known.get_or_insert_with(|| self.typing.tagged(&datum.writer)).write(json, header);
+            if known.is_none() {
+                let (fields, is_complete) = self.typing.tagged(&datum.writer, lookups)?;
+                *self.untagged =
+                    self.untagged.or((fields.is_empty() && !is_complete).then_some(datum.writer.registered.id));
+                *known = Some(fields);
+            }
+            let written = known.iter().try_for_each(|fields| fields.write(json, header));
             written.map_err(|error| ReadError::Mismatch { id: datum.writer.registered.id, error })?;
         }
         Ok(Some(datum))
@@ -126,13 +134,16 @@ impl Session {
             json: Default::default(),
             ends: Vec::new(),
             tagged: Default::default(),
+            untagged: &mut self.untagged,
         };
         let records = Records::new(section, count);
         let mut origins = Vec::with_capacity(records.size_hint().1.unwrap_or(0));
         let (mut json, mut unreadable, mut deferred) = (Vec::with_capacity(section.len() * 2), Vec::new(), None);
+        let (mut pace, mut wasted) = (paced(self.pace.as_ref()), 0);
         for stored in records {
+            pace()?;
             let (stored, index) = stored.map(|stored| (stored, stored.offset_delta()))?;
-            if json.len() + size_of_val(&decoder.ends[..]) > limit {
+            if json.len() + wasted + size_of_val(&decoder.ends[..]) > limit {
                 deferred = Some(is_stored.then_some(index).ok_or(TypedError::TooLarge(limit))?);
                 break;
             }
@@ -153,10 +164,12 @@ impl Session {
                 deferred = Some(Some(index).filter(|_| !origins.is_empty()).ok_or_else(waiting)?);
                 break;
             }
+            wasted += decoder.json.iter_mut().map(|json| json.drain(..).len()).sum::<usize>();
             json.extend_from_slice(stored.bytes());
             origins.push(Origin { stored, data: [None, None], is_unreadable: true, ends: 0..0 });
             unreadable.push(RecordRejection { index, reason });
         }
+        drop(pace);
         let (ends, encoders) = (decoder.ends, self.encoders(&origins));
         if self.is_pending() {
             return Err(TypedError::Pending);

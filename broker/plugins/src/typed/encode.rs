@@ -7,16 +7,22 @@
 //! | `registry` | its own schema if the target's subject has that or none, otherwise the subject's latest | the subject's latest |
 
 use super::decode::{Decoded, Origin, is_of_host};
+use super::pace::paced;
 use super::{Session, TypedError, TypedTopic, Typing, part_of};
-use millrace_config::kafka_keys::{RecordFormat, SubjectName};
+use millrace_config::kafka_keys::{RecordFormat, SubjectName, Validation};
 use millrace_metadata::Stage;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{RecordView, Records};
 use millrace_plugin_host::Route;
-use millrace_schema::{Datum, FieldEnd, Lookups, Part, Query, ReadError, SchemaId, Writer, wire};
-use std::collections::BTreeSet;
+use millrace_schema::{
+    ChangeOfMeaning, Datum, FieldEnd, Lookups, Part, Query, ReadError, SchemaId, TypeId, Writer, wire,
+};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The bytes to which results can grow however small they are. A default in a schema can make a large record of `{}`.
+const MOST_BYTES: usize = 64 << 20;
 
 /// How the keys or the values for one target are encoded.
 #[derive(Debug)]
@@ -26,6 +32,8 @@ pub(super) struct Encoder {
     latest: Option<Result<Writer, ReadError>>,
     /// The schemas of the batch that the target does not take.
     foreign: BTreeSet<SchemaId>,
+    /// For the schemas of the batch, the fields that mean something else in the latest version.
+    meanings: BTreeMap<(SchemaId, TypeId), Vec<ChangeOfMeaning>>,
 }
 
 impl Encoder {
@@ -38,7 +46,8 @@ impl Encoder {
         ids: &BTreeSet<SchemaId>,
     ) -> Self {
         let (source, settings) = (&typing.source.schemas, target.part(part));
-        let mut encoder = Self { format: settings.format, latest: None, foreign: BTreeSet::new() };
+        let mut encoder =
+            Self { format: settings.format, latest: None, foreign: BTreeSet::new(), meanings: BTreeMap::new() };
         let is_output = typing.stage == Stage::Follow && target.is_typed(part) && !target.is_mixed();
         let Some(lookups) = lookups.filter(|_| is_output) else { return encoder };
         if (&source.registry, &source.context) != (&target.schemas.registry, &target.schemas.context) {
@@ -50,6 +59,9 @@ impl Encoder {
             let mut is_absent =
                 |id| matches!(lookups.get_recent(Query::InSubject { subject: Arc::clone(subject), id }), Ok(None));
             encoder.foreign.extend(ids.iter().copied().filter(|id| is_absent(*id)));
+        } else if settings.validation > Validation::None {
+            // The output would refuse every record until its subject has a schema.
+            encoder.foreign.clone_from(ids);
         }
         encoder
     }
@@ -237,7 +249,16 @@ impl Encoding<'_> {
             none => none.insert(latest(self.typing, target, part, lookups)?),
         };
         out.clear();
-        let encoded = latest.as_ref().map_err(Clone::clone).and_then(|writer| writer.encode(part, json, out));
+        let encoded = latest.as_ref().map_err(Clone::clone).and_then(|writer| {
+            if let Some((datum, given)) = datum.zip(source.and_then(|(_, given)| part.of(given.key(), given.value()))) {
+                let changes = encoder.meanings.entry((datum.id, datum.writer.root));
+                let changes = changes.or_insert_with(|| ChangeOfMeaning::between(&datum.writer, writer));
+                if let Some(change) = changes.iter().find(|change| change.applies(given, json)) {
+                    return Err(ReadError::Mismatch { id: writer.registered.id, error: change.error.clone() });
+                }
+            }
+            writer.encode(part, json, out)
+        });
         encoded.map(|()| Form::Latest).map_err(|error| unfit(self.typing, target, part, &error))
     }
 }
@@ -328,6 +349,7 @@ impl Decoded<'_> {
         count: i32,
         routes: &[Route],
     ) -> Result<Encoded, TypedError> {
+        let limit = MOST_BYTES.max(results.len() * 2 * session.typing.targets.len());
         let mut bytes = Vec::with_capacity(HEADER_LEN + results.len());
         bytes.resize(HEADER_LEN, 0);
         let mut encoding = Encoding {
@@ -341,14 +363,20 @@ impl Decoded<'_> {
         let mut sources = self.origins.iter().zip(Records::new(&self.section, self.count).flatten()).peekable();
         let mut routes = routes.chunk_by(|one, next| one.record == next.record);
         let (mut results, mut of_one) = (Records::new(results, count).peekable(), Vec::new());
+        let (mut pace, is_aggregate) = (paced(session.pace.as_ref()), session.typing.traits.is_aggregate);
         while let Some(result) = results.next().transpose()? {
+            pace()?;
+            if encoding.out.bytes.len() > limit {
+                return Err(TypedError::TooLarge(limit));
+            }
             let index = result.offset_delta();
             of_one.push((result, routes.next().unwrap_or_default()));
-            if matches!(results.peek(), Some(Ok(next)) if next.offset_delta() == index) {
+            // The results of an aggregate are about its state, so each one stands for itself.
+            if !is_aggregate && matches!(results.peek(), Some(Ok(next)) if next.offset_delta() == index) {
                 continue;
             }
             while sources.next_if(|(origin, _)| origin.stored.offset_delta() != index).is_some() {}
-            encoding.results(sources.next(), &of_one)?;
+            encoding.results(sources.peek().copied(), &of_one)?;
             of_one.clear();
         }
         Ok(encoding.out)

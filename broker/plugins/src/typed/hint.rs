@@ -1,4 +1,5 @@
-//! Tells operators when plugins that read JSON get typed records as bytes, because the topic does not say what they are.
+//! Tells operators when plugins that read JSON get typed records as bytes, because the topic does not say what they are, and when a schema lacks
+//! the tags that a plugin selects.
 
 use millrace_metadata::Attachment;
 use millrace_model::record::{RecordView, Records};
@@ -43,30 +44,46 @@ pub(crate) fn with_hint(plugin: &str, record: &[u8], reason: &str) -> Option<Str
     looks(record).filter(|_| !reads_frames).map(|looks| format!("{reason}; the value {looks}: {SETTING}"))
 }
 
-/// The problem of a pipeline whose first plugin reads JSON. It ends with the pipeline.
+/// The problems of a pipeline with its schemas. They end with it.
 #[derive(Debug)]
-pub(crate) struct UndeclaredFormat {
-    plugin: String,
-    slot: Slot,
+pub(crate) struct TypingProblems {
+    /// The first plugin, if it is known to read JSON. Later ones may get what an earlier one has decoded.
+    reads_json: Option<(String, Slot)>,
+    untagged: Option<Slot>,
 }
 
-impl UndeclaredFormat {
-    /// Returns `None` unless the first plugin is known to read JSON. Later ones may get what an earlier one has decoded.
-    pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment]) -> Option<Self> {
-        let plugin = attachments.first().map(|it| it.plugin.name.clone()).filter(|it| READING_JSON.contains(&&**it))?;
-        Some(Self { slot: problems.slot(Code::FormatNotSet, format!("topic {topic}, plugin {plugin}")), plugin })
-    }
-
-    /// Looks at the first record of a batch.
-    pub fn observe(&self, records: &[u8]) {
-        if let Some(looks) = looks(records) {
-            let next = format!("{SETTING}; if the plugin does not read the value, set it to \"bytes\"");
-            self.slot.report_for(LISTED, format!("{} reads JSON, and gets a value that {looks}", self.plugin), next);
+impl TypingProblems {
+    pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment], uses_tags: bool) -> Self {
+        let plugin = attachments.first().map(|it| it.plugin.name.clone()).filter(|it| READING_JSON.contains(&&**it));
+        let slot = |plugin: &str| problems.slot(Code::FormatNotSet, format!("topic {topic}, plugin {plugin}"));
+        Self {
+            reads_json: plugin.map(|plugin| (plugin.clone(), slot(&plugin))),
+            untagged: uses_tags.then(|| problems.slot(Code::FieldNotFound, format!("topic {topic}"))),
         }
     }
 
-    /// Removes the problem, because the topic has said what its values are.
+    /// Looks at the first record of a batch whose topic does not say what its values are.
+    pub fn observe(&self, records: &[u8]) {
+        if let Some((plugin, slot)) = &self.reads_json
+            && let Some(looks) = looks(records)
+        {
+            let next = format!("{SETTING}; if the plugin does not read the value, set it to \"bytes\"");
+            slot.report_for(LISTED, format!("{plugin} reads JSON, and gets a value that {looks}"), next);
+        }
+    }
+
+    /// Notes a record whose schema has none of the selected tags. An earlier version may have had them, but the node does not know that.
+    pub fn untagged(&self, id: i32) {
+        let cause = format!(
+            "the schema {id} of a record has none of the tags that a plugin hides, so its fields pass in clear text"
+        );
+        let next =
+            "register a version with the tags in the outside registry, or name the fields in the config of the plugin";
+        self.untagged.iter().for_each(|slot| slot.report_for(LISTED, cause.clone(), next));
+    }
+
+    /// Removes the problem of the format, because the topic has said what its values are.
     pub fn clear(&self) {
-        self.slot.clear();
+        self.reads_json.iter().for_each(|(_, slot)| slot.clear());
     }
 }

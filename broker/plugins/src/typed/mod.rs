@@ -12,17 +12,20 @@
 mod decode;
 mod encode;
 mod hint;
+mod pace;
 mod validate;
 
 pub use decode::Decoded;
 pub use encode::{Encoded, Unfit};
-pub(crate) use hint::{UndeclaredFormat, with_hint};
+pub(crate) use hint::{TypingProblems, with_hint};
+pub(crate) use pace::Pace;
+pub(crate) use validate::Turn;
 
-use millrace_config::kafka_keys::{PartSchemas, RecordFormat, TopicSchemas};
+use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
 use millrace_metadata::{Attachment, FaultPolicy, Image, REPARTITION_PREFIX, Stage};
 use millrace_model::lock;
 use millrace_model::record::{RecordError, RecordView};
-use millrace_schema::{Catalog, CatalogError, Catalogs, Lookups, Part, TaggedFields, Writer};
+use millrace_schema::{Catalog, CatalogError, Catalogs, Lookups, Part, ReadError, TaggedFields, Writer};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use thiserror::Error;
@@ -58,6 +61,16 @@ impl TypedTopic {
 
     fn part(&self, part: Part) -> &PartSchemas {
         part.of(&self.schemas.key, &self.schemas.value)
+    }
+
+    /// Returns the subject of a key or a value with this schema, unless it needs a name that the schema lacks.
+    fn subject(&self, part: Part, writer: &Writer) -> Option<Arc<str>> {
+        match &self.part(part).subject {
+            SubjectName::Fixed(subject) => Some(Arc::clone(subject)),
+            SubjectName::ByRecord(prefix) => {
+                Some(format!("{prefix}{}", writer.registered.schema.record_name(writer.root)?).into())
+            }
+        }
     }
 
     fn is_typed(&self, part: Part) -> bool {
@@ -112,7 +125,8 @@ pub struct Typing {
     /// The topics that get the results: the source itself, the view, or the outputs.
     targets: Vec<TypedTopic>,
     traits: PipelineTraits,
-    tagged: Mutex<VecDeque<Arc<TaggedFields>>>,
+    /// The tagged fields of the last schemas, each with the ids of the versions that were searched for tags.
+    tagged: Mutex<VecDeque<(Arc<TaggedFields>, Vec<i32>)>>,
 }
 
 impl PartialEq for Typing {
@@ -151,9 +165,9 @@ impl Typing {
         self.stage == Stage::Produce && self.source.schemas.is_validated()
     }
 
-    /// Returns true if the plugins get the keys and the values as they are stored.
-    pub(crate) fn gives_bytes(&self) -> bool {
-        !self.source.schemas.is_typed()
+    /// Returns true if a plugin selects fields by their tags.
+    pub(crate) fn uses_tags(&self) -> bool {
+        !self.traits.tags.is_empty()
     }
 
     /// Returns true if the source does not say what its values are.
@@ -192,20 +206,29 @@ impl Typing {
         Ok(Some(Session {
             typing: Arc::clone(self),
             source: lookups(&self.source)?,
+            pace: None,
+            untagged: None,
             targets: targets.iter().map(lookups).collect::<Result<_, _>>()?,
         }))
     }
 
-    /// Returns the fields of a schema that the plugins select by tags.
-    fn tagged(&self, writer: &Writer) -> Arc<TaggedFields> {
-        if let Some(known) = lock(&self.tagged).iter().find(|it| it.is_for(&writer.registered, writer.root)) {
-            return Arc::clone(known);
+    /// Returns the fields of a schema that the plugins select by tags, and false if versions of its subject were not searched.
+    fn tagged(&self, writer: &Writer, lookups: &mut Lookups) -> Result<(Arc<TaggedFields>, bool), ReadError> {
+        let subject = self.source.subject(Part::Value, writer);
+        let (ids, is_complete) = subject.map_or(Ok((Vec::new(), true)), |subject| lookups.versions(&subject))?;
+        let is_it = |(fields, versions): &&(Arc<TaggedFields>, Vec<i32>)| {
+            fields.is_for(&writer.registered, writer.root) && *versions == ids
+        };
+        if let Some((known, _)) = lock(&self.tagged).iter().find(is_it) {
+            return Ok((Arc::clone(known), is_complete));
         }
-        let new = Arc::new(TaggedFields::new(Arc::clone(&writer.registered), writer.root, &self.traits.tags));
+        let versions = lookups.with_ids(&ids)?;
+        let new =
+            Arc::new(TaggedFields::new(Arc::clone(&writer.registered), writer.root, &self.traits.tags, &versions));
         let mut known = lock(&self.tagged);
         known.truncate(KEPT_TAGGED - 1);
-        known.push_front(Arc::clone(&new));
-        new
+        known.push_front((Arc::clone(&new), ids));
+        Ok((new, is_complete))
     }
 }
 
@@ -215,6 +238,10 @@ pub struct Session {
     typing: Arc<Typing>,
     source: Option<Lookups>,
     targets: Vec<Option<Lookups>>,
+    /// It is set on a guest thread.
+    pub(crate) pace: Option<Pace>,
+    /// A schema of an outside registry that has none of the tags which a plugin selects.
+    pub(crate) untagged: Option<i32>,
 }
 
 impl Session {
@@ -253,8 +280,8 @@ pub enum TypedError {
     /// Somebody has to register a schema, or to change a config. The text says which.
     #[error("{0}")]
     Waiting(String),
-    /// The JSON of a producer's records is too large.
-    #[error("the records have more than {0} bytes as JSON; send smaller batches")]
+    /// The JSON of a producer's records, or the encoded results, are too large.
+    #[error("the records have more than {0} bytes once they are converted; send smaller batches")]
     TooLarge(usize),
     /// The records are malformed, or one is too large.
     #[error(transparent)]

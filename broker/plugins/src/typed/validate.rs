@@ -1,7 +1,8 @@
 //! Checks that the records of a producer name a schema of their topic's subject, and that they match it.
 
+use super::pace::paced;
 use super::{Session, TypedError, TypedTopic, part_of};
-use millrace_config::kafka_keys::{SubjectName, Validation};
+use millrace_config::kafka_keys::Validation;
 use millrace_model::record::Records;
 use millrace_partition::RecordRejection;
 use millrace_schema::{Lookups, Part, Query, ReadError, Writer};
@@ -50,15 +51,22 @@ impl Check<'_> {
     }
 
     fn subject(&self, writer: &Writer) -> Result<Arc<str>, Refusal> {
-        match (&self.topic.part(self.part).subject, writer.registered.schema.record_name(writer.root)) {
-            (SubjectName::Fixed(subject), _) => Ok(Arc::clone(subject)),
-            (SubjectName::ByRecord(prefix), Some(name)) => Ok(format!("{prefix}{name}").into()),
-            (SubjectName::ByRecord(_), None) => Err(Refusal::Invalid(format!(
-                "its schema {} is no record with a name, which the subject name strategy of the topic needs",
-                writer.registered.id
-            ))),
-        }
+        self.topic.subject(self.part, writer).ok_or_else(|| {
+            let id = writer.registered.id;
+            Refusal::Invalid(format!(
+                "its schema {id} is no record with a name, which the subject name strategy of the topic needs"
+            ))
+        })
     }
+}
+
+/// The parts of records that are validated in one step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// Those that plugins get as JSON, or all if there are no plugins.
+    BeforePlugins,
+    /// Those that plugins get as bytes, because a plugin may be what encodes them.
+    AfterPlugins,
 }
 
 impl Session {
@@ -71,15 +79,28 @@ impl Session {
     ///
     /// # Errors
     /// Fails if a schema is not loaded, or if the records are malformed.
-    pub(crate) fn validate(&mut self, section: &[u8], count: i32) -> Result<Vec<RecordRejection>, TypedError> {
+    pub(crate) fn validate(
+        &mut self,
+        section: &[u8],
+        count: i32,
+        turn: Turn,
+    ) -> Result<Vec<RecordRejection>, TypedError> {
         let (topic, mut refused) = (&self.typing.source, Vec::<RecordRejection>::new());
         let Some(lookups) = self.source.as_mut().filter(|_| self.typing.validates()) else { return Ok(refused) };
         let mut checks = Part::BOTH.map(|part| {
             let validation = topic.part(part).validation;
             let checks_payload = validation == Validation::Payload;
-            (validation > Validation::None).then_some(Check { topic, part, checks_payload, accepted: None })
+            let is_first = topic.is_typed(part) || !self.typing.traits.has_plugins;
+            (validation > Validation::None && is_first == (turn == Turn::BeforePlugins)).then_some(Check {
+                topic,
+                part,
+                checks_payload,
+                accepted: None,
+            })
         });
-        for record in Records::new(section, count) {
+        let (is_due, mut pace) = (checks.iter().any(Option::is_some), paced(self.pace.as_ref()));
+        for record in Records::new(section, count).take_while(|_| is_due) {
+            pace()?;
             let (record, mut reason) = (record?, None);
             for check in checks.iter_mut().flatten() {
                 let Some((bytes, header)) = part_of(&record, check.part) else { continue };

@@ -59,10 +59,11 @@ impl Cache {
     }
 
     pub fn put(&mut self, query: Query, answer: Answer) {
+        let weigh = |found: &Loaded| size(&found.texts) + found.registered.schema.surcharge();
         let (time, texts) = match (&answer, &query) {
-            (Ok(Some(found)), Query::Id { .. }) => (None, size(&found.texts)),
-            (Ok(Some(found)), Query::InSubject { .. }) => (Some(IN_SUBJECT), size(&found.texts)),
-            (Ok(Some(found)), Query::Latest { .. }) => (Some(BRIEFLY), size(&found.texts)),
+            (Ok(Some(found)), Query::Id { .. }) => (None, weigh(found)),
+            (Ok(Some(found)), Query::InSubject { .. }) => (Some(IN_SUBJECT), weigh(found)),
+            (Ok(Some(found)), Query::Latest { .. }) => (Some(BRIEFLY), weigh(found)),
             _ => (Some(BRIEFLY), 0),
         };
         self.uses += 1;

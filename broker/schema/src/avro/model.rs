@@ -191,7 +191,7 @@ impl Node {
         }
     }
 
-    fn common_type(&self) -> Type {
+    fn common_type(&self, model: &Model) -> Type {
         match &self.shape {
             _ if let Some(logical) = self.logical => logical.common_type(),
             Shape::Null => Type::Null,
@@ -206,7 +206,7 @@ impl Node {
             Shape::Array(items) => Type::Array(*items),
             Shape::Map(values) => Type::Map(*values),
             Shape::Record(record) => {
-                let fields = record.fields.iter().map(Field::common_field).collect();
+                let fields = record.fields.iter().map(|field| field.common_field(model)).collect();
                 Type::Record { name: self.name().to_owned(), fields, is_open: false }
             }
             Shape::Union(union) => Type::Union(union.branches.clone()),
@@ -215,9 +215,16 @@ impl Node {
 }
 
 impl Field {
-    fn common_field(&self) -> crate::Field {
-        let tags = member(&self.properties, "confluent:tags").and_then(Tree::elements).unwrap_or_default();
-        let tags = tags.iter().map(|tag| tag.text().map_or_else(|| tag.to_string(), str::to_owned)).collect();
+    /// Tags select what is masked, so they also count if they are one text, or stand in the field's type. Those of a record are not its fields'.
+    fn common_field(&self, model: &Model) -> crate::Field {
+        let of = &model[self.of];
+        let types =
+            if let Shape::Union(union) = &of.shape { &union.branches[..] } else { std::slice::from_ref(&self.of) };
+        let types = types.iter().map(|id| &model[*id]).filter(|node| !matches!(node.shape, Shape::Record(_)));
+        let lists =
+            types.map(|node| &node.properties).chain([&self.properties]).filter_map(|it| member(it, "confluent:tags"));
+        let tags = lists.flat_map(|list| list.elements().unwrap_or(std::slice::from_ref(list)));
+        let tags = tags.map(|tag| tag.text().map_or_else(|| tag.to_string(), str::to_owned)).collect();
         crate::Field { name: self.name.clone(), of: self.of, is_required: self.fallback.is_none(), tags }
     }
 }
@@ -225,7 +232,7 @@ impl Field {
 impl Model {
     /// Returns its types in the terms of all formats, at the same positions.
     pub fn types(&self) -> Types {
-        Types(self.nodes.iter().map(Node::common_type).collect())
+        Types(self.nodes.iter().map(|node| node.common_type(self)).collect())
     }
 
     /// Returns the fields of all records, each with its record.

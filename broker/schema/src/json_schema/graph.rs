@@ -100,6 +100,8 @@ pub(super) struct NodeId(pub u32);
 pub(super) struct Graph {
     pub nodes: Vec<Node>,
     pub assertions: Assertions,
+    /// The memory of the compiled patterns, at most.
+    pub pattern_bytes: usize,
     /// The subschemas with a dynamic anchor, by its name and their resource.
     pub dynamic_anchors: BTreeMap<String, BTreeMap<ResourceId, NodeId>>,
 }

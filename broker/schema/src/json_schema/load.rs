@@ -37,7 +37,12 @@ pub(super) fn graph(sources: &Sources<'_>) -> Result<Graph> {
         nodes.push(node);
         places.push(site);
     }
-    let graph = Graph { nodes, assertions: assertions.finish(), dynamic_anchors: loader.dynamic_anchors };
+    let graph = Graph {
+        nodes,
+        assertions: assertions.finish(),
+        pattern_bytes: loader.patterns.memory,
+        dynamic_anchors: loader.dynamic_anchors,
+    };
     for (node, site) in graph.nodes.iter().zip(places) {
         if std::iter::successors(node.reference, |id| graph[*id].reference).nth(CHAIN).is_some() {
             return Err(

@@ -65,6 +65,10 @@ impl Codec for JsonSchema {
         self.normalized.clone()
     }
 
+    fn compiled_bytes(&self) -> usize {
+        self.graph.pattern_bytes
+    }
+
     fn types(&self) -> &Types {
         &self.types
     }

@@ -5,6 +5,7 @@
 
 use regex::{Regex, RegexBuilder};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The bytes of a pattern that is compiled.
@@ -20,13 +21,16 @@ pub(super) struct Pattern {
     pub text: String,
     /// The expressions, each with whether it must match or must not. It is `None` if the pattern cannot be checked.
     tests: Option<Vec<(Regex, bool)>>,
+    /// The number of characters that a string must have.
+    length: Option<RangeInclusive<usize>>,
     memory: usize,
 }
 
 impl Pattern {
     /// Returns whether a string has a match, or `None` if the pattern cannot be checked.
     pub fn matches(&self, string: &str) -> Option<bool> {
-        Some(self.tests.as_ref()?.iter().all(|(regex, wanted)| regex.is_match(string) == *wanted))
+        let has_length = self.length.as_ref().is_none_or(|length| length.contains(&string.chars().count()));
+        Some(has_length & self.tests.as_ref()?.iter().all(|(regex, wanted)| regex.is_match(string) == *wanted))
     }
 
     /// Returns the steps that matching a string counts for.
@@ -38,7 +42,7 @@ impl Pattern {
 #[derive(Default)]
 pub(super) struct Patterns {
     known: BTreeMap<String, Arc<Pattern>>,
-    memory: usize,
+    pub memory: usize,
 }
 
 impl Patterns {
@@ -51,7 +55,10 @@ impl Patterns {
             return Err(format!("the pattern {text:.200} is no regular expression: {mistake}"));
         }
         let mut tests = Vec::new();
-        let expressions = if text.len() > TEXT_BYTES { Vec::new() } else { split_look_aheads(&translate(text)) };
+        let translated = translate(text);
+        let (expression, length) =
+            without_count(&translated).map_or((translated.clone(), None), |it| (it.0, Some(it.1)));
+        let expressions = if text.len() > TEXT_BYTES { Vec::new() } else { split_look_aheads(&expression) };
         for (expression, wanted) in expressions {
             tests.push(self.regex(&expression).map(|(regex, size)| (regex, size, wanted)));
             if self.memory > MEMORY {
@@ -61,7 +68,7 @@ impl Patterns {
         let tests = tests.into_iter().collect::<Option<Vec<_>>>().filter(|tests| !tests.is_empty());
         let memory = tests.iter().flatten().map(|(_, size, _)| size).sum();
         let tests = tests.map(|tests| tests.into_iter().map(|(regex, _, wanted)| (regex, wanted)).collect());
-        let pattern = Arc::new(Pattern { text: text.to_owned(), tests, memory });
+        let pattern = Arc::new(Pattern { text: text.to_owned(), tests, length, memory });
         self.known.insert(text.to_owned(), Arc::clone(&pattern));
         Ok(pattern)
     }
@@ -143,6 +150,19 @@ fn translate(text: &str) -> String {
     out
 }
 
+/// Splits `^CLASS{1,255}$` into `^CLASS*$` and a length. The crate would compile the class once for each repetition, and one of Unicode is large.
+fn without_count(expression: &str) -> Option<(String, RangeInclusive<usize>)> {
+    let (class, count) = expression.strip_prefix('^')?.strip_suffix("}$")?.rsplit_once('{')?;
+    let named = class.strip_prefix(r"\p{").and_then(|name| name.strip_suffix('}'));
+    let listed =
+        class.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).filter(|inner| !inner.ends_with('\\'));
+    let is_class = named.is_some_and(|it| it.chars().all(char::is_alphanumeric))
+        || listed.is_some_and(|it| !it.contains(['[', ']']));
+    let (least, most) = count.split_once(',').unwrap_or((count, count));
+    let length = least.parse().ok()?..=if most.is_empty() { usize::MAX } else { most.parse().ok()? };
+    is_class.then(|| (format!("^{class}*$"), length))
+}
+
 /// Returns expressions that together mean the same, each with whether it must match.
 fn split_look_aheads(expression: &str) -> Vec<(String, bool)> {
     let whole = vec![(expression.to_owned(), true)];
@@ -176,4 +196,19 @@ fn split_outside_groups(expression: &str, wanted: char) -> Option<(&str, &str)> 
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_class_of_unicode_can_be_repeated_hundreds_of_times() {
+        let mut patterns = Patterns::default();
+        let name = patterns.compile(r"^[\p{L}\p{N} ]{1,255}$").unwrap();
+        let strings = ["é 7".to_owned(), "é".repeat(255), "é".repeat(256), String::new(), "a!".to_owned()];
+        assert_eq!(strings.map(|it| name.matches(&it)), [true, true, false, false, false].map(Some));
+        assert_eq!(patterns.compile("^[a][b]{2}$").unwrap().matches("abb"), Some(true));
+        assert!(patterns.memory < 1 << 20);
+    }
 }
