@@ -131,6 +131,23 @@ impl<'a> Records<'a> {
         (section.is_empty() && self.count > 0).then_some((least, largest))
     }
 
+    /// Skips the next records as long as they have no headers, and `is_skipped` accepts their key and their value. It stops before a malformed one.
+    #[inline]
+    pub fn skip_plain(&mut self, is_skipped: impl Fn(Option<&[u8]>, Option<&[u8]>) -> bool) {
+        let after_next = |mut section: &'a [u8]| {
+            let length = usize::try_from(varint(&mut section)?).ok()?;
+            let (record, rest) = section.split_at_checked(length)?;
+            let (_, mut record) = record.split_first()?;
+            varlong(&mut record)?;
+            varint(&mut record)?;
+            let (key, value) = (nullable(&mut record)?, nullable(&mut record)?);
+            (record == [0] && is_skipped(key, value)).then_some(rest)
+        };
+        while let Some(rest) = after_next(self.rest).filter(|_| self.index < self.count) {
+            (self.rest, self.index) = (rest, self.index + 1);
+        }
+    }
+
     fn end(&mut self) -> Option<Result<RecordView<'a>, RecordError>> {
         self.over = true;
         match self.rest.len() {

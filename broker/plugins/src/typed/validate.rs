@@ -60,6 +60,30 @@ impl Check<'_> {
     }
 }
 
+/// The keys or the values that need no further check.
+#[derive(Clone, Copy)]
+enum Accepted<'a> {
+    All,
+    /// Those that begin with this id, and then with these indexes of a Protobuf message.
+    Framed(&'a [u8; 5], &'a [u8]),
+}
+
+impl<'a> Accepted<'a> {
+    fn of(check: Option<&'a Check<'_>>) -> Option<Self> {
+        let Some(check) = check else { return Some(Self::All) };
+        let (id, indexes) = check.accepted.as_ref().filter(|_| !check.checks_payload)?.frame().split_first_chunk()?;
+        Some(Self::Framed(id, indexes))
+    }
+
+    #[inline]
+    fn includes(self, bytes: Option<&[u8]>) -> bool {
+        let (Self::Framed(id, indexes), Some(bytes)) = (self, bytes) else { return true };
+        bytes
+            .split_first_chunk()
+            .is_some_and(|(own, rest)| own == id && (indexes.is_empty() || rest.starts_with(indexes)))
+    }
+}
+
 /// The parts of records that are validated in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
@@ -99,7 +123,8 @@ impl Session {
             })
         });
         let (is_due, mut pace) = (checks.iter().any(Option::is_some), paced(self.pace.as_ref()));
-        for record in Records::new(section, count).take_while(|_| is_due) {
+        let mut records = Records::new(section, count);
+        while let Some(record) = records.next().filter(|_| is_due) {
             pace()?;
             let (record, mut reason) = (record?, None);
             for check in checks.iter_mut().flatten() {
@@ -112,6 +137,10 @@ impl Session {
             let index = record.offset_delta();
             if let Some(reason) = reason.filter(|_| refused.last().is_none_or(|last| last.index != index)) {
                 refused.push(RecordRejection { index, reason });
+            }
+            // Nearly always, the next records have the same ids.
+            if let [Some(keys), Some(values)] = checks.each_ref().map(|check| Accepted::of(check.as_ref())) {
+                records.skip_plain(|key, value| keys.includes(key) && values.includes(value));
             }
         }
         if lookups.is_pending() { Err(TypedError::Pending) } else { Ok(refused) }
