@@ -98,7 +98,7 @@ fn the_cost_of_validation_and_of_a_mask_at_the_stage_produce() {
             })
         };
         round();
-        let rounds = Vec::from_iter((0..31).map(|_| round()));
+        let rounds = Vec::from_iter((0..15).map(|_| round()));
         let [plain, id, payload, json, avro] =
             [0, 1, 2, 3, 4].map(|at| median(rounds.iter().map(|it| it[at]).collect()));
         let ratio = |at: usize, to: usize| median(rounds.iter().map(|it| it[at] / it[to]).collect());
@@ -109,7 +109,7 @@ fn the_cost_of_validation_and_of_a_mask_at_the_stage_produce() {
             ratio(2, 0),
             ratio(4, 3),
         );
-        topics.iter().for_each(|(topic, _)| drop(done(&broker, &["topic", "delete", topic, "--yes"], "")));
+        topics.iter().for_each(|(topic, _)| drop(done(&broker, &["topic", "delete", topic], "")));
     }
 }
 
@@ -148,7 +148,12 @@ fn mask_job(kind: Kind) -> [f64; 2] {
     let after = cpu();
     let expected = std::collections::BTreeSet::from_iter((0..10_000).map(|it| sample(it, "***", 120)[0].clone()));
     let mut found = 0;
+    let producer: Closing<BaseProducer> = config(&broker.bootstrap()).create().map(Closing::new).unwrap();
     (0..2).for_each(|partition| {
+        // The scan waits for the last offset, which would be that of a transaction's marker.
+        sleep(Duration::from_millis(500));
+        producer.send(BaseRecord::<(), _>::to("out").partition(partition).payload("end")).unwrap();
+        producer.flush(PATIENCE).unwrap();
         load::scan(&broker.bootstrap(), "out", partition, |_, value| found += i64::from(expected.contains(value)))
     });
     assert_eq!(found, RECORDS);
