@@ -1,12 +1,13 @@
 //! Users, roles, ACLs and quotas. No request has a password, and no response has a credential.
 
 use millrace_metadata::security::{Acl, AclFilter, Operation, QuotaEntity, ResourceType, ScramMechanism};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The body of `POST /v1/access`. The response is a [`PlanAnswer`](crate::PlanAnswer). Names of users and roles are without their type.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AccessRequest {
     /// Creates a user that has no password yet.
@@ -79,7 +80,7 @@ impl AccessRequest {
 }
 
 /// An entry of `GET /v1/users`: a user that has a password, a role or an ACL.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UserInfo {
     /// Its name.
     pub name: String,
@@ -94,7 +95,7 @@ pub struct UserInfo {
 }
 
 /// An entry of `GET /v1/quotas`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaInfo {
     /// Those to whom the quotas apply.
     pub entity: QuotaEntity,
@@ -103,7 +104,7 @@ pub struct QuotaInfo {
 }
 
 /// The body of `POST /v1/acls/check`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CheckRequest {
     /// Such as `User:alice`.
@@ -123,7 +124,7 @@ pub struct CheckRequest {
 }
 
 /// The response to `POST /v1/acls/check`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckAnswer {
     /// True if the ACLs permit the operation. A node without an authorizer answers as if it had one.
     pub allowed: bool,

@@ -3,11 +3,12 @@
 use millrace_metadata::Goal;
 use millrace_model::NodeId;
 use millrace_problems::Problem;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The state of the node and its cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StatusAnswer {
     /// Millrace's version.
     pub version: String,
@@ -34,7 +35,7 @@ pub struct StatusAnswer {
 }
 
 /// A broker of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BrokerInfo {
     /// The node id.
     pub id: i32,
@@ -49,7 +50,7 @@ pub struct BrokerInfo {
 }
 
 /// A broker that has not answered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnansweredBroker {
     /// Its id.
     pub id: i32,
@@ -58,7 +59,7 @@ pub struct UnansweredBroker {
 }
 
 /// The nodes whose problems a request asks for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
     /// All nodes.
@@ -69,14 +70,14 @@ pub enum Scope {
 }
 
 /// The list of what needs a person.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProblemsAnswer {
     /// The problems. Causes stand before their effects.
     pub problems: Vec<Problem>,
 }
 
 /// The versions in a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionsAnswer {
     /// The metadata version that is in force.
     pub metadata_version: i16,
@@ -85,7 +86,7 @@ pub struct VersionsAnswer {
 }
 
 /// The versions of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionInfo {
     /// The version of its program, if it states that.
     pub release: Option<String>,
@@ -94,7 +95,7 @@ pub struct VersionInfo {
 }
 
 /// The body of `POST /v1/moves`. The client repeats the request until the goal is reached.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MovesRequest {
     /// Where the replicas should be.
     pub goal: Goal,
@@ -103,7 +104,7 @@ pub struct MovesRequest {
 }
 
 /// The response to a [`MovesRequest`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MovesAnswer {
     /// The moves that have begun with this request, or those of a dry run.
     pub moves: Vec<MoveInfo>,
@@ -118,7 +119,7 @@ pub struct MovesAnswer {
 }
 
 /// The move of a partition.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct MoveInfo {
     /// The name of the topic.
     pub topic: String,

@@ -1,11 +1,12 @@
 //! The bodies of Kafka Connect's REST API. Configs in responses have no passwords.
 
 use millrace_metadata::{ConnectorKind, RunState, Settings};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// The body of every error response of this API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
     /// The HTTP status.
     pub error_code: u16,
@@ -14,7 +15,7 @@ pub struct ErrorBody {
 }
 
 /// The response to `GET /connectors/NAME`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectorInfo {
     /// Its config.
     pub config: Settings,
@@ -28,7 +29,7 @@ pub struct ConnectorInfo {
 }
 
 /// A task of a connector.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskId {
     /// The name of the connector.
     pub connector: String,
@@ -37,7 +38,7 @@ pub struct TaskId {
 }
 
 /// An entry of `GET /connectors/NAME/tasks`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskInfo {
     /// The config of the connector, with the task's own settings.
     pub config: Settings,
@@ -46,7 +47,7 @@ pub struct TaskInfo {
 }
 
 /// The response to `GET /connectors/NAME/status`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectorStatus {
     /// The status of the connector itself.
     pub connector: RunStatus,
@@ -63,7 +64,7 @@ pub struct ConnectorStatus {
 }
 
 /// The status of a connector itself or of one task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RunStatus {
     /// The number of the task.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -81,7 +82,7 @@ pub struct RunStatus {
 }
 
 /// An entry of `GET /connectors?expand=info&expand=status`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ExpandedConnector {
     /// Its config and tasks.
     pub info: ConnectorInfo,
@@ -90,14 +91,14 @@ pub struct ExpandedConnector {
 }
 
 /// The body of the requests and responses of `/connectors/NAME/offsets`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Offsets {
     /// The offsets. Only an invalid request has none.
     pub offsets: Option<Vec<ConnectorOffset>>,
 }
 
 /// An offset of a source or a sink, as Kafka Connect's REST API has it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectorOffset {
     /// What is read.
     pub partition: Option<Map<String, Value>>,

@@ -1,10 +1,11 @@
 //! The body of error responses. Kafka Connect's REST API has [its own](crate::connect::ErrorBody).
 
 use millrace_config::Problem;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The kind of an error, for programs. Each kind has one HTTP status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
     /// 400: the body or the path is invalid.
@@ -47,7 +48,7 @@ pub enum ErrorKind {
 }
 
 /// The body of every error response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorAnswer {
     /// The kind, for programs.
     pub kind: ErrorKind,

@@ -8,6 +8,7 @@ mod cluster;
 pub mod connect;
 mod error;
 mod foreign;
+mod page;
 mod plan;
 mod plugins;
 mod records;
@@ -24,6 +25,7 @@ pub use cluster::{
 };
 pub use error::{ErrorAnswer, ErrorKind};
 pub use foreign::ForeignJson;
+pub use page::{Page, PageQuery};
 pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, StartInfo, Upload};
 pub use plugins::{Effect, LogsAnswer, LogsQuery, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
 pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};

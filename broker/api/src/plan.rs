@@ -3,11 +3,12 @@
 use crate::connect::ConnectorOffset;
 use millrace_config::topic::SourceFile;
 use millrace_metadata::{ContentHash, StartAt};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The body of `POST /v1/plan` and `POST /v1/apply`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApplyRequest {
     /// The topic files.
@@ -21,7 +22,7 @@ pub struct ApplyRequest {
 }
 
 /// A component that a topic file names by path. The broker already has its bytes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Upload {
     /// The topic file.
@@ -38,7 +39,7 @@ pub struct Upload {
 ///
 /// `POST /v1/preview` is a path of its own, and not a parameter of each command, because a node of an earlier release
 /// would ignore the parameter and act.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum PreviewRequest {
     /// The reset of a plugin at the stage follow.
@@ -68,7 +69,7 @@ pub enum PreviewRequest {
 }
 
 /// The response to a plan or an apply.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PlanAnswer {
     /// The differences between the topic files and the broker. After an apply, those that it removed.
     pub differences: Vec<Difference>,
@@ -92,7 +93,7 @@ pub struct PlanAnswer {
 }
 
 /// The first records of a plugin at the stage follow.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StartInfo {
     /// The topic.
     pub topic: String,
@@ -103,7 +104,7 @@ pub struct StartInfo {
 }
 
 /// One value that differs between the topic files and the broker.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Difference {
     /// The topic, `connector NAME`, `subject NAME`, `user NAME`, `role NAME` or `quota ENTITY`.
     pub topic: String,
@@ -120,7 +121,7 @@ pub struct Difference {
 }
 
 /// How a value changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
     /// The value is added.
@@ -153,7 +154,7 @@ impl Action {
 }
 
 /// What a change does to the records of one plugin or connector.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Impact {
     /// The plugin or the connector.
     pub subject: String,

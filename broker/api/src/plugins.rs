@@ -3,10 +3,11 @@
 use crate::UnansweredBroker;
 use millrace_metadata::{Attachment, Image, Plugin, Topic};
 use millrace_metrics::PluginUsage;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A plugin in the registry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PluginInfo {
     /// Its name.
     pub name: String,
@@ -38,7 +39,7 @@ impl PluginInfo {
 }
 
 /// What the attached plugins of the cluster have done.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct UsageAnswer {
     /// The sums over the brokers that have answered. The attachment with the most time comes first.
     pub attachments: Vec<PluginUsage>,
@@ -48,7 +49,7 @@ pub struct UsageAnswer {
 }
 
 /// The query of `GET /v1/topics/TOPIC/logs` and `GET /v1/connectors/NAME/logs`.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogsQuery {
     /// Continues an earlier response: its [`LogsAnswer::next`].
@@ -58,7 +59,7 @@ pub struct LogsQuery {
 }
 
 /// What the plugins of a topic, or a connector, have logged.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogsAnswer {
     /// The lines, oldest first, as the topic `__plugin_logs` has them.
     pub lines: Vec<serde_json::Value>,
@@ -67,7 +68,7 @@ pub struct LogsAnswer {
 }
 
 /// The records that the plugins of a topic refused, or on which they failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusalsAnswer {
     /// The last ones of each broker that has answered, oldest first.
     pub refusals: Vec<RefusalInfo>,
@@ -77,7 +78,7 @@ pub struct RefusalsAnswer {
 }
 
 /// A record that a plugin refused or failed on, or a batch that it cannot read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusalInfo {
     /// The time at which the batch arrived, in milliseconds since 1970.
     pub time_ms: i64,
@@ -97,7 +98,7 @@ pub struct RefusalInfo {
 }
 
 /// The effect of the fault policy on a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Effect {
     /// The batch was refused, and the client got an error (`on-fault = "reject"`, for a view `"halt"`).

@@ -1,10 +1,11 @@
 //! Records that are posted to a topic, and the entries of the state of an aggregate.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The query of `POST /v1/topics/NAME/records`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Destination {
     /// The key of all records.
@@ -14,7 +15,7 @@ pub struct Destination {
 }
 
 /// Posted records that all in-sync replicas have.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IngestAnswer {
     /// The offset of the first.
     pub offset: i64,
@@ -27,7 +28,7 @@ pub struct IngestAnswer {
 }
 
 /// The query of `GET /v1/topics/TOPIC/plugins/NAME/state`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StateQuery {
     /// Only this partition.
@@ -43,7 +44,7 @@ pub struct StateQuery {
 }
 
 /// A part of the committed state of an aggregate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StateAnswer {
     /// False if there are further entries.
     pub complete: bool,
@@ -55,7 +56,7 @@ pub struct StateAnswer {
 }
 
 /// One key of a state. Key and value have the form of [`as_json`](crate::as_json).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StateEntry {
     /// The stream time at which the key is deleted.
     pub expires: Option<i64>,

@@ -1,10 +1,11 @@
 //! The request for a redrive and its result.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The options of a redrive.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RedriveRequest {
     /// Only count what would happen.
@@ -22,7 +23,7 @@ pub struct RedriveRequest {
 }
 
 /// What a redrive has done, or would do.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RedriveReport {
     /// The dead-letter topic.
     pub topic: String,
@@ -45,7 +46,7 @@ pub struct RedriveReport {
 }
 
 /// A letter that cannot be sent back now.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RedriveStop {
     /// Its partition in the dead-letter topic.
     pub partition: i32,

@@ -1,11 +1,12 @@
 //! The schemas of a topic's records, those of files, and the import of a registry.
 
 use millrace_metadata::schemas::{Definition, Mode, SubjectConfig};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The query of `GET /v1/topics/NAME/schema`. With both fields, the schema must be a version of the subject.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SchemaQuery {
     /// The id or the GUID of the schema.
@@ -15,7 +16,7 @@ pub struct SchemaQuery {
 }
 
 /// A schema with all that is needed to parse it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SchemaAnswer {
     /// Its id.
     pub id: i32,
@@ -32,7 +33,7 @@ pub struct SchemaAnswer {
 }
 
 /// The text of a schema that a file names by path.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SchemaText {
     /// The file with the table `[[schema]]`.
@@ -44,7 +45,7 @@ pub struct SchemaText {
 }
 
 /// The body of `POST /v1/schemas/import`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportRequest {
     /// What another registry has, in the order in which it can be applied.
@@ -55,7 +56,7 @@ pub struct ImportRequest {
 }
 
 /// A part of another registry. It changes nothing if this one has it already.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ImportStep {
     /// A version of a subject.
@@ -112,7 +113,7 @@ impl ImportStep {
 }
 
 /// A version of a subject in another registry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportedVersion {
     /// The subject.
@@ -132,7 +133,7 @@ pub struct ImportedVersion {
 }
 
 /// The response to an import.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImportAnswer {
     /// The versions that are new.
     pub imported: usize,
@@ -161,7 +162,7 @@ impl ImportAnswer {
 }
 
 /// A sentence about a subject or a context.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImportNote {
     /// The subject, or the context as `:.NAME:`.
     pub scope: String,

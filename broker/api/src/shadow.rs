@@ -1,6 +1,7 @@
 //! Comparisons of new plugins at the stage produce with those in force.
 
 use crate::ApplyRequest;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ const KINDS: usize = 20;
 const OTHER: &str = "other differences";
 
 /// The request for a shadow at the stage produce.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ShadowRequest {
     /// The changed topic file.
@@ -19,7 +20,7 @@ pub struct ShadowRequest {
 }
 
 /// The comparison of the plugins in force with new ones. Nodes send this to each other, so a new field needs a default.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ShadowReport {
     /// The records that were compared.
@@ -37,7 +38,7 @@ pub struct ShadowReport {
 }
 
 /// What a plugin has done in a comparison.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PluginTotals {
     /// `name@version`.

@@ -2,11 +2,12 @@
 
 use millrace_config::secrets;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Limits, Stage, Topic};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A topic.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TopicInfo {
     /// Its name.
     pub name: String,
@@ -65,7 +66,7 @@ impl TopicInfo {
 }
 
 /// The plugins that handled the records of a partition from an offset on.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GenerationInfo {
     /// The partition.
     pub partition: i32,
@@ -78,7 +79,7 @@ pub struct GenerationInfo {
 }
 
 /// A plugin that is attached to a topic.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AttachmentInfo {
     /// `name@version`.
     pub plugin: String,

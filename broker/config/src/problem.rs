@@ -1,10 +1,11 @@
 //! Errors in configurations, with their places.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};
 
 /// The place in a file that a value came from.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Place {
     /// The name of the file as the caller gave it.
     pub file: String,
@@ -32,7 +33,8 @@ impl Place {
 }
 
 /// A problem and its place, printed as one line: `file:line: key: reason`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FileProblem")]
 pub struct Problem {
     /// The place of the problem.
     #[serde(flatten)]

@@ -1,26 +1,35 @@
 //! The routes for users, ACLs and quotas.
 
-use crate::HttpContext;
-use crate::call::{Call, json, to};
+use crate::call::{Call, json, paged, to};
 use crate::routes::Answer;
 use crate::rule::Rule::{Cluster, Each};
-use axum::Router;
-use axum::routing::{get, post};
+use crate::table::{Content, Route};
+use axum::http::Method;
 use millrace_access::Operation::{Describe, DescribeConfigs};
-use millrace_api::PlanAnswer;
-use std::sync::Arc;
+use millrace_api::{AccessRequest, CheckAnswer, CheckRequest, PageQuery, PlanAnswer, QuotaInfo, UserInfo};
+use millrace_metadata::security::Acl;
 
-pub(crate) fn router() -> Router<Arc<HttpContext>> {
-    Router::new()
-        .route("/v1/users", get(to(Cluster(Describe), users)))
-        .route("/v1/acls", get(to(Cluster(Describe), acls)))
-        .route("/v1/acls/check", post(to(Cluster(Describe), check)))
-        .route("/v1/quotas", get(to(Cluster(DescribeConfigs), quotas)))
-        .route("/v1/access", post(to(Each, change)))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/v1/users", to(Cluster(Describe), users), "Lists the users with their roles")
+            .query::<PageQuery>()
+            .returns(Content::json::<Vec<UserInfo>>()),
+        Route::new(Method::GET, "/v1/acls", to(Cluster(Describe), acls), "Lists the ACLs")
+            .returns(Content::json::<Vec<Acl>>()),
+        Route::new(Method::POST, "/v1/acls/check", to(Cluster(Describe), check), "Explains a decision of the ACLs")
+            .takes(Content::json::<CheckRequest>())
+            .returns(Content::json::<CheckAnswer>()),
+        Route::new(Method::GET, "/v1/quotas", to(Cluster(DescribeConfigs), quotas), "Lists the quotas")
+            .returns(Content::json::<Vec<QuotaInfo>>()),
+        Route::new(Method::POST, "/v1/access", to(Each, change), "Changes a user, ACLs or quotas")
+            .takes(Content::json::<AccessRequest>())
+            .returns(Content::json::<PlanAnswer>()),
+    ]
 }
 
 async fn users(call: Call) -> Answer {
-    Ok(json(&call.control().users(&call.caller)?))
+    let page: PageQuery = call.query()?;
+    Ok(paged(&page.select(call.control().users(&call.caller)?, |user| &user.name)))
 }
 
 async fn acls(call: Call) -> Answer {

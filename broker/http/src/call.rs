@@ -17,7 +17,7 @@ use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use millrace_access::Caller;
-use millrace_api::ErrorKind;
+use millrace_api::{ErrorKind, Page};
 use millrace_control::{Control, ControlError};
 use millrace_model::lock;
 use serde::Serialize;
@@ -162,6 +162,11 @@ impl Handler<(), Arc<HttpContext>> for Endpoint {
 /// Returns a response with the status 200 and a body of JSON.
 pub(crate) fn json(body: &impl Serialize) -> Response {
     json_with(StatusCode::OK, body)
+}
+
+/// Returns a part of a list.
+pub(crate) fn paged(page: &Page<impl Serialize>) -> Response {
+    ([("x-total-count", page.total.to_string())], json(&page.entries)).into_response()
 }
 
 /// Returns a response with a body of JSON.

@@ -27,6 +27,8 @@ mod probes;
 mod routes;
 mod rule;
 mod schemas;
+#[allow(dead_code, reason = "the description does not use all of it yet")]
+mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use crate::call::{Call, json, to};
 use crate::error::ApiError;
 use crate::rule::Rule::{Cluster, Connector, Each, Open, Plugin, Topic, Upload};
-use crate::{HttpContext, MAX_REQUEST, connect, connections, guard, ingest, probes, schemas, uploads};
+use crate::{HttpContext, MAX_REQUEST, connect, connections, guard, ingest, probes, schemas, table, uploads};
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -25,6 +25,12 @@ pub(crate) type Answer = Result<Response, ApiError>;
 /// The time after which a request that compiles or starts plugins fails. `millrace plan` and the other commands wait
 /// for 600 s, so their users get the cause and not a timeout of the connection.
 const PLUGIN_LIMIT: Duration = Duration::from_secs(580);
+
+fn all() -> Vec<table::Route> {
+    let mut all = Vec::new();
+    all.extend(crate::access::routes());
+    all
+}
 
 pub(super) fn router(context: HttpContext) -> Router {
     let context = Arc::new(context);
@@ -58,7 +64,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics/{name}/records", post(to(Topic(Write), ingest::store).on_invalid_path(ingest::invalid_path)))
         .merge(connect::router())
         .merge(schemas::router())
-        .merge(crate::access::router())
+        .merge(table::router(&all()))
         .route("/v1/usage", get(to(Each, usage)))
         .route("/v1/plugins", get(to(Each, plugins)))
         .route("/v1/plan", post(to(Each, plan)))

@@ -5,6 +5,7 @@ use crate::names::CHANGELOGS;
 use crate::security::Owner;
 use crate::{Image, MetadataVersion};
 use millrace_model::ContentHash;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,7 +49,7 @@ impl fmt::Display for PluginReference {
 }
 
 /// The stage at which a plugin processes records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
     /// When records are produced, before they are appended and acknowledged.
@@ -77,7 +78,7 @@ impl fmt::Display for Stage {
 }
 
 /// What happens to records on which a plugin fails.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultPolicy {
     /// The batch is rejected with an error to the client.
@@ -112,7 +113,7 @@ impl fmt::Display for FaultPolicy {
 }
 
 /// The limits of a plugin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Limits {
     /// Guest memory in bytes.
     pub memory_bytes: u64,
@@ -142,7 +143,7 @@ pub struct Grants {
 }
 
 /// Whether a plugin may read the clocks and the random numbers of its host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostGrants {
     /// The wall clock and the monotonic clock.
     pub clock: bool,
@@ -233,7 +234,7 @@ impl Attachment {
 }
 
 /// The options of an attachment at the stage follow, which reads the committed records of its topic and writes to other topics.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Follow {
     /// Its name, which no other attachment of the topic has at this stage. Its position is stored under this name.
     pub name: String,
@@ -266,7 +267,7 @@ pub struct Follow {
 }
 
 /// The options of an aggregate for its stream time and for late records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TimeOptions {
     /// Whether late records are written to the dead-letter topic (`late = "dead-letter"`).
@@ -288,7 +289,7 @@ impl TimeOptions {
 }
 
 /// A compacted topic whose last values a plugin can read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LookupTable {
     /// The name of the topic.
     pub topic: String,
@@ -324,7 +325,7 @@ impl Image {
 }
 
 /// The record at which an attachment begins that has no position yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum StartAt {
     /// The first record of each partition.

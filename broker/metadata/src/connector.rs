@@ -11,6 +11,7 @@ use crate::security::Owner;
 use crate::sorted::Order;
 use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, MetadataVersion, PluginReference, Response, Topic};
 use millrace_model::NodeId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ const GROUPS: &str = "connect-";
 pub type Settings = BTreeMap<String, String>;
 
 /// The direction in which a connector copies records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ConnectorKind {
     /// From another system to topics.
@@ -46,7 +47,7 @@ pub enum TargetState {
 }
 
 /// What a connector or a task does. The names are those of Kafka Connect.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum RunState {
     /// It has no broker, or its broker has not started it yet.

@@ -6,13 +6,14 @@
 use crate::spread::{Layout, Placed, replaced};
 use crate::{ApplyError, Command, ElectionKind, Image, InternalFactors, MetadataVersion, Move, Reassignment};
 use millrace_model::{NodeId, PartitionId, TopicId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The most leaders that are elected at a time, so that clients do not have to find all leaders anew at once. Kafka has the same limit.
 const MAX_ELECTIONS: usize = 1000;
 
 /// Where the replicas should be.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Goal {
     /// Replicas on unregistered brokers are replaced, and the running brokers have equal shares of replicas and leaders.

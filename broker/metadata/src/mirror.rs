@@ -4,6 +4,7 @@
 
 use crate::{ApplyError, Attachment, Image, MetadataVersion, PluginReference, Response, Run, Stage, Topic};
 use millrace_model::{ContentHash, TopicId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ pub const THROTTLED: &str = "throttled: ";
 const NO_COMPONENT: ContentHash = ContentHash::new([0; 32]);
 
 /// The original of a mirror topic.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MirrorSource {
     /// The id of its cluster.
     pub cluster: String,

@@ -7,13 +7,14 @@ use super::snapshot::family;
 use millrace_model::lock;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::ConstCounter;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::AddAssign;
 use std::sync::{Arc, Mutex};
 
 /// The outcomes of input records. Nodes send this to each other, so a new field needs a default.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RecordBalance {
     /// Records that were read.

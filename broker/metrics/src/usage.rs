@@ -1,11 +1,12 @@
 //! The figures of `millrace plugin top`.
 
 use super::RecordBalance;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// What an attachment or the task of a connector has done since it was started, on one node or on several. Nodes send this to each other, so a new field needs a default.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PluginUsage {
     /// The topic, or the connector of a transform.

@@ -7,7 +7,8 @@ use std::str::FromStr;
 use thiserror::Error;
 
 /// The SHA-256 of a component's bytes, written as 64 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, schemars::JsonSchema)]
+#[schemars(with = "String")]
 pub struct ContentHash([u8; 32]);
 
 impl ContentHash {

@@ -10,6 +10,7 @@ pub use code::Code;
 pub use trend::LagTrend;
 
 use millrace_model::{NodeId, Timestamp};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -17,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// An entry of the list.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
     /// The [name](Code::name) of its kind. It is text, because a node of a later release can know more kinds.
     pub code: String,

@@ -510,7 +510,7 @@ fn aborted_records_are_removed_by_the_first_round_and_their_markers_later() {
     filler(&mut log);
     clean_all(&mut log, None, now);
     assert_eq!(markers(&log)[..2], [3, 4], "the abort marker has a delete horizon");
-    assert_eq!(std::fs::read(&path).unwrap(), [], "the entry is removed, because no aborted record is left");
+    assert_eq!(std::fs::read(&path).unwrap(), b"", "the entry is removed, because no aborted record is left");
     filler(&mut log);
     clean_all(&mut log, None, now.plus_ms(1000));
     assert_eq!(markers(&log)[0], 4, "the commit marker is retained for the record at offset 2");

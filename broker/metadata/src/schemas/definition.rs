@@ -1,10 +1,11 @@
 //! What a schema consists of. The fields have the names of Confluent's REST API, and `null` stands for an empty one, as it does there.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The language of a schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum SchemaType {
     /// Apache Avro.
@@ -16,7 +17,7 @@ pub enum SchemaType {
 }
 
 /// A schema without its id. Equal definitions of one context share an id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Definition {
     /// Its language.
@@ -36,7 +37,7 @@ pub struct Definition {
 }
 
 /// A version of a subject that a schema uses.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SchemaReference {
     /// The name of the Avro type, the path of the `import`, or the URL of the `$ref`.
     pub name: String,
@@ -47,7 +48,7 @@ pub struct SchemaReference {
 }
 
 /// The tags and properties of a schema.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SchemaMetadata {
     /// The tags, by patterns for the full names of fields.
@@ -62,7 +63,7 @@ pub struct SchemaMetadata {
 }
 
 /// The rules of a data contract. The registry only stores them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RuleSet {
     /// Those that convert between versions.
@@ -81,7 +82,7 @@ pub struct RuleSet {
 
 /// A rule of a data contract.
 #[expect(missing_docs, reason = "the fields are Confluent's and documented there")]
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DataRule {
     #[serde(deserialize_with = "or_empty")]

@@ -2,11 +2,12 @@
 
 use super::definition::weight;
 use super::{GLOBAL_SCOPE, RuleSet, SchemaMetadata, Schemas, context_scope, qualify, split};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Which earlier versions a new one must agree with, and in which direction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Compatibility {
     /// Nothing is checked.
@@ -58,7 +59,7 @@ impl Compatibility {
 }
 
 /// Which changes a subject accepts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Mode {
     /// All, and the registry assigns the ids.
@@ -80,7 +81,7 @@ impl Mode {
 }
 
 /// The config of a subject or a context. The fields have the names of Confluent's REST API.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SubjectConfig {
     /// The subject for which this one is another name.

@@ -1,13 +1,14 @@
 //! ACLs, and their index by resource. The numbers of the enums are those of Kafka's protocol.
 
 use crate::ApplyError;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// The kind of thing that an ACL concerns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ResourceType {
     /// A topic or a view.
@@ -36,7 +37,7 @@ pub enum ResourceType {
 
 /// What is done with a resource.
 #[expect(missing_docs, reason = "the names are Kafka's and documented there")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
     All = 2,
@@ -56,7 +57,7 @@ pub enum Operation {
 }
 
 /// Whether an ACL forbids or permits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Permission {
     /// It forbids, whatever other ACLs permit.
@@ -66,7 +67,7 @@ pub enum Permission {
 }
 
 /// How the name of an ACL is compared with that of a resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Pattern {
     /// The names are equal, or that of the ACL is `*`.
@@ -76,7 +77,7 @@ pub enum Pattern {
 }
 
 /// The part of an ACL that says who may do what.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Rule {
     /// Such as `User:alice`, `User:*` or `Group:sales`.
     pub principal: String,
@@ -89,7 +90,7 @@ pub struct Rule {
 }
 
 /// A rule for the resources that match a name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Acl {
     /// The type of the resources.
     pub resource: ResourceType,
@@ -102,7 +103,7 @@ pub struct Acl {
 }
 
 /// How the name of a filter selects ACLs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PatternFilter {
     /// Those with this name.
@@ -116,7 +117,7 @@ pub enum PatternFilter {
 
 /// Selects ACLs. A field that is `None` matches all.
 #[expect(missing_docs, reason = "the fields are those of `Acl` and `Rule`")]
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AclFilter {
     /// `None` matches only the types that Kafka's protocol has, because its clients could not decode the others.
     pub resource: Option<ResourceType>,

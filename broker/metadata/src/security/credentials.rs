@@ -1,5 +1,6 @@
 //! SCRAM credentials (RFC 5802) and delegation tokens (KIP-48).
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -15,7 +16,7 @@ impl fmt::Debug for Hidden {
 }
 
 /// A SCRAM mechanism, with Kafka's number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum ScramMechanism {
     /// With SHA-256.
     #[serde(rename = "SCRAM-SHA-256")]

@@ -1,5 +1,6 @@
 //! Quotas of clients (KIP-546).
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 pub(super) type Quotas = BTreeMap<QuotaEntity, Arc<BTreeMap<String, Quota>>>;
 
 /// A part of a [`QuotaEntity`].
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum QuotaName {
     /// Each one that has no quota of its own.
@@ -17,7 +18,7 @@ pub enum QuotaName {
 }
 
 /// Those to whom a quota applies: a user, a client id, both together, or an address.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct QuotaEntity {
     /// The name of the user, without `User:`.
