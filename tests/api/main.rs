@@ -1,0 +1,9 @@
+//! Tests of the HTTP API, of the commands that use it, and of the console in a browser.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::print_stderr,
+    reason = "a test fails by panicking, and a benchmark prints its figures"
+)]
