@@ -1,0 +1,70 @@
+// The navigation. A section is shown when it has `load`, and its module serves all paths that begin with its `path`.
+
+/** @import { Section } from "./types.js" */
+
+/** @type {Section[]} */
+export const SECTIONS = [
+  {
+    title: "Overview",
+    path: "",
+    icon: "overview",
+  },
+  {
+    title: "Flow",
+    path: "flow",
+    icon: "flow",
+  },
+  {
+    heading: "Data",
+    title: "Topics",
+    path: "topics",
+    icon: "topic",
+  },
+  {
+    heading: "Data",
+    title: "Groups and queues",
+    path: "groups",
+    icon: "group",
+  },
+  {
+    heading: "Data",
+    title: "Schemas",
+    path: "schemas",
+    icon: "schema",
+    load: () => import("./pages/schemas/index.js"),
+  },
+  {
+    heading: "Processing",
+    title: "Plugins",
+    path: "plugins",
+    icon: "plugin",
+  },
+  {
+    heading: "Processing",
+    title: "Dead letters",
+    path: "dead-letters",
+    icon: "letter",
+  },
+  {
+    heading: "Processing",
+    title: "Connectors",
+    path: "connectors",
+    icon: "connector",
+    load: () => import("./pages/connectors/index.js"),
+  },
+  {
+    heading: "Administration",
+    title: "Access",
+    path: "access",
+    icon: "key",
+    needs: "describe",
+    load: () => import("./pages/access/index.js"),
+  },
+  {
+    heading: "Administration",
+    title: "Cluster",
+    path: "cluster",
+    icon: "node",
+    needs: "describe",
+  },
+];
