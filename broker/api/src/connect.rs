@@ -5,10 +5,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The body of every error response of this API.
+/// The body of every error response of this API, and of that of the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
-    /// The HTTP status.
+    /// The HTTP status. The schema registry can append two digits.
     pub error_code: u16,
     /// The message, for people.
     pub message: String,

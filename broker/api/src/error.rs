@@ -32,6 +32,8 @@ pub enum ErrorKind {
     InvalidTopicFiles,
     /// 422: the component is not a plugin that this broker can run.
     InvalidComponent,
+    /// 422: a plugin or a rule of the topic refuses posted records.
+    Refused,
     /// 500: the broker failed.
     Internal,
     /// 503: the node is stopping, or its metadata log has failed.

@@ -8,12 +8,14 @@ mod cluster;
 pub mod connect;
 mod error;
 mod foreign;
+mod operations;
 mod page;
 mod plan;
 mod plugins;
 mod records;
 mod redrive;
 mod schemas;
+mod session;
 mod shadow;
 mod topics;
 
@@ -25,6 +27,7 @@ pub use cluster::{
 };
 pub use error::{ErrorAnswer, ErrorKind};
 pub use foreign::ForeignJson;
+pub use operations::{FollowerAction, FollowerAnswer, IngestFailure, PromoteAnswer, RefusedLine};
 pub use page::{Page, PageQuery};
 pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, StartInfo, Upload};
 pub use plugins::{Effect, LogsAnswer, LogsQuery, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
@@ -32,6 +35,10 @@ pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
 pub use schemas::{
     ImportAnswer, ImportNote, ImportRequest, ImportStep, ImportedVersion, SchemaAnswer, SchemaQuery, SchemaText,
+};
+pub use session::{
+    CallbackQuery, CredentialsAnswer, CredentialsRequest, LoginRequest, LoginWays, OidcQuery, RightsQuery,
+    SessionAnswer,
 };
 pub use shadow::{PluginTotals, ShadowReport, ShadowRequest};
 pub use topics::{AttachmentInfo, GenerationInfo, TopicInfo};

@@ -7,6 +7,7 @@ pub mod client;
 pub mod cluster;
 pub mod component;
 pub mod connector;
+pub mod console;
 pub mod directory;
 mod document;
 pub mod follow;

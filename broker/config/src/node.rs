@@ -12,6 +12,7 @@
 //! seeds = ["127.0.0.1:9192"]
 //! [security]                           # see `config/security.rs`
 //! login = ["password"]
+//! [console]                            # see `config/console.rs`
 //! [plugins]
 //! memory = "256MiB"                    # for all instances together
 //! state-memory = "16MiB"               # for the state of one partition; a larger one is in a file
@@ -27,6 +28,7 @@
 
 use super::cluster::{ClusterTable, Roles};
 use super::connector::ConnectorPolicy;
+use super::console::{ConsoleSettings, ConsoleTable};
 use super::document::{Document, Located, Section};
 use super::follow::StateLimits;
 use super::kafka_keys::{self, BrokerKeys, BrokerSettings, KeyError};
@@ -163,6 +165,8 @@ pub struct NodeOptions {
     pub plugins: PluginsTable,
     /// The `[connectors]` table.
     pub connectors: ConnectorPolicy,
+    /// The `[console]` table.
+    pub console: ConsoleSettings,
     /// The schema registries outside of the cluster.
     pub registries: Registries,
     /// Kafka's broker configs, as the file sets them.
@@ -260,6 +264,7 @@ struct Raw {
     cluster: Option<(Place, Option<ClusterTable>)>,
     plugins: PluginsTable,
     connectors: ConnectorPolicy,
+    console: ConsoleTable,
     registries: Registries,
     security: SecurityTable,
     keys: BTreeMap<String, Located<String>>,
@@ -287,6 +292,7 @@ impl Raw {
             cluster: root.table("cluster").map(|section| (section.place(), ClusterTable::read(section))),
             plugins,
             connectors: root.table("connectors").map(ConnectorPolicy::read).unwrap_or_default(),
+            console: root.table("console").map(ConsoleTable::read).unwrap_or_default(),
             registries,
             security,
             keys,
@@ -362,6 +368,7 @@ impl Raw {
                           listener.security.protocol.map";
             problems.push(http_place.problem(reason));
         }
+        let console = self.console.resolve(&ports.http).map_err(|problem| problems.push(problem)).ok()?;
         Some(NodeOptions {
             node_id: NodeId::new(self.node_id.map_or(DEFAULT_NODE_ID, |id| id.value)),
             ports,
@@ -375,6 +382,7 @@ impl Raw {
             cluster: self.cluster.and_then(|(_, table)| table),
             plugins: self.plugins,
             connectors: self.connectors,
+            console,
             registries: self.registries,
             keys,
             settings,

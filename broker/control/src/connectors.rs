@@ -6,6 +6,7 @@ use millrace_access::{Caller, Denied, Right, rights};
 use millrace_api::connect::{
     ConnectorInfo, ConnectorOffset, ConnectorStatus, ExpandedConnector, RunStatus, TaskId, TaskInfo,
 };
+use millrace_api::{Page, PageQuery};
 use millrace_config::HostPort;
 use millrace_config::connector::{CLASS, find_plugin, shown};
 use millrace_connect::{Checked, ConnectError, Connectors, Described};
@@ -72,8 +73,8 @@ impl Control {
         Ok(Validation { described: Described { plugin: spec.plugin, kind: spec.kind, fields }, values, problems })
     }
 
-    /// Returns the connectors that the caller may describe, sorted by name. A config needs a right of its own.
-    pub fn connectors(&self, caller: &Caller) -> Result<Vec<ExpandedConnector>, ControlError> {
+    /// Returns a part of the connectors that the caller may describe, sorted by name. A config needs a right of its own.
+    pub fn connectors(&self, caller: &Caller, page: &PageQuery) -> Result<Page<ExpandedConnector>, ControlError> {
         self.admit(caller)?;
         let image = self.image();
         let expanded = |it: &Arc<Connector>| {
@@ -82,9 +83,10 @@ impl Control {
             if !may(Operation::DescribeConfigs) {
                 info.config.retain(|key, _| key == CLASS || key == "name");
             }
-            may(Operation::Describe).then(|| ExpandedConnector { info, status: self.status_of(caller, it) })
+            ExpandedConnector { info, status: self.status_of(caller, it) }
         };
-        Ok(image.connectors().filter_map(expanded).collect())
+        let may_describe = |it: &&Arc<Connector>| self.may(caller, Operation::Describe, Resource::connector(&it.name));
+        Ok(page.select(image.connectors().filter(may_describe), |it| &it.name).map(expanded))
     }
 
     /// Returns the config and the tasks of a connector.

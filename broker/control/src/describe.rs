@@ -2,7 +2,7 @@
 
 use crate::{Control, ControlError, Operation, Resource};
 use millrace_access::Caller;
-use millrace_api::{BrokerInfo, RefusalsAnswer, StatusAnswer, TopicInfo, VersionsAnswer};
+use millrace_api::{BrokerInfo, Page, PageQuery, RefusalsAnswer, StatusAnswer, TopicInfo, VersionsAnswer};
 use millrace_config::connector::shown;
 use millrace_config::{HostPort, secrets};
 use millrace_metadata::Broker;
@@ -79,11 +79,14 @@ impl Control {
         Ok(json)
     }
 
-    /// Returns the topics that the caller may describe, with their configs and plugins.
-    pub fn topics(&self, caller: &Caller) -> Result<Vec<TopicInfo>, ControlError> {
+    /// Returns a part of the topics that the caller may describe, with their configs and plugins.
+    pub fn topics(&self, caller: &Caller, page: &PageQuery) -> Result<Page<TopicInfo>, ControlError> {
         self.admit(caller)?;
-        let image = self.image();
-        Ok(image.topics().filter_map(|topic| self.visible_topic(caller, &image, topic)).collect())
+        let (image, either) = (self.image(), [Operation::Describe, Operation::DescribeConfigs]);
+        let visible = image.topics().filter(|topic| either.iter().any(|it| self.may_topic(caller, *it, &topic.name)));
+        let Page { entries, total } = page.select(visible, |topic| &topic.name);
+        let entries = entries.into_iter().filter_map(|topic| self.visible_topic(caller, &image, topic)).collect();
+        Ok(Page { entries, total })
     }
 
     /// Returns the last records that the plugins of a topic refused, or on which they failed, on all brokers with

@@ -3,18 +3,18 @@
 use crate::{Control, ControlError, Operation, Resource};
 use bytes::Bytes;
 use millrace_access::{Caller, Denied};
-use millrace_api::PluginInfo;
+use millrace_api::{Page, PageQuery, PluginInfo};
 use millrace_builtins::builtins;
 use millrace_config::topic::{check_plugin_name, check_plugin_version};
 use millrace_metadata::{Command, ContentHash, Plugin};
 
 impl Control {
-    /// Returns the plugins of the registry that the caller may describe.
-    pub fn plugins(&self, caller: &Caller) -> Result<Vec<PluginInfo>, ControlError> {
+    /// Returns a part of the plugins of the registry that the caller may describe.
+    pub fn plugins(&self, caller: &Caller, page: &PageQuery) -> Result<Page<PluginInfo>, ControlError> {
         self.admit(caller)?;
         let image = self.image();
         let visible = image.plugins().filter(|it| self.may(caller, Operation::Describe, Resource::plugin(&it.name)));
-        Ok(visible.map(|plugin| self.visible_plugin(caller, &image, plugin)).collect())
+        Ok(page.select(visible, |plugin| &plugin.name).map(|plugin| self.visible_plugin(caller, &image, plugin)))
     }
 
     /// Adds a plugin to the registry.

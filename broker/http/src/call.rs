@@ -2,14 +2,14 @@
 //!
 //! axum compiles its code for extraction and routing once for each type of handler. [`to`] gives all the same type.
 
-use crate::HttpContext;
 use crate::error::ApiError;
 use crate::rule::Rule;
 use crate::uploads::Counted;
+use crate::{HttpContext, MAX_REQUEST};
 use axum::Json;
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::extract::rejection::{BytesRejection, JsonRejection, PathRejection, QueryRejection};
-use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request};
 use axum::handler::Handler;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -17,7 +17,7 @@ use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use millrace_access::Caller;
-use millrace_api::{ErrorKind, Page};
+use millrace_api::{ErrorKind, Page, PageQuery};
 use millrace_control::{Control, ControlError};
 use millrace_model::lock;
 use serde::Serialize;
@@ -60,6 +60,11 @@ impl Call {
         &self.head.headers
     }
 
+    /// Returns what the connection or the guard has added to the request.
+    pub(crate) fn extension<T: Send + Sync + 'static>(&self) -> Option<&T> {
+        self.head.extensions.get()
+    }
+
     /// Returns the decoded segment of the path that its route calls `{key}`.
     pub(crate) fn segment(&self, key: &str) -> &str {
         self.segments.get(key).map_or("", String::as_str)
@@ -92,7 +97,7 @@ impl Call {
 
     /// Returns the share of the body in the memory of all uploads.
     pub(crate) fn counted(&self) -> Option<&Counted> {
-        self.head.extensions.get()
+        self.extension()
     }
 
     /// Reads a body that is declared as JSON.
@@ -115,6 +120,8 @@ pub(crate) struct Endpoint {
     refuse: fn(ControlError) -> Response,
     /// Makes the response to a path that cannot be decoded.
     invalid_path: fn(PathRejection) -> Response,
+    /// The most bytes of a body that is read as a whole.
+    limit: usize,
 }
 
 /// Makes an endpoint of a handler. Only an endpoint gets a [`Call`], so no route is without a rule.
@@ -127,11 +134,24 @@ where
         handler: Arc::new(move |call| handler(call).map(IntoResponse::into_response).boxed()),
         rule,
         refuse: |error| E::from(error).into_response(),
-        invalid_path: IntoResponse::into_response,
+        invalid_path: |rejection| {
+            let reason = format!("the path is invalid: {}", rejection.body_text());
+            E::from(ControlError::Access { kind: ErrorKind::InvalidRequest, reason }).into_response()
+        },
+        limit: MAX_REQUEST,
     }
 }
 
 impl Endpoint {
+    pub(crate) const fn rule(&self) -> Rule {
+        self.rule
+    }
+
+    /// Replaces the most bytes of a body.
+    pub(crate) fn limit(self, limit: usize) -> Self {
+        Self { limit, ..self }
+    }
+
     /// Replaces the response to a path that cannot be decoded.
     pub(crate) fn on_invalid_path(self, invalid_path: fn(PathRejection) -> Response) -> Self {
         Self { invalid_path, ..self }
@@ -141,7 +161,8 @@ impl Endpoint {
 impl Handler<(), Arc<HttpContext>> for Endpoint {
     type Future = BoxFuture<'static, Response>;
 
-    fn call(self, request: Request, context: Arc<HttpContext>) -> Self::Future {
+    fn call(self, mut request: Request, context: Arc<HttpContext>) -> Self::Future {
+        DefaultBodyLimit::max(self.limit).apply(&mut request);
         Box::pin(async move {
             let Some(caller) = request.extensions().get::<Caller>().cloned() else {
                 return ApiError::new(ErrorKind::Internal, "the request has not passed the guard").into_response();
@@ -166,7 +187,18 @@ pub(crate) fn json(body: &impl Serialize) -> Response {
 
 /// Returns a part of a list.
 pub(crate) fn paged(page: &Page<impl Serialize>) -> Response {
-    ([("x-total-count", page.total.to_string())], json(&page.entries)).into_response()
+    counted(page.total, &page.entries)
+}
+
+/// Returns a body that has a part of a list with so many entries.
+pub(crate) fn counted(total: usize, body: &impl Serialize) -> Response {
+    ([("x-total-count", total.to_string())], json(body)).into_response()
+}
+
+/// Returns a part of a list whose entries have no single name. `search` looks at all that `names` returns.
+pub(crate) fn select_by<T>(page: &PageQuery, all: Vec<T>, names: impl Fn(&T) -> Vec<&str>) -> Page<T> {
+    let named = all.into_iter().map(|entry| (names(&entry).join("\n"), entry));
+    page.select(named, |(names, _)| names).map(|(_, entry)| entry)
 }
 
 /// Returns a response with a body of JSON.

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_control::ControlError;
+use millrace_login::Refused;
 
 /// The error response of all paths but those of Kafka Connect.
 #[derive(Debug)]
@@ -39,7 +40,9 @@ pub(crate) const fn status(kind: ErrorKind) -> StatusCode {
         ErrorKind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         ErrorKind::NotJson => StatusCode::UNSUPPORTED_MEDIA_TYPE,
         ErrorKind::NotController => StatusCode::MISDIRECTED_REQUEST,
-        ErrorKind::InvalidTopicFiles | ErrorKind::InvalidComponent => StatusCode::UNPROCESSABLE_ENTITY,
+        ErrorKind::InvalidTopicFiles | ErrorKind::InvalidComponent | ErrorKind::Refused => {
+            StatusCode::UNPROCESSABLE_ENTITY
+        }
         ErrorKind::Internal | ErrorKind::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
         ErrorKind::Unavailable | ErrorKind::NotInForce | ErrorKind::ConnectorsDoNotRun => {
             StatusCode::SERVICE_UNAVAILABLE
@@ -51,6 +54,15 @@ pub(crate) const fn status(kind: ErrorKind) -> StatusCode {
 impl From<ControlError> for ApiError {
     fn from(error: ControlError) -> Self {
         Self(error.into())
+    }
+}
+
+impl From<Refused> for ApiError {
+    fn from(refused: Refused) -> Self {
+        match refused {
+            Refused::Invalid(reason) => Self::new(ErrorKind::Unauthorized, reason),
+            Refused::Unavailable(reason) => Self::new(ErrorKind::Unavailable, reason),
+        }
     }
 }
 

@@ -1,19 +1,23 @@
-//! Finds out who sends a request: by its `Authorization`, or else by its certificate. A port without authentication serves only this machine.
+//! Finds out who sends a request: by its `Authorization`, or else by its session, or else by its certificate.
+//! A port without authentication serves only this machine.
 
 use super::HttpContext;
 use super::error::ApiError;
+use crate::cookies::Cookie;
 use crate::credentials::Credentials;
 use crate::peer::Peer;
+use crate::{origin, session};
+use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use futures::StreamExt;
 use millrace_access::{Caller, Event, Identity, Proof};
-use millrace_api::ErrorKind;
-use millrace_config::HostPort;
+use millrace_api::{ErrorKind, LoginRequest};
 use millrace_config::http_port::HttpLogin;
 use millrace_config::listeners::HTTP;
-use millrace_login::Refused;
+use millrace_login::{BY_PASSWORD, BY_TOKEN, Refused, Ticket};
 use millrace_model::lock;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,6 +31,9 @@ const DIAGNOSIS: [&str; 3] = ["/metrics", "/v1/status", "/v1/problems"];
 /// The principal of the token file in the audit log. No user has its type.
 const TOKEN_FILE: &str = "Token:http-token-file";
 const NODES_TOKEN: &str = "the node's token: Authorization: Bearer TOKEN";
+const NO_PASSWORDS: &str = "the port takes no passwords";
+const WRONG_TOKEN: &str = "the token is wrong";
+const MALFORMED: &str = "the header Authorization is neither Basic nor Bearer, or is malformed";
 /// Why a port with [`HttpLogin::Missing`] and without a token file serves nobody, and what to do about it.
 pub const CLOSED: &str = "the HTTP port serves only probes, because the node's other clients must authenticate and it has no \
                           authentication; add HTTP:SASL_SSL to listener.security.protocol.map, or set http-token-file; \
@@ -48,6 +55,10 @@ pub struct Admission {
     pub token: Option<Arc<str>>,
     /// What it requires apart from that.
     pub login: HttpLogin,
+    /// True if the port has TLS.
+    pub has_tls: bool,
+    /// The origins of the reverse proxies in front of it.
+    pub origins: Vec<String>,
 }
 
 impl Admission {
@@ -60,7 +71,7 @@ impl Admission {
             (None, ..) | (_, HttpLogin::Own, _) => Ok(false),
             (_, _, Some(_)) => Err(unauthorized(format!("the request needs {NODES_TOKEN}"))),
             (_, HttpLogin::Missing, None) => Err(closed()),
-            (Some(peer), HttpLogin::None, None) => check_local(peer, headers).map(|()| true),
+            (Some(peer), HttpLogin::None, None) => self.check_local(peer, headers).map(|()| true),
         }
     }
 }
@@ -70,14 +81,14 @@ fn credentials(headers: &HeaderMap) -> Option<Credentials<'_>> {
 }
 
 /// The state of [`check`].
-pub(super) struct Guard {
+pub(crate) struct Guard {
     context: Arc<HttpContext>,
     /// The numbers of the requests whose credentials are being checked, by address.
     waiting: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
 /// Counts a request in [`Guard::waiting`] until it is dropped.
-struct Waiting<'a>(&'a Guard, IpAddr);
+pub(crate) struct Waiting<'a>(&'a Guard, IpAddr);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -87,26 +98,32 @@ impl Drop for Waiting<'_> {
     }
 }
 
+/// The sender of a request.
+pub(crate) struct Visitor {
+    pub(crate) caller: Caller,
+    /// The secret of the session that names it.
+    pub(crate) session: Option<String>,
+}
+
 /// Gives a request its [`Caller`], or refuses it.
 pub(super) async fn check(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
     let Some(peer) = request.extensions().get::<Peer>().cloned() else {
         return ApiError::new(ErrorKind::Internal, "the request has no connection").into_response();
     };
-    let caller = match is_probe(request.uri().path()) {
-        true => Ok(Caller::anonymous(peer.host)),
-        false => guard.identify(&peer, request.headers()).await,
+    let Visitor { caller, session } = match guard.admit(&peer, request.uri().path(), request.headers()).await {
+        Ok(visitor) => visitor,
+        Err(error) => return guard.refusal(error, request.uri().path(), request.headers()),
     };
-    let needs_current_acls = !is_probe(request.uri().path()) && !DIAGNOSIS.contains(&request.uri().path());
-    match caller {
-        Ok(caller) if needs_current_acls && !guard.context.control.has_current_acls(&caller).await => {
-            let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
-            guard.refusal(ApiError::new(ErrorKind::Unavailable, reason), request.uri().path())
-        }
-        Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
-        }
-        Err(error) => guard.refusal(error, request.uri().path()),
+    request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(Arc::clone(&guard));
+    let response = next.run(request).await;
+    match session.filter(|_| response.body().size_hint().exact().is_none()) {
+        // A stream ends with its session.
+        Some(secret) => response.map(|body| {
+            let is_valid = move |_: &_| std::future::ready(guard.context.sessions.find(&secret, peer.host).is_some());
+            Body::from_stream(body.into_data_stream().take_while(is_valid))
+        }),
+        None => response,
     }
 }
 
@@ -115,69 +132,120 @@ impl Guard {
         Arc::new(Self { context, waiting: Mutex::default() })
     }
 
-    async fn identify(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, ApiError> {
-        let Admission { token, login } = &self.context.admission;
-        let reads_header = token.is_some() || self.context.login.is_some();
-        let credentials = credentials(headers).filter(|_| reads_header);
-        // A browser adds a password or a certificate by itself, but no token.
-        if matches!((&credentials, &peer.certified), (Some(Credentials::Basic { .. }), _) | (None, Some(_))) {
-            check_origin(headers)?;
+    async fn admit(&self, peer: &Peer, path: &str, headers: &HeaderMap) -> Result<Visitor, ApiError> {
+        if is_probe(path) || session::serves(path) {
+            return Ok(Visitor { caller: Caller::anonymous(peer.host), session: None });
         }
-        match (credentials, &peer.certified) {
-            (Some(credentials), _) => self.verify(&credentials, peer.host).await.map(Caller::from),
-            (None, Some(caller)) => {
+        let visitor = self.identify(peer, headers).await?.ok_or_else(|| match self.cookie(headers) {
+            Some(_) => unauthorized("the session has ended; log in again"),
+            None => unauthorized(format!("the request needs {}", self.wanted())),
+        })?;
+        if !DIAGNOSIS.contains(&path) && !self.context.control.has_current_acls(&visitor.caller).await {
+            let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
+            return Err(ApiError::new(ErrorKind::Unavailable, reason));
+        }
+        Ok(visitor)
+    }
+
+    /// Returns true if the port takes passwords or tokens.
+    fn has_login(&self) -> bool {
+        self.context.admission.token.is_some() || self.context.login.is_some()
+    }
+
+    fn cookie<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        Cookie::Session.get(&self.context, headers).filter(|_| origin::is_known(headers))
+    }
+
+    /// Returns `None` if the request needs credentials and has none.
+    pub(crate) async fn identify(&self, peer: &Peer, headers: &HeaderMap) -> Result<Option<Visitor>, ApiError> {
+        let (admission, without_session) = (&self.context.admission, |caller| Some(Visitor { caller, session: None }));
+        let credentials = credentials(headers).filter(|_| self.has_login());
+        let session = self.cookie(headers).and_then(|it| Some((it, self.context.sessions.find(it, peer.host)?)));
+        // A browser adds a password, a cookie or a certificate by itself, but no token.
+        let is_automatic = match &credentials {
+            Some(credentials) => matches!(credentials, Credentials::Basic { .. }),
+            None => session.is_some() || peer.certified.is_some(),
+        };
+        if is_automatic {
+            admission.check_origin(headers)?;
+        }
+        match (credentials, session, &peer.certified) {
+            (Some(credentials), ..) => Ok(without_session(self.verify(&credentials, peer.host).await?.into())),
+            (None, Some((secret, identity)), _) => {
+                Ok(Some(Visitor { caller: identity.into(), session: Some(secret.to_owned()) }))
+            }
+            (None, None, Some(caller)) => {
                 let audit = self.context.control.authorizer().audit();
                 let event = caller.client().map(|identity| Event::Login { identity, listener: HTTP, mechanism: "SSL" });
                 peer.login.call_once(|| event.into_iter().for_each(|event| audit.record(event)));
-                Ok(caller.clone())
+                Ok(without_session(caller.clone()))
             }
-            (None, None) if reads_header || *login == HttpLogin::Own => {
-                Err(unauthorized(format!("the request needs {}", self.wanted())))
-            }
-            (None, None) if *login == HttpLogin::Missing => Err(closed()),
-            (None, None) => check_local(peer, headers).map(|()| Caller::anonymous(peer.host)),
+            _ if self.has_login() || admission.login == HttpLogin::Own => Ok(None),
+            _ if admission.login == HttpLogin::Missing => Err(closed()),
+            _ => admission.check_local(peer, headers).map(|()| without_session(Caller::anonymous(peer.host))),
         }
     }
 
+    /// Returns the administrator, if the credentials are the token of the token file.
+    fn administrator(&self, credentials: &Credentials<'_>, host: IpAddr) -> Option<Identity> {
+        let identity =
+            || Identity { principal: TOKEN_FILE.to_owned(), groups: Vec::new(), host, proof: Proof::TokenFile };
+        credentials.is_token(self.context.admission.token.as_deref()).then(identity)
+    }
+
     async fn verify(&self, credentials: &Credentials<'_>, host: IpAddr) -> Result<Identity, ApiError> {
-        if credentials.is_token(self.context.admission.token.as_deref()) {
-            return Ok(Identity {
-                principal: TOKEN_FILE.to_owned(),
-                groups: Vec::new(),
-                host,
-                proof: Proof::TokenFile,
-            });
+        if let Some(identity) = self.administrator(credentials, host) {
+            return Ok(identity);
         }
         let _waiting = self.wait(host)?;
-        let verified = match (credentials, &self.context.login) {
+        Ok(match (credentials, &self.context.login) {
             (Credentials::Basic { user, password }, Some(login)) if login.takes_passwords() => {
                 login.password(user, password, host).await
             }
             (Credentials::Bearer(token), Some(login)) if login.takes_bearer_tokens() => login.bearer(token, host).await,
-            _ => Err(self.refuse_unchecked(credentials, host).await),
-        };
-        verified.map_err(|refused| match refused {
-            Refused::Invalid(reason) => unauthorized(reason),
-            Refused::Unavailable(reason) => ApiError::new(ErrorKind::Unavailable, reason),
-        })
+            (other, _) => {
+                let (mechanism, reason) = match other {
+                    Credentials::Basic { .. } => ("Basic", NO_PASSWORDS),
+                    Credentials::Bearer(_) => ("Bearer", WRONG_TOKEN),
+                    Credentials::Malformed => ("Authorization", MALFORMED),
+                };
+                self.refuse_unchecked(mechanism, reason, host).await;
+                Err(Refused::Invalid(format!("{reason}; the request needs {}", self.wanted())))
+            }
+        }?)
     }
 
-    /// Refuses credentials for which the port has no mechanism.
-    async fn refuse_unchecked(&self, credentials: &Credentials<'_>, host: IpAddr) -> Refused {
-        let (mechanism, reason) = match credentials {
-            Credentials::Basic { .. } => ("Basic", "the port takes no passwords"),
-            Credentials::Bearer(_) => ("Bearer", "the token is wrong"),
-            Credentials::Malformed => {
-                ("Authorization", "the header Authorization is neither Basic nor Bearer, or is malformed")
+    /// Checks the credentials with which a browser logs in.
+    pub(crate) async fn ticket(&self, request: LoginRequest, host: IpAddr) -> Result<Ticket, ApiError> {
+        if let LoginRequest::Token { token } = &request
+            && let Some(identity) = self.administrator(&Credentials::Bearer(token.trim()), host)
+        {
+            return Ok(Ticket::of_token_file(identity));
+        }
+        let _waiting = self.wait(host)?;
+        let (mechanism, reason) = match (&request, &self.context.login) {
+            (LoginRequest::Password { user, password }, Some(login)) if login.takes_passwords() => {
+                return Ok(login.ticket_for_password(user, password.as_bytes(), host).await?);
             }
+            (LoginRequest::Token { token }, Some(login)) if login.takes_bearer_tokens() => {
+                return Ok(login.ticket_for_token(token.trim(), host).await?);
+            }
+            (LoginRequest::Password { .. }, _) => (BY_PASSWORD, NO_PASSWORDS),
+            (LoginRequest::Token { .. }, _) => (BY_TOKEN, WRONG_TOKEN),
         };
+        self.refuse_unchecked(mechanism, reason, host).await;
+        Err(unauthorized(reason))
+    }
+
+    /// Audits and delays credentials for which the port has no mechanism.
+    async fn refuse_unchecked(&self, mechanism: &str, reason: &str, host: IpAddr) {
         let failure = Event::FailedLogin { user: None, host, listener: HTTP, mechanism, reason };
         self.context.control.authorizer().audit().record(failure);
         tokio::time::sleep(FAILURE_DELAY).await;
-        Refused::Invalid(format!("{reason}; the request needs {}", self.wanted()))
     }
 
-    fn wait(&self, host: IpAddr) -> Result<Waiting<'_>, ApiError> {
+    /// Counts a request among those of its address that wait for a check.
+    pub(crate) fn wait(&self, host: IpAddr) -> Result<Waiting<'_>, ApiError> {
         let mut all = lock(&self.waiting);
         let count = all.entry(host).or_default();
         if *count >= MOST_WAITING {
@@ -203,9 +271,10 @@ impl Guard {
         ways.iter().filter(|(is_taken, _)| *is_taken).map(|(_, way)| *way).collect::<Vec<_>>().join(", or ")
     }
 
-    /// Many clients send a password only when they are asked for it (RFC 9110, 11.6.1).
-    fn refusal(&self, error: ApiError, path: &str) -> Response {
-        let takes_passwords = self.context.login.as_ref().is_some_and(|login| login.takes_passwords());
+    /// Many clients send a password only when they are asked for it (RFC 9110, 11.6.1). For the console, a browser would then show a dialog.
+    fn refusal(&self, error: ApiError, path: &str, headers: &HeaderMap) -> Response {
+        let takes_passwords =
+            self.context.login.as_ref().is_some_and(|login| login.takes_passwords()) && !origin::is_of_console(headers);
         let challenge = match (takes_passwords, self.context.login.as_ref().is_some_and(|it| it.takes_bearer_tokens()))
         {
             (true, true) => r#"Basic realm="millrace", charset="UTF-8", Bearer realm="millrace""#,
@@ -223,23 +292,4 @@ fn closed() -> ApiError {
 
 fn unauthorized(reason: impl Into<String>) -> ApiError {
     ApiError::new(ErrorKind::Unauthorized, reason)
-}
-
-/// The port serves no pages, so every request of a page is that of another origin. `none` means that a person has entered the address.
-fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
-    match headers.contains_key(header::ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
-        true => Err(ApiError::new(ErrorKind::Forbidden, "a web page can use this port only with a bearer token")),
-        false => Ok(()),
-    }
-}
-
-/// A browser on this machine may send requests for a web page of any origin, but then they have the Host or Origin header of that page.
-fn check_local(peer: &Peer, headers: &HeaderMap) -> Result<(), ApiError> {
-    let host = headers.get(header::HOST).and_then(|value| value.to_str().ok()).unwrap_or("localhost");
-    let host = if host.contains(':') && !host.ends_with(']') { host.to_owned() } else { format!("{host}:80") };
-    let is_loopback = peer.host.is_loopback() && host.parse::<HostPort>().is_ok_and(|host| host.is_loopback());
-    if is_loopback && !headers.contains_key(header::ORIGIN) {
-        return Ok(());
-    }
-    Err(ApiError::new(ErrorKind::Forbidden, "without a token, only this machine can connect, to its loopback address"))
 }

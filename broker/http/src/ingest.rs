@@ -4,22 +4,39 @@
 //! error says what is stored, which is always the lines up to a certain one.
 
 use crate::MAX_REQUEST;
-use crate::call::{Call, json, json_with};
+use crate::call::{Call, json, json_with, to};
 use crate::error::{ApiError, status};
 use crate::json_lines::{self, JsonLines, Part, invalid};
 use crate::routes::Answer;
+use crate::rule::Rule;
+use crate::table::{Content, Route};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use millrace_api::{Destination, ErrorKind, IngestAnswer};
+use millrace_access::Operation;
+use millrace_api::{Destination, ErrorKind, IngestAnswer, IngestFailure, RefusedLine};
 use millrace_control::{ControlError, IngestError};
 use millrace_schema::Part as RecordPart;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The ends of the errors about one batch.
 const UNSTORED: &str = "; nothing is stored";
 const UNKNOWN: &str = "; the records may be stored";
+
+pub(crate) fn routes() -> Vec<Route> {
+    let endpoint = to(Rule::Topic(Operation::Write), store).on_invalid_path(invalid_path);
+    let route =
+        Route::new(Method::POST, "/v1/topics/{name}/records", endpoint, "Stores one record, or one for each line")
+            .query::<Destination>()
+            .takes(Content::json::<Value>())
+            .takes(Content::of("application/x-ndjson"))
+            .takes(Content::of("application/jsonl"))
+            .takes(Content::of("application/octet-stream"))
+            .returns(Content::json::<IngestAnswer>());
+    let failures = [400, 403, 404, 409, 413, 422, 503].into_iter().flat_map(StatusCode::from_u16);
+    vec![failures.fold(route, |route, status| route.answers(status, Content::json::<IngestFailure>()))]
+}
 
 enum Format {
     Bytes,
@@ -58,14 +75,14 @@ fn unread(rejection: BytesRejection) -> ApiError {
 }
 
 /// Unlike that of other routes, it says that no records are stored.
-pub(super) fn invalid_path(rejection: PathRejection) -> Response {
+fn invalid_path(rejection: PathRejection) -> Response {
     unstored(invalid(rejection.body_text())).into_response()
 }
 
 /// The reason why a request ends before its last record is stored.
 enum Failure {
     /// The topic refuses a batch: the error, and the lines at fault with their reasons.
-    Refused(String, Vec<Value>),
+    Refused(String, Vec<RefusedLine>),
     Other(ApiError),
 }
 
@@ -76,8 +93,10 @@ impl Failure {
             return Self::Other(error.into());
         };
         let line = |index: i32| lines.get(usize::try_from(index).ok()?);
-        let records =
-            records.iter().filter(|_| !lines.is_empty()).map(|it| json!({"line": line(it.index), "reason": it.reason}));
+        let records = records
+            .iter()
+            .filter(|_| !lines.is_empty())
+            .map(|it| RefusedLine { line: line(it.index).copied(), reason: it.reason.clone() });
         Self::Refused(reason, records.collect())
     }
 }
@@ -143,37 +162,32 @@ impl Upload<'_> {
     }
 
     fn failed(self, failure: Failure) -> Response {
-        let (status, mut answer) = match failure {
-            Failure::Other(ApiError(error)) => (status(error.kind), json!(error)),
+        let (kind, error, refused) = match failure {
+            Failure::Other(ApiError(answer)) => (answer.kind, answer.error, None),
             Failure::Refused(reason, records) => {
                 let advice = match (records.is_empty(), &self.stored) {
                     (true, _) => "",
                     (false, None) => "; correct or remove the refused lines, and post all again",
                     (false, Some(_)) => "; correct or remove the refused lines",
                 };
-                let error = format!("{reason}{advice}{UNSTORED}");
-                (StatusCode::UNPROCESSABLE_ENTITY, json!({"kind": "refused", "error": error, "refused": records}))
+                (ErrorKind::Refused, format!("{reason}{advice}{UNSTORED}"), Some(records))
             }
         };
-        if let (Some((stored, line)), Some(answer)) = (self.stored, answer.as_object_mut()) {
-            let error = answer.get("error").and_then(Value::as_str).unwrap_or_default();
-            let (error, others) = match error.strip_suffix(UNKNOWN) {
+        let mut answer = IngestFailure { error, kind, next_line: None, refused, stored: None };
+        if let Some((stored, line)) = self.stored {
+            let (error, others) = match answer.error.strip_suffix(UNKNOWN) {
                 Some(error) => (error, "the next batch may be stored, too"),
-                None => (error.trim_end_matches(UNSTORED), "no others"),
+                None => (answer.error.trim_end_matches(UNSTORED), "no others"),
             };
             let next = line + 1;
-            let error = format!("{error}; the lines up to {line} are stored, and {others}; continue at line {next}");
-            answer.extend([
-                ("error".into(), error.into()),
-                ("stored".into(), json!(stored)),
-                ("next_line".into(), next.into()),
-            ]);
+            answer.error = format!("{error}; the lines up to {line} are stored, and {others}; continue at line {next}");
+            (answer.stored, answer.next_line) = (Some(stored), Some(next));
         }
-        json_with(status, &answer)
+        json_with(status(kind), &answer)
     }
 }
 
-pub(super) async fn store(call: Call) -> Answer {
+async fn store(call: Call) -> Answer {
     let (to, format) = match call.query().map_err(ApiError::from).and_then(|to| Ok((to, format(call.headers())?))) {
         Ok(request) => request,
         Err(error) => {

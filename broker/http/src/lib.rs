@@ -1,10 +1,12 @@
-//! The HTTP port: health, metrics, and changes of topics and plugins.
+//! The HTTP port: health, metrics, the API, and the files of the console.
 //!
-//! `routes`, `connect` and `schemas` have the paths, and `broker/docs/reference/http-api.md` describes each.
+//! Every route is an entry of one `table`, from which the router and the OpenAPI description are made.
+//! `broker/docs/reference/http-api.md` lists them.
 //!
 //! Invariants:
 //! - Without authentication, only this machine is served. The Host header is checked, too, because a web page can use a
 //!   name of its own that resolves to 127.0.0.1.
+//! - No page of another origin can use the credentials that a browser has for the port.
 //! - Wrong credentials never fall back to a certificate or to the anonymous user.
 //! - Every route has a rule, which is checked before its body is read.
 //! - The memory for bodies is limited, and silent connections are closed.
@@ -13,21 +15,28 @@
 //! response. `millrace_api` has the types of the bodies.
 
 mod access;
+mod attached;
 mod call;
+mod cluster;
+mod components;
 mod connect;
 mod connections;
+mod console;
+mod cookies;
 mod credentials;
 mod error;
 mod guard;
 mod ingest;
 mod json_lines;
 mod log_targets;
+mod openapi;
+mod origin;
 mod peer;
 mod probes;
 mod routes;
 mod rule;
 mod schemas;
-#[allow(dead_code, reason = "the description does not use all of it yet")]
+mod session;
 mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -37,6 +46,7 @@ mod uploads;
 
 pub use connect::LogLevels;
 pub use connections::{HttpPort, serve, serve_with};
+pub use console::ConsoleFiles;
 pub use credentials::Credentials;
 pub use guard::{Admission, CLOSED};
 pub use log_targets::log_filter;
@@ -44,7 +54,7 @@ pub use log_targets::log_filter;
 use futures::future::BoxFuture;
 use millrace_api::{Scope, UsageAnswer};
 use millrace_control::Control;
-use millrace_login::Login;
+use millrace_login::{CodeFlow, Environment, Login, Sessions};
 use millrace_problems::Problem;
 use std::sync::Arc;
 
@@ -67,4 +77,12 @@ pub struct HttpContext {
     pub admission: Admission,
     /// Checks passwords and the tokens of identity providers, if the port has SASL.
     pub login: Option<Arc<Login>>,
+    /// Derives credentials from new passwords.
+    pub environment: Environment,
+    /// The sessions of browsers.
+    pub sessions: Sessions,
+    /// Present if browsers can log in at an identity provider.
+    pub code_flow: Option<Arc<CodeFlow>>,
+    /// The files that are served below `/ui`.
+    pub console: ConsoleFiles,
 }

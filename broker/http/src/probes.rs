@@ -1,16 +1,32 @@
 //! The paths that orchestrators poll, and the answers of a node that starts.
 
-use crate::call::Call;
+use crate::call::{Call, to};
 use crate::error::ApiError;
 use crate::guard::Admission;
 use crate::routes::Answer;
+use crate::rule::Rule::Open;
+use crate::table::{Content, Route};
 use axum::Router;
 use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use millrace_api::{ErrorKind, Scope};
 use millrace_cluster::StartProgress;
 use millrace_problems::Code;
+
+pub(crate) fn routes() -> Vec<Route> {
+    const TEXT: Content = Content::of("text/plain");
+    let probe = |path, endpoint, summary| Route::new(Method::GET, path, endpoint, summary).returns(TEXT);
+    let (works, serves) = ("Answers while the process works", "Answers with 200 while clients are served");
+    let replicates = "Answers with 200 while all replicas of the node are in sync";
+    vec![
+        probe("/health", to(Open, health), works),
+        probe("/healthz", to(Open, health), works),
+        probe("/ready", to(Open, ready), serves).answers(StatusCode::SERVICE_UNAVAILABLE, TEXT),
+        probe("/readyz", to(Open, ready), serves).answers(StatusCode::SERVICE_UNAVAILABLE, TEXT),
+        probe("/in-sync", to(Open, in_sync), replicates).answers(StatusCode::SERVICE_UNAVAILABLE, TEXT),
+    ]
+}
 
 /// Answers all paths while the node starts.
 pub(crate) fn starting(admission: Admission, progress: StartProgress) -> Router {
@@ -34,7 +50,7 @@ fn not_started(admission: &Admission, progress: &StartProgress, request: &Reques
 
 /// Names the problems of this node's disks. The status is 200 nevertheless, because an orchestrator would restart a
 /// node that still serves consumers.
-pub(crate) async fn health(call: Call) -> Answer {
+async fn health(call: Call) -> Answer {
     let problems = (call.context.problems)(Scope::Node).await;
     let codes = [Code::DiskFull, Code::DiskFailed].map(Code::name).into_iter();
     let found: Vec<_> = codes.filter(|code| problems.iter().any(|problem| problem.code == *code)).collect();
@@ -42,7 +58,7 @@ pub(crate) async fn health(call: Call) -> Answer {
     Ok(line(StatusCode::OK, &text))
 }
 
-pub(crate) async fn ready(call: Call) -> Answer {
+async fn ready(call: Call) -> Answer {
     Ok(match ((call.context.ready)(), call.control().is_drained()) {
         (true, false) => line(StatusCode::OK, "ready"),
         (true, true) => line(StatusCode::SERVICE_UNAVAILABLE, "drained"),
@@ -51,7 +67,7 @@ pub(crate) async fn ready(call: Call) -> Answer {
 }
 
 /// Tells an orchestrator whether this node's replicas count, so that it may stop another node.
-pub(crate) async fn in_sync(call: Call) -> Answer {
+async fn in_sync(call: Call) -> Answer {
     Ok(match ((call.context.ready)(), call.control().replicas_out_of_sync()) {
         (true, 0) => line(StatusCode::OK, "in sync"),
         (true, behind) => line(StatusCode::SERVICE_UNAVAILABLE, &format!("{behind} replicas are not in sync")),

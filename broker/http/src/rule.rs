@@ -7,8 +7,10 @@ use millrace_control::ControlError;
 /// The least that a route requires.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Rule {
-    /// Nothing: it is a probe.
+    /// Nothing: it is a probe or a login.
     Open,
+    /// Credentials, but no right.
+    Identified,
     /// Some right. The response has only what the caller may see, or the body names the resources.
     Each,
     /// A right on the cluster.
@@ -28,7 +30,7 @@ impl Rule {
     pub(crate) fn check(self, call: &Call) -> Result<(), ControlError> {
         let (control, caller, name) = (call.control(), &call.caller, call.name());
         let (operation, resource) = match self {
-            Self::Open => return Ok(()),
+            Self::Open | Self::Identified => return Ok(()),
             Self::Each => return control.admit(caller),
             Self::Upload => return control.authorize_upload(caller),
             Self::Cluster(operation) => (operation, Resource::CLUSTER),

@@ -3,8 +3,9 @@
 use crate::HttpContext;
 use crate::call::Endpoint;
 use axum::Router;
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
 use axum::routing::{MethodFilter, on};
+use millrace_api::PageQuery;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use std::sync::Arc;
 
@@ -29,6 +30,38 @@ impl Content {
     }
 }
 
+/// The API that a route belongs to. Each has its own form of errors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Api {
+    Millrace,
+    /// The REST API of Kafka Connect.
+    Connect,
+    /// The REST API of Confluent's schema registry.
+    Registry,
+}
+
+impl Api {
+    /// Returns these forms of a response under all media types that a client can ask for.
+    pub(crate) fn negotiated(self, forms: &[Content]) -> Vec<Content> {
+        let with_all_types = |form: &Content| crate::schemas::TYPES.map(|media_type| Content { media_type, ..*form });
+        if self == Self::Registry { forms.iter().flat_map(with_all_types).collect() } else { forms.to_vec() }
+    }
+}
+
+/// A parameter of the query that a handler reads by its name, because a foreign API has its own rules for the values.
+#[derive(Clone, Copy)]
+pub(crate) struct Parameter {
+    pub(crate) name: &'static str,
+    pub(crate) description: &'static str,
+    pub(crate) schema: Describe,
+}
+
+impl Parameter {
+    pub(crate) const fn of<T: JsonSchema>(name: &'static str, description: &'static str) -> Self {
+        Self { name, description, schema: T::json_schema }
+    }
+}
+
 /// One method of one path.
 pub(crate) struct Route {
     pub(crate) method: Method,
@@ -37,20 +70,55 @@ pub(crate) struct Route {
     pub(crate) endpoint: Endpoint,
     /// The types whose fields are the parameters of the query.
     pub(crate) queries: Vec<Describe>,
+    pub(crate) parameters: Vec<Parameter>,
     pub(crate) bodies: Vec<Content>,
-    /// The forms of a successful response. Without one, its status is 204.
+    /// The forms of the response with the status 200. Without one and without `others`, the status is 204.
     pub(crate) responses: Vec<Content>,
+    /// The responses with other statuses, except for errors in the usual form of its API.
+    pub(crate) others: Vec<(StatusCode, Option<Content>)>,
+    /// True if a response has the header `X-Total-Count`.
+    pub(crate) is_paged: bool,
+    pub(crate) api: Api,
 }
 
 impl Route {
     pub(crate) const fn new(method: Method, path: &'static str, endpoint: Endpoint, summary: &'static str) -> Self {
-        Self { method, path, summary, endpoint, queries: Vec::new(), bodies: Vec::new(), responses: Vec::new() }
+        Self {
+            method,
+            path,
+            summary,
+            endpoint,
+            queries: Vec::new(),
+            parameters: Vec::new(),
+            bodies: Vec::new(),
+            responses: Vec::new(),
+            others: Vec::new(),
+            is_paged: false,
+            api: Api::Millrace,
+        }
+    }
+
+    /// Makes it a route of a foreign API.
+    pub(crate) fn of(self, api: Api) -> Self {
+        Self { api, ..self }
     }
 
     /// Adds the fields of a type to the parameters of the query.
     pub(crate) fn query<T: JsonSchema>(mut self) -> Self {
         self.queries.push(T::json_schema);
+        self.is_paged |= T::schema_id() == PageQuery::schema_id();
         self
+    }
+
+    /// Adds single parameters of the query.
+    pub(crate) fn parameters(mut self, parameters: impl IntoIterator<Item = Parameter>) -> Self {
+        self.parameters.extend(parameters);
+        self
+    }
+
+    /// Gives it the header `X-Total-Count`, although it takes no [`PageQuery`].
+    pub(crate) fn counted(self) -> Self {
+        Self { is_paged: true, ..self }
     }
 
     /// Adds a form of the request's body.
@@ -64,11 +132,28 @@ impl Route {
         self.responses.push(response);
         self
     }
+
+    /// Adds a response with another status than 200.
+    pub(crate) fn answers(mut self, status: StatusCode, response: Content) -> Self {
+        self.others.push((status, Some(response)));
+        self
+    }
+
+    /// Adds a response without a body.
+    pub(crate) fn empty(mut self, status: StatusCode) -> Self {
+        self.others.push((status, None));
+        self
+    }
 }
 
-pub(crate) fn router(routes: &[Route]) -> Router<Arc<HttpContext>> {
-    routes.iter().fold(Router::new(), |router, route| {
+/// Returns a router that serves each route under the paths that `paths` makes of its own.
+pub(crate) fn router(routes: &[Route], paths: fn(&str) -> Vec<String>) -> Router<Arc<HttpContext>> {
+    let mut router = Router::new();
+    for route in routes {
         let method = MethodFilter::try_from(route.method.clone()).unwrap_or(MethodFilter::GET);
-        router.route(route.path, on(method, route.endpoint.clone()))
-    })
+        for path in paths(route.path) {
+            router = router.route(&path, on(method, route.endpoint.clone()));
+        }
+    }
+    router
 }

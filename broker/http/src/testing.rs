@@ -13,14 +13,15 @@ use millrace_config::follow::StateLimits;
 use millrace_config::topic::SourceFile;
 use millrace_control::plan::Defaults;
 use millrace_control::{ClusterMetadata, Control, PluginStore};
+use millrace_login::{Environment, Sessions};
 use millrace_metadata::{Attachment, BrokerRegistration, Command, ContentHash, Image};
-use millrace_model::{NodeId, SystemRandom, TopicId};
+use millrace_model::{NodeId, Offload, SystemClock, SystemRandom, TopicId};
 use millrace_plugin_host::{AttachError, LoadError};
 use millrace_plugins::{AttachmentError, AttachmentFault, ComponentError};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 pub(crate) const COMPONENT: &[u8] = b"\0asm component";
 
@@ -174,6 +175,15 @@ impl PluginStore for Store {
     }
 }
 
+#[derive(Debug)]
+struct InPlace;
+
+impl Offload for InPlace {
+    fn run(&self, job: Box<dyn FnOnce() + Send>) {
+        job();
+    }
+}
+
 pub struct Port {
     pub base: String,
     pub(crate) metadata: Arc<Memory>,
@@ -212,6 +222,9 @@ impl Port {
             Arc::default(),
         );
         let control = Arc::new(control);
+        let (images, clock) = (watch::channel(metadata.image()).1, Arc::new(SystemClock::default()));
+        let environment =
+            Environment::new(images, clock, Arc::new(SystemRandom), Arc::new(InPlace), Arc::default(), None);
         let context = HttpContext {
             control: Arc::clone(&control),
             metrics: Arc::new(|| Box::pin(async { "# EOF\n".to_owned() })),
@@ -220,6 +233,10 @@ impl Port {
             ready: Arc::new(|| true),
             admission: crate::Admission { token: token.map(Arc::from), ..Default::default() },
             login: None,
+            sessions: Sessions::new(environment.clone(), NodeId::new(1)),
+            environment,
+            code_flow: None,
+            console: &[],
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap());

@@ -1,7 +1,7 @@
 //! Finds out who a client is: SASL mechanisms, passwords and tokens.
 //!
 //! Each port with SASL has a [`Login`]. A Kafka listener passes it the messages of an [`Exchange`]; the HTTP port passes it a password or a
-//! bearer token with each request.
+//! bearer token with each request. A browser logs in once, and then has one of the [`Sessions`].
 //!
 //! Invariants:
 //! * A client cannot tell an unknown user from a wrong password, by a message or by the time that it takes.
@@ -15,16 +15,20 @@ mod passwords;
 mod refused;
 mod remembered;
 mod scram;
+mod sessions;
 
 pub use exchange::{Admission, Exchange, Progress};
-pub use oauth::{KeySet, Provider};
+pub use oauth::{CodeFlow, KeySet, Provider, ProviderRequest, ProviderResponse, Return};
 pub use refused::Refused;
+pub use sessions::{BY_PASSWORD, BY_TOKEN, Sessions, Ticket};
 
 use delegation::TokenCredentials;
 use millrace_access::{Authorizer, Event, Identity, Proof};
+use millrace_config::access::credential::to_texts;
 use millrace_config::kafka_keys::{DelegationSettings, Mechanism, SaslSettings};
 use millrace_config::listeners::Port;
 use millrace_metadata::Image;
+use millrace_metadata::security::ScramMechanism;
 use millrace_model::{Clock, Offload, Random};
 use passwords::Passwords;
 use refused::Cause;
@@ -58,6 +62,21 @@ impl Environment {
     ) -> Self {
         let tokens = delegation.map(|settings| Arc::new(TokenCredentials::new(settings)));
         Self { images, clock, random, authorizer, passwords: Arc::new(Passwords::new(offload)), tokens }
+    }
+
+    /// Returns the credentials for a new password, as an access file has them. It takes its turn among the checks of passwords.
+    ///
+    /// # Errors
+    /// Fails if too many passwords wait.
+    pub async fn credentials(&self, password: String, host: IpAddr) -> Result<Vec<String>, Refused> {
+        use millrace_access::scram::{DEFAULT_ITERATIONS, credential, random_text};
+        let random = Arc::clone(&self.random);
+        let derive = move |mechanism| {
+            let salt = random_text(&*random);
+            (mechanism, credential(mechanism, password.as_bytes(), salt.as_bytes(), DEFAULT_ITERATIONS))
+        };
+        let turn = self.passwords.turn(host).await.map_err(|cause| cause.refused)?;
+        turn.run(move || to_texts(&ScramMechanism::ALL.map(derive).into())).await.map_err(|cause| cause.refused)
     }
 
     fn image(&self) -> Arc<Image> {

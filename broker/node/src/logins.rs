@@ -5,8 +5,9 @@ use super::{Seams, jwks};
 use millrace_access::Authorizer;
 use millrace_cluster::ClusterHandle;
 use millrace_config::NodeOptions;
+use millrace_config::console::OidcClient;
 use millrace_config::listeners::Port;
-use millrace_login::{Environment, Login};
+use millrace_login::{CodeFlow, Environment, Login, ProviderResponse};
 use millrace_metadata::Command;
 use millrace_metadata::security::SecurityChange;
 use millrace_model::{Clock, Offload};
@@ -19,9 +20,15 @@ use tokio::task::JoinHandle;
 /// The most delegation tokens that one command removes.
 const REMOVED_AT_ONCE: usize = 1000;
 
-/// The logins of the ports with SASL, by the names of the ports.
+/// The logins of a node.
 #[derive(Debug)]
-pub(crate) struct Logins(BTreeMap<String, Arc<Login>>);
+pub(crate) struct Logins {
+    /// Those of the ports with SASL, by the names of the ports.
+    of_ports: BTreeMap<String, Arc<Login>>,
+    pub(crate) environment: Environment,
+    /// Present if browsers can log in at an identity provider.
+    pub(crate) code_flow: Option<Arc<CodeFlow>>,
+}
 
 impl Logins {
     pub(crate) fn start(
@@ -45,12 +52,25 @@ impl Logins {
             let handles = (name.clone(), Arc::clone(login), cluster.clone(), Arc::clone(&seams.offload));
             tasks.push(keep_running("keys of an identity provider", handles, keep_keys_current));
         }
-        Self(logins)
+        let client = options.console.oidc.clone().zip(logins.get(&options.ports.http.name).cloned());
+        let code_flow = client.map(|(client, login)| code_flow(client, login, Arc::clone(&seams.offload)));
+        Self { of_ports: logins, environment, code_flow }
     }
 
     pub(crate) fn of(&self, port: &Port) -> Option<Arc<Login>> {
-        self.0.get(&port.name).cloned()
+        self.of_ports.get(&port.name).cloned()
     }
+}
+
+fn code_flow(client: OidcClient, login: Arc<Login>, offload: Arc<dyn Offload>) -> Arc<CodeFlow> {
+    let tls = client.tls.clone();
+    Arc::new(CodeFlow::new(client, login, move |request| -> ProviderResponse {
+        let (tls, offload) = (tls.clone(), Arc::clone(&offload));
+        Box::pin(async move {
+            let (status, body) = jwks::send(request, tls, &*offload).await.map_err(|error| error.to_string())?;
+            Ok((status.as_u16(), body))
+        })
+    }))
 }
 
 async fn keep_keys_current((name, login, cluster, offload): (String, Arc<Login>, ClusterHandle, Arc<dyn Offload>)) {

@@ -12,7 +12,8 @@ use millrace_config::http_port::HttpLogin;
 use millrace_config::paths::read_token;
 use millrace_config::{HostPort, NodeOptions};
 use millrace_control::Control;
-use millrace_http::{Admission, HttpContext, HttpPort};
+use millrace_http::{Admission, ConsoleFiles, HttpContext, HttpPort};
+use millrace_login::Sessions;
 use millrace_model::Offload;
 use millrace_plugin_host::allocator;
 use millrace_problems::Slot;
@@ -31,6 +32,7 @@ pub struct Running {
     node: Node,
     kafka: Option<SocketAddr>,
     http: Option<SocketAddr>,
+    console: Option<String>,
     stop: watch::Sender<bool>,
     open: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
@@ -41,11 +43,11 @@ pub struct Running {
 
 impl Running {
     /// Binds the sockets and starts the node. Kafka clients are not accepted until [`Running::open`], so the caller can apply the topic files
-    /// first.
+    /// first. The HTTP port serves `files` as the console.
     ///
     /// # Errors
     /// Returns the reason if the node cannot start.
-    pub fn start(options: &NodeOptions) -> LocalBoxFuture<'_, Result<Self, StartError>> {
+    pub fn start(options: &NodeOptions, files: ConsoleFiles) -> LocalBoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async move {
             descriptors::raise_limit();
             allocator::limit_free_memory();
@@ -103,7 +105,7 @@ impl Running {
             let opened_http = HostPort { port: http.map_or(0, |address| address.port()), ..options.http.clone() };
             let node = Node::start_on(&NodeOptions { http: opened_http, ..options.clone() }, seams, listeners).await;
             let node = node.inspect_err(|_| serving.iter().for_each(JoinHandle::abort))?;
-            port.open(context(&node, admission, options, (opened, stopped)));
+            port.open(context(&node, admission, files, options, (opened, stopped)));
             let topics = (node.cluster().clone(), Arc::clone(node.control()));
             let mut tasks = vec![
                 keep_running("topic files", topics, |(cluster, control)| watch_topics(cluster, control)),
@@ -116,7 +118,8 @@ impl Running {
                 .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
                 .ok();
             let _exposure = report_exposure(options, node.cluster().problems());
-            Ok(Self { node, kafka, http, stop, open, tasks, watchdog, offload, _exposure })
+            let console = http.map(|address| console_url(options, address));
+            Ok(Self { node, kafka, http, console, stop, open, tasks, watchdog, offload, _exposure })
         })
     }
 
@@ -148,6 +151,11 @@ impl Running {
     /// Returns the address of the HTTP port. `None` if it could not be opened.
     pub fn http(&self) -> Option<SocketAddr> {
         self.http
+    }
+
+    /// Returns the URL of the console. `None` if the HTTP port could not be opened.
+    pub fn console(&self) -> Option<&str> {
+        self.console.as_deref()
     }
 
     /// Stops the node.
@@ -183,13 +191,23 @@ impl Listener for GatedListener {
     }
 }
 
+/// If the port listens on all addresses, the URL has the host that Kafka clients connect to.
+fn console_url(options: &NodeOptions, bound: SocketAddr) -> String {
+    let advertised = options.ports.clients.first().map(|listener| &listener.advertised);
+    let host = &advertised.filter(|_| options.http.is_unspecified()).unwrap_or(&options.http).host;
+    let scheme = if options.ports.http.tls.is_some() { "https" } else { "http" };
+    let own = || format!("{scheme}://{}", HostPort::new(host, bound.port()));
+    options.console.origins.first().cloned().unwrap_or_else(own) + "/ui"
+}
+
 fn admission(options: &NodeOptions) -> Result<Admission, StartError> {
     let token = options.http_token_file.as_deref().map(read_token).transpose().map_err(StartError::Config)?;
     let login = options.http_login();
     if token.is_none() && login == HttpLogin::Missing {
         tracing::warn!("{}", millrace_http::CLOSED);
     }
-    Ok(Admission { token: token.map(Arc::from), login })
+    let (has_tls, origins) = (options.ports.http.tls.is_some(), options.console.origins.clone());
+    Ok(Admission { token: token.map(Arc::from), login, has_tls, origins })
 }
 
 /// Returns the context of the HTTP port. The node is ready from [`Running::open`] until its shutdown, while it has a lease from the controller and
@@ -197,6 +215,7 @@ fn admission(options: &NodeOptions) -> Result<Admission, StartError> {
 fn context(
     node: &Node,
     admission: Admission,
+    console: ConsoleFiles,
     options: &NodeOptions,
     (opened, stopped): (watch::Receiver<bool>, watch::Receiver<bool>),
 ) -> HttpContext {
@@ -220,6 +239,10 @@ fn context(
         ready: Arc::new(move || *opened.borrow() && !*stopped.borrow() && takes_part()),
         admission,
         login: node.login(&options.ports.http),
+        environment: node.logins.environment.clone(),
+        sessions: Sessions::new(node.logins.environment.clone(), node_id),
+        code_flow: node.logins.code_flow.clone(),
+        console,
     }
 }
 

@@ -22,6 +22,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+/// The files of the console, which `build.rs` lists.
+static CONSOLE: millrace_http::ConsoleFiles = include!(concat!(env!("OUT_DIR"), "/console.rs"));
 /// The default log filter, which `RUST_LOG` replaces. openraft logs every attempt to reach a node that is down, so it
 /// is off; `cluster` logs the relevant events.
 const LOG: &str = "info,openraft=off";
@@ -140,7 +142,7 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
     in_runtime(async {
         let mut stop = Stop::new()?;
         // The node of a cluster waits here until a majority of the voters runs.
-        let Some(running) = stop.or(Running::start(&options)).await else { return Ok(ExitCode::SUCCESS) };
+        let Some(running) = stop.or(Running::start(&options, CONSOLE)).await else { return Ok(ExitCode::SUCCESS) };
         let running = match running {
             Err(StartError::Cluster(error @ (ClusterError::Duplicate { .. } | ClusterError::OldCopy { .. }))) => {
                 return Ok(end_for_good(&error));
@@ -169,7 +171,7 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
         }
         running.open();
         let [kafka, http] = [running.kafka(), running.http()].map(|address| address.map(|it| it.to_string()));
-        tracing::info!(kafka, http, data = %options.data_dir.display(), "serving");
+        tracing::info!(kafka, http, console = running.console(), data = %options.data_dir.display(), "serving");
         let failure = stop.or(running.node().cluster().failure()).await;
         tracing::info!("stopping");
         let stopped = running.shutdown().await;
@@ -242,7 +244,7 @@ fn quickstart_secure(dir: &Path, output: &mut Output) -> Result<(), CliError> {
     start_log("error");
     in_runtime(async {
         let mut stop = Stop::new()?;
-        let running = Running::start(&options).await?;
+        let running = Running::start(&options, CONSOLE).await?;
         let story = async {
             if let Some(topics) = &options.topics {
                 let working = compiling("starting; the first start compiles the plugins", output);
@@ -257,7 +259,7 @@ fn quickstart_secure(dir: &Path, output: &mut Output) -> Result<(), CliError> {
                 env!("CARGO_PKG_VERSION"),
                 kafka_of(&running)?
             ));
-            quickstart::secure::show(dir, running.offload(), output).await
+            quickstart::secure::show(dir, running.console(), running.offload(), output).await
         };
         let done = stop.or(story).await;
         if matches!(done, Some(Ok(()))) {
@@ -277,7 +279,7 @@ async fn run_quickstart(running: &Running, output: &mut Output) -> Result<(), Cl
     running.open();
     let kafka = kafka_of(running)?;
     quickstart::run(kafka, output).await?;
-    quickstart::invite(kafka, running.http(), output);
+    quickstart::invite(kafka, running.http(), running.console(), output);
     Ok(())
 }
 
@@ -292,7 +294,7 @@ pub(super) async fn start_anywhere(
     // The quickstart prints commands that use the HTTP port.
     options.http_required = true;
     let running = loop {
-        let error = match Running::start(&options).await {
+        let error = match Running::start(&options, CONSOLE).await {
             Ok(running) => break running,
             Err(error) => error,
         };

@@ -2,8 +2,8 @@
 
 use super::differences::bare;
 use crate::{Control, ControlError, Operation, Resource};
-use millrace_access::{Caller, Ground, Identity, Proof};
-use millrace_api::{CheckAnswer, CheckRequest, QuotaInfo, UserInfo};
+use millrace_access::{Caller, Ground, Identity, Proof, ResourceType};
+use millrace_api::{CheckAnswer, CheckRequest, ErrorKind, QuotaInfo, RightsQuery, UserInfo};
 use millrace_metadata::security::{Acl, Subject};
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
@@ -46,6 +46,20 @@ impl Control {
         Ok(all.collect())
     }
 
+    /// Returns the operations that the caller may do with a resource, whether it exists or not.
+    ///
+    /// # Errors
+    /// Fails if the query lacks the name.
+    pub fn rights(&self, caller: &Caller, query: &RightsQuery) -> Result<Vec<Operation>, ControlError> {
+        let resource = match (query.resource, &query.name) {
+            (ResourceType::Cluster, _) => Resource::CLUSTER,
+            (ResourceType::Topic, Some(name)) => Resource::topic(millrace_access::rights::topic_of_file(name)),
+            (kind, Some(name)) => Resource { kind, name },
+            (_, None) => return Err(super::refusal(ErrorKind::InvalidRequest, "the parameter name is missing")),
+        };
+        Ok(operations(resource.kind).iter().copied().filter(|it| self.may(caller, *it, resource)).collect())
+    }
+
     /// Returns whether a principal may do something, and why.
     pub fn check_right(&self, caller: &Caller, request: CheckRequest) -> Result<CheckAnswer, ControlError> {
         /// An address of the prefix for documentation (RFC 3849).
@@ -69,5 +83,28 @@ impl Control {
             acls: found.acls,
             of_other_hosts: found.of_other_hosts,
         })
+    }
+}
+
+/// Returns the operations that have a meaning for a type of resource.
+const fn operations(kind: ResourceType) -> &'static [Operation] {
+    use Operation::{
+        Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs, DescribeTokens,
+        IdempotentWrite, Read, TwoPhaseCommit, Write,
+    };
+    match kind {
+        ResourceType::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+        ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+        ResourceType::Cluster => {
+            &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
+        }
+        ResourceType::TransactionalId => &[Write, Describe, TwoPhaseCommit],
+        ResourceType::DelegationToken => &[Describe],
+        ResourceType::User => &[CreateTokens, DescribeTokens],
+        ResourceType::Plugin => &[Read, Write, Delete, Describe],
+        ResourceType::Connector => &[Read, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+        ResourceType::Secret => &[Read],
+        ResourceType::Grant => &[Read, Write],
+        ResourceType::Subject => &[Read, Write, Delete, Describe, DescribeConfigs, AlterConfigs],
     }
 }

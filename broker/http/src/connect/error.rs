@@ -1,6 +1,6 @@
 //! Errors in the form of Kafka Connect.
 
-use axum::extract::rejection::JsonRejection;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millrace_api::ErrorAnswer;
@@ -40,6 +40,12 @@ impl RestError {
 impl IntoResponse for RestError {
     fn into_response(self) -> Response {
         crate::call::json_with(self.0, &ErrorBody { error_code: self.0.as_u16(), message: self.1 })
+    }
+}
+
+impl From<QueryRejection> for RestError {
+    fn from(rejection: QueryRejection) -> Self {
+        Self::invalid(rejection.body_text())
     }
 }
 

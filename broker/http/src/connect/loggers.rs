@@ -2,15 +2,16 @@
 //!
 //! A logger is a target of `tracing`, such as `millrace::processor`. Its name here has dots instead of `::`. `root` is the default level.
 
+use super::bodies::{LoggerLevel, NewLevel};
 use super::{Answer, RestError};
-use crate::call::{Call, json};
+use crate::call::{Call, json, to};
 use crate::log_filter;
-use axum::http::StatusCode;
+use crate::rule::Rule::Cluster;
+use crate::table::{Content, Parameter, Route};
+use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
 use millrace_control::{Operation, Resource};
 use millrace_model::{Clock, SystemClock, lock};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use tracing_subscriber::EnvFilter;
@@ -67,8 +68,8 @@ fn is_below(name: &str, ancestor: &str) -> bool {
 }
 
 impl Logger {
-    fn json(&self) -> Value {
-        json!({"level": self.level.0, "last_modified": self.modified})
+    const fn shown(&self) -> LoggerLevel {
+        LoggerLevel { last_modified: self.modified, level: self.level.0 }
     }
 }
 
@@ -121,24 +122,44 @@ impl LogLevels {
     }
 }
 
-pub(super) async fn list(call: Call) -> Answer {
-    call.control().authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
-    Ok(json(&LogLevels::lock()?.loggers.iter().map(|(name, logger)| (name.as_str(), logger.json())).collect::<Value>()))
+pub(super) fn routes() -> Vec<Route> {
+    let (reads, changes, one) =
+        (Cluster(Operation::DescribeConfigs), Cluster(Operation::AlterConfigs), "/admin/loggers/{name}");
+    vec![
+        Route::new(Method::GET, "/admin/loggers", to(reads, list), "Lists the levels of the node's log")
+            .returns(Content::json::<BTreeMap<String, LoggerLevel>>()),
+        Route::new(Method::GET, one, to(reads, level), "Returns the level of a logger")
+            .returns(Content::json::<LoggerLevel>()),
+        Route::new(Method::PUT, one, to(changes, set_level), "Sets a level, and lists the loggers that have changed")
+            .parameters([Parameter::of::<String>(
+                "scope",
+                "With `cluster`, the response is empty. That needs a single node.",
+            )])
+            .takes(Content::json::<NewLevel>())
+            .returns(Content::json::<Vec<String>>())
+            .empty(StatusCode::NO_CONTENT),
+    ]
 }
 
-pub(super) async fn level(call: Call) -> Answer {
+async fn list(call: Call) -> Answer {
+    call.control().authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
+    Ok(json(
+        &LogLevels::lock()?
+            .loggers
+            .iter()
+            .map(|(name, logger)| (name.as_str(), logger.shown()))
+            .collect::<BTreeMap<_, _>>(),
+    ))
+}
+
+async fn level(call: Call) -> Answer {
     call.control().authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
     let name = call.name();
-    let logger = LogLevels::lock()?.loggers.get(&name.replace("::", ".")).map(Logger::json);
+    let logger = LogLevels::lock()?.loggers.get(&name.replace("::", ".")).map(Logger::shown);
     logger.as_ref().map(json).ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Logger {name} not found.")))
 }
 
-#[derive(Debug, Deserialize)]
-struct NewLevel {
-    level: Option<String>,
-}
-
-pub(super) async fn set_level(call: Call) -> Answer {
+async fn set_level(call: Call) -> Answer {
     call.control().authorize(&call.caller, Operation::AlterConfigs, Resource::CLUSTER)?;
     let NewLevel { level } = call.json().await?;
     let text = level.ok_or_else(|| RestError::invalid("Desired 'level' parameter was not specified in request."))?;

@@ -1,25 +1,50 @@
 //! The paths below `/connector-plugins`.
 
+use super::bodies::{CheckedConfig, CheckedSetting, ConnectorPlugin, GivenSettings, SettingDefinition, SettingValue};
 use super::connectors::merged;
 use super::{Answer, RestError};
-use crate::call::{Call, json};
-use axum::http::StatusCode;
+use crate::call::{Call, json, to};
+use crate::rule::Rule::Each;
+use crate::table::{Content, Parameter, Route};
+use axum::http::{Method, StatusCode};
 use millrace_config::connector::{CLASS, common_fields};
 use millrace_control::{ControlError, Described, Validation};
 use millrace_metadata::ConnectorKind;
 use millrace_plugin_host::connector::{Field, FieldType};
-use serde_json::{Value, json};
 
 /// The group of the settings that the broker reads.
 const COMMON: &str = "Common";
 
-pub(super) async fn list(call: Call) -> Answer {
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/connector-plugins", to(Each, list), "Lists the plugins that are connectors")
+            .parameters([Parameter::of::<bool>("connectorsOnly", "With false, transforms are listed too.")])
+            .returns(Content::json::<Vec<ConnectorPlugin>>()),
+        Route::new(
+            Method::GET,
+            "/connector-plugins/{class}/config",
+            to(Each, fields),
+            "Lists the settings of a plugin",
+        )
+        .returns(Content::json::<Vec<SettingDefinition<'_>>>()),
+        Route::new(Method::PUT, "/connector-plugins/{class}/config/validate", to(Each, validate), "Checks a config")
+            .takes(Content::json::<GivenSettings>())
+            .returns(Content::json::<CheckedConfig<'_>>()),
+    ]
+}
+
+async fn list(call: Call) -> Answer {
     let all = call.parameter("connectorsOnly").pop().is_some_and(|value| value.eq_ignore_ascii_case("false"));
     let plugins = call.control().connector_plugins(&call.caller).await?;
-    let kind = |kind: Option<_>| kind.map_or_else(|| json!("transformation"), |kind| json!(kind));
+    let kind = |kind| match kind {
+        Some(ConnectorKind::Source) => "source",
+        Some(ConnectorKind::Sink) => "sink",
+        None => "transformation",
+    };
     let listed = plugins.into_iter().filter(|(_, kind)| all || kind.is_some());
-    let listed = listed.map(|(plugin, it)| json!({"class": plugin.name, "type": kind(it), "version": plugin.version}));
-    Ok(json(&listed.collect::<Value>()))
+    let listed =
+        listed.map(|(plugin, it)| ConnectorPlugin { class: plugin.name, kind: kind(it), version: plugin.version });
+    Ok(json(&Vec::from_iter(listed)))
 }
 
 /// A setting with the group in which consoles show it.
@@ -41,7 +66,7 @@ fn definitions(kind: ConnectorKind, plugin: &str, fields: Vec<Field>) -> Vec<Def
 }
 
 impl Definition<'_> {
-    fn json(&self) -> Value {
+    fn shown(&self) -> SettingDefinition<'_> {
         let Self { field, group, order } = self;
         let kind = match field.kind {
             FieldType::Text => "STRING",
@@ -51,24 +76,32 @@ impl Definition<'_> {
             FieldType::Integer => "LONG",
             FieldType::Texts => "LIST",
         };
-        json!({
-            "name": field.name, "type": kind, "required": field.required, "default_value": field.default,
-            "importance": if field.required { "HIGH" } else { "MEDIUM" }, "documentation": field.documentation,
-            "group": group, "width": "NONE", "display_name": field.name, "dependents": [], "order_in_group": order,
-        })
+        SettingDefinition {
+            default_value: field.default.as_deref(),
+            dependents: Vec::new(),
+            display_name: &field.name,
+            documentation: &field.documentation,
+            group,
+            importance: if field.required { "HIGH" } else { "MEDIUM" },
+            name: &field.name,
+            order_in_group: *order,
+            required: field.required,
+            kind,
+            width: "NONE",
+        }
     }
 }
 
-pub(super) async fn fields(call: Call) -> Answer {
+async fn fields(call: Call) -> Answer {
     let described = call.control().describe_connector_plugin(&call.caller, call.segment("class")).await;
     let Described { plugin, kind, fields } = described.map_err(|error| match error {
         ControlError::Connect(error) => RestError::new(StatusCode::NOT_FOUND, error.to_string()),
         error => error.into(),
     })?;
-    Ok(json(&definitions(kind, &plugin.name, fields).iter().map(Definition::json).collect::<Value>()))
+    Ok(json(&definitions(kind, &plugin.name, fields).iter().map(Definition::shown).collect::<Vec<_>>()))
 }
 
-pub(super) async fn validate(call: Call) -> Answer {
+async fn validate(call: Call) -> Answer {
     let class = call.segment("class");
     let settings = merged([(CLASS.to_owned(), class.to_owned())].into(), call.json().await?)?;
     let Validation { described: Described { plugin, kind, fields }, values, problems } =
@@ -83,10 +116,11 @@ pub(super) async fn validate(call: Call) -> Answer {
             key => format!("{key}: {}", it.reason),
         });
         let errors = Vec::from_iter(errors);
-        let value = values.get(name).or(default.as_ref());
-        let value = json!({"name": name, "value": value, "recommended_values": [], "errors": errors, "visible": true});
-        json!({"definition": definition.json(), "value": value})
+        let value = values.get(name).or(default.as_ref()).map(String::as_str);
+        let value = SettingValue { errors, name, recommended_values: Vec::new(), value, visible: true };
+        CheckedSetting { definition: definition.shown(), value }
     });
-    let (name, groups, configs) = (values.get(CLASS), [COMMON, &plugin.name], configs.collect::<Vec<_>>());
-    Ok(json(&json!({"name": name, "error_count": problems.len(), "groups": groups, "configs": configs})))
+    let (name, groups, configs) =
+        (values.get(CLASS).map(String::as_str), [COMMON, plugin.name.as_str()], configs.collect::<Vec<_>>());
+    Ok(json(&CheckedConfig { configs, error_count: problems.len(), groups, name }))
 }

@@ -1,34 +1,43 @@
-//! Schemas as they are in the bodies of requests and responses.
+//! The bodies of requests and responses.
 
 use super::{Answer, RestError};
 use crate::call::Call;
 use axum::response::{IntoResponse, Response};
 use millrace_metadata::schemas::{
-    RuleSet, SchemaMetadata, SchemaReference, SchemaType, StoredSchema, Version, qualify,
+    Mode, RuleSet, SchemaMetadata, SchemaReference, SchemaType, StoredSchema, SubjectConfig, Version, qualify,
 };
 use millrace_registry::{Reader, Registration, RegistryError};
 use millrace_schema::Format;
+use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-#[derive(Deserialize)]
+/// A schema in a request.
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-struct Posted {
+#[schemars(rename = "PostedSchema")]
+pub(super) struct Posted {
+    /// Its text.
     schema: Option<String>,
+    /// `AVRO`, which is the default, `PROTOBUF` or `JSON`.
     schema_type: Option<String>,
     references: Option<Vec<PostedReference>>,
     metadata: Option<SchemaMetadata>,
     rule_set: Option<RuleSet>,
     version: Option<i32>,
     id: Option<i32>,
+    #[schemars(skip)]
     schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    #[schemars(skip)]
     schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+    #[schemars(skip)]
     propagate_schema_tags: Option<bool>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct PostedReference {
     name: Option<String>,
     subject: Option<String>,
@@ -85,8 +94,9 @@ pub(super) async fn registration(call: &Call) -> Answer<Registration> {
 }
 
 /// A schema in a response. Each route leaves other fields out.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "RegisteredSchema")]
 pub(super) struct Shown<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) subject: Option<&'a str>,
@@ -164,4 +174,74 @@ impl Form {
             aliases: None,
         })
     }
+}
+
+/// A version of a subject.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct SubjectVersion<'a> {
+    pub(super) subject: &'a str,
+    pub(super) version: i32,
+}
+
+/// The id of a schema in a context.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ContextId {
+    pub(super) context: String,
+    pub(super) id: i32,
+}
+
+/// The result of a comparison of schemas.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct CompatibilityAnswer {
+    pub(super) is_compatible: bool,
+    /// The reasons, if the request has `verbose`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) messages: Option<Vec<String>>,
+}
+
+/// A config whose level is in the field `compatibility`, not in `compatibilityLevel`. In a request, null removes a field.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ConfigChange {
+    /// The level, such as `BACKWARD`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) compatibility: Option<&'static str>,
+    #[serde(flatten)]
+    pub(super) others: SubjectConfig,
+}
+
+/// A new mode.
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ModeChange {
+    /// `READWRITE`, `READONLY`, `READONLY_OVERRIDE` or `IMPORT`. Null removes the mode.
+    pub(super) mode: Option<String>,
+}
+
+/// The mode of a subject or a context.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ModeAnswer {
+    pub(super) mode: Option<Mode>,
+}
+
+/// The ids of the cluster and of its registry.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ClusterScope {
+    pub(super) scope: ScopeParts,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ScopeParts {
+    /// The ids, under `kafka-cluster` and `schema-registry-cluster`.
+    pub(super) clusters: BTreeMap<&'static str, Option<String>>,
+    /// It is always empty.
+    pub(super) path: Vec<String>,
+}
+
+/// The version of the registry's API.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RegistryRelease {
+    /// The version of Millrace.
+    pub(super) commit_id: &'static str,
+    /// The release of Confluent's registry whose API this is.
+    pub(super) version: &'static str,
 }

@@ -1,12 +1,11 @@
 //! The routes below `/schemas`.
 
-use super::bodies::{Form, Shown};
+use super::bodies::{ContextId, Form, Shown, SubjectVersion};
 use super::{Answer, RestError};
 use crate::call::{Call, json};
 use axum::http::StatusCode;
 use millrace_metadata::schemas::{Schemas, Version, split};
 use millrace_registry::{Deleted, RegistryError};
-use serde_json::json;
 
 /// The most entries of `GET /schemas`, as in Confluent's registry.
 const MOST_LISTED: usize = 1000;
@@ -80,7 +79,7 @@ pub(super) async fn versions(call: Call) -> Answer {
     let ((id, subject), deleted, page) = (id(&call)?, call.deleted()?, call.page()?);
     call.read(move |reader| {
         let uses = reader.uses(reader.schema(id, &subject)?, deleted);
-        Ok(json(&page.of(uses.iter().map(|it| json!({"subject": &*it.subject, "version": it.number})))))
+        Ok(json(&page.of(uses.iter().map(|it| SubjectVersion { subject: &it.subject, version: it.number }))))
     })
     .await
 }
@@ -97,10 +96,12 @@ pub(super) async fn with_guid(call: Call) -> Answer {
 pub(super) async fn of_guid(call: Call) -> Answer {
     let guid = call.segment("guid").parse().map_err(|_| no_guid())?;
     let listed = call.registry()?.read(&call.caller, move |reader| {
-        Ok(Vec::from_iter(reader.with_guid(guid)?.iter().map(|it| json!({"context": &*it.context, "id": it.id}))))
+        Ok(Vec::from_iter(
+            reader.with_guid(guid)?.iter().map(|it| ContextId { context: it.context.to_string(), id: it.id }),
+        ))
     });
     match listed.await {
-        Err(RegistryError::UnknownSchema(_) | RegistryError::Hidden(_)) => Ok(json(&json!([]))),
+        Err(RegistryError::UnknownSchema(_) | RegistryError::Hidden(_)) => Ok(json(&Vec::<ContextId>::new())),
         listed => Ok(json(&listed?)),
     }
 }

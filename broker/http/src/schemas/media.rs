@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 
 /// The type of a response, unless the client prefers another one.
 pub(super) const PREFERRED: &str = "application/vnd.schemaregistry.v1+json";
-const TYPES: [&str; 3] = [PREFERRED, "application/vnd.schemaregistry+json", "application/json"];
+pub(crate) const TYPES: [&str; 3] = [PREFERRED, "application/vnd.schemaregistry+json", "application/json"];
 
 /// Gives a response the type that the request accepts.
 pub(super) async fn negotiate(request: Request, next: Next) -> Response {
@@ -41,7 +41,7 @@ fn accepted(headers: &HeaderMap) -> Option<&'static str> {
 }
 
 /// Returns true if a body can be JSON. No form of a web page can have one of these types, or none. A script of a page can send a body
-/// without a type, but only with the header `Origin`, which the guard refuses.
+/// without a type, but only with the header `Origin`, which the guard checks.
 pub(super) fn is_json(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_none_or(|value| {
         let kind = essence(value.to_str().unwrap_or_default());

@@ -8,20 +8,22 @@ mod error;
 mod ids;
 mod media;
 mod request;
+mod routes;
 mod settings;
 mod subjects;
 
 pub(crate) use error::RestError;
+pub(crate) use media::TYPES;
+pub(crate) use routes::routes;
 
 use crate::HttpContext;
-use crate::call::{Call, Endpoint, json};
-use crate::rule::Rule;
+use crate::call::{Call, json};
+use crate::table;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
 use axum::{Router, middleware};
+use bodies::{ClusterScope, RegistryRelease, ScopeParts};
 use millrace_schema::Format;
-use serde_json::json;
 use std::sync::Arc;
 
 type Answer<T = Response> = Result<T, RestError>;
@@ -31,46 +33,14 @@ const NOT_SERVED: [&str; 4] = ["exporters", "dek-registry", "catalog", "keks"];
 /// The prefix with which every path is about one context.
 const IN_CONTEXT: &str = "/contexts/{context}";
 
-fn to<F: Future<Output = Answer> + Send + 'static>(handler: fn(Call) -> F) -> Endpoint {
-    crate::call::to(Rule::Each, handler)
-        .on_invalid_path(|_| RestError::invalid("the path is not UTF-8 after its decoding").into_response())
-}
-
 pub(super) fn router() -> Router<Arc<HttpContext>> {
-    use settings::{config, delete_config, delete_mode, mode, set_config, set_mode};
-    let routes = [
-        ("/subjects", get(to(subjects::list))),
-        ("/subjects/{subject}", post(to(subjects::look_up)).delete(to(subjects::delete))),
-        ("/subjects/{subject}/metadata", get(to(subjects::with_properties))),
-        ("/subjects/{subject}/versions", get(to(subjects::versions)).post(to(subjects::register))),
-        ("/subjects/{subject}/versions/{version}", get(to(subjects::version)).delete(to(subjects::delete_version))),
-        ("/subjects/{subject}/versions/{version}/schema", get(to(subjects::text))),
-        ("/subjects/{subject}/versions/{version}/referencedby", get(to(subjects::referrers))),
-        ("/compatibility/subjects/{subject}/versions", post(to(subjects::check))),
-        ("/compatibility/subjects/{subject}/versions/{version}", post(to(subjects::check))),
-        ("/schemas", get(to(ids::list))),
-        ("/schemas/types", get(to(types))),
-        ("/schemas/ids/{id}", get(to(ids::schema))),
-        ("/schemas/ids/{id}/schema", get(to(ids::text))),
-        ("/schemas/ids/{id}/subjects", get(to(ids::subjects))),
-        ("/schemas/ids/{id}/versions", get(to(ids::versions))),
-        ("/schemas/guids/{guid}", get(to(ids::with_guid))),
-        ("/schemas/guids/{guid}/ids", get(to(ids::of_guid))),
-        ("/config", get(to(config)).put(to(set_config)).delete(to(delete_config))),
-        ("/config/{subject}", get(to(config)).put(to(set_config)).delete(to(delete_config))),
-        ("/mode", get(to(mode)).put(to(set_mode)).delete(to(delete_mode))),
-        ("/mode/{subject}", get(to(mode)).put(to(set_mode)).delete(to(delete_mode))),
-        ("/contexts", get(to(settings::contexts))),
-        ("/v1/metadata/id", get(to(cluster_id))),
-        ("/v1/metadata/version", get(to(release))),
-    ];
-    let mut router = Router::new().route("/contexts/{context}", delete(to(settings::delete_context)));
-    for (path, methods) in routes {
-        for path in [path.to_owned(), format!("{IN_CONTEXT}{path}")] {
-            router = router.route(&format!("{path}/"), methods.clone()).route(&path, methods.clone());
+    let paths = |path: &str| match path {
+        IN_CONTEXT => vec![path.to_owned()],
+        _ => {
+            ["", IN_CONTEXT].iter().flat_map(|prefix| [format!("{prefix}{path}"), format!("{prefix}{path}/")]).collect()
         }
-    }
-    router
+    };
+    table::router(&routes(), paths)
         .method_not_allowed_fallback(async || RestError::plain(StatusCode::METHOD_NOT_ALLOWED))
         .route_layer(middleware::from_fn(media::negotiate))
 }
@@ -102,11 +72,11 @@ async fn types(_: Call) -> Answer {
 
 async fn cluster_id(call: Call) -> Answer {
     let id = call.control().status(&call.caller, (call.context.ready)())?.cluster_id;
-    let clusters = json!({"kafka-cluster": id, "schema-registry-cluster": "schema-registry"});
-    Ok(json(&json!({"scope": {"path": [], "clusters": clusters}})))
+    let clusters = [("kafka-cluster", id), ("schema-registry-cluster", Some("schema-registry".to_owned()))].into();
+    Ok(json(&ClusterScope { scope: ScopeParts { clusters, path: Vec::new() } }))
 }
 
 /// The version is that of the API, because tools choose their requests by it.
 async fn release(_: Call) -> Answer {
-    Ok(json(&json!({"version": "8.1.0", "commitId": concat!("millrace-", env!("CARGO_PKG_VERSION"))})))
+    Ok(json(&RegistryRelease { commit_id: concat!("millrace-", env!("CARGO_PKG_VERSION")), version: "8.1.0" }))
 }

@@ -1,12 +1,12 @@
 //! The routes below `/config`, `/mode` and `/contexts`.
 
+use super::bodies::{ConfigChange, ModeAnswer, ModeChange};
 use super::{Answer, RestError};
 use crate::call::{Call, json};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use millrace_metadata::schemas::{Compatibility, Mode, SubjectConfig};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 type Object = Map<String, Value>;
 
@@ -60,10 +60,10 @@ pub(super) async fn config(call: Call) -> Answer {
 pub(super) async fn set_config(call: Call) -> Answer {
     let (request, scope) = (call.object().await?, call.subject()?);
     let config = call.registry()?.set_config(&call.caller, &scope, |config| patch(config, &request)).await?;
-    let mut fields = object(&config);
-    let level = fields.remove("compatibilityLevel");
-    fields.extend(level.map(|level| ("compatibility".to_owned(), level)));
-    Ok(json(&fields))
+    let compatibility = config.compatibility_level.map(Compatibility::name);
+    let changed = ConfigChange { compatibility, others: SubjectConfig { compatibility_level: None, ..config } };
+    // As a `Value`, the fields are sorted by name.
+    Ok(json(&serde_json::json!(changed)))
 }
 
 pub(super) async fn delete_config(call: Call) -> Answer {
@@ -73,25 +73,21 @@ pub(super) async fn delete_config(call: Call) -> Answer {
 
 pub(super) async fn mode(call: Call) -> Answer {
     let (scope, inherits) = (call.subject()?, call.flag("defaultToGlobal")?);
-    call.read(move |reader| Ok(json(&json!({"mode": reader.mode(&scope, inherits)?})))).await
+    call.read(move |reader| Ok(json(&ModeAnswer { mode: Some(reader.mode(&scope, inherits)?) }))).await
 }
 
 pub(super) async fn set_mode(call: Call) -> Answer {
-    #[derive(Deserialize)]
-    struct Posted {
-        mode: Option<String>,
-    }
-    let (Posted { mode }, scope, force) = (call.object().await?, call.subject()?, call.flag("force")?);
+    let (ModeChange { mode }, scope, force) = (call.object().await?, call.subject()?, call.flag("force")?);
     let mode = mode.map(|name| serde_json::from_value::<Mode>(name.to_ascii_uppercase().into())).transpose();
     let invalid = "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT";
     let mode = mode.map_err(|_| RestError::coded(42204, invalid))?;
     call.registry()?.set_mode(&call.caller, &scope, mode, force).await?;
-    Ok(json(&json!({"mode": mode})))
+    Ok(json(&ModeAnswer { mode }))
 }
 
 pub(super) async fn delete_mode(call: Call) -> Answer {
     let (scope, recursive) = (call.subject()?, call.flag("recursive")?);
-    Ok(json(&json!({"mode": call.registry()?.delete_mode(&call.caller, &scope, recursive).await?})))
+    Ok(json(&ModeAnswer { mode: call.registry()?.delete_mode(&call.caller, &scope, recursive).await? }))
 }
 
 pub(super) async fn contexts(call: Call) -> Answer {

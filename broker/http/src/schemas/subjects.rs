@@ -1,18 +1,23 @@
 //! The routes below `/subjects` and `/compatibility`.
 
 use super::Answer;
-use super::bodies::{Form, Shown, registration};
+use super::bodies::{CompatibilityAnswer, Form, Shown, registration};
 use super::error::messages;
-use crate::call::{Call, json};
+use crate::call::{Call, counted, json};
 use millrace_metadata::schemas::{SchemaRefusal, Version};
 use millrace_registry::{Deleted, RegistryError};
-use serde_json::json;
 
 pub(super) async fn list(call: Call) -> Answer {
     let all = if call.segment("context").is_empty() { ":*:" } else { "" };
     let prefix = call.in_context(call.parameter("subjectPrefix").first().map_or(all, String::as_str))?;
     let (deleted, page) = (call.deleted_or_only()?, call.page()?);
-    call.read(move |reader| Ok(json(&page.of(reader.subjects(&prefix, deleted))))).await
+    let search = call.text("search").to_lowercase();
+    call.read(move |reader| {
+        let mut all = reader.subjects(&prefix, deleted);
+        all.retain(|subject| search.is_empty() || subject.to_lowercase().contains(&search));
+        Ok(counted(all.len(), &page.of(all)))
+    })
+    .await
 }
 
 pub(super) async fn versions(call: Call) -> Answer {
@@ -67,10 +72,7 @@ pub(super) async fn check(call: Call) -> Answer {
         }
         Err(error) => return Err(error.into()),
     };
-    Ok(json(&match verbose {
-        true => json!({"is_compatible": messages.is_empty(), "messages": messages}),
-        false => json!({"is_compatible": messages.is_empty()}),
-    }))
+    Ok(json(&CompatibilityAnswer { is_compatible: messages.is_empty(), messages: verbose.then_some(messages) }))
 }
 
 pub(super) async fn delete(call: Call) -> Answer {

@@ -4,11 +4,13 @@
 //! has made; that login waits for the result, so a new key works at once. While the keys cannot be fetched, the last ones admit only
 //! the principals that this node has admitted before.
 
+mod code_flow;
 mod keys;
 #[cfg(test)]
 mod tests;
 mod token;
 
+pub use code_flow::{CodeFlow, ProviderRequest, ProviderResponse, Return};
 pub use keys::KeySet;
 
 use crate::Verified;
@@ -138,6 +140,19 @@ impl Provider {
         }
         self.principals.insert(principal);
         Ok(Verified { is_repeated: self.tokens.insert(fingerprint(&[text.as_bytes()])), ..verified })
+    }
+
+    /// Checks the signature of an ID token.
+    async fn check_signature(&self, token: &Token<'_>) -> Result<(), Cause> {
+        let known = Arc::clone(&self.fetched.borrow().keys);
+        if known.has_signed(token) {
+            return Ok(());
+        }
+        match self.fetch_again().await.filter(|fetched| !fetched.has_failed) {
+            Some(fetched) if fetched.keys.has_signed(token) => Ok(()),
+            Some(_) => Err(Cause::told("no key of the identity provider has signed the ID token")),
+            None => Err(Cause::unavailable("the keys of the identity provider cannot be loaded")),
+        }
     }
 
     /// Returns the result of a fetch that begins after this call, or of one that fails.

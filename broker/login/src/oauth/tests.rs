@@ -221,3 +221,20 @@ fn a_message_has_a_token_among_its_extensions() {
         assert_eq!(read_message(message.as_bytes()), None);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_id_token_must_be_signed_for_this_client_and_this_login() {
+    let rig = Rig::start(&[key(1)]);
+    let check = async |seed, changes| {
+        let text = token(seed, with(json!({"aud": "console", "nonce": "n"}), changes));
+        let token = Token::parse(&text).unwrap();
+        let claims = token.check_id_claims(rig.provider.settings(), ("console", "n"), NOW * 1000);
+        claims.and(rig.provider.check_signature(&token).await).map_err(|cause| cause.reason)
+    };
+    assert_eq!(check(1, json!({"azp": "console"})).await, Ok(()));
+    for claim in ["iss", "aud", "azp", "nonce"] {
+        assert!(check(1, json!({claim: "other"})).await.unwrap_err().contains(claim));
+    }
+    assert!(check(1, json!({"exp": NOW - 60})).await.unwrap_err().contains("expired"));
+    assert!(check(2, json!({})).await.unwrap_err().contains("no key"));
+}

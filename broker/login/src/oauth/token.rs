@@ -68,6 +68,28 @@ impl<'a> Token<'a> {
         Ok(Verified { identity, expires: Some(expires), is_repeated: false })
     }
 
+    /// Checks that this is the ID token for a client's login with this nonce (OpenID Connect Core, section 3.1.3.7).
+    pub(super) fn check_id_claims(
+        &self,
+        settings: &OAuthSettings,
+        (client, nonce): (&str, &str),
+        now: i64,
+    ) -> Result<(), Cause> {
+        let has = |claim: &str, expected: &str| self.claim(claim).is_some_and(|found| found == expected);
+        let checks = [
+            ("iss", has("iss", &settings.issuer)),
+            ("aud", self.list("aud").iter().any(|audience| audience == client)),
+            ("azp", self.claim("azp").is_none() || has("azp", client)),
+            ("nonce", has("nonce", nonce)),
+        ];
+        match checks.into_iter().find(|(_, is_right)| !is_right) {
+            Some((claim, _)) => {
+                Err(Cause::told(format!("the claim {claim} of the ID token is not that of this login")))
+            }
+            None => self.check_times(settings, now).map(drop),
+        }
+    }
+
     fn check_parties(&self, settings: &OAuthSettings) -> Result<(), Cause> {
         let wrong = |claim: &str, meaning: &str| {
             let found = self.claim(claim).map_or_else(|| "missing".to_owned(), |it| shortened(&it.to_string()));

@@ -170,5 +170,6 @@ fn invite(nodes: &Nodes, output: &mut Output) {
     output.line(format!("  kcat -b {} -t {TOPIC} -C -o beginning -c 5", all.join(",")));
     output.line(format!("  kill -9 {}", node.pid().unwrap_or_default()));
     output.line(format!("  {millrace} serve --config {}", node.file.display()));
+    super::show_console(nodes.iter().map(|node| format!("http://{}/ui", node.http)), output);
     output.line("\nCtrl-C stops the nodes. The records remain.");
 }

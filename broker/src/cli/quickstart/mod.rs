@@ -30,8 +30,18 @@ pub fn bundle() -> Bundle {
     Bundle { request: ApplyRequest { files, ..ApplyRequest::default() }, components: Vec::new() }
 }
 
+/// Prints the addresses of the console.
+fn show_console(urls: impl IntoIterator<Item = impl std::fmt::Display>, output: &mut Output) {
+    for (at, url) in urls.into_iter().enumerate() {
+        if at == 0 {
+            output.heading("Open the console in a browser");
+        }
+        output.line(format!("  {url}"));
+    }
+}
+
 /// Prints commands to try next.
-pub fn invite(kafka: SocketAddr, http: Option<SocketAddr>, output: &mut Output) {
+pub fn invite(kafka: SocketAddr, http: Option<SocketAddr>, console: Option<&str>, output: &mut Output) {
     output.heading("Look at it with any Kafka client");
     output.line(format!("  kcat -b {kafka} -t {TOPIC} -C -o beginning -c 5"));
     output.line(format!(
@@ -49,5 +59,6 @@ pub fn invite(kafka: SocketAddr, http: Option<SocketAddr>, output: &mut Output) 
         output.line(format!("  {millrace} topics --broker {http}"));
         output.line(format!("  curl http://{http}/metrics"));
     }
+    show_console(console, output);
     output.line("\nCtrl-C stops the broker. The records remain.");
 }

@@ -49,7 +49,12 @@ fn free(address: HostPort) -> Result<HostPort, CliError> {
 ///
 /// # Errors
 /// Fails if a command has not the expected result.
-pub async fn show(dir: &Path, offload: &dyn Offload, output: &mut Output) -> Result<(), CliError> {
+pub async fn show(
+    dir: &Path,
+    console: Option<&str>,
+    offload: &dyn Offload,
+    output: &mut Output,
+) -> Result<(), CliError> {
     let mut shell = Shell { dir, offload, output };
     if !dir.join("support.properties").exists() {
         shell.output.heading("The administrator adds two users");
@@ -67,6 +72,9 @@ pub async fn show(dir: &Path, offload: &dyn Offload, output: &mut Output) -> Res
     shell.run("support.properties", &["consume", "customers", "--values"], false).await?;
     output.heading("Try it with any Kafka client");
     output.line(format!("  kcat -F {} -t customers-public -C -e", dir.join("support.librdkafka.conf").display()));
+    super::show_console(console, output);
+    output.line(format!("  The password of the user admin is in {}.", dir.join(ADMIN_CONFIG).display()));
+    output.line("  A browser warns of the certificate, because it does not know the new authority.");
     output.line("\nCtrl-C stops the broker. The users and the records remain.");
     Ok(())
 }

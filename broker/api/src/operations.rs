@@ -1,0 +1,76 @@
+//! Commands for a topic and its plugins, and the failure of posted records.
+
+use crate::{ErrorKind, IngestAnswer};
+use millrace_metadata::{FollowAction, StartAt};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A command for a plugin at the stage follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum FollowerAction {
+    /// It stops processing records.
+    Pause,
+    /// It continues at its position.
+    Resume,
+    /// It begins anew at this record, without state.
+    Reset(StartAt),
+    /// It continues with the position and the state that are stored under this index of the metadata log.
+    Continue(u64),
+}
+
+impl From<FollowerAction> for FollowAction {
+    fn from(action: FollowerAction) -> Self {
+        match action {
+            FollowerAction::Pause => Self::Pause,
+            FollowerAction::Resume => Self::Resume,
+            FollowerAction::Reset(start) => Self::Reset(start),
+            FollowerAction::Continue(index) => Self::Continue(index),
+        }
+    }
+}
+
+/// A command that a plugin at the stage follow has got.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FollowerAnswer {
+    /// The command.
+    pub action: FollowerAction,
+    /// The name of the plugin.
+    pub name: String,
+    /// Its topic.
+    pub topic: String,
+}
+
+/// A mirror topic that has become writable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PromoteAnswer {
+    /// Its name.
+    pub promoted: String,
+}
+
+/// The error response for posted records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct IngestFailure {
+    /// The message, for people. It says what is stored.
+    pub error: String,
+    /// The kind, for programs.
+    pub kind: ErrorKind,
+    /// The line at which to continue, if earlier ones are stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_line: Option<usize>,
+    /// With the kind `refused`, the records that are known to be at fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<Vec<RefusedLine>>,
+    /// The records that are stored nevertheless.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored: Option<IngestAnswer>,
+}
+
+/// A posted record that its topic refuses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RefusedLine {
+    /// Its line in the body, from 1.
+    pub line: Option<usize>,
+    /// The reason.
+    pub reason: String,
+}

@@ -1,0 +1,104 @@
+//! The `[console]` table of a node file: how browsers reach the node, and how they log in at an identity provider.
+//!
+//! ```toml
+//! [console]
+//! origins = ["https://kafka.example.com"]    # of reverse proxies
+//! client-id = "millrace-console"             # at the provider of the HTTP port
+//! client-secret = "${env:CLIENT_SECRET}"
+//! ```
+
+use crate::client::HttpUrl;
+use crate::document::{Located, Section};
+use crate::kafka_keys::{KeySource, Mechanism, TlsSettings};
+use crate::listeners::Port;
+use crate::node::with_secrets;
+use crate::problem::Problem;
+use crate::secrets::has_references;
+use millrace_metadata::security::Hidden;
+
+/// The settings of the console.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConsoleSettings {
+    /// The origins of reverse proxies, as browsers write them.
+    pub origins: Vec<String>,
+    /// Present if users can log in at the identity provider.
+    pub oidc: Option<OidcClient>,
+}
+
+/// The console as a client of an identity provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OidcClient {
+    /// Its id.
+    pub id: String,
+    /// Its secret. A public client has none.
+    pub secret: Option<Hidden>,
+    /// The scopes that it asks for, separated by spaces.
+    pub scopes: String,
+    /// The provider's discovery document.
+    pub discovery: HttpUrl,
+    /// The settings for HTTPS, which are those for the provider's keys.
+    pub tls: TlsSettings,
+}
+
+/// The table before it is compared with the HTTP port.
+#[derive(Debug, Default)]
+pub(crate) struct ConsoleTable {
+    origins: Vec<String>,
+    client_id: Option<Located<String>>,
+    secret: Option<Hidden>,
+    scopes: Option<Vec<String>>,
+}
+
+impl ConsoleTable {
+    pub(crate) fn read(section: Section<'_, '_>) -> Self {
+        let listed = section.one_or_more_texts("origins").into_iter().flat_map(|texts| texts.value);
+        let origins = listed.filter_map(|text| origin(&text).map_err(|it| section.complain("origins", it)).ok());
+        let origins = origins.collect();
+        let client_id = section.text("client-id");
+        let secret = section.parsed("client-secret", |text| match has_references(text) {
+            true => with_secrets(text),
+            false => Err("must refer to its secret: write ${env:NAME}, ${file:PATH} or ${file:PATH:KEY}".to_owned()),
+        });
+        let scopes = section.texts("scopes").map(|scopes| scopes.value);
+        if secret.is_some() || scopes.is_some() {
+            section.require("client-id", "is missing; it is the id of the console at the identity provider");
+        }
+        section.finish();
+        Self { origins, client_id, secret: secret.map(|secret| Hidden(secret.value.into_bytes())), scopes }
+    }
+
+    pub(crate) fn resolve(self, http: &Port) -> Result<ConsoleSettings, Problem> {
+        let Some(Located { value: id, place }) = self.client_id else {
+            return Ok(ConsoleSettings { origins: self.origins, oidc: None });
+        };
+        let (discovery, tls) = provider(http).map_err(|reason| place.problem(reason))?;
+        let further = self.scopes.unwrap_or_else(|| vec!["profile".to_owned()]);
+        let scopes = ["openid"].into_iter().chain(further.iter().map(String::as_str).filter(|it| *it != "openid"));
+        let client = OidcClient { id, secret: self.secret, scopes: Vec::from_iter(scopes).join(" "), discovery, tls };
+        Ok(ConsoleSettings { origins: self.origins, oidc: Some(client) })
+    }
+}
+
+/// Returns the discovery document of the port's identity provider (OpenID Connect Discovery, section 4), and the settings for HTTPS.
+fn provider(http: &Port) -> Result<(HttpUrl, TlsSettings), String> {
+    let mechanism = http.sasl.as_ref().and_then(|sasl| sasl.get(Mechanism::OAuthBearer));
+    let Some((oauth, jaas)) = mechanism.and_then(|it| Some((it.oauth.as_ref()?, &it.jaas))) else {
+        return Err("needs an identity provider on the HTTP port; add \"oidc\" to login in [security]".to_owned());
+    };
+    let url = format!("{}/.well-known/openid-configuration", oauth.issuer.trim_end_matches('/'));
+    let url: HttpUrl = url.parse().map_err(|reason| format!("the issuer {:?} {reason}", oauth.issuer))?;
+    // Such a source of keys is accepted only if the file allows it.
+    let allows_http = matches!(&oauth.source, KeySource::Url(keys, _) if !keys.has_tls && !keys.address.is_loopback());
+    if !url.has_tls && !url.address.is_loopback() && !allows_http {
+        return Err(format!("the issuer {:?} has no TLS, so tokens would be sent in the clear", oauth.issuer));
+    }
+    Ok((url, TlsSettings::from_properties(&jaas.options).map_err(|error| error.to_string())?))
+}
+
+/// Returns an origin as browsers write it: in lower case, and without the default port.
+fn origin(text: &str) -> Result<String, String> {
+    let url = text.to_ascii_lowercase().parse::<HttpUrl>().ok().filter(|url| url.path == "/");
+    let url = url.ok_or_else(|| format!("{text:?} is no origin; write it as \"https://host:8443\", without a path"))?;
+    let origin = url.to_string();
+    Ok(origin.strip_suffix(if url.has_tls { ":443" } else { ":80" }).unwrap_or(&origin).to_owned())
+}
