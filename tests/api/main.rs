@@ -7,3 +7,5 @@
     clippy::print_stderr,
     reason = "a test fails by panicking, and a benchmark prints its figures"
 )]
+
+mod port;

@@ -140,6 +140,12 @@ pub fn serializers() -> Option<&'static Path> {
     once(&CELL, "Python", || prepare_python("serializers", "serializers.txt")).map(PathBuf::as_path)
 }
 
+/// Does the same with schemathesis, whose command is beside the interpreter.
+pub fn schemathesis() -> Option<&'static Path> {
+    static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
+    once(&CELL, "Python", || prepare_python("schemathesis", "schemathesis.txt")).map(PathBuf::as_path)
+}
+
 /// Returns a directory with the driver for Confluent's serializers in JavaScript, and its packages. Only a campaign needs it.
 pub fn node_serializers() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();

@@ -58,32 +58,16 @@ fn expect_metrics(served: &str) {
     expect_listed("metrics.md", &listed, &known.map(str::to_owned).collect());
 }
 
-/// Returns the routes in code such as `("/path", get(read).put(write))`, each as `METHOD /path`.
-fn routes(code: &str) -> Vec<String> {
-    let mut routes = Vec::new();
-    for (path, rest) in code.split("\"/").skip(1).filter_map(|part| part.split_once("\",")) {
-        let (mut depth, mut word) = (0, String::new());
-        for character in rest.chars() {
-            if depth == 0 && character == '(' && ["get", "post", "put", "patch", "delete"].contains(&word.as_str()) {
-                routes.push(format!("{} /{path}", word.to_uppercase()));
-            }
-            match character {
-                ')' if depth == 0 => break,
-                ')' => depth -= 1,
-                '(' => depth += 1,
-                _ => {}
-            }
-            if character.is_alphanumeric() || character == '_' { word.push(character) } else { word.clear() }
-        }
-    }
-    routes
-}
-
 #[test]
 fn the_reference_has_exactly_the_routes_of_the_http_port() {
     let without_names = |route: &str| route.split(['{', '}']).step_by(2).collect::<Vec<_>>().join("{}");
     let rows = rows(&reference("http-api.md"), "All routes");
     let listed = rows.iter().flat_map(|(routes, _)| spans(routes)).map(without_names).collect();
-    let served = routes(&source("broker/http/src")).iter().map(|route| without_names(route)).collect();
-    expect_listed("http-api.md", &listed, &served);
+    let broker = Broker::of(Kind::Millrace, Options::default());
+    let (_, description) = rest::call(broker.http(), "GET", "/v1/openapi.json", None).unwrap();
+    let description: serde_json::Value = serde_json::from_str(&description).unwrap();
+    let served = description["paths"].as_object().unwrap().iter().flat_map(|(path, methods)| {
+        methods.as_object().unwrap().keys().map(move |method| format!("{} {path}", method.to_uppercase()))
+    });
+    expect_listed("http-api.md", &listed, &served.map(|route| without_names(&route)).collect());
 }

@@ -43,7 +43,18 @@ fn a_principal_without_rights_gets_nothing_from_any_route() {
             assert!(["ok\n", "ready\n", "in sync\n"].contains(&send(&site.0, &route, "", "").2.as_str()), "{route}");
             continue;
         }
+        // Everybody may try to log in.
+        if route.contains(" /v1/session") {
+            let (_, head, body) = send(&site.0, &route, "", "{}");
+            assert!(!body.contains("User:") && (!head.contains("set-cookie") || head.contains("Max-Age=0")), "{route}");
+            continue;
+        }
         assert_eq!(send(&site.0, &filled(&route, "present"), "", "{}").0, 401, "{route}");
+        // These show nothing of the cluster.
+        if ["GET /v1/rights", "GET /v1/openapi.json"].contains(&route.as_str()) {
+            assert_eq!(site.get("eve", "/v1/rights?resource=topic&name=present"), json!([]));
+            continue;
+        }
         site.lacks("eve", &filled(&route, "present"), &json!({}), "");
         // Who has other rights learns nothing about a resource either, not even whether it exists.
         let [present, absent] = ["present", "absent"].map(|name| {
@@ -158,6 +169,9 @@ fn a_certificate_names_the_caller_unless_the_request_has_a_password() {
         assert_eq!([status(Some("admin"), ""), status(None, ""), get(None, "/health", "").0], [200, 401, 200]);
         assert!(get(Some("eve"), "/metrics", "").1.contains("User:eve lacks DESCRIBE on the cluster"));
         assert_eq!(status(Some("admin"), "Origin: https://pages.example\r\n"), 403);
+        let origins = ["https://node:1", "https://node:2", "http://node:1"];
+        let of_pages = origins.map(|origin| status(Some("admin"), &format!("Host: node:1\r\nOrigin: {origin}\r\n")));
+        assert_eq!(of_pages, [200, 403, 403]);
         let is_login = |line: &str| line.contains("login") && line.contains("User:eve") && line.contains("SSL");
         patience::until(|| node.log(), |log| log.lines().any(is_login));
         if protocol == "SASL_SSL" {

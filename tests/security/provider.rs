@@ -20,11 +20,14 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// Starts mock-oauth2-server. The subject of a token is the id of the client, which can be any.
+    /// Starts mock-oauth2-server. The subject of a token is the id of the client, which can be any. A browser is logged in as
+    /// `alice` at once, for the client `console`.
     pub fn mock() -> Option<Self> {
         let claims = json!({"sub": "${clientId}", "aud": ["millrace"], "groups": ["sales"]});
         let mapping = json!({"requestParam": "grant_type", "match": "client_credentials", "claims": claims});
-        let callback = json!({"issuerId": "shop", "tokenExpiry": 3600, "requestMappings": [mapping]});
+        let claims = json!({"sub": "alice", "aud": ["millrace", "console"], "groups": ["sales"]});
+        let of_browser = json!({"requestParam": "grant_type", "match": "authorization_code", "claims": claims});
+        let callback = json!({"issuerId": "shop", "tokenExpiry": 3600, "requestMappings": [mapping, of_browser]});
         let config = json!({"httpServer": "NettyWrapper", "tokenCallbacks": [callback]});
         let mut command = tools::mock_oauth()?.application("no.nav.security.mock.oauth2.StandaloneMockOAuth2ServerKt");
         let port = ports::free();

@@ -1,0 +1,53 @@
+//! The files of the console, and the pages that may use a port without authentication.
+
+use super::node::Node;
+use super::{CONSOLE, get, send, start};
+use millrace_tests::paths;
+use serde_json::{Value, json};
+
+#[test]
+fn the_files_need_no_credentials_and_every_other_path_is_the_page() {
+    let node = start("");
+    let port = node.port("http");
+    assert!(node.log().contains(&format!("http://127.0.0.1:{port}/ui")), "{}", node.log());
+    let index = std::fs::read_to_string(paths::root().join("broker/console/index.html")).unwrap();
+    for path in ["/ui", "/ui/", "/ui/topics/a.js?x=1", "/ui/package.json", "/ui/../Cargo.toml", "/ui/%ff"] {
+        let page = get(port, path, &[]);
+        assert_eq!((page.status, page.header("content-type"), &page.body), (200, "text/html; charset=utf-8", &index));
+        assert!(page.header("content-security-policy").starts_with("default-src 'none'; script-src 'self';"));
+        assert_eq!([page.header("x-content-type-options"), page.header("referrer-policy")], ["nosniff", "same-origin"]);
+    }
+    let script = index.split('"').find(|text| text.ends_with(".js")).unwrap();
+    let (plain, packed) = (get(port, script, &[]), get(port, script, &["Accept-Encoding: br, gzip"]));
+    assert_eq!(
+        [plain.header("content-type"), plain.header("content-encoding")],
+        ["text/javascript; charset=utf-8", ""]
+    );
+    assert_eq!(packed.header("content-encoding"), "gzip");
+    let known = format!("If-None-Match: {}", plain.header("etag"));
+    assert_eq!([script, "/ui"].map(|path| get(port, path, &[&known]).status), [304, 200]);
+    assert_eq!([send(port, "POST /ui", &[], &Value::Null).status, get(port, "/uix", &[]).status], [405, 401]);
+
+    assert_eq!(get(port, "/", &["Accept: text/html,application/xhtml+xml,*/*;q=0.8"]).header("location"), "/ui");
+    for of_program in ["Accept: */*", "Accept: text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"] {
+        assert_eq!(get(port, "/", &[of_program, super::ADMIN]).json()["version"], "4.3.1");
+    }
+}
+
+#[test]
+fn without_authentication_only_the_console_and_its_proxy_are_served() {
+    let node = Node::with("listen = '127.0.0.1:<kafka>'\n[console]\norigins = ['https://Proxy.example:443/']");
+    let port = node.port("http");
+    let session = get(port, "/v1/session", &[CONSOLE]).json();
+    assert_eq!((&session["principal"], &session["can_log_out"]), (&json!("User:ANONYMOUS"), &json!(false)));
+    let status = |lines: &[&str]| send(port, "POST /v1/plan", lines, &json!({"files": []})).status;
+    let (own, proxy) = (format!("Origin: http://127.0.0.1:{port}"), "Origin: https://proxy.example");
+    let served: [&[&str]; 3] = [&[&own, "Sec-Fetch-Site: same-origin"], &[proxy], &[proxy, "Host: proxy.example"]];
+    assert_eq!(served.map(status), [200; 3]);
+    let rebound = ["Host: pages.example", "Origin: http://pages.example", "Sec-Fetch-Site: same-origin"];
+    let form = ["Origin: https://pages.example", "Sec-Fetch-Dest: document"];
+    let refused: [&[&str]; 5] =
+        [&["Origin: http://127.0.0.1:1"], &["Origin: null"], &["Sec-Fetch-Site: same-site"], &rebound, &form];
+    assert_eq!(refused.map(status), [403; 5]);
+    assert_eq!(get(port, "/metrics", &["Sec-Fetch-Site: cross-site", "Sec-Fetch-Dest: document"]).status, 200);
+}
