@@ -8,4 +8,5 @@
     reason = "a test fails by panicking, and a benchmark prints its figures"
 )]
 
+mod browser;
 mod port;

@@ -149,7 +149,7 @@ pub fn schemathesis() -> Option<&'static Path> {
 /// Returns a directory with the driver for Confluent's serializers in JavaScript, and its packages. Only a campaign needs it.
 pub fn node_serializers() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
-    once(&CELL, "Node", || prepare_node("node-schemas")).map(PathBuf::as_path)
+    once(&CELL, "Node", || prepare_node("clients/node-schemas", &["driver.js"])).map(PathBuf::as_path)
 }
 
 /// Returns Java with Apicurio's serializers. Only a campaign needs it.
@@ -177,7 +177,14 @@ pub fn keycloak() -> Option<&'static Path> {
 /// Returns a directory with the Node driver and its packages.
 pub fn node() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
-    once(&CELL, "Node", || prepare_node("node")).map(PathBuf::as_path)
+    once(&CELL, "Node", || prepare_node("clients/node", &["driver.js"])).map(PathBuf::as_path)
+}
+
+/// Returns a directory with the packages of the browser tests. They need Debian's chromium.
+pub fn browser() -> Option<&'static Path> {
+    static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let prepare = || found("chromium").and_then(|()| prepare_node("api/browser", &[]));
+    once(&CELL, "Chromium and Node", prepare).map(PathBuf::as_path)
 }
 
 /// Returns the command kcat, from the Debian package.
@@ -265,14 +272,15 @@ fn prepare_go() -> Result<PathBuf, String> {
     })
 }
 
-fn prepare_node(folder: &str) -> Result<PathBuf, String> {
+/// Installs the packages of a folder of `tests` beside copies of its scripts.
+fn prepare_node(folder: &str, scripts: &[&str]) -> Result<PathBuf, String> {
     found("node")?;
     found("npm")?;
-    let source = paths::root().join("tests/clients").join(folder);
-    let files = ["package.json", "package-lock.json", "driver.js"].map(|name| source.join(name));
+    let source = paths::root().join("tests").join(folder);
+    let files: Vec<_> = ["package.json", "package-lock.json"].iter().chain(scripts).map(|it| source.join(it)).collect();
     // npm installs packages into the directory of `package.json`, and a module searches for packages in its own
     // directory.
-    built(folder, &files, |dir| {
+    built(folder.rsplit('/').next().unwrap_or(folder), &files, |dir| {
         for file in &files {
             let name = file.file_name().ok_or("a file without a name")?;
             fs::copy(file, dir.join(name)).map_err(|error| error.to_string())?;

@@ -1,0 +1,89 @@
+//! The console in Chromium. Each test starts nodes, and runs a script of the folder `browser` against them.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
+
+use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
+use millrace_tests::broker::Options;
+use millrace_tests::cluster::{BOTH, Cluster, Layout};
+use millrace_tests::leash::Leashed;
+use millrace_tests::{paths, patience, rest, tools};
+
+/// Starts nodes with further configs, and waits until they are ready.
+fn start(nodes: usize, config: &[(&str, &str)]) -> Cluster {
+    let factor = nodes.to_string();
+    let common = [("default.replication.factor", factor.as_str()), ("min.insync.replicas", "1")];
+    let config = common.iter().chain(config).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+    let layout = Layout { roles: vec![BOTH; nodes], ..Layout::default() };
+    let cluster = Cluster::launch(&Options { config, ..Options::default() }, layout);
+    cluster.ids().for_each(|id| wait_until_ready(&cluster, id));
+    cluster
+}
+
+/// Starts a node with an authorizer, whose HTTP port takes passwords. `admin` is a super user, and `eve` has no rights.
+/// The password of each is `NAME-password`.
+fn start_secured() -> Cluster {
+    let users = "org.apache.kafka.common.security.plain.PlainLoginModule required \
+                 user_admin=\"admin-password\" user_eve=\"eve-password\";";
+    let config = [
+        ("listener.security.protocol.map", "HTTP:SASL_PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
+        ("listener.name.http.plain.sasl.jaas.config", users),
+        ("authorizer.class.name", STANDARD_AUTHORIZER),
+        ("super.users", "User:admin;User:ANONYMOUS"),
+    ];
+    start(1, &config)
+}
+
+fn wait_until_ready(cluster: &Cluster, id: usize) {
+    patience::until(|| rest::call(cluster.http(id), "GET", "/ready", None), |it| matches!(it, Some((200, _))));
+}
+
+/// Runs a script with the addresses of all nodes, and serves its requests `kill N` and `start N`.
+fn run(script: &str, cluster: &mut Cluster) {
+    let Some(packages) = tools::browser() else { return };
+    let mut node = Command::new("node");
+    node.arg(paths::root().join("tests/api/browser").join(script)).env("PACKAGES", packages);
+    node.args(cluster.ids().map(|id| format!("http://127.0.0.1:{}", cluster.http(id))));
+    let (output, input) = std::io::pipe().unwrap();
+    let mut process = Leashed::spawn(node.stdin(Stdio::piped()).stdout(input.try_clone().unwrap()).stderr(input));
+    // The command keeps the pipe open.
+    drop(node);
+    let mut answers = process.child().stdin.take().unwrap();
+    patience::during(&script, || {
+        for line in BufReader::new(output).lines().map_while(Result::ok) {
+            eprintln!("{line}");
+            let Some((action, id)) = line.strip_prefix("request: ").and_then(|it| it.split_once(' ')) else { continue };
+            match (action, id.parse().unwrap()) {
+                ("kill", id) => cluster.kill(id),
+                ("start", id) => {
+                    cluster.spawn(id);
+                    wait_until_ready(cluster, id);
+                }
+                _ => panic!("{script} has made an unknown {line}"),
+            }
+            writeln!(answers).unwrap();
+        }
+    });
+    assert!(process.child().wait().unwrap().success(), "{script} has failed");
+}
+
+#[test]
+fn the_frame_serves_keyboards_and_phones_and_outlives_its_node() {
+    run("frame.js", &mut start(3, &[]));
+}
+
+#[test]
+fn a_connector_is_deployed_operated_and_edited() {
+    run("connectors.js", &mut start(1, &[]));
+}
+
+#[test]
+fn schemas_are_registered_and_compared() {
+    run("schemas.js", &mut start(1, &[]));
+}
+
+#[test]
+fn rights_are_given_and_explained_and_a_user_sees_only_its_own() {
+    run("access.js", &mut start_secured());
+}
