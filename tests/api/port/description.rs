@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 const TOPICS: [&str; 3] = [
-    "[topic]\nname = 'orders'\n[[plugin]]\nuse = 'mask-fields'\nconfig = { fields = ['email'] }",
+    "[topic]\nname = 'orders'\n[[plugin]]\nuse = 'mask-fields'\nstage = 'produce'\nconfig = { fields = ['email'] }",
     "[topic]\nname = 'Payments'\npartitions = 2",
     "[topic]\nname = 'spare'",
 ];
