@@ -3,6 +3,7 @@
 //! Their JSON is a promise of each release: a field keeps its name and its place, and a new one needs a default.
 
 mod access;
+mod attachments;
 mod bytes;
 mod cluster;
 pub mod connect;
@@ -20,6 +21,7 @@ mod shadow;
 mod topics;
 
 pub use access::{AccessRequest, CheckAnswer, CheckRequest, QuotaInfo, UserInfo};
+pub use attachments::{AttachmentFilter, AttachmentStatus, AttachmentsAnswer};
 pub use bytes::{as_json, from_hex, path_segment, to_hex};
 pub use cluster::{
     BrokerInfo, MoveInfo, MovesAnswer, MovesRequest, ProblemsAnswer, Scope, StatusAnswer, UnansweredBroker,

@@ -11,6 +11,7 @@
 
 mod access;
 mod apply;
+mod attachments;
 mod authorize;
 pub mod bundle;
 mod connectors;

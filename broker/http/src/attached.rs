@@ -6,11 +6,12 @@ use crate::rule::Rule::{Connector, Each, Topic};
 use crate::table::{Content, Route};
 use axum::http::Method;
 use futures::FutureExt;
+use futures::future::join;
 use millrace_access::Operation::{Alter, AlterConfigs, Describe, Read};
 use millrace_api::{
-    FollowerAction, FollowerAnswer, LogsAnswer, LogsQuery, Page, PageQuery, PlanAnswer, PromoteAnswer, RedriveReport,
-    RedriveRequest, RefusalsAnswer, SchemaAnswer, SchemaQuery, ShadowReport, ShadowRequest, StateAnswer, StateQuery,
-    TopicInfo, UsageAnswer,
+    AttachmentFilter, AttachmentsAnswer, FollowerAction, FollowerAnswer, LogsAnswer, LogsQuery, Page, PageQuery,
+    PlanAnswer, PromoteAnswer, RedriveReport, RedriveRequest, RefusalsAnswer, SchemaAnswer, SchemaQuery, Scope,
+    ShadowReport, ShadowRequest, StateAnswer, StateQuery, TopicInfo, UsageAnswer,
 };
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -21,6 +22,10 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/v1/topics", to(Each, topics), "Lists the topics with their configs and plugins")
             .query::<PageQuery>()
             .returns(Content::json::<Vec<TopicInfo>>()),
+        get("/v1/attachments", to(Each, attachments), "Lists the attached plugins with their states")
+            .query::<PageQuery>()
+            .query::<AttachmentFilter>()
+            .returns(Content::json::<AttachmentsAnswer>()),
         get("/v1/usage", to(Each, usage), "Lists what the attached plugins have done")
             .query::<PageQuery>()
             .returns(Content::json::<UsageAnswer>()),
@@ -76,6 +81,13 @@ fn commands() -> [Route; 5] {
 
 async fn topics(call: Call) -> Answer {
     Ok(paged(&call.control().topics(&call.caller, &call.query()?)?))
+}
+
+async fn attachments(call: Call) -> Answer {
+    let (filter, page): (AttachmentFilter, PageQuery) = (call.query()?, call.query()?);
+    let (usage, problems) = join((call.context.plugin_usage)(), (call.context.problems)(Scope::Cluster)).await;
+    let listed = call.control().attachments(&call.caller, (&filter, &page), &usage.attachments, problems);
+    Ok(counted(listed.total, &AttachmentsAnswer { attachments: listed.entries, unanswered: usage.unanswered }))
 }
 
 async fn usage(call: Call) -> Answer {

@@ -78,6 +78,7 @@ fn lists_are_paged(port: u16) {
         ("/v1/quotas?search=spa", 1),
         ("/subjects?search=ORD", 1),
         ("/v1/usage?search=mask", 1),
+        ("/v1/attachments?search=mask", 1),
         ("/connectors?search=ord", 1),
         ("/connectors?expand=status&expand=info", 1),
         ("/connectors?expand=status&search=none", 0),
