@@ -15,6 +15,7 @@ mod plan;
 mod plugins;
 mod records;
 mod redrive;
+mod relay;
 mod schemas;
 mod session;
 mod shadow;
@@ -35,6 +36,7 @@ pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequ
 pub use plugins::{Effect, LogsAnswer, LogsQuery, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
 pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
+pub use relay::{CallerProof, RelayInfo, RelayQuery};
 pub use schemas::{
     ImportAnswer, ImportNote, ImportRequest, ImportStep, ImportedVersion, SchemaAnswer, SchemaQuery, SchemaText,
 };

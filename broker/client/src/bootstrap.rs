@@ -1,12 +1,13 @@
 //! Sends requests to a cluster that is known by the addresses of some brokers, and remembers its metadata.
 
+use crate::http::HttpTransport;
 use crate::login::refusal_of;
 use crate::throttles::Throttles;
 use crate::{ClientError, Destination, LoginError, Security, TopicMetadata, TransportError};
 use millrace_model::{NodeId, TopicId, lock};
 use millrace_peer::{AnyRequest, Peer, PeerError, PeerStream, RawResponse};
-use millrace_protocol::ApiKey;
 use millrace_protocol::messages::MetadataResponse;
+use millrace_protocol::{ApiKey, StrBytes};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 /// The time for which an idle connection is used again. Brokers and firewalls close them, and a request on such a one
 /// has an unknown outcome.
-const KEPT: Duration = Duration::from_secs(60);
+pub(crate) const KEPT: Duration = Duration::from_secs(60);
 /// The time limit for finding out whether a listener has SASL.
 const PROBE: Duration = Duration::from_secs(10);
 /// The first two bytes of a TLS alert.
@@ -81,7 +82,9 @@ pub struct BootstrapOptions {
 
 #[derive(Debug)]
 pub(crate) struct BootstrapTransport {
-    options: BootstrapOptions,
+    pub options: BootstrapOptions,
+    /// The HTTP port through which the requests go, if there is one.
+    pub http: Option<HttpTransport>,
     known: Mutex<KnownCluster>,
     idle: Mutex<Vec<OpenConnection>>,
     pub throttles: Throttles,
@@ -98,6 +101,7 @@ pub(crate) struct KnownCluster {
     pub is_direct: bool,
     pub brokers: BTreeMap<NodeId, String>,
     controller: Option<NodeId>,
+    pub cluster_id: Option<StrBytes>,
     pub topics: BTreeMap<Arc<str>, TopicMetadata>,
     pub names: BTreeMap<TopicId, Arc<str>>,
 }
@@ -105,6 +109,7 @@ pub(crate) struct KnownCluster {
 impl KnownCluster {
     pub fn update(&mut self, metadata: &MetadataResponse, has_all_topics: bool) {
         self.brokers.clear();
+        self.cluster_id = metadata.cluster_id.as_deref().map(crate::text);
         metadata.brokers.iter().for_each(|it| self.add_broker(NodeId::new(it.node_id.0), &it.host, it.port));
         self.is_direct &= self.brokers.len() <= 1;
         let ids = || metadata.brokers.iter().map(|broker| broker.node_id);
@@ -116,6 +121,10 @@ impl KnownCluster {
             self.names.insert(topic.id, Arc::clone(&topic.name));
             self.topics.insert(Arc::clone(&topic.name), topic);
         }
+    }
+
+    pub const fn has_no_server(&self) -> bool {
+        self.servers.is_empty()
     }
 
     pub fn add_broker(&mut self, id: NodeId, host: &str, port: i32) {
@@ -144,7 +153,7 @@ impl BootstrapTransport {
     pub fn new(servers: Vec<String>, options: BootstrapOptions) -> Self {
         let known = KnownCluster { servers, is_direct: options.reaches_single_broker_directly, ..Default::default() };
         let (known, has_answered) = (Mutex::new(known), AtomicBool::new(false));
-        Self { options, known, idle: Mutex::default(), throttles: Throttles::default(), has_answered }
+        Self { options, http: None, known, idle: Mutex::default(), throttles: Throttles::default(), has_answered }
     }
 
     pub fn known(&self) -> MutexGuard<'_, KnownCluster> {
@@ -155,8 +164,19 @@ impl BootstrapTransport {
         lock(&self.idle)
     }
 
-    /// Returns the first response with its address, or else the first error. An error of the login takes precedence.
     pub async fn exchange(
+        &self,
+        to: Destination,
+        request: &dyn AnyRequest,
+    ) -> Result<(String, RawResponse), ClientError> {
+        match &self.http {
+            Some(http) => Box::pin(self.exchange_over(http, to, request)).await,
+            None => self.exchange_directly(to, request).await,
+        }
+    }
+
+    /// Returns the first response with its address, or else the first error. An error of the login takes precedence.
+    pub async fn exchange_directly(
         &self,
         to: Destination,
         request: &dyn AnyRequest,

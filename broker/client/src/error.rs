@@ -35,6 +35,14 @@ pub enum ClientError {
         /// The error.
         response: ErrorResponse,
     },
+    /// The HTTP port has refused the request.
+    #[error("{reason}")]
+    Http {
+        /// The status of the response, from 300 to 499.
+        status: u16,
+        /// Its message.
+        reason: String,
+    },
     /// The response lacks something that was asked for.
     #[error("the response to {request} lacks {missing}")]
     Incomplete {
@@ -96,6 +104,12 @@ pub enum TransportError {
     /// The node cannot be reached by other nodes.
     #[error("it has not registered an address for other nodes")]
     NoAddress,
+    /// The HTTP port has passed the request to no broker, for this reason.
+    #[error("{0}")]
+    NotRelayed(String),
+    /// The connection to the HTTP port has failed, or that of its node to the broker.
+    #[error("{0}")]
+    Http(String),
     /// The handlers of this node have no response, for this reason.
     #[error("{0}")]
     Local(String),
@@ -157,7 +171,9 @@ impl ClientError {
 
     /// Returns true if the settings, the credentials or the rights of the client must change before the request can succeed.
     pub fn is_of_access(&self) -> bool {
-        matches!(self, Self::NotAdmitted { .. }) && !self.is_of_restart() || self.lacks_right()
+        matches!(self, Self::NotAdmitted { .. }) && !self.is_of_restart()
+            || matches!(self, Self::Http { status: 401 | 403, .. })
+            || self.lacks_right()
     }
 
     /// Returns true if the broker does not have the request, as old versions of Kafka do not.
@@ -182,10 +198,11 @@ impl ClientError {
     /// Returns true if the broker was stopped or is still starting.
     pub fn is_of_restart(&self) -> bool {
         use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
-        use TransportError::{Connect, Handshake, Peer};
+        use TransportError::{Connect, Handshake, Http, NotRelayed, Peer};
         match self {
             Self::NoResponse { source, .. } => {
                 matches!(source, Connect(_) | Peer(PeerError::Io { .. }) | Handshake(PeerError::Io { .. }))
+                    || matches!(source, Http(_) | NotRelayed(_))
             }
             Self::NotAdmitted { source, .. } => matches!(source, LoginError::Unavailable(_)),
             _ => matches!(self.code(), Some(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)),

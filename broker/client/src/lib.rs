@@ -3,7 +3,8 @@
 //! ```text
 //!                     ┌─ of a node ─┬─▶ its own handlers, in process ─┐ leaders and coordinators
 //! Producer ─▶ Client ─┤             └─▶ another node, through `Peers` ┘ are those of the node's metadata
-//!                     └─ bootstrapped ─▶ any Kafka cluster, which is asked for its leaders and coordinators
+//!                     └─ bootstrapped ─┬─▶ any Kafka cluster, which is asked for its leaders and coordinators
+//!                                      └─▶ the HTTP port of a node, whose own client passes the requests on
 //! ```
 //!
 //! Invariants:
@@ -17,11 +18,13 @@ mod bootstrap;
 mod error;
 mod fetch;
 mod groups;
+mod http;
 mod list_offsets;
 mod login;
 mod node;
 mod produce;
 mod producer;
+mod relay;
 mod retry;
 mod routing;
 mod throttles;
@@ -31,11 +34,13 @@ pub use bootstrap::BootstrapOptions;
 pub use error::{ClientError, ErrorResponse, TransportError, check, check_with};
 pub use fetch::{AbortedProducers, FetchOptions, FetchPosition, FetchedPartition, Isolation};
 pub use groups::{GroupOffset, PendingOffsets};
+pub use http::HttpPort;
 pub use list_offsets::OffsetSpec;
 pub use login::{Challenge, Credentials, LoginError, Seams, Security};
 pub use node::LocalBroker;
 pub use produce::{Acks, PartitionRecords};
 pub use producer::{Producer, RefusedBatch};
+pub use relay::{RELAYED, RelayError, relayed_client_id};
 pub use retry::{Backoff, Retry};
 pub use routing::{ClusterMetadata, CoordinatorKind, Destination, PartitionRef, TopicMetadata};
 
@@ -77,6 +82,19 @@ impl Client {
     /// Returns a client of the cluster that has brokers at these addresses. It connects with its first request.
     pub fn bootstrap(servers: Vec<String>, options: BootstrapOptions) -> Self {
         Self(Transport::Bootstrap(Arc::new(BootstrapTransport::new(servers, options))))
+    }
+
+    /// Returns a client that reaches all brokers through the HTTP port of one node. The security of the options is that
+    /// of the Kafka ports, to which it turns while that node fails.
+    pub fn over_http(port: HttpPort, options: BootstrapOptions) -> Self {
+        let mut cluster = BootstrapTransport::new(Vec::new(), options);
+        cluster.http = Some(http::HttpTransport::new(port));
+        Self(Transport::Bootstrap(Arc::new(cluster)))
+    }
+
+    /// Returns true if it was made by [`Self::over_http`].
+    pub fn is_over_http(&self) -> bool {
+        matches!(&self.0, Transport::Bootstrap(cluster) if cluster.http.is_some())
     }
 
     /// Sends a request in the newest common version, and returns the response without looking at its error codes.

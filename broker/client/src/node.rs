@@ -32,6 +32,9 @@ pub trait LocalBroker: Send + Sync + fmt::Debug {
 
     /// Handles a request and returns the response, both without their size fields, or why there is no response.
     fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+
+    /// Like [`Self::answer`], for a request that the client has made itself. It counts towards the client's quotas.
+    fn answer_relayed(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
 #[derive(Debug)]

@@ -162,6 +162,7 @@ impl Client {
     pub fn disconnect(&self) {
         if let Transport::Bootstrap(cluster) = &self.0 {
             cluster.idle().clear();
+            cluster.http.iter().for_each(crate::http::HttpTransport::disconnect);
         }
         self.forget_leaders();
     }

@@ -2,6 +2,7 @@
 
 use millrace_access::Denied;
 use millrace_api::{ErrorAnswer, ErrorKind};
+use millrace_client::RelayError;
 use millrace_cluster::{PluginError, PluginErrorKind, ProposeError};
 use millrace_config::Problems;
 use millrace_connect::ConnectError;
@@ -65,6 +66,8 @@ pub enum ControlError {
     InvalidNext,
     #[error(transparent)]
     Ingest(#[from] IngestError),
+    #[error(transparent)]
+    Relay(#[from] RelayError),
     /// A preview names a connector that does not exist.
     #[error("there is no connector {0:.250}")]
     UnknownConnector(String),
@@ -110,6 +113,10 @@ impl ControlError {
                 ErrorKind::Conflict
             }
             Self::Access { kind, .. } => *kind,
+            Self::Relay(RelayError::Invalid(_)) => ErrorKind::InvalidRequest,
+            Self::Relay(RelayError::UnknownBroker(_)) => ErrorKind::NotFound,
+            Self::Relay(RelayError::Unsent(_)) => ErrorKind::Unavailable,
+            Self::Relay(RelayError::NoResponse { .. }) => ErrorKind::TimedOut,
             Self::PluginName(_) => ErrorKind::InvalidPluginName,
             Self::UnknownTopic(_) | Self::UnknownPartition(_) | Self::NoState { .. } => ErrorKind::NotFound,
             Self::UnknownPlugin(_) | Self::UnknownConnector(_) | Self::UnknownTask { .. } => ErrorKind::NotFound,

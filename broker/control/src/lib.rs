@@ -27,6 +27,7 @@ mod preview;
 mod records;
 mod redrive;
 mod registry;
+mod relay;
 mod start;
 mod state;
 mod topic_schemas;
@@ -38,6 +39,7 @@ pub use millrace_access::{Operation, Resource};
 pub use millrace_connect::{ConnectError, Described};
 pub use millrace_writers::IngestError;
 pub use node::{ClusterMetadata, PluginStore};
+pub use relay::RelayedResponse;
 pub use start::AtStart;
 
 use millrace_access::Authorizer;
@@ -84,6 +86,7 @@ pub struct Control {
     /// Held by a redrive, which would fence another one of its topic.
     redriving: Arc<tokio::sync::Mutex<()>>,
     one_at_a_time: tokio::sync::Mutex<()>,
+    unread: relay::ResponseMemory,
     /// Topics that do not exist, each with the topic file that describes it and was not applied.
     expected: std::sync::Mutex<BTreeMap<String, String>>,
 }
@@ -110,6 +113,7 @@ impl Control {
             services: None,
             redriving: Arc::default(),
             one_at_a_time: tokio::sync::Mutex::default(),
+            unread: relay::ResponseMemory::default(),
             expected: std::sync::Mutex::default(),
         }
     }

@@ -211,6 +211,8 @@ async fn open(
     idle: Arc<IdleConnections>,
 ) {
     close_if_unread(&stream);
+    // The last piece of a response must not wait for the acknowledgement of the one before.
+    drop(stream.set_nodelay(true));
     let state = Connection::new(idle);
     let Some(https) = https else {
         let peer = Peer { host: from.ip().to_canonical(), certified: None, login: Arc::new(Once::new()) };

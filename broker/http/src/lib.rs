@@ -28,6 +28,7 @@ mod error;
 mod guard;
 mod ingest;
 mod json_lines;
+mod kafka;
 mod log_targets;
 mod openapi;
 mod origin;
@@ -49,6 +50,7 @@ pub use connections::{HttpPort, serve, serve_with};
 pub use console::ConsoleFiles;
 pub use credentials::Credentials;
 pub use guard::{Admission, CLOSED};
+pub use kafka::KafkaGate;
 pub use log_targets::log_filter;
 
 use futures::future::BoxFuture;
@@ -73,6 +75,8 @@ pub struct HttpContext {
     pub problems: Arc<dyn Fn(Scope) -> BoxFuture<'static, Vec<Problem>> + Send + Sync>,
     /// Returns true if requests of Kafka clients are served.
     pub ready: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// When Kafka requests are passed on.
+    pub kafka: KafkaGate,
     /// What the port requires of its clients.
     pub admission: Admission,
     /// Checks passwords and the tokens of identity providers, if the port has SASL.

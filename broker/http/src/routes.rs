@@ -26,6 +26,7 @@ fn all() -> Vec<table::Route> {
     all.extend(crate::components::routes());
     all.extend(crate::ingest::routes());
     all.extend(crate::access::routes());
+    all.extend(crate::kafka::routes());
     all
 }
 

@@ -231,6 +231,10 @@ impl Port {
             plugin_usage: Arc::new(|| Box::pin(async { UsageAnswer::default() })),
             problems: Arc::new(|_| Box::pin(async { Vec::new() })),
             ready: Arc::new(|| true),
+            kafka: crate::KafkaGate {
+                opened: tokio::sync::watch::channel(true).1,
+                stopped: tokio::sync::watch::channel(false).1,
+            },
             admission: crate::Admission { token: token.map(Arc::from), ..Default::default() },
             login: None,
             sessions: Sessions::new(environment.clone(), NodeId::new(1)),

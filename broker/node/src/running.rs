@@ -236,6 +236,7 @@ fn context(
         control: Arc::clone(node.control()),
         metrics: Arc::new(move || Box::pin(scraper.clone().scrape())),
         plugin_usage: Arc::new(move || Box::pin(for_usage.clone().plugin_usage())),
+        kafka: millrace_http::KafkaGate { opened: opened.clone(), stopped: stopped.clone() },
         ready: Arc::new(move || *opened.borrow() && !*stopped.borrow() && takes_part()),
         admission,
         login: node.login(&options.ports.http),

@@ -55,6 +55,8 @@ pub struct Context {
     pub(super) views: Arc<Views>,
     /// Hands records to the members of share groups.
     pub queues: Queues,
+    /// What stands for the connections of clients that use the HTTP port.
+    pub(super) stand_ins: crate::relayed::StandIns,
     /// The metrics that clients have sent.
     pub telemetry: Arc<crate::telemetry::Telemetry>,
     /// The names of topics that are being created because a client asked for their metadata.
@@ -141,6 +143,7 @@ impl Context {
             views,
             queues,
             telemetry: Arc::default(),
+            stand_ins: crate::relayed::StandIns::default(),
             subsystems,
             sessions: Arc::default(),
             throttle: Throttle::default(),

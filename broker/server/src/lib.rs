@@ -27,6 +27,7 @@ pub mod net;
 mod node_api;
 mod output;
 mod permitted;
+mod relayed;
 pub mod service;
 mod session;
 pub mod telemetry;

@@ -37,11 +37,29 @@ impl LocalBroker for KafkaApi {
         })
     }
 
-    fn answer(&self, caller: &Caller, mut request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        self.answer_with(caller, request, Self::call)
+    }
+
+    fn answer_relayed(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        self.answer_with(caller, request, |api, call| {
+            let client_id = call.header.client_id.clone();
+            api.call_relayed(call, client_id)
+        })
+    }
+}
+
+impl KafkaApi {
+    fn answer_with(
+        &self,
+        caller: &Caller,
+        mut request: Bytes,
+        start: fn(&Self, Call) -> Answer,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
         let answer = RequestHeader::split_from(&mut request).map(|header| {
             let connection =
                 Arc::new(ConnectionInfo::new(0, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Arc::default()));
-            self.call(Call { header, body: request, out: BytesMut::new(), caller: caller.clone(), connection })
+            start(self, Call { header, body: request, out: BytesMut::new(), caller: caller.clone(), connection })
         });
         let offload = Arc::clone(&self.0.offload);
         Box::pin(async move {

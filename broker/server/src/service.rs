@@ -27,6 +27,8 @@ pub struct ConnectionInfo {
     pub peer: SocketAddr,
     /// The listener that has accepted it.
     pub entrance: Arc<Entrance>,
+    /// True if it stands for requests that a client has sent to an HTTP port.
+    pub(super) is_relayed: bool,
     /// The sender of its requests.
     caller: Mutex<Caller>,
     /// The topics that the ACLs have permitted to it.
@@ -59,6 +61,7 @@ impl ConnectionInfo {
             peer,
             sasl: entrance.login.clone().map(|login| Box::new(super::session::Session::new(login))),
             entrance,
+            is_relayed: false,
             caller: Mutex::new(Caller::anonymous(peer.ip())),
             permitted: super::permitted::Permitted::default(),
             session: Mutex::default(),
@@ -70,6 +73,16 @@ impl ConnectionInfo {
             redirects: Mutex::default(),
             other_node: OnceLock::new(),
         }
+    }
+
+    /// Describes the stand-in for the connection of a client that uses an HTTP port.
+    pub(super) fn of_relayed(peer: SocketAddr) -> Self {
+        Self { is_relayed: true, ..Self::new(0, peer, Arc::default()) }
+    }
+
+    /// Returns true if a client has made the requests itself, so that its quotas apply.
+    pub(super) fn is_of_client(&self) -> bool {
+        self.is_relayed || self.listener().is_some() && self.caller().node().is_none()
     }
 
     /// Returns the sender of the requests on this connection.

@@ -108,8 +108,14 @@ pub struct KafkaApi(pub Arc<Context>);
 impl KafkaApi {
     /// Answers a request on the listener for other nodes, which also serves what Kafka serves only on the listeners of its controllers.
     pub(super) fn call_from_node(&self, call: Call) -> Answer {
-        match Caller::forwarded(call.header.client_id.as_deref().unwrap_or_default()) {
-            Ok(Some(caller)) => return self.call(Call { caller, ..call }),
+        let forwarding_id = call.header.client_id.as_deref().unwrap_or_default();
+        match Caller::forwarded(forwarding_id) {
+            Ok(Some(caller)) => {
+                return match millrace_client::relayed_client_id(forwarding_id) {
+                    Some(client_id) => self.call_relayed(Call { caller, ..call }, Some(client_id.into())),
+                    None => self.call(Call { caller, ..call }),
+                };
+            }
             Ok(None) => {}
             Err(error) => return refuse(format!("the caller of a forwarded request is malformed: {error}")),
         }

@@ -2,7 +2,7 @@
 //!
 //! A request is never refused for its bytes or its time. Its response goes out at once with `throttle_time_ms`, and the connection is muted for
 //! that long. So the quota also holds for clients that ignore the field, for versions without it, and for `acks=0`.
-//! Requests of nodes are exempt, also those that they send for a client.
+//! Requests of nodes are exempt, also those that they make for a client. Those that they only relay count.
 
 use super::{Context, RequestContext};
 use crate::service::{Answer, Call, ConnectionInfo, Outcome};
@@ -119,8 +119,7 @@ impl Context {
         (caller, connection): (&Caller, &ConnectionInfo),
         id: &str,
     ) -> Option<Limit> {
-        if image.security().quotas.is_empty() || connection.listener().is_none() || connection.caller().node().is_some()
-        {
+        if image.security().quotas.is_empty() || !connection.is_of_client() {
             return None;
         }
         self.quotas.of_client(image.security(), key, caller.client()?, id)
@@ -156,8 +155,9 @@ impl Context {
 
     /// Returns the most bytes of records that the quota grants a Fetch request, or `None` if it must be answered at once without records.
     pub(super) fn fetch_allowance(&self, call: &Call) -> Option<u32> {
-        let Some(limit) = self.limit_of(&self.cluster.image(), QuotaKey::Fetch, call) else { return Some(u32::MAX) };
-        self.quotas.fetch_bytes(&limit, call.connection.mute.take_waited(), self.monotonic())
+        let most = if call.connection.is_relayed { crate::relayed::FETCH_BYTES } else { u32::MAX };
+        let Some(limit) = self.limit_of(&self.cluster.image(), QuotaKey::Fetch, call) else { return Some(most) };
+        Some(self.quotas.fetch_bytes(&limit, call.connection.mute.take_waited(), self.monotonic())?.min(most))
     }
 
     /// See [`Service::admit`](crate::Service::admit).

@@ -1,0 +1,109 @@
+//! Requests that clients have sent to the HTTP port of this node or of another (`POST /v1/kafka`).
+//!
+//! Quotas mute connections, and share sessions end with theirs. These requests have none, so this module keeps a stand-in
+//! for each client and kind of request, until it has been unused for a while.
+
+use super::api::{KafkaApi, refuse};
+use super::service::{Answer, Call, ConnectionInfo, Service};
+use bytes::Bytes;
+use millrace_access::Identity;
+use millrace_model::lock;
+use millrace_protocol::messages::ShareFetchRequest;
+use millrace_protocol::{ApiKey, decode};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::Poll;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The most bytes of records in a response, apart from the first batch. They pass through the memory of a node.
+pub(super) const FETCH_BYTES: u32 = 4 << 20;
+/// The time after which a stand-in that is neither used nor muted is dropped.
+const IDLE: Duration = Duration::from_secs(60);
+/// The most stand-ins. A further one replaces the one that has been unused for the longest time.
+const MOST: usize = 4096;
+/// The longest time for which a muted request does not look whether the mute was lifted.
+const MUTE_CHECK: Duration = Duration::from_millis(100);
+/// Client ids and member ids that are equal in this many bytes share a stand-in.
+const ID_BYTES: usize = 128;
+
+/// The requests that share a stand-in.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Sender {
+    principal: String,
+    host: IpAddr,
+    client_id: Vec<u8>,
+    key: ApiKey,
+    /// The member of a share group, whose session must end while other members go on.
+    member: Vec<u8>,
+}
+
+impl Sender {
+    fn of(client: &Identity, call: &Call) -> Self {
+        let cut = |id: &[u8]| id.get(..ID_BYTES).unwrap_or(id).to_vec();
+        let key = call.header.key;
+        let fetch =
+            (key == ApiKey::ShareFetch).then(|| decode::<ShareFetchRequest>(call.body.clone(), call.header.version));
+        let member = fetch.and_then(|request| request.ok()?.member_id).map(|id| cut(id.as_bytes())).unwrap_or_default();
+        let client_id = cut(call.header.client_id.as_deref().unwrap_or_default());
+        Self { principal: client.principal.clone(), host: client.host, client_id, key, member }
+    }
+}
+
+type Table = Mutex<BTreeMap<Sender, (Arc<ConnectionInfo>, Instant)>>;
+
+/// The stand-ins for connections, each with the start of its last request.
+#[derive(Debug, Default)]
+pub(super) struct StandIns {
+    table: Arc<Table>,
+    sweeping: std::sync::OnceLock<()>,
+}
+
+impl StandIns {
+    fn of(&self, sender: Sender) -> Arc<ConnectionInfo> {
+        self.sweeping.get_or_init(|| drop(tokio::spawn(sweep(Arc::downgrade(&self.table)))));
+        let mut table = lock(&self.table);
+        if table.len() >= MOST && !table.contains_key(&sender) {
+            let oldest = table.iter().min_by_key(|(_, (_, used))| *used).map(|(sender, _)| sender.clone());
+            oldest.and_then(|sender| table.remove(&sender));
+        }
+        let peer = SocketAddr::new(sender.host, 0);
+        let new = || (Arc::new(ConnectionInfo::of_relayed(peer)), Instant::now());
+        let (connection, used) = table.entry(sender).or_insert_with(new);
+        *used = Instant::now();
+        Arc::clone(connection)
+    }
+}
+
+async fn sweep(table: Weak<Table>) {
+    loop {
+        sleep(IDLE / 6).await;
+        let Some(table) = table.upgrade() else { return };
+        lock(&table).retain(|_, (connection, used)| used.elapsed() < IDLE || !connection.mute.remaining().is_zero());
+    }
+}
+
+impl KafkaApi {
+    /// Answers a request as if it had come on a connection of its client.
+    pub(super) fn call_relayed(&self, mut call: Call, client_id: Option<Bytes>) -> Answer {
+        call.header.client_id = client_id;
+        let Some(client) = call.caller.client() else { return refuse("a relayed request has no client".to_owned()) };
+        let (size, most) = (call.body.len(), self.0.settings.request_max_bytes);
+        if size as u64 > u64::from(most) {
+            return refuse(format!("the request has {size} bytes, and socket.request.max.bytes is {most}"));
+        }
+        let (api, connection) = (self.clone(), self.0.stand_ins.of(Sender::of(client, &call)));
+        Answer::Alone(Box::pin(async move {
+            // A mute wakes only one task, and several requests may wait for it.
+            while poll_fn(|cx| Poll::Ready(connection.mute.holds(cx))).await {
+                sleep(connection.mute.remaining().clamp(Duration::from_millis(1), MUTE_CHECK)).await;
+            }
+            match api.call(Call { connection, ..call }) {
+                Answer::Now(outcome) => outcome,
+                Answer::Later(outcome) | Answer::Alone(outcome) => outcome.await,
+            }
+        }))
+    }
+}
