@@ -9,4 +9,7 @@
 )]
 
 mod browser;
+mod commands;
+mod commands_formats;
+mod commands_relay;
 mod port;

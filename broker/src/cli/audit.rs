@@ -24,7 +24,7 @@ pub struct AuditOptions {
     #[arg(long)]
     principal: Option<String>,
     /// The number of stored records
-    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 100)]
     last: usize,
     /// Continue with new records
     #[arg(short, long)]

@@ -2,13 +2,13 @@
 
 use super::error::CliError;
 use super::https;
-use super::kafka::{Kafka, describe};
-use super::runtime::{in_runtime, wait_for};
+use super::kafka::Kafka;
+use super::runtime::wait_for;
 use super::target::{Target, variable};
 use clap::{ArgMatches, Args, FromArgMatches};
 use millrace_api::connect::ErrorBody;
-use millrace_api::{ErrorAnswer, ErrorKind, StatusAnswer};
-use millrace_client::{ClientError, Credentials, LoginError, Security, TransportError};
+use millrace_api::{ErrorAnswer, ErrorKind};
+use millrace_client::{ClientError, Credentials, HttpPort, LoginError, Security, TransportError};
 use millrace_config::client::HttpUrl;
 use millrace_config::node::DEFAULT_HTTP;
 use millrace_config::paths::read_token;
@@ -30,7 +30,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for finding out whether an address is a Kafka port.
 const PROBE: Duration = Duration::from_secs(2);
 /// The response size that a Kafka client reads if the response is HTTP: its first four bytes.
-const HTTP: i32 = i32::from_be_bytes(*b"HTTP");
+pub(super) const HTTP: i32 = i32::from_be_bytes(*b"HTTP");
 /// The largest response that is read, in bytes.
 const MAX_ANSWER: u64 = 64 << 20;
 
@@ -84,7 +84,7 @@ pub struct KafkaConnection {
 struct KafkaFlags {
     #[command(flatten)]
     http: Connection,
-    /// The broker's Kafka port [default: bootstrap.servers of the file or profile, or else the one that the HTTP port reports]
+    /// Connect to this Kafka port, not through the HTTP port [default: bootstrap.servers of the file or profile]
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
 }
@@ -137,6 +137,15 @@ impl Client {
         };
         let (url, credentials) = (target.http()?.clone(), target.http_credentials()?);
         Ok(Self { agent, target, url, token: token.map(|token| Hidden(token.into())), credentials })
+    }
+
+    /// Returns the port and the credentials for Kafka's requests.
+    pub(super) fn into_port(self) -> Result<HttpPort, CliError> {
+        let dial: Arc<dyn Dial> = match self.target.http_tls()? {
+            Some(tls) => Arc::new(TlsDial::new(Arc::new(TcpDial), tls)),
+            None => Arc::new(TcpDial),
+        };
+        Ok(HttpPort { url: self.url, dial, token: self.token, credentials: self.credentials })
     }
 
     /// Sends a GET request and parses the JSON response.
@@ -260,6 +269,7 @@ impl Client {
         let nobody = matches!(error, ureq::Error::Io(error) if error.kind() == std::io::ErrorKind::ConnectionRefused);
         if matches!(error, ureq::Error::Timeout(_)) {
             return CliError::new(format!("the broker at {broker} has not answered within {} s", timeout.as_secs()))
+                .of_class("timed-out")
                 .next("look into the broker's log: its plugin threads may be busy, or another program uses the port");
         }
         // This comes before the probes, because a port with TLS also answers plaintext, with an HTTP error.
@@ -291,7 +301,7 @@ impl Client {
             }
             _ => {}
         }
-        CliError::new(format!("no broker answers at {broker}: {error}")).next(
+        CliError::new(format!("no broker answers at {broker}: {error}")).of_class("unavailable").next(
             "start one with `millrace serve`, or name its HTTP port with --broker HOST:PORT (the broker logs it when it starts)",
         )
     }
@@ -305,57 +315,6 @@ fn probe(address: &str, dial: Arc<dyn Dial>) -> Option<Result<(), ClientError>> 
 
 const fn is_of_kafka(probed: Option<&Result<(), ClientError>>) -> bool {
     matches!(probed, Some(Ok(()) | Err(ClientError::NotAdmitted { source: LoginError::ListenerHasSasl { .. }, .. })))
-}
-
-impl KafkaConnection {
-    /// Returns true if the user has named only a Kafka port, or has named it with a flag.
-    ///
-    /// # Errors
-    /// Fails if the settings cannot be read.
-    pub fn is_only_kafka(&self) -> Result<bool, CliError> {
-        Ok(self.kafka.is_some() || self.http.target()?.http().is_err())
-    }
-
-    /// Connects to the broker's Kafka port and passes the connection to `work`.
-    ///
-    /// # Errors
-    /// Fails if no broker answers, or with the error of `work`.
-    pub fn run<T>(&self, work: impl AsyncFnOnce(Kafka) -> Result<T, CliError>) -> Result<T, CliError> {
-        let target = self.http.target()?;
-        let security = target.kafka_security()?;
-        let addresses = if target.kafka.is_empty() { vec![self.reported_address()?] } else { target.kafka.clone() };
-        in_runtime(async {
-            let kafka = Kafka::connect_with(&addresses, security).await.map_err(|error| {
-                let what = match error {
-                    ClientError::NoResponse {
-                        source: TransportError::Handshake(PeerError::Size { size: HTTP }),
-                        broker,
-                    } => {
-                        format!("{broker} is an HTTP port, not a Kafka port")
-                    }
-                    error @ ClientError::NotAdmitted { .. } => return error.into(),
-                    ClientError::NoResponse { source: TransportError::Handshake(PeerError::Io { .. }), .. } => {
-                        return CliError::new(format!("no Kafka broker answers at {}", describe(&error))).next(
-                            "name the broker's Kafka port with --kafka HOST:PORT; if the listener expects TLS, set security.protocol in --command-config FILE",
-                        );
-                    }
-                    error => format!("no Kafka broker answers at {}", describe(&error)),
-                };
-                CliError::new(what).next("name the broker's Kafka port with --kafka HOST:PORT")
-            })?;
-            work(kafka).await
-        })
-    }
-
-    /// Returns the address that the broker reports on its HTTP port.
-    fn reported_address(&self) -> Result<String, CliError> {
-        let status: StatusAnswer = Client::new(&self.http)?.get("/v1/status")?;
-        // A node that is only a controller has no such address.
-        let broker = status.brokers.into_iter().min_by_key(|broker| (broker.id != status.node_id, broker.fenced));
-        broker.map(|broker| broker.address).ok_or_else(|| {
-            CliError::new("this node knows no broker yet").next("name another node with --broker HOST:PORT")
-        })
-    }
 }
 
 pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CliError> {

@@ -1,9 +1,11 @@
-//! `millrace consume`: prints records as text, JSON or raw values.
+//! `millrace consume`: prints records as text, as JSON or in a format.
 
 use super::client::KafkaConnection;
 use super::error::CliError;
+use super::escape::{in_json, on_one_line};
+use super::format::{self, Encoding, Format, Piece, RecordWriter, Text};
 use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
-use super::output::{MOST_LISTED, Output, Paint, counted, printable};
+use super::output::{MOST_LISTED, Output, Paint, counted};
 use super::typed::Reader;
 use clap::Args;
 use millrace_api::as_json;
@@ -29,12 +31,15 @@ const CREATION: Duration = Duration::from_secs(15);
 pub struct ConsumeOptions {
     /// The topic
     pub topic: String,
+    /// With rpk and kcat, a format follows `-f`.
+    #[arg(hide = true, value_name = "FORMAT", value_parser = second_topic)]
+    pub stray: Option<String>,
     /// Where to begin: beginning, end, an offset, -N for the last N records of each partition, 15m for 15 minutes ago, or a date
     /// in UTC [default: where the group has committed, else beginning]
-    #[arg(long, value_name = "WHERE", value_parser = start_position, allow_hyphen_values = true)]
+    #[arg(long, short = 'o', alias = "offset", value_name = "WHERE", value_parser = start_position, allow_hyphen_values = true)]
     pub from: Option<StartPosition>,
     /// Begin at the committed offsets of this group, unless --from is given, and commit the offsets of printed records
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, short, value_name = "NAME")]
     pub group: Option<String>,
     /// Read as a member of this share group, and accept the printed records, so that no other member gets them
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["from", "group", "partition", "uncommitted"])]
@@ -43,14 +48,17 @@ pub struct ConsumeOptions {
     #[arg(long, short)]
     pub follow: bool,
     /// End after this many records
-    #[arg(long, short = 'n', value_name = "N")]
+    #[arg(long, short = 'n', short_alias = 'c', alias = "num", value_name = "N")]
     pub max: Option<usize>,
     /// Read only this partition
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     pub partition: Option<i32>,
     /// Print values only
     #[arg(long, conflicts_with = "json")]
     pub values: bool,
+    /// Print each record in this format, such as '%p:%o %k %v\n', or json
+    #[arg(long, short = 'F', value_parser = format::to_write, allow_hyphen_values = true, conflicts_with_all = ["json", "values"])]
+    pub format: Option<Format>,
     /// Print the bytes of typed keys and values, not their JSON
     #[arg(long)]
     pub raw: bool,
@@ -62,18 +70,29 @@ pub struct ConsumeOptions {
     pub connection: KafkaConnection,
 }
 
+fn second_topic(_: &str) -> Result<String, String> {
+    Err("consume reads one topic. Its -f is --follow, and -F gives a format".to_owned())
+}
+
 /// Prints records, with JSON in place of typed keys and values.
 pub(super) struct Printer<'a> {
     options: &'a ConsumeOptions,
+    /// Without one, a record is a line for people.
+    format: Option<Format>,
     reader: Reader<'a>,
+    writer: RecordWriter<'a>,
     /// The reason why it has stopped.
     pub outcome: Result<(), CliError>,
 }
 
 impl<'a> Printer<'a> {
-    pub fn new(options: &'a ConsumeOptions) -> Self {
+    pub fn new(options: &'a ConsumeOptions, output: &Output) -> Self {
         let (http, topic) = (&options.connection.http, &options.topic);
-        Self { options, reader: Reader::new(http, topic, !http.json && !options.values), outcome: Ok(()) }
+        let values = || Format::Pieces(vec![Piece::Text(Text::Value, Encoding::Plain), Piece::Literal(b"\n".to_vec())]);
+        let format = http.json.then_some(Format::Json).or(options.values.then(values)).or(options.format.clone());
+        let (reader, writer) =
+            (Reader::new(http, topic, format.is_none()), RecordWriter::new(topic, output.is_terminal()));
+        Self { options, format, reader, writer, outcome: Ok(()) }
     }
 
     /// Returns false if the records are not printed, because stdout is closed or they cannot be decoded now.
@@ -81,8 +100,20 @@ impl<'a> Printer<'a> {
         if !self.options.raw {
             self.outcome = self.reader.decode(kafka, records, output).await;
         }
-        let bytes = Vec::from_iter(records.iter().flat_map(|record| shown(record, self.options, output)));
+        let mut bytes = Vec::new();
+        if self.outcome.is_ok() {
+            self.outcome = records.iter().try_for_each(|record| self.append(record, &mut bytes, output));
+        }
         self.outcome.is_ok() && output.write(&bytes)
+    }
+
+    fn append(&mut self, record: &Record, bytes: &mut Vec<u8>, output: &Output) -> Result<(), CliError> {
+        match &self.format {
+            None => bytes.extend(shown(record, output)),
+            Some(Format::Json) => bytes.extend(in_json(&format!("{}\n", record_as_json(record))).as_bytes()),
+            Some(Format::Pieces(pieces)) => self.writer.write(pieces, record, bytes)?,
+        }
+        Ok(())
     }
 }
 
@@ -105,7 +136,7 @@ pub enum StartPosition {
 
 fn start_position(text: &str) -> Result<StartPosition, String> {
     match (text, text.parse::<i64>()) {
-        ("beginning", _) => Ok(StartPosition::Beginning),
+        ("beginning" | "start", _) => Ok(StartPosition::Beginning),
         ("end", _) => Ok(StartPosition::End),
         (_, Ok(offset)) if offset >= 0 => Ok(StartPosition::Offset(offset)),
         (_, Ok(last)) => Ok(StartPosition::Last(last.saturating_neg())),
@@ -134,7 +165,7 @@ pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError
         let (mut consumer, mut waiting_at) = (Consumer::new(kafka, options, output).await?, None);
         loop {
             match consumer.run(output).await {
-                Err(error) if options.follow && error.is_of_restart() && consumer.refused < REFUSED => {
+                Err(error) if options.follow && consumer.outlasts(&error) && consumer.refused < REFUSED => {
                     consumer.reconnect(error, output).await?;
                 }
                 Err(error) if error.code() == Some(ErrorCode::KafkaStorageError) => {
@@ -195,7 +226,7 @@ impl<'a> Consumer<'a> {
         Ok(Self {
             kafka,
             options,
-            printer: Printer::new(options),
+            printer: Printer::new(options, output),
             ends,
             positions,
             committed: BTreeMap::new(),
@@ -252,6 +283,11 @@ impl<'a> Consumer<'a> {
             self.committed.extend(new);
         }
         Ok(())
+    }
+
+    /// Returns true if the error ends when a broker is back. Another node can pass requests to a single broker that leads nothing yet.
+    fn outlasts(&self, error: &ClientError) -> bool {
+        error.is_of_restart() || error.is_of_failover() && self.kafka.broker_count() <= 1
     }
 
     /// Waits until the broker answers again. Fails if it no longer admits the client.
@@ -374,13 +410,7 @@ async fn last_offsets(
 }
 
 /// Formats a record as one line.
-fn shown(record: &Record, options: &ConsumeOptions, output: &Output) -> Vec<u8> {
-    if options.connection.http.json {
-        return format!("{}\n", record_as_json(record)).into_bytes();
-    }
-    if options.values {
-        return [record.value.as_deref().unwrap_or_default(), b"\n"].concat();
-    }
+fn shown(record: &Record, output: &Output) -> Vec<u8> {
     let place = output.paint(Paint::Dim, format!("{}:{}", record.partition, record.offset.get()));
     let text = |bytes: Option<&[u8]>| bytes.map_or_else(|| "null".to_owned(), on_one_line);
     let mut line = format!("{place}\t{}\t{}", text(record.key.as_deref()), text(record.value.as_deref()));
@@ -402,27 +432,4 @@ pub(super) fn record_as_json(record: &Record) -> Value {
         "value": as_json(record.value.as_deref()),
         "headers": headers.collect::<Vec<_>>(),
     })
-}
-
-/// Escapes control characters, which could end the line, separate columns or control the terminal. Bytes that are not
-/// UTF-8 become `\xff`.
-pub(super) fn on_one_line(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(&printable(chunk.valid()));
-        text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_stays_on_its_line() {
-        assert_eq!(on_one_line(b"a\tb\nc\x1b[2J"), "a\\tb\\nc\\u{1b}[2J");
-        assert_eq!(on_one_line(b"\xc3\xa4\xff\x00b"), "ä\\xff\\u{0}b");
-        assert_eq!(as_json(Some(&[0xff, 1])), json!({"hex": "ff01"}));
-    }
 }

@@ -4,35 +4,53 @@ use super::output::counted;
 use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_config::{Problem, Problems};
 use millrace_control::ControlError;
-use serde::Serialize;
+use serde_json::{Value, json};
 use std::fmt::Display;
 use std::path::Path;
 
+/// The class of errors in files and in stdin that the command has found itself.
+pub const INVALID_INPUT: &str = "invalid-input";
+
 /// The reason why a command failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CliError {
     /// The message, on one or more lines.
     pub error: String,
-    /// The kind, if the error is a broker's response.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The kind, if the error is a response of the HTTP port.
     pub kind: Option<ErrorKind>,
+    /// What stands for the kind in JSON if there is none.
+    pub class: &'static str,
     /// The errors in the configuration files.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
     /// Advice on how to continue.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
 impl CliError {
     /// Creates an error without advice.
     pub fn new(error: impl ToString) -> Self {
-        Self { error: error.to_string(), kind: None, problems: Vec::new(), next: None }
+        Self { error: error.to_string(), kind: None, class: "failed", problems: Vec::new(), next: None }
     }
 
     /// Creates the error of a file or a directory.
     pub fn of_path(path: &Path, error: impl Display) -> Self {
         Self::new(format!("{}: {error}", path.display()))
+    }
+
+    /// Sets what stands for the kind in JSON. `broker/docs/reference/cli.md` lists the names.
+    pub fn of_class(self, class: &'static str) -> Self {
+        Self { class, ..self }
+    }
+
+    /// Returns it in the one shape that errors have with `--json`.
+    pub fn to_json(&self) -> Value {
+        let fields = [
+            ("error", Some(json!(self.error))),
+            ("kind", Some(self.kind.map_or_else(|| json!(self.class), |kind| json!(kind)))),
+            ("problems", (!self.problems.is_empty()).then(|| json!(self.problems))),
+            ("next", self.next.as_ref().map(|next| json!(next))),
+        ];
+        fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 
     /// Adds advice.
@@ -46,7 +64,7 @@ impl From<Problems> for CliError {
     fn from(problems: Problems) -> Self {
         let errors = counted(problems.iter().len(), "error");
         let problems = problems.into_vec();
-        Self { problems, ..Self::new(format!("the configuration has {errors}")) }
+        Self { problems, ..Self::new(format!("the configuration has {errors}")).of_class(INVALID_INPUT) }
     }
 }
 
@@ -76,6 +94,6 @@ impl From<ErrorAnswer> for CliError {
             }
             _ => None,
         };
-        Self { error: answer.error, kind: Some(answer.kind), problems: answer.problems, next }
+        Self { kind: Some(answer.kind), problems: answer.problems, next, ..Self::new(answer.error) }
     }
 }

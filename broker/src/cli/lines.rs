@@ -15,6 +15,19 @@ pub(super) enum LineError {
     TooLong,
 }
 
+impl LineError {
+    /// Returns the reason in words. `longest` is the limit of the lines.
+    pub fn describe(self, longest: usize) -> String {
+        match self {
+            Self::Io(error) => error.to_string(),
+            Self::NotText(error) => format!("the input {error}, or use --raw to store its bytes"),
+            Self::TooLong => format!(
+                "the line has more than {longest} bytes, which is too large for a record and for max.message.bytes; end each record with a line feed"
+            ),
+        }
+    }
+}
+
 #[derive(Clone, Copy)]
 enum Mode {
     Unknown,
@@ -55,6 +68,18 @@ impl<R: Read> Lines<R> {
             }
             self.fill()?;
         }
+    }
+
+    /// Waits for any bytes, for a caller that reads no lines. Returns `None` at the end.
+    pub fn bytes(&mut self) -> Result<Option<Vec<u8>>, LineError> {
+        let bytes = loop {
+            match self.input.fill_buf() {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                read => break read.map_err(LineError::Io)?.to_vec(),
+            }
+        };
+        self.input.consume(bytes.len());
+        Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
     }
 
     /// Returns the next line if that needs no read.

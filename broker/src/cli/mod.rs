@@ -11,6 +11,8 @@ mod cluster;
 mod connector;
 mod consume;
 mod error;
+mod escape;
+mod format;
 mod groups;
 mod https;
 mod kafka;
@@ -52,6 +54,7 @@ use profiles::ProfileCommand;
 use remote::{ApplyOptions, PlanOptions, PushOptions};
 use run::{NodeArguments, QuickstartArguments};
 use security::SecurityCommand;
+use serde_json::json;
 use std::process::ExitCode;
 use topics::TopicCommand;
 
@@ -73,6 +76,9 @@ Examples:
 Commands for a running broker connect to its HTTP port: --broker, or the variable MILLRACE_BROKER.
 A secured one needs credentials: --command-config FILE, or a profile.")]
 struct Arguments {
+    /// Print JSON instead of text
+    #[arg(long, global = true)]
+    json: bool,
     /// The command.
     #[command(subcommand)]
     command: Command,
@@ -165,7 +171,12 @@ Examples:
   millrace produce orders '{\"id\": 1}' --key 1 --header source=shell
   millrace produce orders < orders.jsonl
   printf '1:first\\n2:second\\n' | millrace produce orders --separator :
-  millrace produce users --key 7 --tombstone      a null value: compaction deletes the key")]
+  millrace produce users --key 7 --tombstone      a null value: compaction deletes the key
+  millrace produce orders -f '%p %k %v{hex}\\n'    a partition, a key and a value in each line
+  millrace consume orders --json --raw | millrace produce copy -f json --raw
+
+A format has %k key, %v value, %p partition, %d timestamp, %K and %V their lengths, %H the number of headers and
+%h{%k=%v,} each header. Modifiers: {hex}, {base64}, and for numbers {big32}, {little64} and the like.")]
     Produce(ProduceOptions),
     /// Print the records of a topic, and with --follow also new ones.
     #[command(after_help = "\
@@ -177,7 +188,12 @@ Examples:
   millrace consume orders --from 15m --follow     since a quarter of an hour ago, and on
   millrace consume orders --from 2026-12-17       since the beginning of that day in UTC
   millrace consume orders --group audit           what the group has not read yet; commits the offsets
-  millrace consume orders --json | jq .value")]
+  millrace consume orders --json | jq .value
+  millrace consume orders -p 0 -o 17 -n 1 -F '%d{iso} %k %v{hex}\\n'
+
+A format has %t topic, %p partition, %o offset, %d timestamp, %k key, %v value, %h headers, %K and %V their lengths,
+%H the number of headers and %i that of the record. Modifiers: {hex}, {base64}, %d{iso}, %h{%k=%v,}, and for numbers
+{big32}, {little64} and the like.")]
     Consume(ConsumeOptions),
     /// Show the logins, refusals and changes that the nodes have recorded.
     #[command(after_help = "\
@@ -203,27 +219,37 @@ Examples:
     Version,
 }
 
-/// Returns true if the command has `--json`.
-fn wants_json(arguments: &ArgMatches) -> bool {
-    match arguments.subcommand() {
-        // `plugin test` refuses the option, and says so as text.
-        Some(("test", _)) => false,
-        Some((_, subcommand)) => wants_json(subcommand),
-        None => matches!(arguments.try_get_one::<bool>("json"), Ok(Some(true))),
-    }
-}
-
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let run_command = || run(&Arguments::command().get_matches(), &mut Output::of_the_process());
+    let run_command = || match Arguments::command().try_get_matches() {
+        Ok(arguments) => run(&arguments, &mut Output::of_the_process()),
+        Err(error) => refuse(&error),
+    };
     run_as_compiler().unwrap_or_else(run_command)
+}
+
+/// Prints the help, the version or the mistake in the arguments. With `--json`, a mistake is JSON like other errors.
+fn refuse(error: &clap::Error) -> ExitCode {
+    let mut flags = std::env::args_os().skip(1).take_while(|argument| argument != "--");
+    if !error.use_stderr() || !flags.any(|flag| flag == "--json") {
+        error.exit();
+    }
+    let text = error.to_string();
+    let paragraphs = text.trim_start_matches("error: ").split("\n\n").map(str::trim);
+    let (usage, said): (Vec<_>, Vec<_>) =
+        paragraphs.filter(|it| !it.starts_with("For more information")).partition(|it| it.starts_with("Usage: "));
+    let next = usage.iter().fold("--help lists the arguments".to_owned(), |next, usage| format!("{next}. {usage}"));
+    // The exit code remains if stdout is closed.
+    drop(Output::of_the_process().json(&CliError::new(said.join("\n")).of_class("usage").next(next).to_json()));
+    ExitCode::from(2)
 }
 
 /// Runs a command. Writes an error as text to stderr, or with `--json` as JSON to stdout.
 fn run(arguments: &ArgMatches, output: &mut Output) -> ExitCode {
-    let Arguments { command } = Arguments::from_arg_matches(arguments).unwrap_or_else(|error| error.exit());
+    let Arguments { json, command } = Arguments::from_arg_matches(arguments).unwrap_or_else(|error| error.exit());
+    output.set_json(json);
     execute(command, output).and_then(|code| output.check().map(|()| code)).unwrap_or_else(|error| {
-        if !wants_json(arguments) || output.json(&error).is_err() || output.check().is_err() {
+        if !json || output.json(&error.to_json()).is_err() || output.check().is_err() {
             output.error(&error);
         }
         ExitCode::FAILURE
@@ -233,7 +259,7 @@ fn run(arguments: &ArgMatches, output: &mut Output) -> ExitCode {
 fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> {
     match command {
         Command::Quickstart(options) => run::quickstart(&options, output),
-        Command::Serve(options) => return run::serve(&options),
+        Command::Serve(options) => return run::serve(&options, output),
         Command::Plan(options) => return remote::plan(&options, output),
         Command::Apply(options) => remote::apply(&options, output),
         Command::Push(options) => remote::push(&options, output),
@@ -261,12 +287,12 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
             // The function panics if it cannot write, for example because the reader of a pipe has gone away.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Arguments::command(), "millrace", &mut script);
-            output.write(&script);
-            Ok(())
+            let script = String::from_utf8_lossy(&script);
+            output.result(output.is_json(), &json!({"shell": shell.to_string(), "script": script}), script.trim_end())
         }
         Command::Version => {
-            output.line(format!("millrace {}", env!("CARGO_PKG_VERSION")));
-            Ok(())
+            let version = env!("CARGO_PKG_VERSION");
+            output.result(output.is_json(), &json!({"version": version}), format!("millrace {version}"))
         }
     }
     .map(|()| ExitCode::SUCCESS)

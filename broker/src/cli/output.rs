@@ -1,6 +1,10 @@
 //! Writes text, tables and JSON. Text is coloured only on a terminal, and not if NO_COLOR is set.
+//!
+//! Invariant: whatever reaches a terminal, stderr or JSON has passed `escape`. A pipe gets other output as it is.
 
 use super::error::CliError;
+pub use super::escape::printable;
+use super::escape::{for_terminal, in_json};
 use comfy_table::{ContentArrangement, Table, presets};
 use millrace_api::{Action, Difference};
 use millrace_config::connector::CLASS;
@@ -19,6 +23,11 @@ pub struct Output {
     err: Box<dyn Write>,
     colour_out: bool,
     colour_err: bool,
+    is_terminal: bool,
+    /// True if the command has `--json`.
+    is_json: bool,
+    /// True if lines for people go to stderr, because stdout is for JSON.
+    is_diverted: bool,
     /// The number of columns, if stdout is a terminal.
     width: Option<u16>,
     /// Why stdout has had no room.
@@ -50,6 +59,9 @@ impl Output {
             err: Box::new(std::io::stderr()),
             colour_out: !plain && std::io::stdout().is_terminal(),
             colour_err: !plain && std::io::stderr().is_terminal(),
+            is_terminal: std::io::stdout().is_terminal(),
+            is_json: false,
+            is_diverted: false,
             width: terminal_size_of(std::io::stdout()).map(|(width, _)| width.0),
             loss: None,
         }
@@ -58,11 +70,37 @@ impl Output {
     /// Writes to `out` and `err` without colours.
     #[cfg(test)]
     pub fn plain(out: Box<dyn Write>, err: Box<dyn Write>) -> Self {
-        Self { out, err, colour_out: false, colour_err: false, width: None, loss: None }
+        let plain = Self::of_the_process();
+        Self { out, err, colour_out: false, colour_err: false, is_terminal: false, width: None, ..plain }
+    }
+
+    /// Says whether the command has `--json`.
+    pub const fn set_json(&mut self, is_json: bool) {
+        self.is_json = is_json;
+    }
+
+    /// Returns true if the command has `--json`.
+    pub const fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    /// Returns true if stdout is a terminal.
+    pub const fn is_terminal(&self) -> bool {
+        self.is_terminal
+    }
+
+    /// With `--json`, sends further lines and tables to stderr. Each value of JSON then has one line. It is for commands
+    /// that report their steps.
+    pub const fn divert_text(&mut self) {
+        self.is_diverted = self.is_json;
+        self.colour_out &= !self.is_json;
     }
 
     /// Writes a line to stdout. The reader of a pipe can end first.
     pub fn line(&mut self, text: impl fmt::Display) {
+        if self.is_diverted {
+            return self.note(text);
+        }
         self.write(format!("{text}\n").as_bytes());
     }
 
@@ -72,9 +110,16 @@ impl Output {
         self.line(format!("\n{text}"));
     }
 
-    /// Writes bytes to stdout without changing them. Returns false if that fails, usually because the reader of a pipe
-    /// has ended.
+    /// Writes bytes to stdout. Returns false if that fails, usually because the reader of a pipe has ended.
     pub fn write(&mut self, bytes: &[u8]) -> bool {
+        match self.is_json.then(|| str::from_utf8(bytes)) {
+            Some(Ok(json)) => self.write_exactly(in_json(json).as_bytes()),
+            _ if self.is_terminal => self.write_exactly(for_terminal(bytes, self.colour_out).as_bytes()),
+            _ => self.write_exactly(bytes),
+        }
+    }
+
+    fn write_exactly(&mut self, bytes: &[u8]) -> bool {
         use std::io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
         let Err(error) = self.out.write_all(bytes).and_then(|()| self.out.flush()) else { return true };
         if matches!(error.kind(), FileTooLarge | QuotaExceeded | StorageFull) {
@@ -92,7 +137,7 @@ impl Output {
 
     /// Writes a line to stderr.
     pub fn note(&mut self, text: impl fmt::Display) {
-        let _ = writeln!(self.err, "{text}");
+        let _ = writeln!(self.err, "{}", for_terminal(text.to_string().as_bytes(), self.colour_err));
     }
 
     /// Adds a colour to a text for stdout.
@@ -102,9 +147,17 @@ impl Output {
 
     /// Writes a value as JSON.
     pub fn json(&mut self, value: &impl Serialize) -> Result<(), CliError> {
-        let text = serde_json::to_string_pretty(value).map_err(CliError::new)?;
-        self.line(text);
+        let text = if self.is_diverted { serde_json::to_string(value) } else { serde_json::to_string_pretty(value) };
+        let text = text.map_err(CliError::new)?;
+        self.write_exactly(in_json(&(text + "\n")).as_bytes());
         Ok(())
+    }
+
+    /// With `--json`, writes a value on one line.
+    pub fn event(&mut self, value: &Value) {
+        if self.is_json {
+            self.write(format!("{value}\n").as_bytes());
+        }
     }
 
     /// Writes the result of a command, either as JSON or as a line.
@@ -154,7 +207,7 @@ impl Output {
         let mut topic = "";
         for one in differences {
             if one.topic != topic {
-                let heading = self.paint(Paint::Bold, &one.topic);
+                let heading = self.paint(Paint::Bold, printable(&one.topic));
                 // An existing topic always has partitions.
                 let is_new = one.action == Action::Create && one.what == "partitions";
                 let gets_class =
@@ -175,16 +228,6 @@ impl Output {
             self.line(format!("  {text}  {}", change(one)));
         }
     }
-}
-
-/// Escapes control characters. Clients choose the names of groups and members, and could otherwise send control
-/// sequences to the terminal.
-pub fn printable(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for char in text.chars() {
-        if char.is_control() { escaped.extend(char.escape_default()) } else { escaped.push(char) }
-    }
-    escaped
 }
 
 /// Returns `before → after`, or the value that exists if there is only one.
@@ -258,6 +301,18 @@ mod tests {
             assert_eq!(shown.lines().count() == 2, width.is_none(), "{shown}");
             let letters = |text: &str| text.chars().filter(|char| char.is_alphanumeric()).count();
             assert_eq!(letters(&shown), letters("topicconfig") + letters(name) + letters(config), "{shown}");
+        }
+    }
+
+    #[test]
+    fn a_pipe_gets_exact_bytes_and_a_terminal_and_json_get_escapes() {
+        for (is_terminal, is_json, expected) in
+            [(false, false, "a\u{202e}\n"), (true, false, "a\\u{202e}\n"), (false, true, "a\\u202e\n")]
+        {
+            let screen = Screen::default();
+            let plain = Output::plain(Box::new(screen.clone()), Box::new(screen.clone()));
+            Output { is_terminal, is_json, ..plain }.line("a\u{202e}");
+            assert_eq!(*screen.0.lock().unwrap(), expected.as_bytes());
         }
     }
 

@@ -1,9 +1,10 @@
 //! `millrace produce`: records from the command line or from stdin.
 
 use super::client::KafkaConnection;
-use super::error::CliError;
+use super::error::{CliError, INVALID_INPUT};
+use super::format::{self, Format, NewRecord, RecordReader};
 use super::kafka::Kafka;
-use super::lines::{LineError, Lines};
+use super::lines::Lines;
 use super::output::{Output, counted, counted_are};
 use super::typed::{Encoder, configs_of};
 use clap::Args;
@@ -32,24 +33,37 @@ pub struct ProduceOptions {
     pub topic: String,
     /// The value of the record [default: a record for each line of stdin]
     pub value: Option<String>,
-    /// The key of every record
-    #[arg(long)]
+    /// The key of every record for which the input has none
+    #[arg(long, short)]
     pub key: Option<String>,
     /// A header of every record; may be given several times
-    #[arg(long = "header", value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long = "header", short = 'H', value_name = "KEY=VALUE", value_parser = header)]
     pub headers: Vec<(String, String)>,
     /// Split each line into key and value at the first occurrence of this text
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, short = 'K', value_name = "TEXT", conflicts_with_all = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
     pub separator: Option<String>,
+    /// Read stdin in this format, such as '%k %v\n', or json for what `consume --json` prints
+    #[arg(
+        long,
+        short,
+        short_alias = 'F',
+        value_parser = format::to_read,
+        allow_hyphen_values = true,
+        conflicts_with_all = ["value", "separator", "tombstone"]
+    )]
+    pub format: Option<Format>,
+    /// The compression of the batches: none, gzip, snappy, lz4 or zstd
+    #[arg(long, short = 'z', value_name = "CODEC", default_value = "lz4", value_parser = compression)]
+    pub compression: Compression,
     /// Split stdin only at line feeds, and keep all other bytes [default: read it as text, without a byte order mark and
     /// the CR at the end of a line, decode UTF-16, and encode JSON for a typed topic]
     #[arg(long, conflicts_with_all = ["value", "tombstone"])]
     pub raw: bool,
     /// Write a record with a null value
-    #[arg(long, requires = "key", conflicts_with = "value")]
+    #[arg(long, short = 'Z', requires = "key", conflicts_with = "value")]
     pub tombstone: bool,
-    /// The partition [default: by the key, as Kafka's clients choose it]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    /// The partition [default: that of the format, or else by the key, as Kafka's clients choose it]
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     pub partition: Option<i32>,
     /// How to reach the broker.
     #[command(flatten)]
@@ -61,11 +75,16 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     pair.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or_else(|| "write KEY=VALUE".to_owned())
 }
 
-/// A record with its line number in stdin. The line is 0 if the record is from the command line.
-struct NewRecord {
-    line: usize,
-    key: Option<Vec<u8>>,
-    value: Option<Vec<u8>>,
+/// rpk separates the key and the value of a header by a colon.
+fn header(text: &str) -> Result<(String, String), String> {
+    pair(text).or_else(|_| pair(&text.replacen(':', "=", 1)))
+}
+
+fn compression(text: &str) -> Result<Compression, String> {
+    let mut all = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().zip(Compression::ALL);
+    all.find(|(name, _)| *name == text)
+        .map(|(_, codec)| codec)
+        .ok_or_else(|| "write none, gzip, snappy, lz4 or zstd".to_owned())
 }
 
 impl NewRecord {
@@ -74,6 +93,12 @@ impl NewRecord {
         let file = if self.line == 0 { "record" } else { "stdin" };
         Place { line: self.line, ..Place::file(file) }
     }
+
+    fn size(&self) -> usize {
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers = self.headers.iter().map(|(key, value)| key.len() + length(value) + 1);
+        length(&self.key) + length(&self.value) + 1 + headers.sum::<usize>()
+    }
 }
 
 /// `millrace produce TOPIC [VALUE]`
@@ -81,14 +106,12 @@ pub fn run(options: &ProduceOptions, output: &mut Output) -> Result<(), CliError
     options.connection.run(async |kafka| {
         let mut producer = Producer::new(kafka, options).await?;
         if options.value.is_some() || options.tombstone {
-            let bytes = |text: &Option<String>| text.clone().map(String::into_bytes);
-            let record = NewRecord { line: 0, key: bytes(&options.key), value: bytes(&options.value) };
-            producer.send(vec![record]).await?;
+            let value = options.value.clone().map(String::into_bytes);
+            producer.send(vec![NewRecord { value, ..NewRecord::default() }]).await?;
         } else {
             let longest = Some(producer.limit).filter(|limit| *limit < usize::MAX).unwrap_or(0).max(LONGEST_LINE);
-            let mut input =
-                Input { lines: Lines::new(std::io::stdin().lock(), options.raw, longest), longest, line: 0 };
-            while let Some(records) = input.available(options).map_err(|error| error.next(stored(producer.sent)))? {
+            let mut input = Input::new(options, longest);
+            while let Some(records) = input.available().map_err(|error| error.next(stored(producer.sent)))? {
                 producer.send(records).await?;
             }
         }
@@ -101,48 +124,60 @@ pub fn run(options: &ProduceOptions, output: &mut Output) -> Result<(), CliError
     })
 }
 
-/// The lines of stdin. They need not be UTF-8.
-struct Input<'a> {
-    lines: Lines<StdinLock<'a>>,
-    longest: usize,
-    /// The number of the last line.
-    line: usize,
+/// The records in stdin. They need not be UTF-8.
+enum Input<'a> {
+    /// Each line is a record. `line` is the number of the last one.
+    Lines {
+        lines: Lines<StdinLock<'static>>,
+        separator: Option<&'a str>,
+        longest: usize,
+        line: usize,
+    },
+    Formatted(RecordReader<'a, StdinLock<'static>>),
 }
 
-impl Input<'_> {
-    /// Waits for a line, and returns it with all further lines that are already buffered. So a typed line is sent at
+impl<'a> Input<'a> {
+    fn new(options: &'a ProduceOptions, longest: usize) -> Self {
+        let (stdin, separator) = (std::io::stdin().lock(), options.separator.as_deref());
+        match &options.format {
+            // In JSON, a byte can take six.
+            Some(format) => Self::Formatted(RecordReader::new(
+                stdin,
+                format,
+                &options.topic,
+                options.raw,
+                longest.saturating_mul(6),
+            )),
+            None => Self::Lines { lines: Lines::new(stdin, options.raw, longest), separator, longest, line: 0 },
+        }
+    }
+
+    /// Waits for a record, and returns it with all further ones that are already buffered. So a typed line is sent at
     /// once.
-    fn available(&mut self, options: &ProduceOptions) -> Result<Option<Vec<NewRecord>>, CliError> {
+    fn available(&mut self) -> Result<Option<Vec<NewRecord>>, CliError> {
         let (mut records, mut bytes) = (Vec::new(), 0);
+        let invalid = |(line, reason)| CliError::new(format!("stdin:{line}: {reason}")).of_class(INVALID_INPUT);
         while bytes < BATCH_BYTES {
-            let line = if records.is_empty() { self.lines.next() } else { self.lines.buffered() };
-            let Some(line) = line.map_err(|error| self.unreadable(error))? else { break };
-            self.line += 1;
-            bytes += line.len() + 1;
-            let (key, value) = match &options.separator {
-                None => (options.key.clone().map(String::into_bytes), line),
-                Some(separator) => {
-                    let (key, value) = split(&line, separator.as_bytes()).ok_or_else(|| {
-                        CliError::new(format!("stdin:{}: the line has no {separator:?} after a key", self.line))
-                    })?;
-                    (Some(key.to_vec()), value.to_vec())
-                }
-            };
-            records.push(NewRecord { line: self.line, key, value: Some(value) });
+            let Some(record) = self.next(records.is_empty()).map_err(invalid)? else { break };
+            bytes += record.size();
+            records.push(record);
         }
         Ok(Some(records).filter(|records| !records.is_empty()))
     }
 
-    fn unreadable(&self, error: LineError) -> CliError {
-        let reason = match error {
-            LineError::Io(error) => error.to_string(),
-            LineError::NotText(error) => format!("the input {error}, or use --raw to store its bytes"),
-            LineError::TooLong => format!(
-                "the line has more than {} bytes, which is too large for a record and for max.message.bytes; end each record with a line feed",
-                self.longest
-            ),
+    fn next(&mut self, waits: bool) -> Result<Option<NewRecord>, (usize, String)> {
+        let (lines, separator, longest, line) = match self {
+            Self::Formatted(reader) => return reader.next(waits),
+            Self::Lines { lines, separator, longest, line } => (lines, *separator, *longest, line),
         };
-        CliError::new(format!("stdin:{}: {reason}", self.line + 1))
+        let text = if waits { lines.next() } else { lines.buffered() };
+        let Some(text) = text.map_err(|error| (*line + 1, error.describe(longest)))? else { return Ok(None) };
+        *line += 1;
+        let record = NewRecord { line: *line, ..NewRecord::default() };
+        let Some(separator) = separator else { return Ok(Some(NewRecord { value: Some(text), ..record })) };
+        let lacks = || (record.line, format!("the line has no {separator:?} after a key"));
+        let (key, value) = split(&text, separator.as_bytes()).ok_or_else(lacks)?;
+        Ok(Some(NewRecord { key: Some(key.to_vec()), value: Some(value.to_vec()), ..record }))
     }
 }
 
@@ -189,16 +224,18 @@ impl<'a> Producer<'a> {
             problems.extend(outcome.err().map(|reason| record.place().problem(reason)));
         }
         let error = CliError::new(format!("not all records fit the schema of {}", self.options.topic));
-        let error = error.next(format!("{}; none of the lines after those is sent", stored(self.sent)));
+        let error =
+            error.of_class(INVALID_INPUT).next(format!("{}; none of the lines after those is sent", stored(self.sent)));
         if problems.is_empty() { Ok(()) } else { Err(CliError { problems, ..error }) }
     }
 
     /// Sends records with one request for each partition.
     async fn send(&mut self, mut records: Vec<NewRecord>) -> Result<(), CliError> {
+        records.iter_mut().try_for_each(|record| self.complete(record))?;
         self.encode(&mut records).await?;
         let mut by_partition: BTreeMap<i32, Vec<&NewRecord>> = BTreeMap::new();
         for record in &records {
-            let partition = match (self.options.partition, &record.key) {
+            let partition = match (record.partition, &record.key) {
                 (Some(partition), _) => partition,
                 (None, Some(key)) => partition_of_key(key, self.partitions),
                 (None, None) => self.next,
@@ -236,17 +273,40 @@ impl<'a> Producer<'a> {
         let (topic, limit, sent) = (&self.options.topic, self.limit, self.sent);
         let reason =
             format!("it takes {size} bytes in a batch of its own, and max.message.bytes of {topic} is {limit}");
-        let error = CliError::new(format!("a record is too large for {topic}"));
+        let error = CliError::new(format!("a record is too large for {topic}")).of_class("too-large");
         let error =
             error.next(format!("raise max.message.bytes of {topic}, or send smaller records; {}", stored(sent)));
         CliError { problems: vec![record.place().problem(reason)], ..error }
     }
 
     fn batch(&self, records: &[&NewRecord]) -> Result<Batch, CliError> {
-        let headers: Vec<(&[u8], Option<&[u8]>)> =
-            self.options.headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes()))).collect();
-        let records = records.iter().map(|one| (one.key.as_deref(), one.value.as_deref()));
-        batch(records, HeaderSource::Pairs(&headers), self.clock.now())
+        let (mut builder, now) = (BatchBuilder::new().compression(self.options.compression, None), self.clock.now());
+        let common = self.options.headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+        for NewRecord { timestamp, key, value, headers, .. } in records {
+            let headers =
+                Vec::from_iter(headers.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(common.clone()));
+            let timestamp = timestamp.map_or(now, Timestamp::new);
+            builder
+                .append(timestamp, key.as_deref(), value.as_deref(), HeaderSource::Pairs(&headers))
+                .map_err(CliError::new)?;
+        }
+        builder.build().map_err(CliError::new)
+    }
+
+    /// Gives a record of the input the key of the flag, and checks what the input has chosen.
+    fn complete(&self, record: &mut NewRecord) -> Result<(), CliError> {
+        record.key = record.key.take().or_else(|| self.options.key.clone().map(String::into_bytes));
+        record.partition = self.options.partition.or(record.partition);
+        let reason = match (record.partition, record.timestamp) {
+            (Some(partition), _) if !(0..self.partitions).contains(&partition) => format!(
+                "{} has the partitions 0 to {}, not {partition}; choose one with --partition, or remove the field",
+                self.options.topic,
+                self.partitions - 1
+            ),
+            (_, Some(ms @ ..-1)) => format!("{ms} is no timestamp"),
+            _ => return Ok(()),
+        };
+        Err(CliError::new(record.place().problem(reason)).of_class(INVALID_INPUT).next(stored(self.sent)))
     }
 }
 

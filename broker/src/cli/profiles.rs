@@ -41,18 +41,11 @@ Examples:
         none: bool,
     },
     /// List the profiles with their addresses.
-    List {
-        /// Print JSON instead of text
-        #[arg(long)]
-        json: bool,
-    },
+    List,
     /// Print the settings of a profile, without its secrets.
     Show {
         /// The name of the profile
         name: String,
-        /// Print JSON instead of text
-        #[arg(long)]
-        json: bool,
     },
     /// Delete a profile.
     Remove {
@@ -108,6 +101,7 @@ impl Profiles {
         }
         let hint = did_you_mean(name, self.names()?.iter().map(String::as_str));
         Err(CliError::new(format!("there is no profile {name}{hint}"))
+            .of_class("not-found")
             .next("see `millrace profile list`; `millrace profile use` changes the default"))
     }
 
@@ -183,11 +177,12 @@ pub fn run(command: &ProfileCommand, output: &mut Output) -> Result<(), CliError
         ProfileCommand::Use { name, .. } => {
             name.as_ref().map(|name| profiles.existing(name)).transpose()?;
             profiles.set_default(name.as_deref())?;
-            output.line(format!("commands use {} by default", name.as_deref().unwrap_or("no profile")));
+            let line = format!("commands use {} by default", name.as_deref().unwrap_or("no profile"));
+            output.result(output.is_json(), &json!({"default": name}), line)?;
         }
-        ProfileCommand::List { json } => list(&profiles, *json, output)?,
-        ProfileCommand::Show { name, json: true } => output.json(&profiles.shown(name)?)?,
-        ProfileCommand::Show { name, .. } => {
+        ProfileCommand::List => list(&profiles, output.is_json(), output)?,
+        ProfileCommand::Show { name } if output.is_json() => output.json(&profiles.shown(name)?)?,
+        ProfileCommand::Show { name } => {
             profiles.shown(name)?.iter().for_each(|(key, text)| output.line(printable(&format!("{key}={text}"))));
         }
         ProfileCommand::Remove { name } => {
@@ -196,7 +191,7 @@ pub fn run(command: &ProfileCommand, output: &mut Output) -> Result<(), CliError
                 profiles.set_default(None)?;
             }
             fs::remove_file(&file).map_err(|error| CliError::of_path(&file, error))?;
-            output.line(format!("removed the profile {name}"));
+            output.result(output.is_json(), &json!({"removed": name}), format!("removed the profile {name}"))?;
         }
     }
     Ok(())
@@ -226,12 +221,13 @@ fn add(profiles: &Profiles, options: &AddOptions, output: &mut Output) -> Result
         fs::metadata(needed).map_err(|error| CliError::of_path(needed, error))?;
     }
     write_private(&file, &properties.text())?;
-    output.line(format!("saved the profile {name} in {}", file.display()));
+    let mut line = format!("saved the profile {name} in {}", file.display());
     if options.is_default {
         profiles.set_default(Some(name))?;
-        output.line(format!("commands use {name} by default"));
+        line.push_str(&format!("\ncommands use {name} by default"));
     }
-    Ok(())
+    let saved = json!({"name": name, "file": file.display().to_string(), "default": options.is_default});
+    output.result(output.is_json(), &saved, line)
 }
 
 fn list(profiles: &Profiles, as_json: bool, output: &mut Output) -> Result<(), CliError> {

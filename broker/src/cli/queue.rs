@@ -23,7 +23,7 @@ pub async fn consume(
     let is_new =
         kafka.queue_counts(group).await.is_ok_and(|counts| counts.keys().all(|(topic, _)| *topic != options.topic));
     let (mut worker, most) = (Worker::new(group, &options.topic), options.max.unwrap_or(usize::MAX));
-    let (mut left, mut failures, mut printer) = (most, 0, Printer::new(options));
+    let (mut left, mut failures, mut printer) = (most, 0, Printer::new(options, output));
     let outcome = loop {
         match show_next(kafka, &mut worker, (group, options), (&mut printer, &mut left), output).await {
             Ok(true) => failures = 0,

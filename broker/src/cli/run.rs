@@ -15,6 +15,7 @@ use millrace_control::AtStart;
 use millrace_control::bundle::Bundle;
 use millrace_node::{Running, StartError};
 use millrace_storage::StorageError;
+use serde_json::{Value, json};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -122,7 +123,7 @@ fn end_for_good(error: &ClusterError) -> ExitCode {
 }
 
 /// Runs a broker until SIGTERM or SIGINT.
-pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
+pub(super) fn serve(arguments: &NodeArguments, output: &mut Output) -> Result<ExitCode, CliError> {
     let options = NodeOptions::load(arguments.config.as_deref(), &arguments.overrides())?;
     start_log(LOG);
     for key in options.keys.without_effect() {
@@ -172,6 +173,7 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
         running.open();
         let [kafka, http] = [running.kafka(), running.http()].map(|address| address.map(|it| it.to_string()));
         tracing::info!(kafka, http, console = running.console(), data = %options.data_dir.display(), "serving");
+        output.event(&ready(&running));
         let failure = stop.or(running.node().cluster().failure()).await;
         tracing::info!("stopping");
         let stopped = running.shutdown().await;
@@ -183,6 +185,12 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
             None => Ok(stopped.map(|()| ExitCode::SUCCESS)?),
         }
     })
+}
+
+/// Returns the line of JSON which says that a node serves its clients.
+fn ready(running: &Running) -> Value {
+    let id = running.node().cluster().node_id().get();
+    json!({"ready": true, "nodes": [{"id": id, "kafka": running.kafka(), "http": running.http(), "console": running.console()}]})
 }
 
 /// Waits until all nodes of a new cluster have registered, because its topics may need replicas on all of them.
@@ -202,6 +210,7 @@ async fn wait_for_all_brokers(running: &Running) {
 /// Starts a broker, produces the quickstart's records, and serves until a signal arrives.
 pub(super) fn quickstart(arguments: &QuickstartArguments, output: &mut Output) -> Result<(), CliError> {
     let QuickstartArguments { nodes, secure, node: arguments } = arguments;
+    output.divert_text();
     if *secure {
         return quickstart_secure(arguments.data_dir.as_deref().unwrap_or(SECURE_DIR.as_ref()), output);
     }
@@ -215,6 +224,7 @@ pub(super) fn quickstart(arguments: &QuickstartArguments, output: &mut Output) -
         let running = start_anywhere(options, arguments, output).await?;
         let done = stop.or(run_quickstart(&running, output)).await;
         if matches!(done, Some(Ok(()))) {
+            output.event(&ready(&running));
             stop.asked().await;
         }
         running.shutdown().await?;
@@ -231,6 +241,8 @@ fn quickstart_cluster(dir: &Path, output: &mut Output) -> Result<(), CliError> {
         nodes.start()?;
         let done = stop.or(quickstart::failover::show(&mut nodes, output)).await;
         if matches!(done, Some(Ok(()))) {
+            let each = nodes.iter().map(|node| json!({"id": node.id, "kafka": node.kafka, "http": node.http}));
+            output.event(&json!({"ready": true, "nodes": Vec::from_iter(each)}));
             stop.asked().await;
         }
         nodes.stop().await;
@@ -263,6 +275,7 @@ fn quickstart_secure(dir: &Path, output: &mut Output) -> Result<(), CliError> {
         };
         let done = stop.or(story).await;
         if matches!(done, Some(Ok(()))) {
+            output.event(&ready(&running));
             stop.asked().await;
         }
         running.shutdown().await?;

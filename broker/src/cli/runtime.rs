@@ -1,12 +1,28 @@
 //! The log and the async runtime of the process.
 
 use super::error::CliError;
+use super::escape::for_terminal;
 use futures::FutureExt;
 use millrace_http::{LogLevels, log_filter};
 use millrace_node::new_runtime;
 use std::future::Future;
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use tracing_subscriber::EnvFilter;
+
+/// Gets whole lines of the log, which plugins and clients may have chosen parts of, and writes them to stderr.
+struct EscapedLog {
+    colours: bool,
+}
+
+impl Write for EscapedLog {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        std::io::stderr().write_all(for_terminal(line, self.colours).as_bytes()).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        std::io::stderr().flush()
+    }
+}
 
 /// Writes the log to stderr.
 pub(super) fn start_log(default: &str) {
@@ -19,7 +35,7 @@ pub(super) fn start_log(default: &str) {
     // second failure panics. A full disk would then end every task that logs. Without it, such lines are lost.
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(move || EscapedLog { colours })
         .with_ansi(colours)
         .log_internal_errors(false)
         .with_filter_reloading();

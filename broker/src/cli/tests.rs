@@ -55,6 +55,19 @@ fn the_command_line_is_consistent() {
 }
 
 #[test]
+fn every_command_has_the_flag_json() {
+    fn lacking(command: &clap::Command, name: &str) -> Vec<String> {
+        let has_flag = command.get_arguments().any(|argument| argument.get_long() == Some("json"));
+        let below = command.get_subcommands().filter(|it| it.get_name() != "help");
+        let below = below.flat_map(|it| lacking(it, &format!("{name} {}", it.get_name())));
+        below.chain((!has_flag).then(|| name.to_owned())).collect()
+    }
+    let mut millrace = Arguments::command();
+    millrace.build();
+    assert_eq!(lacking(&millrace, "millrace"), [""; 0]);
+}
+
+#[test]
 fn a_command_that_does_not_exist_is_a_usage_error() {
     let error = Arguments::try_parse_from(["millrace", "aply"]).unwrap_err();
     assert_eq!(error.exit_code(), 2);

@@ -138,7 +138,11 @@ pub fn run(command: &UserCommand, output: &mut Output) -> Result<(), CliError> {
         UserCommand::Remove(user) => change(&user.connection, &AccessRequest::RemoveUser(user.name.clone()), output),
         UserCommand::Import(options) => import(options, output),
         UserCommand::Hash => {
-            output.line(password_line(&read_password(Path::new("-"))?));
+            let password = read_password(Path::new("-"))?;
+            if output.is_json() {
+                return output.json(&json!({"password": credentials(&password)}));
+            }
+            output.line(password_line(&password));
             Ok(())
         }
     }

@@ -2,8 +2,9 @@
 
 use super::letters::{DeadLetterTopic, position, record_at};
 use super::redrive::{self, RedriveOptions};
-use crate::cli::consume::{on_one_line, record_as_json};
+use crate::cli::consume::record_as_json;
 use crate::cli::error::CliError;
+use crate::cli::escape::on_one_line;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
 use crate::cli::typed::Reader;

@@ -32,7 +32,7 @@ pub struct TailOptions {
     #[arg(short, long)]
     follow: bool,
     /// The number of stored lines
-    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 100)]
     last: usize,
     /// How to reach the broker.
     #[command(flatten)]

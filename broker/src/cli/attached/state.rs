@@ -2,8 +2,8 @@
 
 use super::{FollowerName, find_topic};
 use crate::cli::client::KafkaConnection;
-use crate::cli::consume::on_one_line;
 use crate::cli::error::CliError;
+use crate::cli::escape::on_one_line;
 use crate::cli::kafka::Record;
 use crate::cli::output::Output;
 use clap::{Args, Subcommand};
@@ -42,7 +42,7 @@ pub struct StateOptions {
     #[command(flatten)]
     plugin: FollowerName,
     /// Read only the state of this partition
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// How to reach the broker.
     #[command(flatten)]

@@ -56,10 +56,10 @@ pub struct ReassignOptions {
     /// The topic
     topic: String,
     /// The new number of replicas of each partition
-    #[arg(long, value_name = "N", required_unless_present = "partition", conflicts_with_all = ["partition", "replicas"])]
+    #[arg(long, short, value_name = "N", required_unless_present = "partition", conflicts_with_all = ["partition", "replicas"])]
     replication_factor: Option<usize>,
     /// The partition that gets --replicas
-    #[arg(long, value_name = "N", requires = "replicas")]
+    #[arg(long, short, value_name = "N", requires = "replicas")]
     partition: Option<i32>,
     /// The ids of its brokers, with commas, the preferred leader first
     #[arg(long, value_name = "IDS", value_delimiter = ',')]

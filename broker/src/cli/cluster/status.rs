@@ -8,7 +8,7 @@ use crate::cli::problems;
 use crate::cli::remote::DIFFERS;
 use clap::Args;
 use millrace_api::{StatusAnswer, VersionInfo, VersionsAnswer};
-use millrace_client::{ClientError, Destination, OffsetSpec, PartitionRef, topic_name};
+use millrace_client::{ClientError, OffsetSpec, PartitionRef, topic_name};
 use millrace_config::HostPort;
 use millrace_config::units::show_bytes;
 use millrace_model::NodeId;
@@ -290,9 +290,8 @@ async fn add_details(kafka: &mut Kafka, status: &mut Status) {
 }
 
 async fn ask(kafka: &Kafka, node: &mut Node, partitions: &[PartitionRef]) -> Option<Ends> {
-    let (broker, request) =
-        (kafka.client_of(node.address.as_ref()?), DescribeLogDirsRequest::default().with_topics(None));
-    for dir in broker.ask(Destination::Bootstrap, &request).await.ok()?.results {
+    let (client, broker) = kafka.broker(node.id, node.address.as_ref()?);
+    for dir in client.ask(broker, &DescribeLogDirsRequest::default().with_topics(None)).await.ok()?.results {
         let logs = || dir.topics.iter().flat_map(|topic| &topic.partitions);
         node.directories.push(Directory {
             path: dir.log_dir.to_string(),
@@ -302,7 +301,7 @@ async fn ask(kafka: &Kafka, node: &mut Node, partitions: &[PartitionRef]) -> Opt
             free_bytes: dir.usable_bytes.try_into().ok(),
         });
     }
-    let ends = broker.list_offsets(Destination::Bootstrap, partitions, OffsetSpec::LogEnd).await.ok()?;
+    let ends = client.list_offsets(broker, partitions, OffsetSpec::LogEnd).await.ok()?;
     let ends = partitions.iter().zip(ends);
     Some(ends.filter_map(|(it, end)| Some(((it.topic.to_string(), it.index.get()), end.ok()?.get()))).collect())
 }

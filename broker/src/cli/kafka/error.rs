@@ -25,6 +25,7 @@ pub fn describe(error: &ClientError) -> String {
 
 impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
+        let plain = Self::new(describe(&error)).of_class(class(&error));
         let next = match error.code() {
             _ if error.lacks_right() => match &error {
                 ClientError::Refused { request: "Fetch", .. } => {
@@ -56,8 +57,27 @@ impl From<ClientError> for CliError {
             }
             Some(ErrorCode::UnknownTopicId) => "the topic has been deleted; `millrace topics` lists the others",
             Some(ErrorCode::UnknownMemberId) => "the group has active members; choose another --group, or stop them",
-            _ => return Self::new(describe(&error)),
+            _ => return plain,
         };
-        Self::new(describe(&error)).next(next)
+        plain.next(next)
+    }
+}
+
+/// Returns the kind that the HTTP API has for such an error.
+fn class(error: &ClientError) -> &'static str {
+    use ErrorCode::{GroupIdNotFound, MessageTooLarge, TopicAlreadyExists, UnknownTopicId, UnknownTopicOrPartition};
+    match (error, error.code()) {
+        (ClientError::Http { status: 403, .. }, _) => "forbidden",
+        _ if error.lacks_right() => "forbidden",
+        _ if error.is_of_access() => "unauthorized",
+        (ClientError::Http { status: 404, .. }, _)
+        | (_, Some(UnknownTopicOrPartition | UnknownTopicId | GroupIdNotFound)) => "not-found",
+        (ClientError::Http { status: 413, .. }, _) | (_, Some(MessageTooLarge)) => "too-large",
+        (_, Some(TopicAlreadyExists | ErrorCode::UnknownMemberId)) => "conflict",
+        (_, Some(ErrorCode::RequestTimedOut)) => "timed-out",
+        (ClientError::NoResponse { .. }, _) | (_, Some(ErrorCode::NotEnoughReplicas)) => "unavailable",
+        _ if error.is_of_failover() => "unavailable",
+        (_, Some(_)) => "refused",
+        _ => "failed",
     }
 }

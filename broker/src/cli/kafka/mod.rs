@@ -3,6 +3,7 @@
 //! Requests to leaders and coordinators are repeated while another broker takes over. With a single broker, the first
 //! error is returned.
 
+mod connect;
 mod error;
 mod queue;
 mod records;
@@ -12,10 +13,10 @@ pub use error::{check, describe};
 use futures::future::join_all;
 use millrace_client::{
     Acks, BootstrapOptions, Client, ClientError, CoordinatorKind, Destination, FetchOptions, FetchPosition,
-    FetchedPartition, GroupOffset, Isolation, OffsetSpec, PartitionRef, PendingOffsets, Producer, RefusedBatch, Retry,
-    Security, text,
+    FetchedPartition, GroupOffset, HttpPort, Isolation, OffsetSpec, PartitionRef, PendingOffsets, Producer,
+    RefusedBatch, Retry, Security, text,
 };
-use millrace_model::{Batch, LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 use millrace_peer::{LARGEST_RESPONSE, TcpDial};
 use millrace_protocol::messages::DescribeConfigsRequest;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -62,17 +63,21 @@ pub const LATEST: i64 = -1;
 /// Returns a client for the brokers at `HOST:PORT`. The advertised address of a single broker may not be reachable from
 /// here, so it is not used.
 fn client(addresses: &[String], security: &Security) -> Client {
-    let options = BootstrapOptions {
+    Client::bootstrap(addresses.to_vec(), options(addresses.len(), security))
+}
+
+/// Returns the options of a client with so many bootstrap servers. One that uses the HTTP port has none.
+fn options(servers: usize, security: &Security) -> BootstrapOptions {
+    BootstrapOptions {
         security: security.clone(),
         client_id: "millrace-cli",
         largest_response: LARGEST_RESPONSE,
         // Another bootstrap server may answer.
-        connect_timeout: if addresses.len() == 1 { Duration::MAX } else { Duration::from_secs(15) },
+        connect_timeout: if servers == 1 { Duration::MAX } else { Duration::from_secs(15) },
         request_timeout: Duration::MAX,
         newest_versions: VERSIONS,
-        reaches_single_broker_directly: addresses.len() == 1,
-    };
-    Client::bootstrap(addresses.to_vec(), options)
+        reaches_single_broker_directly: servers <= 1,
+    }
 }
 
 /// Returns a partition of a topic that is known only by its name.
@@ -98,14 +103,25 @@ impl Kafka {
 
     /// Connects to the first address that answers, and asks for the other brokers.
     pub async fn connect_with(addresses: &[String], security: Security) -> Result<Self, ClientError> {
-        let client = client(addresses, &security);
+        Self::open(client(addresses, &security), security).await
+    }
+
+    /// Connects through the HTTP port of a node. `security` is that of the Kafka ports, for the case that the node fails.
+    pub async fn over_http(port: HttpPort, security: Security) -> Result<Self, ClientError> {
+        Self::open(Client::over_http(port, options(0, &security)), security).await
+    }
+
+    async fn open(client: Client, security: Security) -> Result<Self, ClientError> {
         let mut kafka = Self { client, security, producer: None, isolation: Isolation::ReadUncommitted };
         kafka.reconnect().await.map(|()| kafka)
     }
 
-    /// Returns a client for one broker of the cluster.
-    pub fn client_of(&self, address: &str) -> Client {
-        client(&[address.to_owned()], &self.security)
+    /// Returns a client and the destination for one broker of the cluster, which may be fenced.
+    pub fn broker(&self, id: i32, address: &str) -> (Client, Destination) {
+        match self.client.is_over_http() {
+            true => (self.client.clone(), Destination::Broker(NodeId::new(id))),
+            false => (client(&[address.to_owned()], &self.security), Destination::Bootstrap),
+        }
     }
 
     /// Replaces all connections. Fails if no broker answers.

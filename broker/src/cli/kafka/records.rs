@@ -4,8 +4,10 @@ use millrace_model::codec::{Compression, decompress};
 use millrace_model::record::Records;
 use millrace_model::{Batch, Offset, Timestamp};
 
-/// The most bytes in a fetch response, and the most decompressed bytes of a batch.
+/// The most bytes in a fetch response, unless its first batch is larger.
 pub(super) const MAX_BYTES: i32 = 16 << 20;
+/// The most decompressed bytes of a batch.
+const LARGEST_BATCH: usize = 256 << 20;
 
 /// A fetched record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +43,7 @@ pub(super) fn read(batch: &Batch, partition: i32, from: Offset, out: &mut Vec<Re
     }
     let codec = Compression::of(header.attributes).map_err(|error| error.to_string())?;
     let mut plain = Vec::new();
-    let limit = usize::try_from(MAX_BYTES).unwrap_or_default();
-    decompress(codec, &batch.records_section(), limit, &mut plain).map_err(|error| error.to_string())?;
+    decompress(codec, &batch.records_section(), LARGEST_BATCH, &mut plain).map_err(|error| error.to_string())?;
     for record in Records::new(&plain, header.records_count) {
         let record = record.map_err(|error| error.to_string())?;
         let offset = header.base_offset.plus(record.offset_delta().into());

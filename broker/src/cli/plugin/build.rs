@@ -38,8 +38,9 @@ pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliErr
     let component = sources.component_path();
     let built = std::fs::metadata(&component);
     let size = built.map_err(|error| CliError::of_path(&component, error))?.len();
-    output.line(format!("built {} ({})", component.display(), show_bytes(size)));
-    Ok(())
+    let component = component.display().to_string();
+    let line = format!("built {component} ({})", show_bytes(size));
+    output.result(output.is_json(), &serde_json::json!({"built": component, "size": size}), line)
 }
 
 fn rust(sources: &Sources) -> Result<(), CliError> {

@@ -67,10 +67,20 @@ pub(super) fn measure(
                 })
             })
         })?;
-        let [whole, around] = [whole, around].map(|time| format!("{:.0}", time / count as f64));
-        rows.push(vec![size.to_string(), whole, around]);
+        rows.push((size, [whole, around].map(|time| (time / count as f64).round())));
     }
-    output.table(&["batch", "ns per record", "of these, index and encoding"], rows);
+    show(&rows, output)
+}
+
+fn show(rows: &[(u16, [f64; 2])], output: &mut Output) -> Done {
+    if output.is_json() {
+        let each = rows.iter().map(|(size, [whole, around])| {
+            serde_json::json!({"batch": size, "ns_per_record": whole, "ns_of_index_and_encoding": around})
+        });
+        return output.json(&Vec::from_iter(each));
+    }
+    let each = rows.iter().map(|(size, [whole, around])| vec![size.to_string(), whole.to_string(), around.to_string()]);
+    output.table(&["batch", "ns per record", "of these, index and encoding"], each);
     Ok(())
 }
 

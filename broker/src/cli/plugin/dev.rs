@@ -50,9 +50,7 @@ pub struct DevPluginOptions {
 
 /// `millrace plugin dev`. Runs until it is interrupted.
 pub fn dev(options: &DevPluginOptions, output: &mut Output) -> Result<(), CliError> {
-    if options.connection.http.json {
-        return Err(CliError::new("plugin dev prints no JSON").next("leave out --json"));
-    }
+    output.divert_text();
     start_log("info");
     Project::open(&options.project.dir)?.sources.language()?;
     options.connection.run(async |mut kafka| {
@@ -67,6 +65,7 @@ pub fn dev(options: &DevPluginOptions, output: &mut Output) -> Result<(), CliErr
                 built = files;
                 if let Err(error) = session.deploy(output) {
                     output.error(&error);
+                    output.event(&error.to_json());
                 }
                 session.poll(output).await;
                 output.line("waiting for changes and records; Ctrl-C ends this command, and the plugin stays attached");
@@ -140,6 +139,7 @@ impl Session<'_> {
         if let Err(error) = &outcome {
             if !self.is_failing {
                 output.error(error);
+                output.event(&error.to_json());
             }
             drop(self.kafka.reconnect().await);
         }
@@ -173,12 +173,16 @@ impl Session<'_> {
 fn show(records: &[JsonRecord], plugin: Option<&(Attachment, Stores)>, output: &mut Output) -> Result<(), CliError> {
     let line = |label: &str, record: &Value| format!("{label:<7}{:.WIDTH$}", printable(&record.to_string()));
     let Some((plugin, stores)) = plugin.filter(|_| !records.is_empty()) else {
-        records.iter().for_each(|record| output.line(line("stored", &json!(record))));
+        for record in records {
+            output.line(line("stored", &json!(record)));
+            output.event(&json!({"stored": record}));
+        }
         return Ok(());
     };
     for (record, result) in records.iter().zip(run(plugin, stores, records)?.0) {
         output.line(output.paint(Paint::Dim, line("before", &json!(record))));
         output.line(line("after", &result));
+        output.event(&json!({"before": record, "after": result}));
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use millrace_config::component::read_component;
 use millrace_config::units::show_bytes;
 use millrace_model::ContentHash;
 use millrace_plugin_host::{Direction, Interfaces, Kind};
+use serde::Serialize;
 use std::path::PathBuf;
 
 /// The imports for which a topic file needs a grant, and the grant.
@@ -30,39 +31,62 @@ pub struct InspectPluginOptions {
     pub file: PathBuf,
 }
 
+/// What a component is.
+#[derive(Serialize)]
+struct Report {
+    /// It is missing if a broker refuses the component.
+    world: Option<String>,
+    size: u64,
+    hash: String,
+    needs: Vec<&'static str>,
+    may_need: Vec<&'static str>,
+    imports: Vec<String>,
+    exports: Vec<String>,
+}
+
 /// `millrace plugin inspect FILE`
 pub fn inspect(options: &InspectPluginOptions, output: &mut Output) -> Result<(), CliError> {
-    let file = options.file.display();
     let bytes = read_component(&options.file).map_err(CliError::new)?;
     let (_, plugin) = load(&bytes)?;
-    if let Ok(plugin) = &plugin {
-        let world = match plugin.kind() {
-            Some(Kind::Filter) => "filter-plugin",
-            Some(Kind::Transform) => "transform-plugin",
-            Some(Kind::Router) => "router-plugin",
-            Some(Kind::Aggregate) => "aggregate-plugin",
-            None if plugin.direction() == Some(Direction::Source) => "source-connector",
-            None => "sink-connector",
-        };
-        output.line(format!("world    millrace:plugin/{world}"));
-    }
-    output.line(format!("size     {}", show_bytes(bytes.len() as u64)));
-    output.line(format!("hash     {}", ContentHash::of(&bytes)));
+    let world = plugin.as_ref().ok().map(|plugin| match plugin.kind() {
+        Some(Kind::Filter) => "filter-plugin",
+        Some(Kind::Transform) => "transform-plugin",
+        Some(Kind::Router) => "router-plugin",
+        Some(Kind::Aggregate) => "aggregate-plugin",
+        None if plugin.direction() == Some(Direction::Source) => "source-connector",
+        None => "sink-connector",
+    });
     let Interfaces { imports, exports } = Interfaces::of(&bytes);
     // The grants of a connector depend on its config.
-    if plugin.as_ref().is_ok_and(|plugin| plugin.kind().is_some()) {
-        let is_imported = |(prefix, _): &(&str, &str)| imports.iter().any(|name| name.starts_with(prefix));
-        for (_, grant) in GRANTS.into_iter().filter(is_imported) {
-            output.line(format!("needs    {grant}"));
-        }
-        for (_, grant) in GRANTS_IF_CALLED.into_iter().filter(is_imported) {
-            output.line(format!("may need {grant}"));
-        }
+    let has_grants = plugin.as_ref().is_ok_and(|plugin| plugin.kind().is_some());
+    let grants = |all: &[(&str, &'static str)]| -> Vec<_> {
+        let is_imported = |prefix: &str| has_grants && imports.iter().any(|name| name.starts_with(prefix));
+        all.iter().filter(|(prefix, _)| is_imported(prefix)).map(|(_, grant)| *grant).collect()
+    };
+    let report = Report {
+        world: world.map(|world| format!("millrace:plugin/{world}")),
+        size: bytes.len() as u64,
+        hash: ContentHash::of(&bytes).to_string(),
+        needs: grants(&GRANTS),
+        may_need: grants(&GRANTS_IF_CALLED),
+        imports,
+        exports,
+    };
+    if output.is_json() && plugin.is_ok() {
+        return output.json(&report);
     }
-    for (direction, names) in [("imports", imports), ("exports", exports)] {
-        for name in names {
-            output.line(format!("{direction}  {name}"));
-        }
-    }
-    plugin.map(drop).map_err(|error| CliError::new(format!("a broker refuses {file}: {error}")))
+    output.divert_text();
+    show(&report, output);
+    let refused = |error| CliError::new(format!("a broker refuses {}: {error}", options.file.display()));
+    plugin.map(drop).map_err(|error| refused(error).of_class("invalid-component"))
+}
+
+fn show(report: &Report, output: &mut Output) {
+    report.world.iter().for_each(|world| output.line(format!("world    {world}")));
+    output.line(format!("size     {}", show_bytes(report.size)));
+    output.line(format!("hash     {}", report.hash));
+    report.needs.iter().for_each(|grant| output.line(format!("needs    {grant}")));
+    report.may_need.iter().for_each(|grant| output.line(format!("may need {grant}")));
+    report.imports.iter().for_each(|name| output.line(format!("imports  {name}")));
+    report.exports.iter().for_each(|name| output.line(format!("exports  {name}")));
 }

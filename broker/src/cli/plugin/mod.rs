@@ -11,7 +11,7 @@ mod new;
 mod pitfalls;
 mod project;
 mod properties;
-mod records;
+pub(super) mod records;
 mod replay;
 mod schema_files;
 mod shadow;

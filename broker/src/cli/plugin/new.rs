@@ -85,6 +85,9 @@ pub fn new(options: &NewPluginOptions, output: &mut Output) -> Result<(), CliErr
         let path = Path::new(name).join(path);
         path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, text)).map_err(failed)?;
     }
+    if output.is_json() {
+        return output.json(&serde_json::json!({"dir": name, "source": language.source()}));
+    }
     output.line(format!("created {name}/ with the plugin in {}", language.source()));
     output.line(format!("build it with: cd {name} && millrace plugin build"));
     Ok(())

@@ -11,12 +11,15 @@ use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::{Output, Paint, printable};
+use millrace_config::Place;
 use millrace_config::units::show_bytes;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The most differences that are printed.
 pub(super) const SHOWN: usize = 20;
+/// The class of the error if a plugin does not pass.
+pub(super) const TEST_FAILED: &str = "test-failed";
 /// The most characters of a result that are shown.
 const WIDTH: usize = 500;
 
@@ -36,6 +39,7 @@ pub(super) fn check(
     faults_only: bool,
     output: &mut Output,
 ) -> Result<(), CliError> {
+    output.divert_text();
     let (partitions, types) = connection.run(async |mut kafka| {
         kafka.read_committed();
         let names = (if project.file.view_of.is_some() { &project.topic } else { topic }, topic);
@@ -50,27 +54,28 @@ pub(super) fn check(
     let Pass { results, time, memory } = pass((project, types.as_ref()), &partitions, None)?;
     let [dropped, rejected] =
         ["dropped", "rejected"].map(|name| results.iter().filter(|result| result.get(name).is_some()).count());
-    let (count, memory) = (places.len(), show_bytes(memory));
+    let (count, seconds) = (places.len(), time.as_secs_f64());
+    let summary =
+        json!({"records": count, "dropped": dropped, "rejected": rejected, "seconds": seconds, "memory_bytes": memory});
+    let memory = show_bytes(memory);
     output.line(format!("records: {count}, dropped: {dropped}, rejected: {rejected} ({time:.1?}, {memory} of memory)"));
 
     let faults = places.iter().zip(&results).filter(|(_, result)| result.get("fault").is_some());
-    let faults: Vec<_> = faults.map(|(place, fault)| format!("{place}: {}", shown(fault))).collect();
+    let faults: Vec<_> = faults.map(|(place, fault)| (place, format!(" {}", shown(fault)))).collect();
     report("no faults", &faults, output)?;
-    if faults_only {
-        return Ok(());
-    }
-    for (property, call_bytes) in
-        [("the same results in a new instance", None), ("the same results with one record in each call", Some(0))]
-    {
+    let repeats =
+        [("the same results in a new instance", None), ("the same results with one record in each call", Some(0))];
+    for (property, call_bytes) in repeats.into_iter().filter(|_| !faults_only) {
         let others = pass((project, types.as_ref()), &partitions, call_bytes)?.results;
         let differences = places.iter().zip(&results).zip(&others).filter(|((_, first), other)| first != other);
         let differences: Vec<_> = differences
-            .map(|((place, first), other)| format!("{place}:\n- {}\n+ {}", shown(first), shown(other)))
+            .map(|((place, first), other)| (place, format!("\n- {}\n+ {}", shown(first), shown(other))))
             .collect();
         report(property, &differences, output).map_err(|error| {
             error.next("if the plugin is meant to use the clock or random numbers, add --faults-only")
         })?;
     }
+    output.event(&summary);
     Ok(())
 }
 
@@ -96,13 +101,20 @@ fn pass(
 }
 
 /// Prints that a property holds, or prints the first records that violate it and fails.
-fn report(property: &str, violations: &[String], output: &mut Output) -> Result<(), CliError> {
+fn report(property: &str, violations: &[(&String, String)], output: &mut Output) -> Result<(), CliError> {
     if violations.is_empty() {
         output.line(format!("{}: {property}", output.paint(Paint::Green, "ok")));
         return Ok(());
     }
-    violations.iter().take(SHOWN).for_each(|violation| output.line(violation));
-    Err(CliError::new(format!("expected {property}, but this does not hold for {} of the records", violations.len())))
+    let error = format!("expected {property}, but this does not hold for {} of the records", violations.len());
+    let mut error = CliError::new(error).of_class(TEST_FAILED);
+    for (place, text) in violations.iter().take(SHOWN) {
+        match output.is_json() {
+            true => error.problems.push(Place::file(place.as_str()).problem(text.trim())),
+            false => output.line(format!("{place}:{text}")),
+        }
+    }
+    Err(error)
 }
 
 fn shown(result: &Value) -> String {

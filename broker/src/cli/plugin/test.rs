@@ -9,7 +9,7 @@
 use super::caller::CallerOptions;
 use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
-use super::properties::{self, SHOWN};
+use super::properties::{self, SHOWN, TEST_FAILED};
 use super::records::JsonRecord;
 use super::typed::Types;
 use super::{cost, pitfalls, schema_files};
@@ -18,9 +18,11 @@ use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
 use crate::cli::runtime::start_log;
 use clap::Args;
+use millrace_config::Place;
 use millrace_config::units::show_bytes;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 /// `millrace plugin test`
@@ -57,9 +59,6 @@ pub struct TestPluginOptions {
 
 /// `millrace plugin test`
 pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliError> {
-    if options.connection.http.json {
-        return Err(CliError::new("plugin test prints no JSON").next("leave out --json"));
-    }
     start_log("info");
     let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
     if let Some(topic) = &options.topic {
@@ -89,32 +88,57 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     if options.update {
         let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
         fs::write(&expected, lines).map_err(|error| CliError::of_path(&expected, error))?;
-        output.line(format!("wrote {} results to {}", results.len(), expected.display()));
         let faults = results.iter().filter(|result| result.get("fault").is_some()).count();
+        let report = json!({"updated": expected.display().to_string(), "results": results.len(), "faults": faults});
+        output.result(
+            output.is_json(),
+            &report,
+            format!("wrote {} results to {}", results.len(), expected.display()),
+        )?;
         if faults > 0 {
             output.note(format!("note: {faults} of them are faults, which the test now expects"));
         }
         return Ok(());
     }
-    let wanted = read(&expected, result).map_err(|error| error.next("--update writes the file with the results"))?;
+    let memory = attached.idle_memory();
+    let used = format!("{time:.1?}, {} of memory", show_bytes(memory));
+    compare(&results, (&input, &expected), &used, output)?;
+    let report = json!({"results": results.len(), "seconds": time.as_secs_f64(), "memory_bytes": memory});
+    output.result(output.is_json(), &report, format!("{} results are as expected ({used})", results.len()))
+}
+
+/// Fails if the results are not the expected ones. With `--json`, the differences are the problems of the error.
+fn compare(
+    results: &[Value],
+    (input, expected): (&Path, &Path),
+    used: &str,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let wanted = read(expected, result).map_err(|error| error.next("--update writes the file with the results"))?;
     let missing = Value::Null;
     let differences: Vec<_> = (0..results.len().max(wanted.len()))
         .map(|at| (at + 1, wanted.get(at).unwrap_or(&missing), results.get(at).unwrap_or(&missing)))
         .filter(|(_, wanted, result)| wanted != result)
         .collect();
+    if differences.is_empty() {
+        return Ok(());
+    }
+    let (count, all) = (differences.len(), results.len());
+    let error = CliError::new(format!("{count} of {all} results are not those of {} ({used})", expected.display()));
+    let error = error.of_class(TEST_FAILED).next("correct the plugin, or accept its results with --update");
+    if output.is_json() {
+        let problem = |(line, wanted, result): (usize, &Value, &Value)| {
+            Place { line, ..Place::file(input.display().to_string()) }
+                .problem(format!("expected {wanted}, got {result}"))
+        };
+        return Err(CliError { problems: differences.into_iter().map(problem).collect(), ..error });
+    }
     for (line, wanted, result) in differences.iter().take(SHOWN) {
         output.line(format!("{}:{line}:", input.display()));
         output.line(output.paint(Paint::Red, format!("- {wanted}")));
         output.line(output.paint(Paint::Green, format!("+ {result}")));
     }
-    let (count, used) = (results.len(), format!("{time:.1?}, {} of memory", show_bytes(attached.idle_memory())));
-    if !differences.is_empty() {
-        let differ =
-            format!("{} of {count} results are not those of {} ({used})", differences.len(), expected.display());
-        return Err(CliError::new(differ).next("correct the plugin, or accept its results with --update"));
-    }
-    output.line(format!("{count} results are as expected ({used})"));
-    Ok(())
+    Err(error)
 }
 
 /// Parses an expected result. A record gets the form of actual results, so that the two can be compared.

@@ -9,6 +9,7 @@ use super::error::CliError;
 use super::output::{Output, counted};
 use clap::{Args, Subcommand};
 use millrace_config::HostPort;
+use serde_json::json;
 use std::path::PathBuf;
 
 /// `millrace security`
@@ -64,12 +65,19 @@ pub(super) fn run(command: &SecurityCommand, output: &mut Output) -> Result<(), 
         SecurityCommand::Init { hosts, options } => init(hosts, options, output),
         SecurityCommand::AddNode { host, options } => {
             let node = Directory::open(&options.dir)?.add_node(host, options.days)?;
+            if output.is_json() {
+                return output.json(&json!({"host": host, "dir": node.display().to_string()}));
+            }
             output.line(format!("Copy {} to {host}, and start it there:", node.display()));
             output.line("  millrace serve --config node.toml");
             Ok(())
         }
         SecurityCommand::Renew(options) => {
             let renewed = Directory::open(&options.dir)?.renew(options.days)?;
+            if output.is_json() {
+                let each = renewed.iter().map(|(file, host)| json!({"host": host, "file": file.display().to_string()}));
+                return output.json(&json!({"renewed": Vec::from_iter(each)}));
+            }
             output.line(format!(
                 "Renewed {}. Copy each to its node, which needs no restart:",
                 counted(renewed.len(), "certificate")
@@ -91,6 +99,14 @@ fn init(hosts: &[String], options: &DirectoryOptions, output: &mut Output) -> Re
     }
     Directory::create(&options.dir, &nodes, options.days)?;
     let dir = options.dir.display();
+    if output.is_json() {
+        let node = |(id, Addresses { kafka, http, .. }): (i32, &Addresses)| {
+            let config = format!("{dir}/node-{id}/node.toml");
+            json!({"id": id, "config": config, "kafka": kafka.to_string(), "http": http.to_string()})
+        };
+        let (nodes, admin) = (Vec::from_iter((1..).zip(&nodes).map(node)), format!("{dir}/{ADMIN_CONFIG}"));
+        return output.json(&json!({"dir": dir.to_string(), "admin": admin, "nodes": nodes}));
+    }
     output.line(format!(
         "{dir} has a certificate authority, the files of {}, and the user admin.",
         counted(nodes.len(), "node")
