@@ -19,6 +19,9 @@ pub struct PluginInfo {
     pub size: u64,
     /// The topics that use the plugin.
     pub topics: Vec<String>,
+    /// True if this version is part of Millrace, and so cannot be deleted.
+    #[serde(default)]
+    pub built_in: bool,
 }
 
 impl PluginInfo {
@@ -34,6 +37,7 @@ impl PluginInfo {
             hash: plugin.hash.to_string(),
             size: plugin.size,
             topics: image.topics().filter(|topic| runs(topic)).map(|topic| topic.name.clone()).collect(),
+            built_in: false,
         }
     }
 }

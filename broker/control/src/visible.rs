@@ -3,6 +3,7 @@
 use crate::Control;
 use millrace_access::{Caller, Operation, Resource, rights};
 use millrace_api::{PluginInfo, TopicInfo, UsageAnswer};
+use millrace_builtins::builtins;
 use millrace_config::secrets::HIDDEN;
 use millrace_metadata::security::Owner;
 use millrace_metadata::{Connector, Image, Plugin, Topic};
@@ -39,6 +40,7 @@ impl Control {
 
     pub(crate) fn visible_plugin(&self, caller: &Caller, image: &Image, plugin: &Plugin) -> PluginInfo {
         let mut info = PluginInfo::new(plugin, image);
+        info.built_in = builtins().iter().any(|it| it.name == plugin.name && it.version == plugin.version);
         info.topics.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
         info
     }
