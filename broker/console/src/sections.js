@@ -8,11 +8,13 @@ export const SECTIONS = [
     title: "Overview",
     path: "",
     icon: "overview",
+    load: () => import("./pages/overview/index.js"),
   },
   {
     title: "Flow",
     path: "flow",
     icon: "flow",
+    load: () => import("./pages/flow/index.js"),
   },
   {
     heading: "Data",
@@ -66,5 +68,6 @@ export const SECTIONS = [
     path: "cluster",
     icon: "node",
     needs: "describe",
+    load: () => import("./pages/cluster/index.js"),
   },
 ];

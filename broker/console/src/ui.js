@@ -1,4 +1,4 @@
-// Everything that pages share. A page imports only this module and its own files.
+// Everything that pages share. A page imports only this module and its own files; the overview also shows parts of others.
 
 export { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "../vendor/hooks.js";
 export { ApiError, events, get, getPage, path, send, withQuery } from "./core/api.js";
@@ -19,6 +19,7 @@ export * from "./parts/icon.js";
 export * from "./parts/layout.js";
 export * from "./parts/logs.js";
 export * from "./parts/plan.js";
+export * from "./parts/problems.js";
 export * from "./parts/status.js";
 export * from "./parts/table.js";
 export * from "./parts/text.js";

@@ -13,10 +13,13 @@ import { asText, Message, Text } from "./text.js";
 export const Badge = ({ tone = "neutral", dot, children }) =>
   html`<span class=${classes("badge", tone, dot && "dot")}>${asText(children)}</span>`;
 
-/** A message in the page. @param {{tone?: Tone, title?: Children, actions?: Children, children?: Children}} props */
-export function Notice({ tone = "accent", title, actions, children }) {
+/**
+ * A message in the page. Screen readers announce a bad one, unless it is `silent`.
+ * @param {{tone?: Tone, silent?: boolean, title?: Children, actions?: Children, children?: Children}} props
+ */
+export function Notice({ tone = "accent", silent, title, actions, children }) {
   return html`
-    <div class="notice ${tone}" role=${tone === "bad" ? "alert" : undefined}>
+    <div class="notice ${tone}" role=${tone === "bad" && !silent ? "alert" : undefined}>
       <${Icon} name=${tone === "accent" || tone === "neutral" ? "info" : tone} />
       <div class="grow">
         ${title && html`<strong>${asText(title)}</strong>`}

@@ -1,0 +1,74 @@
+// The live charts. The broker has counters, so a rate needs two responses.
+
+import { Card, Chart, format, html, useMemo, useRef, useSamples } from "../../ui.js";
+import { usedShare } from "../cluster/nodes.js";
+import { advance } from "../flow/steady.js";
+
+/** @import { ClusterNode, Figures, Overview } from "../cluster/types.js" */
+/** @typedef {(number | null)[]} Values */
+/** @typedef {"records_in" | "bytes_in" | "bytes_out" | "cpu_seconds"} Counter */
+
+/**
+ * Returns the rate of a counter, or null if it is unknown or has begun anew.
+ * @param {Figures | null | undefined} before @param {Figures | null} now @param {Counter} counter
+ */
+function rateOf(before, now, counter) {
+  if (!before || !now || before[counter] === null || now.time_ms <= before.time_ms) return null;
+  const difference = Number(now[counter]) - Number(before[counter]);
+  return difference < 0 ? null : (difference * 1000) / (now.time_ms - before.time_ms);
+}
+
+/** @param {Values} values @param {(a: number, b: number) => number} join */
+const fold = (values, join) => values.reduce((a, b) => (a === null || b === null ? (a ?? b) : join(a, b)), null);
+
+/** @typedef {{overview: Overview, steps: import("../flow/steady.js").Steps, records: Values, bytes: Values, cpu: Values}} Reading */
+
+/** @param {Reading | undefined} last @param {Overview} overview @returns {Reading} */
+function read(last, overview) {
+  const [before, { nodes, groups, unanswered }] = [last?.overview, overview];
+  // Callers share a response for a while, so the same one can arrive twice.
+  const times = (/** @type {Overview} */ it) => it.nodes.map((node) => node.figures?.time_ms).join();
+  if (last && times(last.overview) === times(overview)) return { ...last, overview };
+  const earlier = (/** @type {ClusterNode} */ { id }) => before?.nodes.find((it) => it.id === id)?.figures;
+  const rates = (/** @type {Counter} */ counter) => nodes.map((node) => rateOf(earlier(node), node.figures, counter));
+  const sum = (/** @type {Values} */ values) => fold(values, (a, b) => a + b);
+  // The sum of the positions jumps when a group comes or goes.
+  const isComparable = before?.groups.count === groups.count && before.unanswered.length === unanswered.length;
+  const { steps, rate: consumed } = advance(
+    last && isComparable ? last.steps : [],
+    groups.time_ms,
+    Number(groups.records_out),
+  );
+  const bytes = [sum(rates("bytes_in")), sum(rates("bytes_out"))];
+  return { overview, steps, records: [sum(rates("records_in")), consumed], bytes, cpu: rates("cpu_seconds") };
+}
+
+/** @param {{title: string, series: string[], reading: Reading, values: Values, format: (value: number | null) => string}} props */
+function Live({ title, reading, values, ...chart }) {
+  const samples = useSamples(reading, () => values);
+  return html`<${Card} title=${title}><${Chart} label=${title} samples=${samples} height=${116} ...${chart} /><//>`;
+}
+
+/** @param {{overview: Overview}} props */
+export function Charts({ overview }) {
+  const last = useRef(/** @type {Reading | undefined} */ (undefined));
+  const reading = useMemo(() => read(last.current, overview), [overview]);
+  last.current = reading;
+  const { nodes, groups, plugin_lag } = overview;
+  const names = nodes.map((node) => `Node ${node.id}`);
+  const fullest = nodes.map(({ figures }) => fold(figures?.disks.map(usedShare) ?? [], Math.max));
+  /** @type {[string, string[], Values, (value: number | null) => string][]} */
+  const charts = [
+    ["Records", ["Written", "Read by groups"], reading.records, format.rate],
+    ["Throughput", ["In", "Out"], reading.bytes, format.byteRate],
+    ["Lag", ["Groups", "Plugins"], [Number(groups.lag), Number(plugin_lag)], format.compact],
+    ["Processor, of one core", names, reading.cpu, format.percent],
+    ["Memory", names, nodes.map((node) => node.figures?.memory_bytes ?? null), format.bytes],
+    ["Fullest disk", names, fullest, format.percent],
+  ];
+  const live = charts.map(
+    ([title, series, values, format]) =>
+      html`<${Live} key=${title + series} ...${{ title, series, values, format, reading }} />`,
+  );
+  return html`<div class="columns charts">${live}</div>`;
+}

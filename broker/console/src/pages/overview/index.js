@@ -1,0 +1,93 @@
+import {
+  Button,
+  Card,
+  format,
+  html,
+  Loaded,
+  link,
+  loadStyles,
+  Notice,
+  Page,
+  ProblemNotice,
+  Stats,
+  setParams,
+  Unanswered,
+  useGet,
+  useNode,
+  useParams,
+  useRights,
+} from "../../ui.js";
+import { NodeTable, runningNodes } from "../cluster/nodes.js";
+import { Charts } from "./charts.js";
+import { Start } from "./start.js";
+
+/** @import { Problem } from "../../parts/problems.js" */
+/** @import { Query } from "../../types.js" */
+/** @import { Overview } from "../cluster/types.js" */
+
+await loadStyles(import.meta.resolve("./overview.css"));
+
+/** A cluster with at most this many topics is new, and its overview says what to try. */
+const FEW_TOPICS = 8;
+const FEW_PROBLEMS = 5;
+
+/** @param {{problems: Problem[], seesAll: boolean}} props */
+function Problems({ problems, seesAll }) {
+  const { all } = useParams();
+  if (problems.length === 0) {
+    const text = seesAll ? "Nothing in the cluster needs a person." : "Nothing that you may see needs a person.";
+    return html`<${Notice} tone="good"><b>No problems.</b> ${text}<//>`;
+  }
+  const shown = all ? problems : problems.slice(0, FEW_PROBLEMS);
+  const toggle = html`<${Button} onClick=${() => setParams({ all: all ? null : 1 })}>${all ? "Show fewer" : "Show all"}<//>`;
+  return html`
+    <section class="stack problems" aria-label="Problems">
+      <div class="row">
+        <h2>${format.plural(problems.length, "problem")}</h2>
+        <span class="grow muted">${problems.length > 1 && "Causes stand before their effects, so begin at the top."}</span>
+        ${problems.length > FEW_PROBLEMS && toggle}
+      </div>
+      ${shown.map((problem) => html`<${ProblemNotice} key=${`${problem.code} ${problem.subject}`} problem=${problem} />`)}
+    </section>`;
+}
+
+/** @param {{overview?: Overview}} props */
+function Figures({ overview }) {
+  const { status } = useNode();
+  const entries = [
+    overview ? runningNodes(overview.nodes) : { label: "Nodes running", value: "–" },
+    { label: "Topics", value: format.count(status?.topics) },
+    { label: "All partitions", value: format.count(status?.partitions) },
+    { label: "Groups", value: format.count(overview?.groups.count) },
+    { label: "Lag of groups", value: format.compact(overview?.groups.lag) },
+    { label: "Available plugins", value: format.count(status?.plugins) },
+  ];
+  return html`<${Stats} entries=${entries} />`;
+}
+
+/** @param {Overview} overview */
+const cluster = (overview) => html`
+  <${Unanswered} nodes=${overview.unanswered} />
+  <${Card} title="Nodes" flush actions=${html`<${Button} icon="node" href=${link`/cluster`}>Manage the nodes<//>`}>
+    <${NodeTable} nodes=${overview.nodes} />
+  <//>
+  <${Charts} overview=${overview} />`;
+
+function OverviewPage() {
+  const [{ status }, seesAll] = [useNode(), useRights("cluster")("describe")];
+  /** @type {Query<{problems: Problem[]}>} */
+  const problems = useGet("/v1/problems", { every: 3000 });
+  /** @type {Query<Overview>} */
+  const overview = useGet(seesAll ? "/v1/overview" : null, { every: 2000 });
+  const count = problems.data?.problems.length;
+  return html`
+    <${Page} title="Overview" about=${!seesAll && "You see what you have rights on. Nodes and charts need DESCRIBE on the cluster."}>
+      <span class="unseen" role="status">${count !== undefined && `Problems: ${count}`}</span>
+      <${Loaded} query=${problems}>${(data) => html`<${Problems} problems=${data.problems} seesAll=${seesAll} />`}<//>
+      ${seesAll && html`<${Figures} overview=${overview.data} />`}
+      ${(!seesAll || (status?.topics ?? 0) <= FEW_TOPICS) && html`<${Start} />`}
+      ${seesAll && html`<${Loaded} query=${overview}>${cluster}<//>`}
+    <//>`;
+}
+
+export const routes = { "/": OverviewPage };
