@@ -87,3 +87,19 @@ fn schemas_are_registered_and_compared() {
 fn rights_are_given_and_explained_and_a_user_sees_only_its_own() {
     run("access.js", &mut start_secured());
 }
+
+#[test]
+fn the_overview_and_the_flow_show_a_halted_plugin_to_those_who_may_see_it() {
+    run("flow.js", &mut start_secured());
+}
+
+#[test]
+fn a_node_is_drained_with_progress_and_the_overview_shows_its_death() {
+    run("cluster.js", &mut start(3, &[("reassignment.throttled.rate", "50000")]));
+}
+
+#[test]
+#[ignore = "takes the picture of the README: .ci/campaign screenshot"]
+fn screenshot_of_the_flow() {
+    run("screenshot.js", &mut start(1, &[]));
+}
