@@ -21,12 +21,14 @@ export const SECTIONS = [
     title: "Topics",
     path: "topics",
     icon: "topic",
+    load: () => import("./pages/topics/index.js"),
   },
   {
     heading: "Data",
     title: "Groups and queues",
     path: "groups",
     icon: "group",
+    load: () => import("./pages/groups/index.js"),
   },
   {
     heading: "Data",

@@ -19,6 +19,7 @@ export * from "./parts/icon.js";
 export * from "./parts/layout.js";
 export * from "./parts/logs.js";
 export * from "./parts/plan.js";
+export * from "./parts/preview.js";
 export * from "./parts/problems.js";
 export * from "./parts/status.js";
 export * from "./parts/table.js";

@@ -96,7 +96,7 @@ function Part({ topic, record, part }) {
 }
 
 /** @param {StoredRecord} record */
-const timeOf = ({ timestamp }) => (timestamp === -1 ? "–" : html`<${Time} precise value=${timestamp} />`);
+export const timeOf = ({ timestamp }) => (timestamp === -1 ? "–" : html`<${Time} precise value=${timestamp} />`);
 
 /** All of a record. One that is stored has a `topic`, and so downloads. @param {{topic?: string, record: StoredRecord}} props */
 export function RecordView({ topic, record }) {
