@@ -89,6 +89,26 @@ fn rights_are_given_and_explained_and_a_user_sees_only_its_own() {
 }
 
 #[test]
+fn records_are_paged_found_followed_and_produced() {
+    run("records.js", &mut start(1, &[]));
+}
+
+#[test]
+fn topics_are_created_changed_and_deleted() {
+    run("topics.js", &mut start(1, &[]));
+}
+
+#[test]
+fn groups_and_queues_are_shown_reset_and_deleted() {
+    run("groups.js", &mut start(1, &[]));
+}
+
+#[test]
+fn a_user_without_rights_sees_and_changes_no_topic_and_no_group() {
+    run("topic-rights.js", &mut start_secured());
+}
+
+#[test]
 fn the_overview_and_the_flow_show_a_halted_plugin_to_those_who_may_see_it() {
     run("flow.js", &mut start_secured());
 }
