@@ -8,8 +8,14 @@
     reason = "a test fails by panicking, and a benchmark prints its figures"
 )]
 
+mod admin;
 mod browser;
 mod commands;
 mod commands_formats;
 mod commands_relay;
+mod export;
+mod flow;
+mod groups;
 mod port;
+mod scale;
+mod topics;

@@ -8,17 +8,23 @@ mod bytes;
 mod cluster;
 pub mod connect;
 mod error;
+mod export;
+mod flow;
 mod foreign;
+mod groups;
 mod operations;
+mod overview;
 mod page;
 mod plan;
 mod plugins;
 mod records;
 mod redrive;
 mod relay;
+pub mod reports;
 mod schemas;
 mod session;
 mod shadow;
+mod topic_admin;
 mod topics;
 
 pub use access::{AccessRequest, CheckAnswer, CheckRequest, QuotaInfo, UserInfo};
@@ -29,8 +35,17 @@ pub use cluster::{
     VersionInfo, VersionsAnswer,
 };
 pub use error::{ErrorAnswer, ErrorKind};
+pub use export::{Export, ExportNote};
+pub use flow::{EdgeKind, Flow, FlowEdge, FlowPart, FlowQuery, PartKind, PartState};
 pub use foreign::ForeignJson;
+pub use groups::{
+    ChosenPartitions, DeleteGroupQuery, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary,
+    QueueInfo, SeekAnswer, SeekRequest, SeekTarget, SoughtPartition, TopicLag,
+};
 pub use operations::{FollowerAction, FollowerAnswer, IngestFailure, PromoteAnswer, RefusedLine};
+pub use overview::{
+    DiskInfo, DiskState, GroupTotals, MoveProgress, NodeFigures, NodeRole, NodeState, NodeSummary, Overview,
+};
 pub use page::{Page, PageQuery};
 pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, StartInfo, Upload};
 pub use plugins::{Effect, LogsAnswer, LogsQuery, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
@@ -45,4 +60,9 @@ pub use session::{
     SessionAnswer,
 };
 pub use shadow::{PluginTotals, ShadowReport, ShadowRequest};
+pub use topic_admin::{
+    AddPartitionsRequest, AlterConfigsRequest, ConfigInfo, ConfigSource, CreateTopicRequest, CreatedTopic,
+    PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicKind, TopicSummary, TrimAnswer, TrimPoint,
+    TrimRequest, TrimmedPartition, is_topic_of_brokers,
+};
 pub use topics::{AttachmentInfo, GenerationInfo, TopicInfo};

@@ -17,6 +17,7 @@
 mod bootstrap;
 mod error;
 mod fetch;
+mod group_admin;
 mod groups;
 mod http;
 mod list_offsets;
@@ -28,11 +29,13 @@ mod relay;
 mod retry;
 mod routing;
 mod throttles;
+mod topic_admin;
 mod versioned;
 
 pub use bootstrap::BootstrapOptions;
 pub use error::{ClientError, ErrorResponse, TransportError, check, check_with};
 pub use fetch::{AbortedProducers, FetchOptions, FetchPosition, FetchedPartition, Isolation};
+pub use group_admin::{CountedPartition, DescribedMember, MemberAssignment};
 pub use groups::{GroupOffset, PendingOffsets};
 pub use http::HttpPort;
 pub use list_offsets::OffsetSpec;
@@ -43,6 +46,7 @@ pub use producer::{Producer, RefusedBatch};
 pub use relay::{RELAYED, RelayError, relayed_client_id};
 pub use retry::{Backoff, Retry};
 pub use routing::{ClusterMetadata, CoordinatorKind, Destination, PartitionRef, TopicMetadata};
+pub use topic_admin::ConfigOwner;
 
 use bootstrap::BootstrapTransport;
 use futures::future::BoxFuture;

@@ -185,6 +185,11 @@ impl ClusterHandle {
         }
     }
 
+    /// Returns what answers the other nodes, if there are any.
+    pub(super) fn requests(&self) -> Option<&NodeRequests> {
+        self.inner.tasks.requests.as_ref()
+    }
+
     /// Returns the cluster id in Kafka's format.
     pub fn cluster_id(&self) -> String {
         self.image().cluster_id().unwrap_or_default().to_owned()

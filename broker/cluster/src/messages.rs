@@ -40,6 +40,8 @@ pub(super) enum NodeRequest {
     PluginUsage,
     /// Asks what the modules of the node have reported. A list of [`Problem`](millrace_problems::Problem)
     Problems,
+    /// Asks for figures of the node. [`Report`](millrace_api::reports::Report)
+    Report(millrace_api::reports::ReportRequest),
 }
 
 impl NodeRequest {

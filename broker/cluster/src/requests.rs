@@ -3,12 +3,14 @@
 //! openraft trusts the requests that it gets, and ends its task if they contradict each other. Therefore their form is checked here.
 
 use super::frame;
-use super::messages::{NodeRequest, NodeStatus, RELEASE, RequestError, SnapshotPart, encode};
+use super::messages::{NodeRequest, NodeStatus, PluginError, RELEASE, RequestError, SnapshotPart, encode};
 use super::network::has_plausible_term;
 use super::node_plugins::{self, NodePlugins};
 use super::quorum::Quorum;
+use super::reports::Reporter;
 use super::types::{SnapshotMeta, Types, Vote};
 use bytes::Bytes;
+use millrace_api::reports::{Report, ReportRequest};
 use millrace_metadata::Image;
 use millrace_model::{NodeId, lock};
 use millrace_peer::{Introduction, Welcome};
@@ -32,6 +34,8 @@ struct RequestState {
     snapshot: Mutex<Option<PartialSnapshot>>,
     /// The plugins of this node, once it serves them.
     plugins: Mutex<Option<Weak<dyn NodePlugins>>>,
+    /// What collects its figures, once it has started.
+    reporter: Mutex<Option<Weak<dyn Reporter>>>,
 }
 
 /// What this node can answer.
@@ -98,7 +102,7 @@ impl NodeRequests {
     /// Returns the requests of this node.
     pub fn new(node: NodeId) -> Self {
         let (stage, snapshot, plugins) = (Mutex::new(Stage::Starting), Mutex::default(), Mutex::default());
-        Self { inner: Arc::new(RequestState { node, stage, snapshot, plugins }) }
+        Self { inner: Arc::new(RequestState { node, stage, snapshot, plugins, reporter: Mutex::default() }) }
     }
 
     /// Reads the first request of a connection. Returns the other node and the response.
@@ -122,6 +126,15 @@ impl NodeRequests {
 
     pub(super) fn serve_plugins(&self, plugins: &Arc<dyn NodePlugins>) {
         *lock(&self.inner.plugins) = Some(Arc::downgrade(plugins));
+    }
+
+    pub(super) fn serve_reports(&self, reporter: &Arc<dyn Reporter>) {
+        *lock(&self.inner.reporter) = Some(Arc::downgrade(reporter));
+    }
+
+    async fn report(&self, request: &ReportRequest) -> Result<Report, RequestError> {
+        let reporter = lock(&self.inner.reporter).as_ref().and_then(Weak::upgrade).ok_or(RequestError::NotJoined)?;
+        Ok(reporter.report(request).await.map_err(PluginError::failed)?)
     }
 
     fn plugins(&self) -> Option<Arc<dyn NodePlugins>> {
@@ -179,6 +192,7 @@ impl NodeRequests {
                 Some(plugins) => node_plugins::answer(&*plugins, request).await,
                 None => encode::<()>(Err(RequestError::NotJoined)),
             },
+            NodeRequest::Report(request) => encode(self.report(&request).await),
             NodeRequest::Problems => encode(Ok(quorum.group.problems.list(quorum.clock.now()))),
             NodeRequest::PluginUsage => encode(self.plugins().map(|it| it.usage()).ok_or(RequestError::NotJoined)),
         }

@@ -9,7 +9,7 @@ pub fn is_toml(path: &Path) -> bool {
 }
 
 /// Returns the entries of a directory that are not hidden, in order.
-pub(crate) fn visible(dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn visible(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = dir.read_dir()?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.retain(|path| !name(path).starts_with('.'));
     paths.sort();

@@ -10,6 +10,7 @@ pub mod connector;
 pub mod console;
 pub mod directory;
 mod document;
+pub mod export;
 pub mod follow;
 pub mod http_port;
 pub mod jaas;
@@ -30,6 +31,7 @@ pub mod serde_text;
 pub mod suggest;
 pub mod topic;
 pub mod units;
+pub mod withheld;
 
 #[cfg(test)]
 mod golden;

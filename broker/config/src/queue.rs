@@ -21,7 +21,7 @@ use std::time::Duration;
 type Reader = fn(&Section<'_, '_>, &'static str) -> Option<Located<String>>;
 
 /// The keys of a queue, each with its group config.
-const KEYS: [(&str, &str, Reader); 9] = [
+pub(crate) const KEYS: [(&str, &str, Reader); 9] = [
     ("from", "share.auto.offset.reset", |it, key| it.parsed(key, start)),
     ("lock", "share.record.lock.duration.ms", milliseconds),
     ("renew", "share.renew.acknowledge.enable", |it, key| Some(text(it.flag(key)?, |flag| flag.to_string()))),

@@ -55,11 +55,11 @@ const MAX_PLUGINS: usize = 64;
 /// The most partitions of a topic in a topic file.
 const MAX_PARTITIONS: i64 = 100_000;
 /// The default memory limit of a plugin, in bytes.
-const MEMORY: u64 = 16 << 20;
+pub(crate) const MEMORY: u64 = 16 << 20;
 /// The default time limit of one call.
-const TIME: Duration = Duration::from_millis(20);
+pub(crate) const TIME: Duration = Duration::from_millis(20);
 /// The default time limit of a plugin with state. One record can close many windows, and no client waits for the call.
-const TIME_WITH_STATE: Duration = Duration::from_secs(1);
+pub(crate) const TIME_WITH_STATE: Duration = Duration::from_secs(1);
 
 /// The component that an attachment runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -40,6 +40,19 @@ fn problems_of<'a>(topic: &Topic, attachment: &Attachment, all: &BTreeMap<&str, 
     own
 }
 
+/// Finds the usage of an attachment among those of its topic. Each stage numbers the attachments of a plugin on its own.
+pub(crate) fn usage_of<'a>(
+    topic: &Topic,
+    position: usize,
+    mut of_topic: impl Iterator<Item = &'a PluginUsage>,
+) -> Option<&'a PluginUsage> {
+    let Attachment { plugin, stage, .. } = topic.attachments.get(position)?;
+    let nth =
+        topic.attachments.iter().take(position + 1).filter(|it| it.plugin == *plugin && it.stage == *stage).count();
+    let plugin = plugin.to_string();
+    of_topic.find(|it| it.plugin == plugin && it.stage == stage.name() && it.attachment as usize == nth)
+}
+
 impl Listed<'_> {
     fn is_halted(&self) -> bool {
         self.problems.iter().any(|problem| halts(problem))
@@ -47,10 +60,7 @@ impl Listed<'_> {
 
     fn describe(&self, usage: &BTreeMap<&str, Vec<&PluginUsage>>) -> AttachmentStatus {
         let (topic, attachment) = (self.topic, self.attachment);
-        let nth = topic.attachments.iter().take(self.position + 1).filter(|it| it.plugin == attachment.plugin).count();
-        let (plugin, stage) = (attachment.plugin.to_string(), attachment.stage.name());
-        let mut of_topic = usage.get(topic.name.as_str()).into_iter().flatten().copied();
-        let own = of_topic.find(|it| it.plugin == plugin && it.stage == stage && it.attachment as usize == nth);
+        let own = usage_of(topic, self.position, usage.get(topic.name.as_str()).into_iter().flatten().copied());
         AttachmentStatus {
             topic: topic.name.clone(),
             position: self.position,

@@ -78,6 +78,9 @@ pub enum ControlError {
     /// A change of users, ACLs or quotas is impossible. Nothing has changed.
     #[error("{reason}")]
     Access { kind: ErrorKind, reason: String },
+    /// An operation on a topic or a group cannot be carried out.
+    #[error("{reason}")]
+    Admin { kind: ErrorKind, reason: String },
     /// A leader or a coordinator does not answer.
     #[error("{0}")]
     Unavailable(String),
@@ -112,11 +115,11 @@ impl ControlError {
             Self::Rollback { .. } | Self::NoMirror(_) | Self::ReservedName(_) | Self::PartOfMillrace(_) => {
                 ErrorKind::Conflict
             }
-            Self::Access { kind, .. } => *kind,
             Self::Relay(RelayError::Invalid(_)) => ErrorKind::InvalidRequest,
             Self::Relay(RelayError::UnknownBroker(_)) => ErrorKind::NotFound,
             Self::Relay(RelayError::Unsent(_)) => ErrorKind::Unavailable,
             Self::Relay(RelayError::NoResponse { .. }) => ErrorKind::TimedOut,
+            Self::Access { kind, .. } | Self::Admin { kind, .. } => *kind,
             Self::PluginName(_) => ErrorKind::InvalidPluginName,
             Self::UnknownTopic(_) | Self::UnknownPartition(_) | Self::NoState { .. } => ErrorKind::NotFound,
             Self::UnknownPlugin(_) | Self::UnknownConnector(_) | Self::UnknownTask { .. } => ErrorKind::NotFound,

@@ -14,23 +14,30 @@ mod apply;
 mod attachments;
 mod authorize;
 pub mod bundle;
+mod census;
 mod connectors;
 mod describe;
 mod error;
+mod export;
+mod flow;
+pub mod groups;
 mod impact;
 mod logs;
 mod moves;
 mod node;
 mod operate;
+mod overview;
 pub mod plan;
 mod preview;
 mod records;
 mod redrive;
 mod registry;
 mod relay;
+mod requests;
 mod start;
 mod state;
 mod topic_schemas;
+mod topics;
 mod visible;
 
 pub use connectors::{Restart, Validation};
@@ -41,6 +48,7 @@ pub use millrace_writers::IngestError;
 pub use node::{ClusterMetadata, PluginStore};
 pub use relay::RelayedResponse;
 pub use start::AtStart;
+pub use topics::PartialPage;
 
 use millrace_access::Authorizer;
 use millrace_config::follow::StateLimits;
@@ -70,6 +78,8 @@ pub struct Services {
     pub schemas: millrace_registry::Registry,
     /// The schema registries outside of the cluster.
     pub outside: Arc<millrace_registry::outside::OutsideRegistries>,
+    /// Collects the figures of this node.
+    pub reporter: Arc<dyn millrace_cluster::Reporter>,
 }
 
 /// The operations of a node on its cluster.
@@ -83,6 +93,7 @@ pub struct Control {
     state_limits: StateLimits,
     authorizer: Arc<Authorizer>,
     services: Option<Services>,
+    census: census::Census,
     /// Held by a redrive, which would fence another one of its topic.
     redriving: Arc<tokio::sync::Mutex<()>>,
     one_at_a_time: tokio::sync::Mutex<()>,
@@ -111,6 +122,7 @@ impl Control {
             state_limits,
             authorizer,
             services: None,
+            census: census::Census::default(),
             redriving: Arc::default(),
             one_at_a_time: tokio::sync::Mutex::default(),
             unread: relay::ResponseMemory::default(),

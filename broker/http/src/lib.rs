@@ -25,6 +25,7 @@ mod console;
 mod cookies;
 mod credentials;
 mod error;
+mod groups;
 mod guard;
 mod ingest;
 mod json_lines;
@@ -32,6 +33,7 @@ mod kafka;
 mod log_targets;
 mod openapi;
 mod origin;
+mod overview;
 mod peer;
 mod probes;
 mod routes;
@@ -43,6 +45,7 @@ mod table;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod uploads;
 
 pub use connect::LogLevels;

@@ -27,6 +27,9 @@ fn all() -> Vec<table::Route> {
     all.extend(crate::ingest::routes());
     all.extend(crate::access::routes());
     all.extend(crate::kafka::routes());
+    all.extend(crate::topics::routes());
+    all.extend(crate::groups::routes());
+    all.extend(crate::overview::routes());
     all
 }
 

@@ -17,6 +17,8 @@ pub(crate) enum Rule {
     Cluster(Operation),
     /// A right on the topic in the path.
     Topic(Operation),
+    /// A right on the group in the path.
+    Group(Operation),
     /// A right on the plugin in the path.
     Plugin(Operation),
     /// A right on the connector in the path.
@@ -35,6 +37,7 @@ impl Rule {
             Self::Upload => return control.authorize_upload(caller),
             Self::Cluster(operation) => (operation, Resource::CLUSTER),
             Self::Topic(operation) => (operation, Resource::topic(millrace_access::rights::topic_of_file(name))),
+            Self::Group(operation) => (operation, Resource::group(name)),
             Self::Plugin(operation) => (operation, Resource::plugin(name)),
             Self::Connector(operation) => (operation, Resource::connector(name)),
         };

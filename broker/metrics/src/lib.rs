@@ -20,6 +20,7 @@ pub use balance::{BalanceCounter, RecordBalance};
 pub use connectors::{ConnectorFamilies, ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
 pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
+pub use process::ProcessUsage;
 pub use snapshot::{
     ClientSample, CommittedOffset, MOST_SERIES, PartitionSample, QueueSample, ReplicationSample, SchemaSample, Snapshot,
 };

@@ -10,6 +10,25 @@ use std::fs;
 /// Times in `/proc` are in hundredths of a second on every Linux (USER_HZ).
 const TICKS_PER_SECOND: f64 = 100.0;
 
+/// What the process uses. A value that cannot be read is `None`.
+#[derive(Clone, Copy, Debug)]
+pub struct ProcessUsage {
+    /// Its resident memory.
+    pub resident_bytes: Option<u64>,
+    /// Its processor time since its start.
+    pub cpu_seconds: Option<f64>,
+}
+
+impl ProcessUsage {
+    /// Reads the present values.
+    pub fn now() -> Self {
+        let [status, stat] =
+            ["/proc/self/status", "/proc/self/stat"].map(|it| fs::read_to_string(it).unwrap_or_default());
+        let resident_bytes = field(&status, "VmRSS:").map(|kilobytes| kilobytes.unsigned_abs().saturating_mul(1024));
+        Self { resident_bytes, cpu_seconds: cpu_seconds(&stat) }
+    }
+}
+
 /// The names are those of Prometheus' own client libraries. Values that cannot be read are left out.
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -15,6 +15,7 @@ mod logins;
 mod metadata;
 mod plugin_store;
 mod problems;
+mod reports;
 mod running;
 mod scrape;
 mod seams;
@@ -34,7 +35,9 @@ use futures::future::join_all;
 use metadata::AppliedMetadata;
 use millrace_access::{Authorizer, Caller};
 use millrace_client::Client;
-use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
+use millrace_cluster::{
+    ClusterHandle, NodePlugins, NodeRequests, ProposeError, Reporter, move_changelogs, spread_replicas,
+};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use millrace_config::{HostPort, NodeOptions};
 use millrace_connect::{Connectors, SchemaAccess};
@@ -107,7 +110,7 @@ pub struct Node {
     groups: GroupCoordinator,
     transactions: TxnCoordinator,
     queues: millrace_share::Queues,
-    telemetry: Arc<millrace_server::telemetry::Telemetry>,
+    scraper: Scraper,
     metrics: Arc<Metrics>,
     control: Arc<Control>,
     io: Arc<TopicIo>,
@@ -215,6 +218,7 @@ impl Node {
         });
         let (stop, stopped) = watch::channel(false);
         let (queues, telemetry) = (context.queues.clone(), Arc::clone(&context.telemetry));
+        let traffic = Arc::clone(&context.traffic);
         let service = Arc::new(KafkaApi(context));
         queues.connect(Arc::<KafkaApi>::downgrade(&service));
         node_api.open(KafkaApi::clone(&service));
@@ -274,6 +278,19 @@ impl Node {
         });
         let served: Arc<dyn NodePlugins> = Arc::<SharedPlugins>::clone(&plugins);
         cluster.serve_plugins(&served);
+        let monitor = Monitor::new(cluster.clone(), Arc::clone(&seams.clock), options.settings.internal_factors());
+        let scraper = Scraper {
+            cluster: cluster.clone(),
+            metrics: Arc::clone(&metrics),
+            partitions: partitions.clone(),
+            groups: groups.clone(),
+            monitor: Arc::clone(&monitor),
+            queues: queues.clone(),
+            telemetry,
+        };
+        let reporter: Arc<dyn Reporter> =
+            Arc::new(reports::NodeReporter { node: scraper.clone(), traffic, clock: Arc::clone(&seams.clock) });
+        cluster.serve_reports(&reporter);
         let control = Arc::new(
             Control::new(
                 options.node_id,
@@ -298,13 +315,13 @@ impl Node {
                 queues: queues.clone(),
                 quotas,
                 outside,
+                reporter,
                 schemas,
             }),
         );
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");
         cluster.unfence().await;
-        let monitor = Monitor::new(cluster.clone(), Arc::clone(&seams.clock), options.settings.internal_factors());
         let mut node = Self {
             dirs,
             monitor,
@@ -313,7 +330,7 @@ impl Node {
             groups,
             transactions,
             queues,
-            telemetry,
+            scraper,
             metrics,
             control,
             io,
@@ -376,15 +393,7 @@ impl Node {
     }
 
     fn scraper(&self) -> Scraper {
-        Scraper {
-            cluster: self.cluster.clone(),
-            metrics: Arc::clone(&self.metrics),
-            partitions: self.partitions.clone(),
-            groups: self.groups.clone(),
-            monitor: Arc::clone(&self.monitor),
-            queues: self.queues.clone(),
-            telemetry: Arc::clone(&self.telemetry),
-        }
+        self.scraper.clone()
     }
 
     /// Stops the node: ends its connectors, hands its partitions over to other nodes, ends all connections, closes and syncs every log, and marks the shutdown as clean.

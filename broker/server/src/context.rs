@@ -59,6 +59,8 @@ pub struct Context {
     pub(super) stand_ins: crate::relayed::StandIns,
     /// The metrics that clients have sent.
     pub telemetry: Arc<crate::telemetry::Telemetry>,
+    /// What clients have produced and fetched.
+    pub traffic: Arc<crate::traffic::Traffic>,
     /// The names of topics that are being created because a client asked for their metadata.
     pub(super) creating: Mutex<BTreeSet<String>>,
     /// When the log last said that topics with plugins are not created because a client asked for them.
@@ -144,6 +146,7 @@ impl Context {
             queues,
             telemetry: Arc::default(),
             stand_ins: crate::relayed::StandIns::default(),
+            traffic: Arc::default(),
             subsystems,
             sessions: Arc::default(),
             throttle: Throttle::default(),

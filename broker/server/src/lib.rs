@@ -33,6 +33,7 @@ mod session;
 pub mod telemetry;
 #[cfg(test)]
 mod tests;
+pub mod traffic;
 
 pub use api::KafkaApi;
 pub use context::{Context, Metrics, NoMetrics, Subsystems};

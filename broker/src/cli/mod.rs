@@ -12,6 +12,7 @@ mod connector;
 mod consume;
 mod error;
 mod escape;
+mod export;
 mod format;
 mod groups;
 mod https;
@@ -118,6 +119,13 @@ Examples:
   millrace apply topics
   millrace apply topics --broker 10.0.0.5:8092 --token-file secret")]
     Apply(ApplyOptions),
+    /// Write the topics, schemas, connectors, users, roles and quotas of a cluster as files for `apply`.
+    #[command(after_help = "\
+Secrets are not written. The command says what another cluster needs in their place, and what the files lack.
+
+Example:
+  millrace export cluster && millrace plan cluster")]
+    Export(export::ExportOptions),
     /// The same as `plugin push`.
     #[command(hide = true)]
     Push(PushOptions),
@@ -137,14 +145,14 @@ Examples:
     #[command(subcommand)]
     DeadLetters(DeadLettersCommand),
     /// List topics with their plugins.
-    Topics(Connection),
-    /// Create, describe and delete topics.
+    Topics(topics::ListOptions),
+    /// Create, describe, change, trim and delete topics.
     #[command(subcommand)]
     Topic(TopicCommand),
     /// List, show, compare, register and delete schemas, and import those of another registry.
     #[command(subcommand)]
     Schema(schema::SchemaCommand),
-    /// List consumer groups, and show the offsets and the lag of a group.
+    /// List groups, show the offsets and the lag of one, change its offsets, or delete it.
     #[command(subcommand)]
     Group(GroupCommand),
     /// Create users with their rights and client configs, and change or remove them.
@@ -262,6 +270,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Serve(options) => return run::serve(&options, output),
         Command::Plan(options) => return remote::plan(&options, output),
         Command::Apply(options) => remote::apply(&options, output),
+        Command::Export(options) => export::run(&options, output),
         Command::Push(options) => remote::push(&options, output),
         Command::Topics(options) => remote::topics(&options, output),
         Command::Plugins(options) => remote::plugins(&options, output),

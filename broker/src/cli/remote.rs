@@ -3,6 +3,7 @@
 use super::client::{Client, Connection};
 use super::error::CliError;
 use super::output::{Output, Paint, counted, joined};
+use super::topics::ListOptions;
 use super::{preview, problems};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -263,7 +264,7 @@ pub fn refusals(options: &RefusalsOptions, output: &mut Output) -> Result<(), Cl
 }
 
 /// `millrace topics`
-pub fn topics(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+pub fn topics(ListOptions { internal, connection }: &ListOptions, output: &mut Output) -> Result<(), CliError> {
     let topics: Vec<TopicInfo> = Client::new(connection)?.get("/v1/topics")?;
     if connection.json {
         return output.json(&topics);
@@ -287,7 +288,8 @@ pub fn topics(connection: &Connection, output: &mut Output) -> Result<(), CliErr
             or_dash(config.join(" ")),
         ]
     };
-    output.table(&["topic", "partitions", "replicas", "plugins", "config"], topics.into_iter().map(row));
+    let listed = topics.into_iter().filter(|topic| *internal || !millrace_api::is_topic_of_brokers(&topic.name));
+    output.table(&["topic", "partitions", "replicas", "plugins", "config"], listed.map(row));
     Ok(())
 }
 

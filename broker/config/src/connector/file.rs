@@ -79,14 +79,19 @@ impl ConnectorFile {
             .as_ref()
             .map_or(Err("missing: write name = \"NAME\"".to_owned()), |it| check_connector_name(&it.value));
         checked.unwrap_or_else(|reason| section.complain("name", reason));
-        let (plugin, config) = (component(&section), section.table("config"));
+        let (has_plugin, config) = (section.has("use") | section.has("path"), section.table("config"));
+        // A Java class has no other notation, and decides which keys the config has.
+        let has_class = !has_plugin && config.as_ref().is_some_and(|config| config.has(CLASS));
+        let plugin = if has_class { None } else { component(&section) };
         let mut file = Self {
             name: name.unwrap_or(Located { value: String::new(), place: section.place() }),
             components: plugin.map(|plugin| (CLASS.to_owned(), plugin)).into_iter().collect(),
             settings: config.iter().flat_map(Section::scalars).collect(),
             config: config.as_ref().unwrap_or(&section).place(),
         };
-        for key in ["name", CLASS].into_iter().filter(|key| file.settings.contains_key(*key)) {
+        for key in
+            ["name", CLASS].into_iter().filter(|key| file.settings.contains_key(*key) && (*key != CLASS || !has_class))
+        {
             config.iter().for_each(|config| config.complain(key, "a file has name and use in [connector] instead"));
         }
         if let Some(grants) = section.table("grants") {

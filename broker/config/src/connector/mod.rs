@@ -15,6 +15,7 @@ mod mirror_security;
 mod router;
 mod transforms;
 mod typed;
+mod withheld;
 
 pub use access::{ConnectorPolicy, Resolved};
 pub use classes::{find_plugin, key_of_java_class};
@@ -35,6 +36,8 @@ pub use typed::{
     RegistryConverter, SchemaChoice, SchemaFormat, SubjectStrategy, TypedSettings, Typing, is_of_registry_access,
     is_registry_secret,
 };
+pub(crate) use withheld::masked;
+pub use withheld::restore_secrets;
 
 use super::units;
 use creation::{CreationGroup, TOPIC_CREATION};

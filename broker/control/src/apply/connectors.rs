@@ -5,7 +5,7 @@ use crate::{Control, ControlError, Services};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ApplyRequest, Difference};
 use millrace_config::Problems;
-use millrace_config::connector::{CLASS, ConnectorFile, common_fields, parse_connectors, shown};
+use millrace_config::connector::{CLASS, ConnectorFile, common_fields, parse_connectors, restore_secrets, shown};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic::Component;
 use millrace_connect::{Checked, ConnectError};
@@ -66,6 +66,8 @@ async fn plan_file(
         commands.extend(register.map(Command::RegisterPlugin));
     }
     let before = image.connector(name).map(|connector| &*connector.spec);
+    let withheld = restore_secrets(&mut settings, before);
+    Problems::check(withheld.iter().map(|it| file.problem(&it.field, &it.reason)).collect())?;
     // A config that is in force was checked when it was stored.
     if before.is_some_and(|before| before.settings == settings) {
         return Ok(());

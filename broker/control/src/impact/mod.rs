@@ -24,9 +24,9 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 /// A number of committed records.
 #[derive(Clone, Copy, Debug, Default)]
-struct Count {
-    records: u64,
-    is_bound: bool,
+pub(crate) struct Count {
+    pub records: u64,
+    pub is_bound: bool,
 }
 
 impl std::ops::Add for Count {
@@ -121,18 +121,25 @@ impl<'a> Counter<'a> {
         let (source, partitions) = (self.image.source(topic), Vec::from_iter(ranges.keys().copied()));
         let starts = self.io.client.offsets(source, &partitions, OffsetSpec::LogStart).await?;
         let ends = self.io.client.offsets(source, &partitions, OffsetSpec::LastStable).await?;
-        // The plugins of a view may drop records.
-        let mut count = Count { records: 0, is_bound: topic.view_of.is_some() && !ranges.is_empty() };
+        let mut count = Count::default();
         for (((partition, range), start), end) in ranges.into_iter().zip(starts.into_values()).zip(ends.into_values()) {
-            let mut rest = range.start.max(start)..range.end.min(end);
-            while !rest.is_empty() && self.began.elapsed() < READING {
-                let Ok(chunk) = self.io.read(source, partition, rest.clone()).await else { break };
-                (rest.start, count.records) = (chunk.next, count.records + chunk.offsets.len() as u64);
-            }
-            count =
-                count + Count { records: rest.end.since(rest.start).max(0).unsigned_abs(), is_bound: !rest.is_empty() };
+            let stored = range.start.max(start).get()..range.end.min(end).get();
+            count = count + self.in_partition(topic, partition.get(), stored).await;
         }
         Ok(count)
+    }
+
+    /// Counts the committed records at offsets that a partition has. If they cannot be read in time, the offsets count.
+    pub async fn in_partition(&self, topic: &Topic, partition: i32, offsets: Range<i64>) -> Count {
+        let (source, partition) = (self.image.source(topic), PartitionId::new(partition));
+        let mut rest = Offset::new(offsets.start)..Offset::new(offsets.end);
+        // The plugins of a view may drop records.
+        let mut count = Count { records: 0, is_bound: topic.view_of.is_some() && !rest.is_empty() };
+        while !rest.is_empty() && self.began.elapsed() < READING {
+            let Ok(chunk) = self.io.read(source, partition, rest.clone()).await else { break };
+            (rest.start, count.records) = (chunk.next, count.records + chunk.offsets.len() as u64);
+        }
+        count + Count { records: rest.end.since(rest.start).max(0).unsigned_abs(), is_bound: !rest.is_empty() }
     }
 
     /// Counts the records from these positions to the end of a topic.

@@ -3,7 +3,7 @@
 use millrace_api::Upload;
 use millrace_config::component::newest;
 use millrace_config::topic::{Component, PluginUse, TopicFile};
-use millrace_config::{Located, Problem, Problems, secrets};
+use millrace_config::{Located, Problem, Problems, secrets, withheld};
 use millrace_metadata::{Attachment, Follow, Image, Limits, MetadataVersion, Plugin, PluginReference};
 
 /// The beginning of the version of a component from a file.
@@ -35,15 +35,9 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
                 let reason = "references to secrets need metadata version 7; raise it when all nodes are upgraded";
                 problems.push(plugin.config.place.problem(reason));
             }
-            // Earlier releases took such a reference for a text, so a stored one stays.
-            let (config, topic) = (&plugin.config.value, image.topic(&desired.file.name.value));
-            let is_stored = topic.is_some_and(|topic| topic.attachments.iter().any(|it| it.config == *config));
-            if secrets::has_unknown_provider(config) && !is_stored {
-                problems.push(plugin.config.place.problem(secrets::UNKNOWN_PROVIDER));
-            }
-            match component(&plugin.component, image, uploads) {
-                Ok((reference, register)) => {
-                    desired.attachments.push(attachment(&desired.file.name.value, plugin, reference, image.version()));
+            match resolved(&desired, plugin, image, uploads) {
+                Ok((attachment, register)) => {
+                    desired.attachments.push(attachment);
                     desired.register.extend(register);
                 }
                 Err(problem) => problems.push(problem),
@@ -53,6 +47,30 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
     }
     Problems::check(problems)?;
     Ok(all)
+}
+
+/// Returns the next attachment of a topic, and the entry of its plugin for the registry if that has none yet.
+fn resolved(
+    desired: &Desired,
+    plugin: &PluginUse,
+    image: &Image,
+    uploads: &[Upload],
+) -> Result<(Attachment, Option<Plugin>), Problem> {
+    let name = &desired.file.name.value;
+    let present = image.topic(name).map_or(&[][..], |topic| &topic.attachments);
+    let (mut reference, register) = component(&plugin.component, image, uploads)?;
+    if let Component::File(_) = plugin.component.value {
+        // The registry can have one component under several versions.
+        let attached = present.iter().find(|it| it.plugin.hash == reference.hash && it.plugin.name == reference.name);
+        reference = attached.map_or(reference, |it| it.plugin.clone());
+    }
+    let mut attachment = attachment(name, plugin, reference, image.version());
+    withheld::restore(&mut attachment, &desired.attachments, present).map_err(|it| plugin.config.place.problem(it))?;
+    // Earlier releases took such a reference for a text, so a stored one stays.
+    if secrets::has_unknown_provider(&attachment.config) && present.iter().all(|it| it.config != attachment.config) {
+        return Err(plugin.config.place.problem(secrets::UNKNOWN_PROVIDER));
+    }
+    Ok((attachment, register))
 }
 
 /// Returns the plugin that a file names, and its entry for the registry if that has none yet.

@@ -13,13 +13,15 @@ impl GroupMachine {
             filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
         };
         let overview = |(id, group): (&Arc<str>, &Group)| {
-            let (kind, protocol_type) = match &group.kind {
-                Kind::Classic(classic) => ("classic", classic.protocol_type.clone().unwrap_or_default()),
-                Kind::Consumer(_) => ("consumer", "consumer".to_owned()),
-                Kind::Share(_) => ("share", "share".to_owned()),
-                Kind::Streams(_) => ("streams", "streams".to_owned()),
+            let (kind, protocol_type, members) = match &group.kind {
+                Kind::Classic(classic) => {
+                    ("classic", classic.protocol_type.clone().unwrap_or_default(), classic.size())
+                }
+                Kind::Consumer(consumer) => ("consumer", "consumer".to_owned(), consumer.size()),
+                Kind::Share(share) => ("share", "share".to_owned(), share.size()),
+                Kind::Streams(streams) => ("streams", "streams".to_owned(), streams.size()),
             };
-            GroupOverview { group: Arc::clone(id), protocol_type, state: group.state(), kind }
+            GroupOverview { group: Arc::clone(id), protocol_type, state: group.state(), kind, members }
         };
         let shown = self.groups.iter().map(overview);
         shown.filter(|group| wanted(states, group.state) && wanted(types, group.kind)).collect()

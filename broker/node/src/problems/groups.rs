@@ -75,7 +75,7 @@ fn describe((group, topic): &Reader, image: &Image) -> (String, String) {
         ),
         None => (
             format!("group {group}, topic {topic}"),
-            "start its consumers, or more of them; if it is no longer used, delete it with `kafka-consumer-groups.sh`"
+            "start its consumers, or more of them; if it is no longer used, delete it with `millrace group delete`"
                 .to_owned(),
         ),
     }

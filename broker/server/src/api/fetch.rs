@@ -567,6 +567,7 @@ impl FetchOperation {
         let mut included = included.into_iter();
         for (id, name, count) in topics {
             answer.topic(id, &name, count);
+            let mut bytes = 0;
             for at in included.by_ref().take(count) {
                 let Some(result) = results.partitions.get(at) else { continue };
                 if let Some(rate) = result.rate {
@@ -590,13 +591,25 @@ impl FetchOperation {
                     parts => FetchedRecords::Region(Region::Memory(parts.to_vec()), result.size()),
                 };
                 answer.partition(&head, aborted, records);
+                bytes += result.size();
             }
             answer.end_topic();
+            self.count(id, &name, bytes);
         }
         let pieces = answer.finish(&leaders.endpoints());
         self.keep_redirects(&results);
         self.keep_session(&results);
         Outcome::Reply(Reply { bytes: pieces.bytes, regions: pieces.regions })
+    }
+
+    /// Counts the records of a topic that a client gets. The request has either the id or the name of the topic.
+    fn count(&self, id: TopicId, name: &str, bytes: u64) {
+        if bytes == 0 || self.caller.client().is_none() {
+            return;
+        }
+        let id =
+            if self.session.by_id { Some(id) } else { self.context.partitions.topic_named(name).map(|it| it.id()) };
+        id.into_iter().for_each(|id| self.context.traffic.count_fetched(id, bytes));
     }
 
     /// Returns the indexes of the partitions that the response includes: all, or in a session those that have changed.

@@ -135,7 +135,13 @@ impl Kafka {
         self.isolation = Isolation::ReadCommitted;
     }
 
-    fn retry(&self) -> Retry<ClientError> {
+    /// Returns its client.
+    pub const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns when its requests are repeated.
+    pub fn retry(&self) -> Retry<ClientError> {
         if self.client.is_direct() { Retry::NEVER } else { DURING_FAILOVER }
     }
 
@@ -152,12 +158,6 @@ impl Kafka {
     /// Sends a request that any broker can answer, once.
     pub async fn ask<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         self.client.ask(Destination::Bootstrap, request).await
-    }
-
-    /// Sends a request to every running broker and returns all responses.
-    pub async fn ask_all<R: Request + Sync>(&mut self, request: &R) -> Result<Vec<R::Response>, ClientError> {
-        let each = self.client.brokers().into_iter().map(|broker| self.client.ask(broker, request));
-        join_all(each).await.into_iter().collect()
     }
 
     /// Sends a request to the coordinator of a group. `checked` returns the error in a response, so that the request is

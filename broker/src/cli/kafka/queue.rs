@@ -2,16 +2,14 @@
 
 use super::records::{self, MAX_BYTES, Record};
 use super::{FETCH_WAIT_MS, Kafka, check, named};
-use millrace_client::{ClientError, Destination, group_id, text, topic_name};
+use millrace_client::{ClientError, CoordinatorKind, Destination, group_id, text, topic_name};
 use millrace_model::{Batch, Offset, PartitionId, Random, SystemRandom, TopicId};
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use millrace_protocol::messages::share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic};
 use millrace_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use millrace_protocol::messages::share_fetch_response::PartitionData;
 use millrace_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareAcknowledgeRequest, ShareFetchRequest,
-    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use millrace_protocol::queues::QueueCounts;
 use std::collections::BTreeMap;
@@ -27,28 +25,12 @@ const RECORD_LIMIT: i8 = 1;
 impl Kafka {
     /// Returns the counts of each partition that a share group reads. The start offset is -1 before its first fetch.
     pub async fn queue_counts(&mut self, group: &str) -> Result<BTreeMap<(String, i32), QueueCounts>, ClientError> {
-        let wanted = DescribeShareGroupOffsetsRequestGroup { group_id: group_id(group), topics: None };
-        let checked = |answer: &DescribeShareGroupOffsetsResponse| {
-            answer.groups.iter().try_for_each(|group| {
-                let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-                check(group.error_code, group.error_message.as_ref())?;
-                partitions.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
-            })
+        let attempt = || async {
+            let coordinator = self.client.coordinator(CoordinatorKind::Group, group).await?;
+            let counted = self.client.queue_counts(coordinator, group).await?;
+            counted.into_iter().map(|(partition, counts)| Ok((partition, counts?))).collect()
         };
-        let answer =
-            self.ask_coordinator(group, &DescribeShareGroupOffsetsRequest { groups: vec![wanted] }, checked).await?;
-        let counts = answer.groups.into_iter().flat_map(|group| group.topics).flat_map(|topic| {
-            topic.partitions.into_iter().map(move |it| {
-                // Kafka has only the start and the lag.
-                let of_kafka =
-                    QueueCounts { start_offset: it.start_offset, available: it.lag.max(0), ..QueueCounts::default() };
-                (
-                    (topic.topic_name.to_string(), it.partition_index),
-                    if it.counts.start_offset < 0 { of_kafka } else { it.counts },
-                )
-            })
-        });
-        Ok(counts.collect())
+        self.client.retry(&self.retry(), attempt).await
     }
 }
 

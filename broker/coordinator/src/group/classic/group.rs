@@ -177,6 +177,11 @@ impl ClassicGroup {
         self.members.is_empty()
     }
 
+    /// Returns the number of members.
+    pub fn size(&self) -> usize {
+        self.members.len()
+    }
+
     /// One member.
     pub fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)

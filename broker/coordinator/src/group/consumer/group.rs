@@ -119,6 +119,11 @@ impl ConsumerGroup {
         self.members.is_empty()
     }
 
+    /// Returns the number of members.
+    pub fn size(&self) -> usize {
+        self.members.len()
+    }
+
     /// Returns the target assignment of a member.
     pub fn target(&self, member: &str) -> Option<&Arc<Partitions>> {
         self.targets.get(member)

@@ -58,6 +58,11 @@ impl ShareGroup {
         self.members.is_empty()
     }
 
+    /// Returns the number of members.
+    pub fn size(&self) -> usize {
+        self.members.len()
+    }
+
     /// Returns Kafka's name of the state.
     pub fn state(&self) -> &'static str {
         if self.is_empty() { "Empty" } else { "Stable" }

@@ -86,6 +86,11 @@ impl StreamsGroup {
         self.members.is_empty()
     }
 
+    /// Returns the number of members.
+    pub fn size(&self) -> usize {
+        self.members.len()
+    }
+
     /// Returns Kafka's name of the state.
     pub fn state(&self) -> &'static str {
         let is_reconciled =

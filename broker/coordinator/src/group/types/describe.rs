@@ -16,6 +16,8 @@ pub struct GroupOverview {
     pub state: &'static str,
     /// The name of the group type, for example `classic`.
     pub kind: &'static str,
+    /// The number of members.
+    pub members: usize,
 }
 
 /// A member in a DescribeGroups response.

@@ -4,7 +4,7 @@ use super::{ADDS_PARTITIONS, ALL, BatchState, Failure, Production, TopicBatches,
 use crate::api::{Context, errors, refuse};
 use crate::service::{Answer, Call};
 use bytes::Bytes;
-use millrace_access::{Operation, Resource};
+use millrace_access::{Operation, Proof, Resource};
 use millrace_metadata::{is_internal_topic, is_plugin_topic};
 use millrace_model::{Batch, Offset, PartitionId, TopicId};
 use millrace_partition::{Admission, PartitionHandle, RefusalReason, TopicPartitions};
@@ -24,6 +24,9 @@ const ATTRIBUTES_AT: usize = 22;
 const TRANSACTIONAL: u8 = 0x10;
 /// The client id of Kafka's admin client.
 const ADMIN_CLIENT: &[u8] = b"__admin_client";
+/// The client id of what a node sends for a client of its HTTP port, and the beginning of it if that goes to another node.
+const IN_PROCESS: &[u8] = b"millrace";
+const FORWARDED: &[u8] = b"millrace-for ";
 
 /// The fields of a request that matter for each of its batches.
 #[derive(Clone, Copy)]
@@ -89,7 +92,31 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         acks: request.acks,
         timeout: Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)),
     };
+    // Plugins and connectors have counters of their own.
+    if let Some(client) = caller.client().filter(|client| client.proof != Proof::Owner) {
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        let client_id = if client_id.starts_with(FORWARDED) { IN_PROCESS } else { client_id };
+        production.topics.iter().for_each(|topic| count(context, topic, client_id, &client.principal));
+    }
     Ok((production, request.transactional_id))
+}
+
+/// Counts the batches of a topic that have passed the checks of the request. Its plugins may still refuse them.
+fn count(context: &Context, topic: &TopicBatches, client_id: &[u8], principal: &str) {
+    let (mut id, mut records, mut bytes) = (None, 0, 0);
+    for (_, state) in &topic.partitions {
+        let (batch, handle) = match state {
+            BatchState::Ready(batch, handle) => (batch, handle),
+            BatchState::Unverified(unverified) => (&unverified.batch, &unverified.handle),
+            _ => continue,
+        };
+        id = Some(handle.id().topic);
+        records += u64::try_from(batch.header().records_count).unwrap_or(0);
+        bytes += batch.bytes().len() as u64;
+    }
+    if let Some(id) = id {
+        context.traffic.count_produced(id, client_id, principal, records, bytes);
+    }
 }
 
 /// An error in one batch for which Kafka refuses all batches of the request.

@@ -1,22 +1,24 @@
-//! `millrace topic`: creates, describes, promotes and deletes topics.
+//! `millrace topic`: creates, describes, changes, promotes and deletes topics.
+
+mod change;
+mod describe;
+
+pub(super) use change::point;
 
 use super::client::{Client, Connection, KafkaConnection};
 use super::error::CliError;
-use super::kafka::{self, EARLIEST, LATEST, TIMEOUT_MS, check};
-use super::output::{Output, Paint, cell, counted, joined, printable};
+use super::kafka::{self, TIMEOUT_MS, check};
+use super::output::{Output, counted};
 use super::preview::DryRun;
 use super::produce::pair;
 use super::remote;
 use clap::{Args, Subcommand};
-use millrace_api::{PreviewRequest, TopicInfo, path_segment};
+use millrace_api::{PreviewRequest, path_segment};
 use millrace_client::{ClientError, text, topic_name};
-use millrace_model::Offset;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
-use millrace_protocol::messages::{BrokerId, CreateTopicsRequest, DeleteTopicsRequest};
+use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 /// The result of a deletion that was not committed in time.
@@ -26,12 +28,27 @@ const NOT_KNOWN: &str = "the cluster has not committed this yet, and may still d
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
     /// List topics with their plugins, as `millrace topics` does.
-    List(Connection),
+    List(ListOptions),
     /// Create a topic without plugins. To create one with plugins, apply a topic file.
     #[command(after_help = "Example:\n  millrace topic create orders --partitions 6 --config retention.ms=3600000")]
     Create(CreateTopicOptions),
     /// Show a topic's configs, plugins, partitions and offsets.
     Describe(TopicOptions),
+    /// Set configs of a topic, or return them to their defaults.
+    #[command(
+        after_help = "Example:\n  millrace topic alter-config orders -c retention.ms=3600000 --delete segment.ms"
+    )]
+    AlterConfig(change::AlterConfigOptions),
+    /// Add partitions to a topic. This cannot be undone.
+    #[command(after_help = "Example:\n  millrace topic add-partitions orders -p 12")]
+    AddPartitions(change::AddPartitionsOptions),
+    /// Delete the records of a topic before an offset or a time. This cannot be undone.
+    #[command(after_help = "\
+Examples:
+  millrace topic trim orders --before 7d --dry-run     count the records that are older than a week
+  millrace topic trim orders --before 1000 -p 0,1      delete offsets 0 to 999 of two partitions
+  millrace topic trim orders --before end              delete all records")]
+    Trim(change::TrimOptions),
     /// Delete topics with all their records.
     Delete(DeleteTopicOptions),
     /// Make mirror topics writable. They get no more records from the other cluster, and this cannot be undone.
@@ -49,19 +66,30 @@ pub enum TopicCommand {
     },
 }
 
+/// `millrace topic list`
+#[derive(Clone, Debug, Args)]
+pub struct ListOptions {
+    /// Also list the broker's internal topics. The JSON always has them
+    #[arg(short, long)]
+    pub internal: bool,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
 /// `millrace topic create`
 #[derive(Clone, Debug, Args)]
 pub struct CreateTopicOptions {
     /// The topic's name
     pub name: String,
     /// How many partitions it has [default: the broker's num.partitions]
-    #[arg(long, value_name = "N")]
+    #[arg(short, long, value_name = "N")]
     pub partitions: Option<i32>,
     /// How many replicas each partition has [default: the broker's default.replication.factor]
-    #[arg(long, value_name = "N")]
+    #[arg(short, long, value_name = "N")]
     pub replication_factor: Option<i16>,
     /// A config of the topic; may be given several times
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = pair)]
     pub config: Vec<(String, String)>,
     /// How to reach the broker.
     #[command(flatten)]
@@ -95,9 +123,12 @@ pub struct DeleteTopicOptions {
 /// `millrace topic …`
 pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliError> {
     match command {
-        TopicCommand::List(connection) => remote::topics(connection, output),
+        TopicCommand::List(options) => remote::topics(options, output),
         TopicCommand::Create(options) => create(options, output),
-        TopicCommand::Describe(options) => describe(options, output),
+        TopicCommand::Describe(options) => describe::describe(options, output),
+        TopicCommand::AlterConfig(options) => change::alter_config(options, output),
+        TopicCommand::AddPartitions(options) => change::add_partitions(options, output),
+        TopicCommand::Trim(options) => change::trim(options, output),
         TopicCommand::Delete(options) => return delete(options, output),
         TopicCommand::Promote { names, preview, connection } => promote(names, *preview, connection, output),
     }
@@ -206,73 +237,4 @@ fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode,
         }
     }
     Ok(code)
-}
-
-fn describe(options: &TopicOptions, output: &mut Output) -> Result<(), CliError> {
-    let KafkaConnection { http, .. } = &options.connection;
-    let name = options.name.as_str();
-    let topics: Vec<TopicInfo> = Client::new(http)?.get("/v1/topics")?;
-    let topic = topics.into_iter().find(|topic| topic.name == name);
-    options.connection.run(async |mut kafka| {
-        let partitions = kafka.partitions(name).await?;
-        let led = partitions.iter().filter(|partition| partition.leader_id.0 >= 0);
-        let led: Vec<i32> = led.map(|partition| partition.partition_index).collect();
-        let first = kafka.offsets_at(name, &led, EARLIEST).await;
-        let ends = kafka.offsets_at(name, &led, LATEST).await;
-        if let Some(error) = first.as_ref().err().or(ends.as_ref().err()) {
-            output.note(format!("the offsets are not known: {}", kafka::describe(error)));
-        }
-        let (first, ends) = (first.unwrap_or_default(), ends.unwrap_or_default());
-        let offset = |of: &BTreeMap<i32, Offset>, index: i32| of.get(&index).map(|offset| offset.get());
-        let ids = |nodes: &[BrokerId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-        if http.json {
-            let partition = |one: &MetadataResponsePartition| {
-                json!({
-                    "partition": one.partition_index,
-                    "leader": one.leader_id.0,
-                    "replicas": ids(&one.replica_nodes),
-                    "in_sync_replicas": ids(&one.isr_nodes),
-                    "first_offset": offset(&first, one.partition_index),
-                    "end_offset": offset(&ends, one.partition_index),
-                })
-            };
-            return output
-                .json(&json!({"topic": topic, "partitions": partitions.iter().map(partition).collect::<Vec<_>>()}));
-        }
-        if let Some(topic) = topic {
-            head(&topic, output);
-        }
-        let rows = partitions.iter().map(|one| {
-            let index = one.partition_index;
-            let [replicas, in_sync] = [&one.replica_nodes, &one.isr_nodes].map(|nodes| joined(ids(nodes), ","));
-            let [first, end] = [&first, &ends].map(|offsets| cell(offset(offsets, index)));
-            vec![index.to_string(), one.leader_id.0.to_string(), replicas, in_sync, first, end]
-        });
-        output.table(&["partition", "leader", "replicas", "in sync", "first offset", "end offset"], rows);
-        Ok(())
-    })
-}
-
-/// Prints a topic's id, configs and plugins.
-fn head(topic: &TopicInfo, output: &mut Output) {
-    let name = output.paint(Paint::Bold, &topic.name);
-    output.line(format!("{name}  {}", topic.id));
-    if let Some(source) = &topic.view_of {
-        output.line(format!("  view of {source}, which has these records and configs"));
-    }
-    if let Some(source) = &topic.mirror_of {
-        output.line(printable(&format!("  read-only mirror of {} in the cluster {}", source.topic, source.cluster)));
-    }
-    for (key, value) in &topic.config {
-        output.line(format!("  {key} = {value}"));
-    }
-    for (at, plugin) in topic.plugins.iter().enumerate() {
-        let (stage, policy) = (plugin.stage, plugin.on_fault);
-        let owner = plugin.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
-        output.line(format!(
-            "  plugin[{at}] = {} (stage {stage}, on-fault {policy}{owner}) {}",
-            plugin.plugin, plugin.config
-        ));
-    }
-    output.line("");
 }

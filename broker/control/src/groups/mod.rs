@@ -1,0 +1,179 @@
+//! Lists, describes, moves and deletes groups of all kinds.
+//!
+//! The list and the sums of lag come from the [census](crate::census), and can be some seconds old. Members and positions are
+//! read for each request.
+
+pub mod read;
+mod seek;
+
+use crate::census::{REPORT_LIMIT, owner_of_group};
+use crate::requests::{failure, partition_of, refusal};
+use crate::topics::PartialPage;
+use crate::{Control, ControlError, Operation, Resource};
+use millrace_access::Caller;
+use millrace_api::reports::GroupReport;
+use millrace_api::{
+    ErrorKind, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary, Page, PageQuery, TopicLag,
+};
+use millrace_client::{Client, ClientError, ConfigOwner, CoordinatorKind, Retry};
+use millrace_metadata::{CONSUMER_OFFSETS, Image};
+use std::time::Duration;
+
+/// The most topics in the summary of a group.
+const MOST_TOPICS: usize = 20;
+/// The longest name of a group that Kafka's protocol can carry.
+const LONGEST_NAME: usize = i16::MAX as usize;
+/// A coordinator that has just taken over loads its groups first.
+const WHILE_LOADING: Retry<ClientError> = Retry { is_retriable: is_passing, ..Retry::within(Duration::from_secs(3)) };
+
+fn is_passing(error: &ClientError) -> bool {
+    error.is_of_restart() || matches!(error, ClientError::NoCoordinator(_))
+}
+
+/// A group with its members.
+type FoundGroup = (GroupState, Vec<GroupMember>);
+
+impl Control {
+    /// Returns a part of the groups that the caller may describe, by name.
+    pub async fn groups(&self, caller: &Caller, page: &PageQuery) -> Result<PartialPage<GroupSummary>, ControlError> {
+        self.admit(caller)?;
+        let (census, image) = (self.group_census(self.services()?).await, self.image());
+        let visible =
+            census.groups.values().filter(|it| self.may(caller, Operation::Describe, Resource::group(&it.group.name)));
+        let page = page.select(visible, |it| &it.group.name);
+        Ok((page.map(|group| summary(&image, group, |topic| self.sees(caller, topic))), census.unanswered.clone()))
+    }
+
+    /// Returns a group with its members.
+    ///
+    /// # Errors
+    /// Fails if there is no such group, or if its coordinator does not answer.
+    pub async fn group_detail(&self, caller: &Caller, name: &str) -> Result<GroupDetail, ControlError> {
+        self.authorize(caller, Operation::Describe, Resource::group(name))?;
+        let (group, members) = self.find_group(caller, name).await?.ok_or_else(|| unknown(name))?;
+        let mut settings =
+            if group.is_share() { self.configs(caller, ConfigOwner::Group, name).await? } else { Vec::new() };
+        settings.retain(|it| !["consumer.", "streams."].iter().any(|kind| it.name.starts_with(kind)));
+        let census = self.group_census(self.services()?).await;
+        let topics = census.groups.get(name).map(|it| it.topics.clone()).unwrap_or_default();
+        let report = GroupReport { group, members: members.len(), topics };
+        let summary = summary(&self.image(), &report, |topic| self.sees(caller, topic));
+        Ok(GroupDetail { summary, members, settings, unanswered: census.unanswered.clone() })
+    }
+
+    /// Returns a part of the positions of a group, by topic and partition. `search` looks at the topics.
+    ///
+    /// # Errors
+    /// Fails like [`Self::group_detail`].
+    pub async fn group_positions(
+        &self,
+        caller: &Caller,
+        name: &str,
+        page: &PageQuery,
+    ) -> Result<Page<GroupPosition>, ControlError> {
+        self.authorize(caller, Operation::Describe, Resource::group(name))?;
+        let (client, image) = (self.client_for(caller)?, self.image());
+        let (group, members) = self.find_group(caller, name).await?.ok_or_else(|| unknown(name))?;
+        let (mut all, _) = read::positions(&client, &group, &members).await.map_err(|error| failed(name, &error))?;
+        all.retain(|it| image.topic(&it.topic).is_some());
+        let mut page = page.select(all, |it| &it.topic);
+        let located =
+            page.entries.iter().filter_map(|it| Some(partition_of(&image, image.topic(&it.topic)?, it.partition)));
+        let partitions: Vec<_> = located.collect();
+        // The positions of a leader that does not answer have no end.
+        drop(read::add_ends(&client, &mut page.entries, &partitions, REPORT_LIMIT).await);
+        Ok(page)
+    }
+
+    /// Deletes a group with its positions, or only checks that.
+    ///
+    /// # Errors
+    /// Fails like [`Self::group_detail`], and while the group has members or belongs to a plugin or a sink that is not stopped.
+    pub async fn delete_group(&self, caller: &Caller, name: &str, dry_run: bool) -> Result<(), ControlError> {
+        self.authorize(caller, Operation::Delete, Resource::group(name))?;
+        let (client, found) = (self.client_for(caller)?, self.find_group(caller, name).await?);
+        check_idle(&self.image(), name, &found.ok_or_else(|| unknown(name))?.1)?;
+        if !dry_run {
+            let deleted =
+                async { client.delete_group(client.coordinator(CoordinatorKind::Group, name).await?, name).await };
+            deleted.await.map_err(|error| failed(name, &error))?;
+            self.census.groups.expire().await;
+        }
+        Ok(())
+    }
+
+    /// Returns a group with its members, if it exists. They have only the partitions that the caller may see.
+    async fn find_group(&self, caller: &Caller, name: &str) -> Result<Option<FoundGroup>, ControlError> {
+        if name.is_empty() || name.len() > LONGEST_NAME {
+            return Err(refusal(
+                ErrorKind::InvalidRequest,
+                format!("the name of a group has 1 to {LONGEST_NAME} bytes"),
+            ));
+        }
+        // Asking for a coordinator would create this topic.
+        if self.image().topic(CONSUMER_OFFSETS).is_none() {
+            return Ok(None);
+        }
+        let client = self.client_for(caller)?;
+        let mut found = WHILE_LOADING.run(|| find(&client, name)).await.map_err(|error| failed(name, &error))?;
+        for member in found.iter_mut().flat_map(|(_, members)| members) {
+            member.partitions.retain(|(topic, _)| self.sees(caller, topic));
+        }
+        Ok(found)
+    }
+
+    fn sees(&self, caller: &Caller, topic: &str) -> bool {
+        self.may(caller, Operation::Describe, Resource::topic(topic))
+    }
+}
+
+async fn find(client: &Client, name: &str) -> Result<Option<FoundGroup>, ClientError> {
+    let coordinator = client.coordinator(CoordinatorKind::Group, name).await?;
+    let listed = read::list(client, vec![coordinator]).await?;
+    let Some(group) = listed.into_iter().find(|it| it.name == name) else { return Ok(None) };
+    let members = read::members(client, &group).await?;
+    Ok(Some((group, members)))
+}
+
+/// Describes a group with its lag in some of its topics.
+pub(crate) fn summary(image: &Image, report: &GroupReport, is_shown: impl Fn(&str) -> bool) -> GroupSummary {
+    let mut shown: Vec<_> = report.topics.iter().filter(|it| is_shown(&it.topic)).collect();
+    shown.sort_by_key(|it| std::cmp::Reverse(it.lag));
+    let lag = shown.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.lag?)));
+    GroupSummary {
+        group: report.group.clone(),
+        owner: owner_of_group(image, &report.group.name),
+        members: report.members,
+        lag: lag.filter(|_| !shown.is_empty()),
+        topic_count: shown.len(),
+        topics: shown.iter().take(MOST_TOPICS).map(|it| TopicLag { topic: it.topic.clone(), lag: it.lag }).collect(),
+    }
+}
+
+/// Refuses a change of a group that somebody uses. The coordinator does that too, with an error code that does not say who.
+fn check_idle(image: &Image, name: &str, members: &[GroupMember]) -> Result<(), ControlError> {
+    let reason = match (owner_of_group(image, name).filter(|_| image.is_group_of_follower(name)), members.first()) {
+        (Some(GroupOwner::Plugin { topic, name }), _) => {
+            format!(
+                "has the position of the plugin {name} of {topic}; use `millrace plugin reset`, or remove the plugin"
+            )
+        }
+        (Some(GroupOwner::Connector { name }), _) => {
+            format!("has the position of the connector {name}; stop that first with `millrace connector stop`")
+        }
+        (_, Some(GroupMember { client, host, .. })) => format!(
+            "has active members ({}), such as {client:.100} at {host:.100}; stop all of them, and try again",
+            members.len()
+        ),
+        _ => return Ok(()),
+    };
+    Err(refusal(ErrorKind::Conflict, format!("the group {name:.250} {reason}")))
+}
+
+fn unknown(name: &str) -> ControlError {
+    refusal(ErrorKind::NotFound, format!("there is no group {name:.250}"))
+}
+
+fn failed(name: &str, error: &ClientError) -> ControlError {
+    failure(&format!("the group {name:.250}"), error)
+}

@@ -1,0 +1,169 @@
+//! What the operations on topics and groups share: they send Kafka's requests with the rights of their caller, so that the rules
+//! and the errors stand only in the handlers of these requests.
+
+use crate::{Control, ControlError, Operation, Resource};
+use futures::future::join_all;
+use millrace_access::Caller;
+use millrace_api::{ConfigInfo, ConfigSource, ErrorKind};
+use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef, TransportError};
+use millrace_config::kafka_keys::{Source, describe_group, describe_topic, schema_keys};
+use millrace_metadata::{Image, Topic};
+use millrace_model::PartitionId;
+use millrace_protocol::ErrorCode;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The time in which the leaders must name the offsets that a change needs.
+const OFFSETS_LIMIT: Duration = Duration::from_secs(10);
+
+/// Returns the error of a request that cannot be carried out.
+pub(crate) fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {
+    ControlError::Admin { kind, reason: format!("{:.1000}", reason.to_string()) }
+}
+
+/// Converts the error of a Kafka request about a subject such as `the topic orders`.
+pub(crate) fn failure(subject: &str, error: &ClientError) -> ControlError {
+    use ErrorCode::{
+        GroupIdNotFound, InvalidConfig, InvalidGroupId, InvalidPartitions, InvalidReplicationFactor, InvalidRequest,
+        InvalidTopicException, NonEmptyGroup, OffsetOutOfRange, PolicyViolation, RequestTimedOut, TopicAlreadyExists,
+        TopicDeletionDisabled, UnknownMemberId, UnknownTopicOrPartition,
+    };
+    let (kind, next) = match error.code() {
+        _ if error.lacks_right() => (ErrorKind::Forbidden, "; ask an administrator for the right"),
+        Some(UnknownTopicOrPartition | GroupIdNotFound) => (ErrorKind::NotFound, ""),
+        Some(NonEmptyGroup | UnknownMemberId) => {
+            (ErrorKind::Conflict, "; a member has joined, so stop it and try again")
+        }
+        Some(TopicAlreadyExists | PolicyViolation | TopicDeletionDisabled | OffsetOutOfRange) => {
+            (ErrorKind::Conflict, "")
+        }
+        Some(
+            InvalidConfig
+            | InvalidGroupId
+            | InvalidPartitions
+            | InvalidReplicationFactor
+            | InvalidRequest
+            | InvalidTopicException,
+        ) => (ErrorKind::InvalidRequest, ""),
+        Some(RequestTimedOut) => (ErrorKind::TimedOut, "; it may still take effect"),
+        _ => (ErrorKind::Unavailable, "; look at the problems of the cluster, and try again"),
+    };
+    let message = error.response().and_then(|response| response.message.clone()).filter(|it| !it.is_empty());
+    let reason = message.unwrap_or_else(|| error.to_string());
+    refusal(kind, format!("{subject:.300}: {:.600}{next}", reason.trim_end_matches('.')))
+}
+
+/// Returns a partition of a topic or a view for a request. The client finds the leader by the id, which is that of the source.
+pub(crate) fn partition_of(image: &Image, topic: &Topic, index: i32) -> PartitionRef {
+    PartitionRef { topic: topic.name.as_str().into(), topic_id: image.source(topic).id, index: PartitionId::new(index) }
+}
+
+/// Returns the chosen partitions of a topic in order, or all.
+pub(crate) fn chosen(image: &Image, topic: &Topic, chosen: Option<&[i32]>) -> Result<Vec<PartitionRef>, ControlError> {
+    let all = 0..i32::try_from(image.source(topic).partitions.len()).unwrap_or(i32::MAX);
+    let indexes = chosen.map_or_else(|| BTreeSet::from_iter(all.clone()), |it| it.iter().copied().collect());
+    if let Some(other) = indexes.iter().find(|index| !all.contains(index)) {
+        let reason = format!("{} has no partition {other}; it has 0 to {}", topic.name, all.end - 1);
+        return Err(refusal(ErrorKind::NotFound, reason));
+    } else if indexes.is_empty() {
+        let reason = format!("the list of the partitions of {} is empty; leave it out to choose all", topic.name);
+        return Err(refusal(ErrorKind::InvalidRequest, reason));
+    }
+    Ok(indexes.into_iter().map(|index| partition_of(image, topic, index)).collect())
+}
+
+/// Asks all leaders at once for an offset of each partition. Returns those that have come in time, and the first error.
+pub(crate) async fn known_offsets(
+    client: &Client,
+    partitions: &[PartitionRef],
+    spec: OffsetSpec,
+    limit: Duration,
+) -> (Vec<Option<i64>>, Option<ClientError>) {
+    let (mut found, mut first_error) = (vec![None; partitions.len()], None);
+    let mut leaders = BTreeMap::<_, (Vec<usize>, Vec<PartitionRef>)>::new();
+    for (place, partition) in partitions.iter().enumerate() {
+        match client.leader(partition).await {
+            Ok(leader) => leaders.entry(leader).or_default().extend([(place, partition.clone())]),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    let ask = |(leader, (places, led)): (_, (Vec<usize>, Vec<PartitionRef>))| async move {
+        (places, tokio::time::timeout(limit, client.list_offsets(leader, &led, spec)).await)
+    };
+    let late = || ClientError::NoResponse { broker: "a leader".to_owned(), source: TransportError::Timeout };
+    for (places, answer) in join_all(leaders.into_iter().map(ask)).await {
+        let results = answer.unwrap_or_else(|_| Err(late())).unwrap_or_else(|error| vec![Err(error)]);
+        for (place, result) in places.into_iter().zip(results) {
+            match (result, found.get_mut(place)) {
+                (Ok(offset), Some(slot)) => *slot = Some(offset.get()),
+                (result, _) => first_error = first_error.or(result.err()),
+            }
+        }
+    }
+    (found, first_error)
+}
+
+/// Like [`known_offsets`], for a change, which needs all of them.
+pub(crate) async fn offsets(
+    client: &Client,
+    partitions: &[PartitionRef],
+    spec: OffsetSpec,
+) -> Result<Vec<i64>, ControlError> {
+    match known_offsets(client, partitions, spec, OFFSETS_LIMIT).await {
+        (_, Some(error)) => Err(failure("nothing has changed, because offsets are not known", &error)),
+        (found, None) => Ok(found.into_iter().flatten().collect()),
+    }
+}
+
+impl Control {
+    /// Returns a Kafka client with the rights of a caller.
+    pub(crate) fn client_for(&self, caller: &Caller) -> Result<Client, ControlError> {
+        Ok(self.services()?.io.client.acting_for(caller))
+    }
+
+    /// Returns all configs of a topic or a group, or none if the caller may not describe them.
+    pub(crate) async fn configs(
+        &self,
+        caller: &Caller,
+        owner: ConfigOwner,
+        name: &str,
+    ) -> Result<Vec<ConfigInfo>, ControlError> {
+        let (keys, none) = (self.services()?.io.broker_keys(&self.image()), BTreeMap::new());
+        let (resource, defaults, unlisted) = match owner {
+            ConfigOwner::Topic => (Resource::topic(name), describe_topic(&none, &keys), schema_keys()),
+            ConfigOwner::Group => (Resource::group(name), describe_group(&none, &keys), &[][..]),
+        };
+        if !self.may(caller, Operation::DescribeConfigs, resource) {
+            return Ok(Vec::new());
+        }
+        let described = self.client_for(caller)?.describe_configs(owner, name).await;
+        let described = described.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
+        // Kafka's response has the keys that Kafka does not know only if they are set.
+        let unlisted = unlisted.iter().map(|key| (key.name, key.default.map(str::to_owned), key.documentation()));
+        let defaults = defaults.unwrap_or_default().into_iter().map(|it| (it.name, it.value, it.documentation));
+        let mut all = BTreeMap::new();
+        for (name, default, description) in defaults.chain(unlisted) {
+            let (value, source, description) = (default.clone(), ConfigSource::Default, description.to_owned());
+            all.insert(name.to_owned(), ConfigInfo { name: name.to_owned(), value, source, default, description });
+        }
+        for config in described {
+            let (name, description) =
+                (config.name.to_string(), config.documentation.as_deref().unwrap_or_default().into());
+            let (value, source) = (config.value.as_deref().map(str::to_owned), source(config.config_source));
+            let default = all.remove(&name).and_then(|it| it.default);
+            all.insert(name.clone(), ConfigInfo { name, value, source, default, description });
+        }
+        Ok(all.into_values().collect())
+    }
+}
+
+fn source(wire: i8) -> ConfigSource {
+    let all = [
+        (Source::Topic, ConfigSource::Own),
+        (Source::Group, ConfigSource::Own),
+        (Source::DynamicBroker, ConfigSource::Broker),
+        (Source::DynamicCluster, ConfigSource::Cluster),
+        (Source::StaticBroker, ConfigSource::NodeFile),
+    ];
+    all.into_iter().find(|(source, _)| source.wire() == wire).map_or(ConfigSource::Default, |(_, source)| source)
+}

@@ -1,0 +1,164 @@
+//! Lists and describes topics with their figures. Only the brokers with replicas of a page's topics are asked for them.
+
+mod change;
+mod trim;
+
+use crate::census::{GroupCensus, Logs, count, merged};
+use crate::{Control, ControlError, Operation, Resource};
+use futures::future::join;
+use millrace_access::Caller;
+use millrace_api::{
+    Page, PageQuery, PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicKind, TopicSummary, UnansweredBroker,
+    is_topic_of_brokers,
+};
+use millrace_client::ConfigOwner;
+use millrace_metadata::{Image, NO_LEADER, Partition, Topic};
+use millrace_model::NodeId;
+use std::collections::BTreeMap;
+
+/// A part of a list, and the brokers whose entries or figures it lacks.
+pub type PartialPage<T> = (Page<T>, Vec<UnansweredBroker>);
+
+impl Control {
+    /// Returns a part of the topics that the caller may describe, by name.
+    pub async fn topic_summaries(
+        &self,
+        caller: &Caller,
+        page: &PageQuery,
+        filter: TopicFilter,
+    ) -> Result<PartialPage<TopicSummary>, ControlError> {
+        self.admit(caller)?;
+        let (services, image) = (self.services()?, self.image());
+        let is_listed = |topic: &&Topic| {
+            (filter.internal || !is_topic_of_brokers(&topic.name))
+                && self.may_topic(caller, Operation::Describe, &topic.name)
+        };
+        let page = page.select(image.topics().map(|topic| &**topic).filter(is_listed), |topic| &topic.name);
+        let (logs, census) = join(services.logs(&image, &page.entries), self.group_census(services)).await;
+        let lags = self.largest_lags(caller, &census, &page.entries);
+        let page = page.map(|topic| self.summary(caller, &image, topic, &logs, &lags));
+        Ok((page, merged(&[&logs.unanswered, &census.unanswered])))
+    }
+
+    /// Returns a topic with its figures, its configs and the groups that read it.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist.
+    pub async fn topic_detail(&self, caller: &Caller, name: &str) -> Result<TopicDetail, ControlError> {
+        self.authorize_topic(caller, Operation::Describe, name)?;
+        let (services, image) = (self.services()?, self.image());
+        let topic = existing(&image, name)?;
+        let info = self.visible_topic(caller, &image, topic).ok_or_else(|| unknown(name))?;
+        let (logs, census) = join(services.logs(&image, &[topic]), self.group_census(services)).await;
+        let configs = self.configs(caller, ConfigOwner::Topic, name).await?;
+        let readers = census.groups.values().filter(|group| group.topics.iter().any(|it| it.topic == name));
+        let readers = readers.filter(|it| self.may(caller, Operation::Describe, Resource::group(&it.group.name)));
+        Ok(TopicDetail {
+            summary: self.summary(caller, &image, topic, &logs, &self.largest_lags(caller, &census, &[topic])),
+            info,
+            configs,
+            groups: readers.map(|group| crate::groups::summary(&image, group, |topic| topic == name)).collect(),
+            unanswered: merged(&[&logs.unanswered, &census.unanswered]),
+        })
+    }
+
+    /// Returns a part of the partitions of a topic. `search` looks at their numbers.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist.
+    pub async fn topic_partitions(
+        &self,
+        caller: &Caller,
+        name: &str,
+        page: &PageQuery,
+    ) -> Result<PartialPage<PartitionInfo>, ControlError> {
+        self.authorize_topic(caller, Operation::Describe, name)?;
+        let image = self.image();
+        let topic = existing(&image, name)?;
+        let (source, logs) = (image.source(topic), self.services()?.logs(&image, &[topic]).await);
+        let (min_insync, ids) =
+            (image.min_insync_replicas(source), |all: &[NodeId]| all.iter().map(|it| it.get()).collect());
+        let all = source.numbered().map(|(index, partition)| (index.to_string(), index.get(), partition));
+        let page = page.select(all, |(name, ..)| name).map(|(_, index, partition)| {
+            let log = logs.replica(source, index, partition.leader);
+            PartitionInfo {
+                partition: index,
+                leader: (partition.leader != NO_LEADER).then_some(partition.leader.get()),
+                replicas: ids(&partition.replicas),
+                in_sync_replicas: ids(&partition.isr),
+                health: health(partition, min_insync),
+                first_offset: log.map(|it| it.start),
+                end_offset: log.map(|it| it.end),
+                bytes: log.map(|it| it.bytes).filter(|_| topic.view_of.is_none()),
+            }
+        });
+        Ok((page, logs.unanswered))
+    }
+
+    /// Returns the largest lag in each of these topics, among the groups that the caller may describe.
+    fn largest_lags<'a>(&self, caller: &Caller, census: &GroupCensus, topics: &[&'a Topic]) -> Lags<'a> {
+        let mut lags: Lags<'a> = topics.iter().map(|topic| (topic.name.as_str(), None)).collect();
+        for (name, group) in &census.groups {
+            for positions in &group.topics {
+                if let Some(largest) = lags.get_mut(positions.topic.as_str()).filter(|it| **it < positions.lag)
+                    && self.may(caller, Operation::Describe, Resource::group(name))
+                {
+                    *largest = positions.lag;
+                }
+            }
+        }
+        lags
+    }
+
+    fn summary(&self, caller: &Caller, image: &Image, topic: &Topic, logs: &Logs, lags: &Lags<'_>) -> TopicSummary {
+        let (source, (bytes_in, bytes_out)) = (image.source(topic), logs.traffic(topic));
+        let (min_insync, sees_plugins) =
+            (image.min_insync_replicas(source), self.may_topic(caller, Operation::DescribeConfigs, &topic.name));
+        TopicSummary {
+            name: topic.name.clone(),
+            kind: kind(topic),
+            partitions: source.partitions.len(),
+            replication_factor: source.replication_factor(),
+            health: source.partitions.iter().map(|it| health(it, min_insync)).max().unwrap_or(ReplicaHealth::Healthy),
+            plugins: topic.attachments.iter().filter(|_| sees_plugins).map(|it| it.plugin.to_string()).collect(),
+            bytes: logs.sum(source, |log| log.bytes).filter(|_| topic.view_of.is_none()),
+            records: logs.sum(source, |log| count(log.end - log.start)),
+            records_in: logs.sum(source, |log| count(log.end)),
+            bytes_in,
+            bytes_out,
+            largest_lag: lags.get(topic.name.as_str()).copied().flatten(),
+            time_ms: logs.time_ms,
+        }
+    }
+}
+
+/// The largest lag by the name of the topic.
+type Lags<'a> = BTreeMap<&'a str, Option<u64>>;
+
+/// Returns the topic with this name.
+pub(crate) fn existing<'a>(image: &'a Image, name: &str) -> Result<&'a Topic, ControlError> {
+    image.topic(name).map(|topic| &**topic).ok_or_else(|| unknown(name))
+}
+
+fn unknown(name: &str) -> ControlError {
+    ControlError::UnknownTopic(format!("{name:.250}"))
+}
+
+fn kind(topic: &Topic) -> TopicKind {
+    match topic {
+        _ if topic.view_of.is_some() => TopicKind::View,
+        _ if topic.is_mirror() => TopicKind::Mirror,
+        _ if is_topic_of_brokers(&topic.name) => TopicKind::Internal,
+        _ => TopicKind::Topic,
+    }
+}
+
+/// As in KIP-352, the replicas that a move adds are not missing.
+fn health(partition: &Partition, min_insync: usize) -> ReplicaHealth {
+    match partition.isr.len() {
+        _ if partition.leader == NO_LEADER => ReplicaHealth::Offline,
+        in_sync if in_sync < partition.min_insync(min_insync) => ReplicaHealth::UnderMinIsr,
+        in_sync if in_sync + partition.adding.len() < partition.replicas.len() => ReplicaHealth::UnderReplicated,
+        _ => ReplicaHealth::Healthy,
+    }
+}

@@ -1,0 +1,120 @@
+//! Deletes the first records of partitions, and counts them before.
+
+use super::existing;
+use crate::census::count;
+use crate::impact::Counter;
+use crate::requests::{chosen, failure, offsets, refusal};
+use crate::{Control, ControlError, Operation, Resource};
+use millrace_access::Caller;
+use millrace_api::{ErrorKind, TrimAnswer, TrimPoint, TrimRequest, TrimmedPartition, is_topic_of_brokers};
+use millrace_client::{Client, ClientError, Isolation, OffsetSpec, PartitionRef};
+use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
+use millrace_metadata::Topic;
+use std::collections::BTreeMap;
+
+/// The most groups that the warnings name.
+const MOST_WARNINGS: usize = 20;
+
+impl Control {
+    /// Deletes the records before a place, or only counts them.
+    ///
+    /// # Errors
+    /// Fails if records cannot be deleted from the topic, or if a leader does not answer. The error says whether some are.
+    pub async fn trim(&self, caller: &Caller, name: &str, request: &TrimRequest) -> Result<TrimAnswer, ControlError> {
+        self.authorize(caller, Operation::Delete, Resource::topic(name))?;
+        let (services, image, client) = (self.services()?, self.image(), self.client_for(caller)?);
+        let topic = existing(&image, name)?;
+        check(topic, &services.io.broker_keys(&image))?;
+        let chosen = chosen(&image, topic, request.partitions.as_deref())?;
+        let (mut partitions, mut exact) = (ranges(&client, &chosen, request.before).await?, true);
+        let counter = Counter::new(services, &image);
+        for it in &mut partitions {
+            let counted = counter.in_partition(topic, it.partition, it.before..it.after).await;
+            (it.records, exact) = (counted.records, exact && !counted.is_bound);
+        }
+        let warnings = self.unread(caller, name, &partitions).await?;
+        if !request.dry_run {
+            let subject = format!("the trim of {name} is incomplete, and some partitions may be trimmed");
+            delete(&client, name, chosen, &partitions).await.map_err(|error| failure(&subject, &error))?;
+        }
+        Ok(TrimAnswer { partitions, exact, applied: !request.dry_run, warnings })
+    }
+
+    /// Returns a warning for each group that has not read all records of a trim.
+    async fn unread(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        trimmed: &[TrimmedPartition],
+    ) -> Result<Vec<String>, ControlError> {
+        self.census.groups.expire().await;
+        let census = self.group_census(self.services()?).await;
+        let trimmed: BTreeMap<_, _> = trimmed.iter().map(|it| (it.partition, it)).collect();
+        let unread = |(partition, offset): &(i32, i64)| {
+            trimmed.get(partition).map_or(0, |it| count(it.after - it.before.max(*offset)))
+        };
+        let warnings = census.groups.iter().filter_map(|(name, group)| {
+            let unread: u64 = group.topics.iter().find(|it| it.topic == topic)?.offsets.iter().map(unread).sum();
+            (unread > 0 && self.may(caller, Operation::Describe, Resource::group(name)))
+                .then(|| format!("the group {name:.250} has not read {unread} of these offsets"))
+        });
+        Ok(warnings.take(MOST_WARNINGS).collect())
+    }
+}
+
+/// DeleteRecords has no dry run, and its errors have no messages.
+fn check(topic: &Topic, keys: &BrokerKeys) -> Result<(), ControlError> {
+    let reason = match topic {
+        _ if topic.view_of.is_some() => "is a view, which stores nothing; trim its source",
+        _ if is_topic_of_brokers(&topic.name) => "is an internal topic, and the broker needs its records",
+        _ if TopicSettings::resolve(&topic.config, keys).is_ok_and(|it| it.compact && !it.delete) => {
+            "has cleanup.policy=compact; set it to compact,delete for the trim"
+        }
+        _ => return Ok(()),
+    };
+    Err(refusal(ErrorKind::Conflict, format!("{} {reason}", topic.name)))
+}
+
+/// Returns the first offset of each partition before and after a trim.
+async fn ranges(
+    client: &Client,
+    chosen: &[PartitionRef],
+    point: TrimPoint,
+) -> Result<Vec<TrimmedPartition>, ControlError> {
+    let starts = offsets(client, chosen, OffsetSpec::LogStart).await?;
+    let ends = offsets(client, chosen, OffsetSpec::HighWatermark).await?;
+    let wanted = match point {
+        TrimPoint::End => ends.clone(),
+        TrimPoint::Offset(offset) => vec![offset; chosen.len()],
+        TrimPoint::Time(time) => {
+            let found = offsets(client, chosen, OffsetSpec::Time(time, Isolation::ReadUncommitted)).await?;
+            found.into_iter().zip(&ends).map(|(found, end)| if found < 0 { *end } else { found.min(*end) }).collect()
+        }
+    };
+    let range = |((partition, wanted), (before, end)): ((&PartitionRef, i64), (i64, i64))| {
+        let PartitionRef { topic, index, .. } = partition;
+        if !(0..=end).contains(&wanted) {
+            let reason = format!(
+                "partition {index} of {topic} ends at {end}; choose an offset from 0 to that, or other partitions"
+            );
+            return Err(refusal(ErrorKind::Conflict, reason));
+        }
+        Ok(TrimmedPartition { partition: index.get(), before, after: wanted.max(before), records: 0 })
+    };
+    chosen.iter().zip(wanted).zip(starts.into_iter().zip(ends)).map(range).collect()
+}
+
+async fn delete(
+    client: &Client,
+    topic: &str,
+    chosen: Vec<PartitionRef>,
+    trimmed: &[TrimmedPartition],
+) -> Result<(), ClientError> {
+    let changed = chosen.into_iter().zip(trimmed).filter(|(_, it)| it.after > it.before);
+    let changed: Vec<_> = changed.map(|(partition, it)| (partition, it.after)).collect();
+    for (leader, led) in client.by_leader(changed, |(partition, _)| partition).await? {
+        let offsets: Vec<_> = led.iter().map(|(partition, offset)| (partition.index.get(), *offset)).collect();
+        client.delete_records(leader, topic, &offsets).await?;
+    }
+    Ok(())
+}

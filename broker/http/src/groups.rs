@@ -1,0 +1,54 @@
+//! The routes for groups of all kinds.
+
+use crate::call::{Call, json, paged, to};
+use crate::routes::Answer;
+use crate::rule::Rule::{Each, Group};
+use crate::table::{Content, Route};
+use crate::topics::partial;
+use axum::http::{Method, StatusCode};
+use axum::response::IntoResponse;
+use millrace_access::Operation::{Delete, Describe, Read};
+use millrace_api::{DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, PageQuery, SeekAnswer, SeekRequest};
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/v1/groups", to(Each, list), "Lists the groups with their lag")
+            .query::<PageQuery>()
+            .returns(Content::json::<Vec<GroupSummary>>()),
+        Route::new(Method::GET, "/v1/groups/{name}", to(Group(Describe), detail), "Describes a group")
+            .returns(Content::json::<GroupDetail>()),
+        Route::new(Method::DELETE, "/v1/groups/{name}", to(Group(Delete), delete), "Deletes a group without members")
+            .query::<DeleteGroupQuery>(),
+        Route::new(Method::GET, "/v1/groups/{name}/positions", to(Group(Describe), positions), "Lists its positions")
+            .query::<PageQuery>()
+            .returns(Content::json::<Vec<GroupPosition>>()),
+        Route::new(Method::POST, "/v1/groups/{name}/seek", to(Group(Read), seek), "Gives a group other positions")
+            .takes(Content::json::<SeekRequest>())
+            .returns(Content::json::<SeekAnswer>()),
+    ]
+}
+
+async fn list(call: Call) -> Answer {
+    let page = call.query()?;
+    Ok(partial(&call.control().groups(&call.caller, &page).await?))
+}
+
+async fn detail(call: Call) -> Answer {
+    Ok(json(&call.control().group_detail(&call.caller, call.name()).await?))
+}
+
+async fn delete(call: Call) -> Answer {
+    let DeleteGroupQuery { dry_run } = call.query()?;
+    call.control().delete_group(&call.caller, call.name(), dry_run).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+async fn positions(call: Call) -> Answer {
+    let page = call.query()?;
+    Ok(paged(&call.control().group_positions(&call.caller, call.name(), &page).await?))
+}
+
+async fn seek(call: Call) -> Answer {
+    let request = call.json().await?;
+    Ok(json(&call.control().seek(&call.caller, call.name(), &request).await?))
+}

@@ -1,0 +1,193 @@
+//! Collects the figures of this node for the HTTP API of any node. It reads only what a request names.
+
+use crate::scrape::Scraper;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use millrace_api::reports::{
+    GroupReport, LogReport, PositionsReport, ProducerReport, ReplicaReport, Report, ReportRequest,
+};
+use millrace_api::{DiskInfo, DiskState, GroupState, NodeFigures};
+use millrace_cluster::Reporter;
+use millrace_coordinator::group::{GroupOverview, OffsetFetch, SharePartitions};
+use millrace_coordinator::groups::{a_few_at_a_time, state_keys};
+use millrace_coordinator::share_state::StateKey;
+use millrace_metrics::ProcessUsage;
+use millrace_model::{Clock, TopicId};
+use millrace_partition::{Directory, PartitionHandle, TopicPartitions};
+use millrace_protocol::queues::QueueCounts;
+use millrace_server::traffic::Traffic;
+use millrace_storage::data_dir::Condition;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The time for which a report waits for disks, and for the leaders that count the records of share groups.
+const WAITING: Duration = Duration::from_millis(400);
+/// The number of topics after which other tasks get their turn.
+const TOPICS_AT_ONCE: usize = 100;
+
+/// The parts of a node that have figures.
+#[derive(Debug)]
+pub(super) struct NodeReporter {
+    pub(super) node: Scraper,
+    pub(super) traffic: Arc<Traffic>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+impl Reporter for NodeReporter {
+    fn report<'a>(&'a self, request: &'a ReportRequest) -> BoxFuture<'a, Result<Report, String>> {
+        async move {
+            let ends = self.of_topics(&request.ends, ends).await;
+            let mut report = Report { ends, logs: self.logs(&request.logs).await, ..Report::default() };
+            if request.node {
+                report.node = Some(self.figures().await);
+            }
+            if request.groups {
+                report.groups = self.groups().await?;
+            }
+            if request.flow {
+                report.producers = self.producers();
+                (report.plugins, report.problems) = (self.node.metrics.plugin_usage(), self.node.monitor.of_node());
+            }
+            Ok(report)
+        }
+        .boxed()
+    }
+}
+
+impl NodeReporter {
+    async fn figures(&self) -> NodeFigures {
+        let directories = timeout(WAITING, self.node.partitions.directories()).await.unwrap_or_default();
+        let (metrics, process) = (&self.node.metrics, ProcessUsage::now());
+        NodeFigures {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            time_ms: self.clock.now().get(),
+            disks: directories.iter().map(disk).collect(),
+            memory_bytes: process.resident_bytes,
+            cpu_seconds: process.cpu_seconds,
+            records_in: metrics.log.records.get(),
+            bytes_in: metrics.log.bytes.get(),
+            bytes_out: self.traffic.fetched(),
+            connections: metrics.network.connections.get().max(0).unsigned_abs(),
+            plugin_lag: metrics.plugin_usage().iter().filter_map(|it| it.lag).fold(0, u64::saturating_add),
+        }
+    }
+
+    /// Describes those of the topics that this node knows.
+    async fn of_topics<T>(&self, topics: &[TopicId], describe: fn(&TopicPartitions) -> T) -> Vec<T> {
+        let mut all = Vec::with_capacity(topics.len());
+        for topics in topics.chunks(TOPICS_AT_ONCE) {
+            all.extend(topics.iter().filter_map(|id| Some(describe(&*self.node.partitions.topic(*id)?))));
+            tokio::task::yield_now().await;
+        }
+        all
+    }
+
+    async fn logs(&self, topics: &[TopicId]) -> Vec<LogReport> {
+        let mut logs = self.of_topics(topics, log).await;
+        if !logs.is_empty() {
+            let mut by_topic: BTreeMap<_, _> = logs.iter_mut().map(|log| (log.topic, log)).collect();
+            self.traffic.read(|entry| {
+                if let Some(log) = by_topic.get_mut(&entry.topic) {
+                    log.bytes_in += entry.produced().1;
+                    log.bytes_out += entry.fetched();
+                }
+            });
+        }
+        logs
+    }
+
+    fn producers(&self) -> Vec<ProducerReport> {
+        let mut all = Vec::new();
+        self.traffic.read(|entry| {
+            if let (records, bytes @ 1..) = entry.produced() {
+                let [client, principal] =
+                    [&entry.client, &entry.principal].map(|it| String::from_utf8_lossy(it).into());
+                all.push(ProducerReport { client, principal, topic: entry.topic, records, bytes });
+            }
+        });
+        all
+    }
+
+    async fn groups(&self) -> Result<Vec<GroupReport>, String> {
+        let listed = self.node.groups.list(Vec::new(), Vec::new()).await;
+        let listed = listed.map_err(|error| format!("it cannot list its groups: {error}"))?;
+        let until = Instant::now() + WAITING;
+        Ok(a_few_at_a_time(listed.into_iter().map(|listed| self.group(listed, until))).await)
+    }
+
+    async fn group(&self, listed: GroupOverview, until: Instant) -> GroupReport {
+        let GroupOverview { group: name, state, kind, members, .. } = listed;
+        let group = GroupState { name: name.to_string(), state: state.to_owned(), protocol: kind.to_owned() };
+        let topics =
+            if group.is_share() { self.queues(&name, until).boxed().await } else { self.committed(name).await };
+        GroupReport { group, members, topics }
+    }
+
+    async fn committed(&self, group: Arc<str>) -> Vec<PositionsReport> {
+        let fetch = OffsetFetch { group, member_id: None, member_epoch: -1, topics: None, require_stable: false };
+        let topics = self.node.groups.fetch(fetch).await.unwrap_or_default().into_iter().map(|topic| {
+            let offsets = topic.partitions.iter().map(|it| (it.partition, it.offset.get()));
+            let offsets = offsets.filter(|(_, offset)| *offset >= 0).collect();
+            PositionsReport { topic: topic.name.to_string(), offsets, ..PositionsReport::default() }
+        });
+        topics.collect()
+    }
+
+    /// Returns the positions of a share group. A topic has no lag unless all its leaders have answered in time.
+    async fn queues(&self, group: &Arc<str>, until: Instant) -> Vec<PositionsReport> {
+        let partitions = self.node.groups.share_partitions(group, SharePartitions::List).await.unwrap_or_default();
+        let counted = state_keys(group, &partitions).into_iter().map(|key| async move {
+            // A timeout polls its future once even if the time is over, and that would send a request.
+            let counts = if Instant::now() < until { timeout_at(until, self.counts(&key)).await.ok() } else { None };
+            (key.at, counts.flatten())
+        });
+        let (counted, image, mut topics) = (a_few_at_a_time(counted).await, self.node.cluster.image(), BTreeMap::new());
+        for (at, counts) in counted {
+            let Some(topic) = image.topic_by_id(at.topic) else { continue };
+            let new = || PositionsReport { topic: topic.name.clone(), lag: Some(0), ..PositionsReport::default() };
+            let report = topics.entry(at.topic).or_insert_with(new);
+            report.lag = report.lag.zip(counts.as_ref()).map(|(sum, it)| sum + it.lag().max(0).unsigned_abs());
+            if let Some(counts) = counts.filter(|it| it.start_offset >= 0) {
+                report.offsets.push((at.partition.get(), counts.start_offset));
+                report.dead += counts.dead.max(0).unsigned_abs();
+            }
+        }
+        topics.into_values().collect()
+    }
+
+    /// Returns the counts of a partition. One that the group has not begun to read is not opened for that.
+    async fn counts(&self, key: &StateKey) -> Option<QueueCounts> {
+        match self.node.groups.share_states().summary(key).await {
+            Ok(stored) if stored.start >= 0 => self.node.queues.counts(key).await.ok(),
+            Err(error) if error.is_retriable() => None,
+            _ => Some(QueueCounts::default()),
+        }
+    }
+}
+
+fn ends(topic: &TopicPartitions) -> (TopicId, Vec<(i32, i64)>) {
+    let led = topic.iter().filter(|it| it.is_leader());
+    (topic.id(), led.map(|it| (it.index().get(), it.high_watermark().get())).collect())
+}
+
+fn log(topic: &TopicPartitions) -> LogReport {
+    let replica = |it: &PartitionHandle| ReplicaReport {
+        partition: it.index().get(),
+        start: it.log_start().get(),
+        end: it.high_watermark().get(),
+        bytes: it.log_size(),
+    };
+    LogReport { topic: topic.id(), replicas: topic.iter().map(replica).collect(), bytes_in: 0, bytes_out: 0 }
+}
+
+fn disk(directory: &Directory) -> DiskInfo {
+    let state = match directory.condition {
+        Condition::Writable => DiskState::Writable,
+        Condition::Full => DiskState::Full,
+        Condition::Failed(_) => DiskState::Failed,
+    };
+    let (bytes, free_bytes) = directory.space.unzip();
+    DiskInfo { path: directory.path.display().to_string(), state, bytes, free_bytes }
+}

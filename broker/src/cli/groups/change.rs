@@ -1,0 +1,121 @@
+//! `millrace group seek` and `delete`.
+
+use crate::cli::client::{Client, Connection};
+use crate::cli::error::CliError;
+use crate::cli::output::{Output, cell, counted, printable};
+use crate::cli::topics::point;
+use clap::{ArgGroup, Args};
+use millrace_api::{ChosenPartitions, GroupPosition, SeekAnswer, SeekRequest, SeekTarget, TrimPoint, path_segment};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// `millrace group seek`
+#[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("place").args(["to", "by", "to_group"]).required(true)))]
+pub struct SeekOptions {
+    /// The group's name
+    name: String,
+    /// The new position: start, end, an offset, an age such as 15m, or a date such as 2026-12-17T08:30 in UTC
+    #[arg(long, value_name = "PLACE", value_parser = target)]
+    to: Option<SeekTarget>,
+    /// So many offsets forward, or back with a minus
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    by: Option<i64>,
+    /// To the positions of this group
+    #[arg(long, value_name = "NAME")]
+    to_group: Option<String>,
+    /// A topic, or some of its partitions as in orders:0,1; may be given several times [default: the topics with positions]
+    #[arg(short, long, value_name = "TOPIC", value_parser = chosen)]
+    topic: Vec<ChosenPartitions>,
+    /// Only show the positions, and the records that would be repeated or skipped
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// `millrace group delete`
+#[derive(Clone, Debug, Args)]
+pub struct DeleteOptions {
+    /// The groups' names
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Only check that they can be deleted, and count their positions
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+fn target(text: &str) -> Result<SeekTarget, String> {
+    match (text, point(text)) {
+        ("start" | "beginning", _) => Ok(SeekTarget::Start),
+        (_, Ok(TrimPoint::End)) => Ok(SeekTarget::End),
+        (_, Ok(TrimPoint::Offset(offset))) => Ok(SeekTarget::Offset(offset)),
+        (_, Ok(TrimPoint::Time(time))) => Ok(SeekTarget::Time(time)),
+        (_, Err(advice)) => Err(advice.replacen("end", "start, end", 1)),
+    }
+}
+
+fn chosen(text: &str) -> Result<ChosenPartitions, String> {
+    let (topic, list) = text.split_once(':').map_or((text, None), |(topic, list)| (topic, Some(list)));
+    let partitions = list.map(|list| list.split(',').map(str::parse).collect::<Result<_, _>>()).transpose();
+    let partitions = partitions.map_err(|_| "write TOPIC, or TOPIC:0,1 for some of its partitions")?;
+    Ok(ChosenPartitions { topic: topic.to_owned(), partitions })
+}
+
+fn path(group: &str, rest: &str) -> String {
+    format!("/v1/groups/{}{rest}", path_segment(group))
+}
+
+pub(super) fn seek(options: &SeekOptions, output: &mut Output) -> Result<(), CliError> {
+    let SeekOptions { name, to, by, to_group, topic: topics, dry_run, connection } = options.clone();
+    let to = to.or(by.map(SeekTarget::Shift)).or(to_group.map(SeekTarget::Group));
+    let request =
+        SeekRequest { to: to.ok_or_else(|| CliError::new("give --to, --by or --to-group"))?, topics, dry_run };
+    let answer: SeekAnswer = Client::new(&connection)?.post(&path(&name, "/seek"), &request)?;
+    if connection.json {
+        return output.json(&answer);
+    }
+    let rows = answer.partitions.iter().map(|it| {
+        let [repeated, skipped] = [it.repeated, it.skipped].map(|count| count.to_string());
+        vec![it.topic.clone(), it.partition.to_string(), cell(it.before), it.after.to_string(), repeated, skipped]
+    });
+    output.table(&["topic", "partition", "before", "after", "repeated", "skipped"], rows);
+    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
+    let (repeated, skipped) =
+        answer.partitions.iter().fold((0, 0), |sum, it| (sum.0 + it.repeated, sum.1 + it.skipped));
+    let bound = |count: u64| if answer.exact || count == 0 { "" } else { "up to " };
+    let [repeated, skipped] = [repeated, skipped].map(|count| format!("{}{}", bound(count), counted(count, "record")));
+    output.line(match (printable(&name), answer.applied) {
+        (name, true) => format!("{name} repeats {repeated} and skips {skipped}"),
+        (name, false) => {
+            format!("{name} would repeat {repeated} and skip {skipped}; this was a dry run, and nothing has changed")
+        }
+    });
+    Ok(())
+}
+
+/// Deletes the groups after all of them have passed a dry run.
+pub(super) fn delete(
+    DeleteOptions { names, dry_run, connection }: &DeleteOptions,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let (client, names) = (Client::new(connection)?, BTreeSet::from_iter(names));
+    let mut lines = Vec::new();
+    for name in &names {
+        client.order("DELETE", &path(name, "?dry_run=true"), None)?;
+        if *dry_run {
+            let positions = counted(client.get::<Vec<GroupPosition>>(&path(name, "/positions"))?.len(), "position");
+            lines.push(format!("{} would be deleted with {positions}; this was a dry run", printable(name)));
+        }
+    }
+    for name in names.iter().filter(|_| !dry_run) {
+        client.order("DELETE", &path(name, ""), None).map_err(|error| match lines.is_empty() {
+            true => error,
+            false => error.next(format!("repeat the command for the others; it has {}", lines.join(", "))),
+        })?;
+        lines.push(format!("deleted {}", printable(name)));
+    }
+    output.result(connection.json, &json!({"groups": names, "applied": !dry_run}), lines.join("\n"))
+}

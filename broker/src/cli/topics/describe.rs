@@ -1,0 +1,82 @@
+//! `millrace topic describe`.
+
+use super::TopicOptions;
+use crate::cli::client::{Client, KafkaConnection};
+use crate::cli::error::CliError;
+use crate::cli::kafka::{self, EARLIEST, LATEST};
+use crate::cli::output::{Output, Paint, cell, joined, printable};
+use millrace_api::TopicInfo;
+use millrace_model::Offset;
+use millrace_protocol::messages::BrokerId;
+use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<(), CliError> {
+    let KafkaConnection { http, .. } = &options.connection;
+    let name = options.name.as_str();
+    let topics: Vec<TopicInfo> = Client::new(http)?.get("/v1/topics")?;
+    let topic = topics.into_iter().find(|topic| topic.name == name);
+    options.connection.run(async |mut kafka| {
+        let partitions = kafka.partitions(name).await?;
+        let led = partitions.iter().filter(|partition| partition.leader_id.0 >= 0);
+        let led: Vec<i32> = led.map(|partition| partition.partition_index).collect();
+        let first = kafka.offsets_at(name, &led, EARLIEST).await;
+        let ends = kafka.offsets_at(name, &led, LATEST).await;
+        if let Some(error) = first.as_ref().err().or(ends.as_ref().err()) {
+            output.note(format!("the offsets are not known: {}", kafka::describe(error)));
+        }
+        let (first, ends) = (first.unwrap_or_default(), ends.unwrap_or_default());
+        let offset = |of: &BTreeMap<i32, Offset>, index: i32| of.get(&index).map(|offset| offset.get());
+        let ids = |nodes: &[BrokerId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+        if http.json {
+            let partition = |one: &MetadataResponsePartition| {
+                json!({
+                    "partition": one.partition_index,
+                    "leader": one.leader_id.0,
+                    "replicas": ids(&one.replica_nodes),
+                    "in_sync_replicas": ids(&one.isr_nodes),
+                    "first_offset": offset(&first, one.partition_index),
+                    "end_offset": offset(&ends, one.partition_index),
+                })
+            };
+            return output
+                .json(&json!({"topic": topic, "partitions": partitions.iter().map(partition).collect::<Vec<_>>()}));
+        }
+        if let Some(topic) = topic {
+            head(&topic, output);
+        }
+        let rows = partitions.iter().map(|one| {
+            let index = one.partition_index;
+            let [replicas, in_sync] = [&one.replica_nodes, &one.isr_nodes].map(|nodes| joined(ids(nodes), ","));
+            let [first, end] = [&first, &ends].map(|offsets| cell(offset(offsets, index)));
+            vec![index.to_string(), one.leader_id.0.to_string(), replicas, in_sync, first, end]
+        });
+        output.table(&["partition", "leader", "replicas", "in sync", "first offset", "end offset"], rows);
+        Ok(())
+    })
+}
+
+/// Prints a topic's id, configs and plugins.
+fn head(topic: &TopicInfo, output: &mut Output) {
+    let name = output.paint(Paint::Bold, &topic.name);
+    output.line(format!("{name}  {}", topic.id));
+    if let Some(source) = &topic.view_of {
+        output.line(format!("  view of {source}, which has these records and configs"));
+    }
+    if let Some(source) = &topic.mirror_of {
+        output.line(printable(&format!("  read-only mirror of {} in the cluster {}", source.topic, source.cluster)));
+    }
+    for (key, value) in &topic.config {
+        output.line(format!("  {key} = {value}"));
+    }
+    for (at, plugin) in topic.plugins.iter().enumerate() {
+        let (stage, policy) = (plugin.stage, plugin.on_fault);
+        let owner = plugin.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
+        output.line(format!(
+            "  plugin[{at}] = {} (stage {stage}, on-fault {policy}{owner}) {}",
+            plugin.plugin, plugin.config
+        ));
+    }
+    output.line("");
+}

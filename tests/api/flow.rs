@@ -1,0 +1,91 @@
+//! The overview and the flow.
+
+use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
+use millrace_tests::cluster::Cluster;
+use millrace_tests::patience::until;
+use millrace_tests::rest;
+use serde_json::{Value, json};
+
+use crate::admin::{broker, bundle, column, done, get, ok, post, refused};
+
+const FILES: [&str; 5] = [
+    "[topic]\nname = 'orders'\npartitions = 1\n\
+     [[plugin]]\nuse = 'mask-fields'\nstage = 'produce'\non-fault = 'pass'\nconfig = { fields = ['id'] }\n\
+     [[plugin]]\nuse = 'mask-fields'\nname = 'copy'\nstage = 'follow'\noutputs = ['copies']\nconfig = { fields = ['id'] }",
+    "[topic]\nname = 'copies'\npartitions = 1",
+    "[topic]\nname = 'public'\nkind = 'view'\nof = 'copies'\n[[plugin]]\nuse = 'mask-fields'\nstage = 'fetch'\nconfig = { fields = ['id'] }",
+    "[topic]\nname = 'alone'",
+    "[topic]\nname = 'secret'",
+];
+
+/// Returns the edge between the parts whose ids begin like this, or null.
+fn edge(flow: &Value, from: &str, to: &str) -> Value {
+    let begins =
+        |id: &Value, front: &str| id == front || front.ends_with(' ') && id.as_str().unwrap().starts_with(front);
+    let mut edges = flow["edges"].as_array().unwrap().iter();
+    edges.find(|it| begins(&it["from"], from) && begins(&it["to"], to)).cloned().unwrap_or_default()
+}
+
+#[test]
+fn the_flow_counts_the_way_of_records_puts_a_halted_plugin_first_and_hides_what_is_denied() {
+    let broker = broker(&[("authorizer.class.name", STANDARD_AUTHORIZER), ("allow.everyone.if.no.acl.found", "true")]);
+    let (port, mask, copy) = (broker.http(), "topic orders, plugin mask-fields #0", "topic orders, plugin copy");
+    ok(port, "POST /v1/apply", &bundle(&FILES));
+    post(port, "orders", 0, 7);
+    let flow = until(|| get(port, "/v1/flow"), |it| edge(it, copy, "topic copies")["records"] == 7);
+    for (from, to) in [("producer ", mask), (mask, "topic orders"), ("topic orders", copy)] {
+        assert_eq!(edge(&flow, from, to)["records"], 7, "{from}: {flow}");
+    }
+    done(port, "group seek billing --to start -t public");
+    done(port, "group seek hidden --to start -t secret");
+    let flow =
+        until(|| get(port, "/v1/flow"), |it| edge(it, "topic public", "group billing")["lag"].as_u64() >= Some(7));
+    assert!(edge(&flow, "topic copies", "topic public, ").is_object() && flow["left_out"] == 0, "{flow}");
+    let near = get(port, "/v1/flow?topic=copies").to_string();
+    assert!(near.contains("group billing") && near.contains("producer") && !near.contains("alone"), "{near}");
+    assert_eq!(column(&get(port, "/v1/flow?search=ALONE")["parts"], "id"), json!(["topic alone"]));
+    refused(
+        port,
+        "POST /v1/groups/millrace-follow%2Forders%2Fcopy/seek",
+        &json!({"to": "end"}),
+        409,
+        "millrace plugin reset",
+    );
+
+    rest::send(port, "POST", "/v1/topics/orders/records", "application/octet-stream", "no JSON").unwrap();
+    let first = until(|| get(port, "/v1/flow?limit=1"), |it| it["parts"][0]["state"] == "halted");
+    assert_eq!(column(&first["parts"], "id"), json!([copy]));
+    assert!(first["parts"][0]["problem"]["code"] == "plugin-halted" && first["left_out"].as_u64() > Some(8), "{first}");
+
+    let denied = "[user]\nname = 'ANONYMOUS'\n[[deny]]\noperation = 'all'\ntopic = 'secret'\ngroup = 'hidden'";
+    ok(port, "POST /v1/apply", &bundle(&[denied]));
+    for path in ["/v1/flow", "/v1/groups", "/v1/topic-summaries"] {
+        let answer = get(port, path).to_string();
+        assert!(answer.contains("orders") && !answer.contains("secret") && !answer.contains("hidden"), "{answer}");
+    }
+    assert!(!get(port, "/v1/export").to_string().contains("topic-secret"));
+}
+
+#[test]
+fn any_node_answers_for_the_cluster_and_a_dead_one_makes_the_answer_partial() {
+    let mut cluster = Cluster::start();
+    let port = cluster.http(1);
+    let file = "[topic]\nname = 'orders'\nreplica-assignment = [[1], [2], [3]]\nconfig = { 'min.insync.replicas' = 1 }";
+    ok(port, "POST /v1/apply", &bundle(&[file]));
+    (0..3).for_each(|partition| post(port, "orders", partition, 4));
+    until(|| crate::admin::run(port, "group seek billing --to 1 -t orders"), |(succeeded, ..)| *succeeded);
+    let is_whole = |it: &Value| it["groups"]["lag"] == 9 && it["unanswered"] == json!([]);
+    let overview = until(|| get(cluster.http(2), "/v1/overview"), is_whole);
+    for node in overview["nodes"].as_array().unwrap() {
+        let figures = &node["figures"];
+        assert!(figures["records_in"].as_u64() >= Some(4) && figures["disks"][0]["state"] == "writable", "{node}");
+    }
+    until(|| get(port, "/v1/flow"), |it| edge(it, "producer ", "topic orders")["records"] == 12);
+    assert_eq!(get(port, "/v1/topic-summaries")[0]["records"], 12);
+
+    cluster.kill(3);
+    let overview = until(|| get(port, "/v1/overview"), |it| it["nodes"][2]["figures"].is_null());
+    assert!(column(&overview["unanswered"], "id").as_array().unwrap().contains(&json!(3)), "{overview}");
+    assert_eq!(column(&get(port, "/v1/topics/orders/partitions"), "end_offset"), json!([4, 4, null]));
+    assert!(get(port, "/v1/topic-summaries")[0]["records"].is_null());
+}
