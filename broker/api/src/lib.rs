@@ -12,11 +12,13 @@ mod export;
 mod flow;
 mod foreign;
 mod groups;
+mod letters;
 mod operations;
 mod overview;
 mod page;
 mod plan;
 mod plugins;
+mod reading;
 mod records;
 mod redrive;
 mod relay;
@@ -26,6 +28,7 @@ mod session;
 mod shadow;
 mod topic_admin;
 mod topics;
+mod trial;
 
 pub use access::{AccessRequest, CheckAnswer, CheckRequest, QuotaInfo, UserInfo};
 pub use attachments::{AttachmentFilter, AttachmentStatus, AttachmentsAnswer};
@@ -42,6 +45,7 @@ pub use groups::{
     ChosenPartitions, DeleteGroupQuery, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary,
     QueueInfo, SeekAnswer, SeekRequest, SeekTarget, SoughtPartition, TopicLag,
 };
+pub use letters::{DeadLetterTopicInfo, LetterInfo, LetterSender, LetterSource, LetterState};
 pub use operations::{FollowerAction, FollowerAnswer, IngestFailure, PromoteAnswer, RefusedLine};
 pub use overview::{
     DiskInfo, DiskState, GroupTotals, MoveProgress, NodeFigures, NodeRole, NodeState, NodeSummary, Overview,
@@ -49,6 +53,10 @@ pub use overview::{
 pub use page::{Page, PageQuery};
 pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, StartInfo, Upload};
 pub use plugins::{Effect, LogsAnswer, LogsQuery, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
+pub use reading::{
+    HeaderInfo, HeaderInput, PartitionEnd, Payload, PayloadEncoding, PayloadInput, ProduceRequest, ReadProgress,
+    RecordInfo, RecordOrder, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery, SkippedRecord, UnansweredPartitions,
+};
 pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
 pub use relay::{CallerProof, RelayInfo, RelayQuery};
@@ -66,3 +74,6 @@ pub use topic_admin::{
     TrimRequest, TrimmedPartition, is_topic_of_brokers,
 };
 pub use topics::{AttachmentInfo, GenerationInfo, TopicInfo};
+pub use trial::{
+    TrialAnswer, TrialOutcome, TrialOutput, TrialPipeline, TrialRecord, TrialRefusal, TrialRequest, TrialResult,
+};

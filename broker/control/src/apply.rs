@@ -9,6 +9,7 @@ mod grants;
 mod queues;
 mod rights;
 mod schemas;
+mod trial;
 mod typed;
 
 use crate::plan::{self, Desired, Plan};

@@ -29,6 +29,7 @@ mod operate;
 mod overview;
 pub mod plan;
 mod preview;
+mod read;
 mod records;
 mod redrive;
 mod registry;
@@ -46,6 +47,7 @@ pub use millrace_access::{Operation, Resource};
 pub use millrace_connect::{ConnectError, Described};
 pub use millrace_writers::IngestError;
 pub use node::{ClusterMetadata, PluginStore};
+pub use read::{RecordStream, StreamSlot};
 pub use relay::RelayedResponse;
 pub use start::AtStart;
 pub use topics::PartialPage;
@@ -66,6 +68,8 @@ use std::sync::Arc;
 pub struct Services {
     /// Reads and writes topics.
     pub io: Arc<TopicIo>,
+    /// Runs the plugins of searches and trials.
+    pub plugins: millrace_plugins::Plugins,
     /// The plugins at the stage follow.
     pub follow: FollowStage,
     /// The sources and sinks.
@@ -98,6 +102,8 @@ pub struct Control {
     redriving: Arc<tokio::sync::Mutex<()>>,
     one_at_a_time: tokio::sync::Mutex<()>,
     unread: relay::ResponseMemory,
+    readers: read::budget::ReadBudget,
+    letter_counts: read::letters::LetterCounts,
     /// Topics that do not exist, each with the topic file that describes it and was not applied.
     expected: std::sync::Mutex<BTreeMap<String, String>>,
 }
@@ -124,6 +130,8 @@ impl Control {
             services: None,
             census: census::Census::default(),
             redriving: Arc::default(),
+            readers: read::budget::ReadBudget::default(),
+            letter_counts: std::sync::Mutex::default(),
             one_at_a_time: tokio::sync::Mutex::default(),
             unread: relay::ResponseMemory::default(),
             expected: std::sync::Mutex::default(),

@@ -1,5 +1,6 @@
 //! Operations that write records: those that a client posts, and dead letters that are sent back.
 
+mod single;
 mod typed;
 
 use crate::{Control, ControlError, Operation, Resource, Services, redrive};
@@ -7,11 +8,12 @@ use bytes::Bytes;
 use millrace_access::Caller;
 use millrace_api::{IngestAnswer, RedriveReport, RedriveRequest};
 use millrace_metadata::security::QuotaKey;
+use millrace_model::record::encode::HeaderSource;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The client id under which posted records count towards quotas.
-const POSTING_CLIENT: &str = "millrace-http";
+/// The client id under which the records of the HTTP port count towards quotas.
+pub(crate) const HTTP_CLIENT: &str = "millrace-http";
 /// The longest time that posted records wait for the quota of their sender.
 const LONGEST_THROTTLE: Duration = Duration::from_secs(10);
 
@@ -32,7 +34,8 @@ impl Control {
         self.authorize(caller, Operation::Write, Resource::topic(topic))?;
         let values = self.services()?.io.first_batch(topic, key, values)?;
         self.await_quota(caller, values.iter().map(|value| value.len() + key.map_or(0, <[u8]>::len)).sum()).await?;
-        let (partition, offset) = self.services()?.io.ingest(caller, topic, partition, key, values).await?;
+        let records = values.iter().map(|value| (Some(&value[..]), HeaderSource::None)).collect();
+        let (partition, offset) = self.services()?.io.ingest(caller, topic, partition, key, records).await?;
         Ok(IngestAnswer {
             offset: offset.get(),
             partition: partition.get(),
@@ -44,7 +47,7 @@ impl Control {
     /// Counts posted bytes towards the caller's `producer_byte_rate`, and waits until it has paid for earlier ones.
     async fn await_quota(&self, caller: &Caller, bytes: usize) -> Result<(), ControlError> {
         let (Services { io, quotas, .. }, Some(client)) = (self.services()?, caller.client()) else { return Ok(()) };
-        let limit = quotas.of_client(self.image().security(), QuotaKey::Produce, client, POSTING_CLIENT);
+        let limit = quotas.of_client(self.image().security(), QuotaKey::Produce, client, HTTP_CLIENT);
         let Some(limit) = limit else { return Ok(()) };
         let now = Duration::from_nanos(io.clock.monotonic_ns());
         let wait = quotas.reserve(&limit, bytes as f64, LONGEST_THROTTLE, now).map_err(|debt| {

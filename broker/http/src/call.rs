@@ -100,6 +100,11 @@ impl Call {
         self.extension()
     }
 
+    /// Returns the connection, for a response that lasts.
+    pub(crate) fn lasting(&self) -> crate::connections::Lasting {
+        self.head.extensions.get().cloned().unwrap_or_default()
+    }
+
     /// Reads a body that is declared as JSON.
     pub(crate) async fn json<T: DeserializeOwned>(&self) -> Result<T, JsonRejection> {
         Ok(Json::from_request(self.take_request(), &()).await?.0)

@@ -104,6 +104,30 @@ impl Connection {
     }
 }
 
+/// The connection of a response that lasts, such as a stream of events. The handler must limit the number of those.
+#[derive(Clone, Default)]
+pub(crate) struct Lasting(Option<(Connection, Stop)>);
+
+impl Lasting {
+    /// Keeps new connections from replacing this one.
+    pub(crate) fn keep(&self) {
+        self.0.iter().for_each(|(connection, _)| connection.end_wait());
+    }
+
+    /// Lets them replace it again, because the response has ended.
+    pub(crate) fn release(&self) {
+        self.0.iter().for_each(|(connection, _)| connection.begin_wait());
+    }
+
+    /// Completes when the port is closed.
+    pub(crate) async fn stopped(&self) {
+        match &self.0 {
+            Some((_, stop)) => stop.clone().await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
 /// How long a request waits for the start of the node, unless it is a probe.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -235,9 +259,11 @@ async fn serve_connection(stream: Box<dyn AnyStream>, peer: Peer, port: Arc<Http
     let mut server = http1::Builder::new();
     // This includes the time between two requests.
     server.timer(TokioTimer::new()).header_read_timeout(SILENCE);
+    let lasting = Lasting(Some((state.clone(), stop.clone())));
     let answer = service_fn(async |mut request: hyper::Request<Incoming>| {
         state.end_wait();
         request.extensions_mut().insert(state.clone());
+        request.extensions_mut().insert(lasting.clone());
         request.extensions_mut().insert(peer.clone());
         let response = port.router(request.uri().path()).await.call(request).await;
         state.begin_wait();

@@ -215,3 +215,15 @@ async fn store(call: Call) -> Answer {
         (Err(failure), _) => Ok(upload.failed(failure)),
     }
 }
+
+/// `POST /v1/topics/NAME/produce`: stores one record with headers. Its errors are those of [`store`].
+pub(super) async fn produce(call: Call) -> Answer {
+    let record = call.json().await.map_err(|rejection| unstored(ApiError::from(rejection)))?;
+    match call.control().produce(&call.caller, call.name(), record).await {
+        Ok(stored) => Ok(json(&stored)),
+        Err(error) => {
+            let upload = Upload { call: &call, partition: None, key: None, is_json: false, stored: None };
+            Ok(upload.failed(Failure::new(error, &[])))
+        }
+    }
+}

@@ -36,6 +36,7 @@ mod origin;
 mod overview;
 mod peer;
 mod probes;
+mod records;
 mod routes;
 mod rule;
 mod schemas;

@@ -30,6 +30,7 @@ fn all() -> Vec<table::Route> {
     all.extend(crate::topics::routes());
     all.extend(crate::groups::routes());
     all.extend(crate::overview::routes());
+    all.extend(crate::records::routes());
     all
 }
 

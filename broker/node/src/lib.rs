@@ -291,6 +291,7 @@ impl Node {
         let reporter: Arc<dyn Reporter> =
             Arc::new(reports::NodeReporter { node: scraper.clone(), traffic, clock: Arc::clone(&seams.clock) });
         cluster.serve_reports(&reporter);
+        let sandboxes = plugins.plugins.clone();
         let control = Arc::new(
             Control::new(
                 options.node_id,
@@ -310,6 +311,7 @@ impl Node {
             )
             .with_services(Services {
                 io: Arc::clone(&io),
+                plugins: sandboxes,
                 follow,
                 connectors: connectors.clone(),
                 queues: queues.clone(),

@@ -27,6 +27,7 @@ mod owners;
 mod pipeline;
 mod refusals;
 mod run;
+mod sandbox;
 mod shadow;
 mod stage;
 mod standstill;
@@ -39,6 +40,7 @@ pub use dead_letters::{DeadLetterError, DeadLetterWriter, DeadLetters};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use millrace_api::{Effect, PluginTotals, ShadowReport};
 pub use pipeline::Processed;
+pub use sandbox::{SANDBOX_MEMORY, Sandbox, SandboxOutput};
 pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
 

@@ -181,7 +181,9 @@ pub struct Processed {
     pub dead_letters: Vec<RecordRejection>,
     /// For each of them, the position of that plugin in the pipeline.
     pub refused_by: Vec<usize>,
-    /// The positions of those that an earlier plugin has split, and of which the batch has other parts.
+    /// In a shadow, the records that plugins refused or failed on under the fault policy `pass`, each with the position of its plugin.
+    pub passed: Vec<(usize, RecordRejection)>,
+    /// The positions of the dead letters that an earlier plugin has split, and of which the batch has other parts.
     pub partly_kept: BTreeSet<i32>,
     /// The late records of an aggregate, if they are written to the dead-letter topic.
     pub late_letters: Vec<RecordRejection>,
@@ -466,6 +468,8 @@ impl BatchRun<'_> {
             if state.effect() == Effect::DeadLettered {
                 processed.dead_letters.extend(refusals);
                 processed.refused_by.resize(processed.dead_letters.len(), position);
+            } else if self.pipeline.is_shadow && state.effect() == Effect::StoredUnchanged {
+                processed.passed.extend(refusals.into_iter().map(|refusal| (position, refusal)));
             }
             if state.late == Effect::DeadLettered {
                 processed.late_letters = late;

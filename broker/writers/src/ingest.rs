@@ -75,7 +75,7 @@ impl TopicIo {
         Ok(values.get(..sizes.take_while(|size| *size <= room).count().max(1)).unwrap_or(values))
     }
 
-    /// Appends values with a common key to one partition. Returns the partition and the offset of the first. The leader and its plugins
+    /// Appends values and their headers, with a common key, to one partition. Returns the partition and the offset of the first. The leader and its plugins
     /// get the batch as one of the caller.
     ///
     /// # Errors
@@ -86,7 +86,7 @@ impl TopicIo {
         topic: &str,
         partition: Option<i32>,
         key: Option<&[u8]>,
-        values: &[Bytes],
+        records: Vec<(Option<&[u8]>, HeaderSource<'_>)>,
     ) -> Result<(PartitionId, Offset), IngestError> {
         let image = self.cluster.image();
         let topic = writable(&image, topic)?;
@@ -98,7 +98,7 @@ impl TopicIo {
             return Err(IngestError::NotFound(reason));
         };
         let (mut batch, now) = (BatchBuilder::new(), self.clock.now());
-        let appended = values.iter().try_for_each(|value| batch.append(now, key, Some(value), HeaderSource::None));
+        let appended = records.into_iter().try_for_each(|(value, headers)| batch.append(now, key, value, headers));
         let batch = appended
             .and_then(|()| batch.build())
             .map_err(|error| IngestError::Refused(error.to_string(), Vec::new()))?;

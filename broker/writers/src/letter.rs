@@ -13,6 +13,8 @@ use millrace_model::{Offset, PartitionId, Timestamp};
 const CONNECT: &str = "__connect.errors.";
 /// The first header of the letter of a connector.
 const CONNECT_TOPIC: &str = "__connect.errors.topic";
+/// The first header that each kind of letter adds to its record. It names the topic.
+pub const FIRST_HEADERS: [&str; 3] = [DEAD_LETTER_HEADERS[0], CONNECT_TOPIC, LETTER_HEADERS[0]];
 
 /// A record that owns its bytes.
 #[derive(Clone, Debug)]
@@ -78,23 +80,40 @@ pub struct Letter {
     /// The offset of the record in its topic, or -1 if it was never stored.
     pub offset: Offset,
     pub sender: Sender,
+    /// The plugin that has failed as `name@version`, unless it is the letter of a connector or a share group.
+    pub plugin: String,
+    /// Why the record has failed.
+    pub reason: String,
 }
 
 impl Letter {
     /// Returns `None` if the record is no dead letter. If its record was a letter itself, the last headers count.
     pub fn read(mut record: OwnedRecord) -> Option<Self> {
-        let [first, partition, offset, plugin, component, _] = DEAD_LETTER_HEADERS;
-        let is_first = |key: &[u8]| [first, CONNECT_TOPIC, LETTER_HEADERS[0]].iter().any(|name| key == name.as_bytes());
+        let [first, partition, offset, plugin, component, reason] = DEAD_LETTER_HEADERS;
+        let is_first = |key: &[u8]| FIRST_HEADERS.iter().any(|name| key == name.as_bytes());
         let added = record.headers.split_off(record.headers.iter().rposition(|(key, _)| is_first(key))?);
         let text = |name: &str| str::from_utf8(added.iter().find(|(key, _)| key == name.as_bytes())?.1.as_ref()?).ok();
         let written = record.timestamp;
         record.timestamp = text(TIMESTAMP_HEADER).and_then(|time| time.parse().ok()).map_or(written, Timestamp::new);
         let is_whole = text(OMITTED_HEADER).is_none();
+        let reasons = [reason, "__connect.errors.exception.message", LETTER_HEADERS[5]];
+        let reason = reasons.into_iter().find_map(text).unwrap_or_default().to_owned();
+        let plugin = text(plugin).unwrap_or_default().to_owned();
         if let [Some(topic), Some(partition), Some(offset), Some(group), ..] = LETTER_HEADERS.map(text) {
             let ((partition, offset), topic_id) = (place(partition, offset)?, text(TOPIC_ID_HEADER).map(str::to_owned));
             let (is_whole, sender) =
                 (is_whole && topic_id.is_some(), Sender::Queue { group: group.to_owned(), topic_id });
-            return Some(Self { record, is_whole, written, topic: topic.to_owned(), partition, offset, sender });
+            return Some(Self {
+                record,
+                is_whole,
+                written,
+                topic: topic.to_owned(),
+                partition,
+                offset,
+                sender,
+                plugin,
+                reason,
+            });
         }
         let Some(topic) = text(first) else {
             let text = |name: &str| text(&format!("{CONNECT}{name}"));
@@ -104,7 +123,7 @@ impl Letter {
                 None => (place("0", "-1")?, Sender::Source { connector, is_unread: text("stage")? == "TASK_POLL" }),
             };
             let is_whole = text("truncated").is_none();
-            return Some(Self { record, is_whole, written, topic, partition, offset, sender });
+            return Some(Self { record, is_whole, written, topic, partition, offset, sender, plugin, reason });
         };
         let (partition, offset) = place(text(partition)?, text(offset)?)?;
         let sender = if offset < Offset::ZERO {
@@ -112,11 +131,11 @@ impl Letter {
         } else {
             Sender::Follow {
                 mark: text(ATTACHMENT_HEADER).and_then(AttachmentMark::parse),
-                plugin: text(plugin).and_then(|plugin| plugin.split('@').next()).unwrap_or_default().to_owned(),
+                plugin: plugin.split('@').next().unwrap_or_default().to_owned(),
                 component: text(component).unwrap_or_default().to_owned(),
             }
         };
-        Some(Self { record, is_whole, written, topic: topic.to_owned(), partition, offset, sender })
+        Some(Self { record, is_whole, written, topic: topic.to_owned(), partition, offset, sender, plugin, reason })
     }
 }
 

@@ -120,7 +120,7 @@ impl BatchRun<'_> {
         }
         if self.pipeline.is_shadow {
             decoded.for_display();
-            encoded = decoded.encode(session, records.data(), count_of(records), &[])?;
+            encoded = decoded.encode(session, records.data(), count_of(records), &passed.processed.routes)?;
         }
         let Encoded { bytes, count, latest, routes, .. } = encoded;
         let bytes = Bytes::from(bytes);

@@ -1,0 +1,83 @@
+//! Dead-letter topics and their letters.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A topic that gets dead letters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeadLetterTopicInfo {
+    /// Its name.
+    pub topic: String,
+    /// False until it is created, which may happen with its first letter.
+    pub exists: bool,
+    /// What writes to it, as far as the caller may see those configs.
+    pub sources: Vec<LetterSource>,
+    /// The letters that no redrive has passed. It is null if the caller may not read the topic, or with `unanswered`.
+    pub waiting: Option<u64>,
+    /// False if `waiting` may be too large, because not all letters are counted yet. Further requests count on.
+    pub exact: bool,
+    /// Why the letters cannot be counted now.
+    pub unanswered: Option<String>,
+}
+
+/// A plugin, a connector or a queue that writes dead letters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LetterSource {
+    /// What it is.
+    pub kind: LetterSender,
+    /// The plugin as `name@version`, the connector or the share group.
+    pub name: String,
+    /// The topic of a plugin.
+    pub topic: Option<String>,
+}
+
+/// What has failed on a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum LetterSender {
+    /// A plugin at the stage produce.
+    Produce,
+    /// A plugin at the stage follow.
+    Follow,
+    /// A source connector.
+    Source,
+    /// A sink connector.
+    Sink,
+    /// A share group.
+    Queue,
+}
+
+/// What the headers of a dead letter say. Whoever may write to its topic can forge them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LetterInfo {
+    /// What has failed on the record.
+    pub kind: LetterSender,
+    /// The plugin as `name@version`, the connector or the share group.
+    pub name: String,
+    /// Why it has failed.
+    pub reason: String,
+    /// The topic of the record.
+    pub topic: String,
+    /// Its partition. The record of a source has none.
+    pub partition: Option<i32>,
+    /// Its offset, unless it was never stored.
+    pub offset: Option<i64>,
+    /// Its timestamp.
+    pub timestamp: i64,
+    /// False if the letter has only a part of the record, or none.
+    pub whole: bool,
+    /// Whether it waits for a redrive.
+    pub state: LetterState,
+}
+
+/// Whether a dead letter waits for a redrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum LetterState {
+    /// The next redrive gets it.
+    Waiting,
+    /// A redrive has sent it back, or has passed over it.
+    Redriven,
+    /// The coordinator that has the progress of redrives does not answer.
+    Unknown,
+}

@@ -1,0 +1,78 @@
+//! Checks the query of a reader.
+
+use super::cursor::{Cursor, Start};
+use super::invalid;
+use crate::ControlError;
+use millrace_api::{PartitionEnd, RecordOrder, RecordsQuery};
+use millrace_model::Offset;
+
+/// The bytes after which keys and values are cut by default.
+const CUT: u32 = 16 << 10;
+/// The most bytes of a key or a value that a response has.
+pub(crate) const LONGEST_CUT: u32 = 1 << 20;
+/// The most bytes of a condition.
+const LONGEST_CONDITION: usize = 16 << 10;
+
+/// What a reader reads, and what it keeps of a record.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadOptions {
+    pub(super) cursor: Cursor,
+    pub(super) condition: Option<String>,
+    /// It begins after the letters that redrives have passed.
+    pub(super) is_waiting_only: bool,
+    /// The offset before which it ends.
+    pub(super) until: Option<Offset>,
+    pub(super) keeps_whole: bool,
+    /// The bytes after which keys and values are cut.
+    pub cut: usize,
+}
+
+impl ReadOptions {
+    pub fn of(query: &RecordsQuery) -> Result<Self, ControlError> {
+        let cursor = match &query.cursor {
+            Some(text) => Cursor::parse(text).ok_or_else(|| invalid("`cursor` is not that of a response"))?,
+            None => first_cursor(query)?,
+        };
+        if query.follow && cursor.is_newest {
+            return Err(invalid("`follow` needs the order oldest; continue at the cursor `newer` of a response"));
+        }
+        let cut = query.max_bytes.unwrap_or(CUT);
+        if cut > LONGEST_CUT {
+            return Err(invalid(format!("`max_bytes` is at most {LONGEST_CUT}; download a larger key or value")));
+        }
+        let condition = query.condition.clone().filter(|condition| !condition.trim().is_empty());
+        if condition.as_ref().is_some_and(|condition| condition.len() > LONGEST_CONDITION) {
+            return Err(invalid(format!("`where` has more than {LONGEST_CONDITION} bytes")));
+        }
+        let (is_waiting_only, cut) = (query.waiting, cut as usize);
+        Ok(Self { cursor, condition, is_waiting_only, until: None, keeps_whole: false, cut })
+    }
+
+    /// Makes the reader return each record also as a whole.
+    pub fn with_whole_records(self) -> Self {
+        Self { keeps_whole: true, ..self }
+    }
+}
+
+/// Returns the most records that a query asks for.
+pub(super) fn limit(query: &RecordsQuery, (default, most): (u32, u32)) -> Result<usize, ControlError> {
+    let limit = Some(query.limit.unwrap_or(default)).filter(|limit| (1..=most).contains(limit));
+    limit.map(|limit| limit as usize).ok_or_else(|| invalid(format!("`limit` must be from 1 to {most}")))
+}
+
+fn first_cursor(query: &RecordsQuery) -> Result<Cursor, ControlError> {
+    let is_newest = query.order == RecordOrder::Newest;
+    let start = match (query.from, query.offset, query.time) {
+        (Some(PartitionEnd::Beginning), None, None) if is_newest => {
+            return Err(invalid("the order newest reads towards the beginning, so it cannot start there"));
+        }
+        (None, None, None) if is_newest => Start::End,
+        (None | Some(PartitionEnd::Beginning), None, None) => Start::Beginning,
+        (Some(PartitionEnd::End), None, None) => Start::End,
+        (None, Some(offset @ 0..), None) => Start::Offset(Offset::new(offset.saturating_add(is_newest.into()))),
+        (None, None, Some(time @ 0..)) => Start::Time(time),
+        (None, Some(_), None) | (None, None, Some(_)) => return Err(invalid("`offset` and `time` cannot be negative")),
+        _ => return Err(invalid("give only one of `from`, `offset` and `time`")),
+    };
+    Ok(Cursor { topic: None, is_newest, partition: query.partition, start, first: 0, edges: Vec::new() })
+}

@@ -1,0 +1,111 @@
+//! Dead letters, and trials of topic files on stored records.
+
+use millrace_tests::patience;
+use serde_json::{Value, json};
+
+use crate::records_site::{Site, files, start, values};
+
+const ORDERS: &str = "[topic]\nname = 'orders'\n";
+const OUTPUTS: [&str; 2] = ["[topic]\nname = 'eu'", "[topic]\nname = 'us'"];
+const LETTERS: &str = "[topic]\nname = 'orders-dead-letters'";
+const ROUTER: &str = "[[plugin]]\nuse = 'route-by-field'\nstage = 'follow'\noutputs = ['eu', 'us']\non-fault = 'dead-letter'\n\
+                      config = { field = 'to', routes = { eu = 'eu', us = 'us' } }\n";
+
+fn plugin(name: &str, stage: &str, rest: &str) -> String {
+    format!("[[plugin]]\nuse = '{name}'\nstage = '{stage}'\n{rest}\n")
+}
+
+#[track_caller]
+fn trial(site: &Site, topic: &str, file: &str) -> Value {
+    site.post(&format!("/v1/topics/{topic}/trial"), &json!({"bundle": files(&[file])}))
+}
+
+/// Returns the result of a pipeline for each record.
+fn results(answer: &Value, pipeline: usize) -> Vec<Value> {
+    answer["records"].as_array().unwrap().iter().map(|record| record["results"][pipeline].clone()).collect()
+}
+
+fn outcomes(results: &[Value]) -> Vec<&str> {
+    results.iter().map(|result| result["outcome"].as_str().unwrap()).collect()
+}
+
+#[test]
+fn dead_letters_are_counted_explained_tried_and_marked_when_they_are_redriven() {
+    let (_broker, site) = start(&[]);
+    site.apply(&[&format!("{ORDERS}{ROUTER}"), OUTPUTS[0], OUTPUTS[1], LETTERS]);
+    [r#"{"to":"eu"}"#, r#"{"to":"asia"}"#, r#"{"to":"mars"}"#].iter().for_each(|text| site.put("orders", text));
+    let waiting = |count: u64| {
+        let is_reached = |all: &Value| all[0]["waiting"] == count && all[0]["exact"] == true;
+        patience::until(|| site.get("/v1/dead-letters"), is_reached)
+    };
+    let listed = waiting(2);
+    assert_eq!(json!([listed[0]["topic"], listed[0]["sources"][0]["topic"]]), json!(["orders-dead-letters", "orders"]));
+    let letters = |query| site.read("orders-dead-letters", query, usize::MAX);
+    let letter = letters("waiting=true")[0]["dead_letter"].clone();
+    assert_eq!(
+        json!([letter["kind"], letter["topic"], letter["offset"], letter["state"]]),
+        json!(["follow", "orders", 1, "waiting"])
+    );
+    assert!(letter["name"].as_str().unwrap().starts_with("route-by-field@") && letter["reason"] != "", "{letter}");
+
+    let mended = format!("{ORDERS}{}", ROUTER.replace("us = 'us' }", "us = 'us' }, otherwise = 'us'"));
+    let request = json!({"bundle": files(&[&mended]), "dead_letters": "orders-dead-letters"});
+    let tried = results(&site.post("/v1/topics/orders/trial", &request), 0);
+    assert_eq!(outcomes(&tried), ["kept", "kept"]);
+    assert_eq!(json!([tried[0]["records"][0]["to"], tried[0]["records"][0]["headers"]]), json!([["us"], []]));
+    assert_eq!(site.read("us", "", usize::MAX), json!([]));
+
+    site.apply(&[&mended]);
+    site.post("/v1/topics/orders-dead-letters/redrive", &json!({}));
+    waiting(0);
+    assert_eq!((letters("waiting=true"), &letters("")[0]["dead_letter"]["state"]), (json!([]), &json!("redriven")));
+}
+
+#[test]
+fn a_trial_shows_each_outcome_and_changes_nothing() {
+    let (_broker, site) = start(&[]);
+    site.apply(&[ORDERS, OUTPUTS[0], "[topic]\nname = 'table'\n[topic.config]\n'cleanup.policy' = 'compact'"]);
+    [r#"{"n":1,"items":[1,2]}"#, r#"{"n":0}"#, "no JSON"].iter().for_each(|text| site.put("orders", text));
+    site.post("/v1/topics/table/produce", &json!({"key": {"text": "1"}, "value": {"json": "\"one\""}}));
+    let filter = plugin("filter-fields", "produce", "config = { where = 'n > 0' }");
+    let split = plugin("split", "produce", "config = { field = 'items' }");
+    let enrich =
+        "outputs = ['eu']\ntable = { topic = 'table' }\non-fault = 'pass'\nconfig = { field = 'n', into = 'name' }";
+    let answer = trial(&site, "orders", &format!("{ORDERS}{filter}{split}{}", plugin("enrich", "follow", enrich)));
+    let (produced, followed) = (results(&answer, 0), results(&answer, 1));
+    assert_eq!(outcomes(&produced), ["changed", "dropped", "refused"], "{answer}");
+    assert_eq!(values(&produced[0]["records"]), ["1", "2"]);
+    let refusal = &produced[2]["refusals"][0];
+    assert!(
+        refusal["plugin"].as_str().unwrap().starts_with("filter-fields@") && refusal["on_fault"] == "reject",
+        "{refusal}"
+    );
+    assert!(values(&followed[0]["records"])[0].contains(r#""name":"one""#), "{answer}");
+    assert_eq!(json!([followed[2]["outcome"], followed[2]["refusals"][0]["on_fault"]]), json!(["kept", "pass"]));
+    assert_eq!(site.get("/v1/topics/orders/refusals")["refusals"], json!([]));
+
+    let twice = format!("{ORDERS}{filter}{}", filter.replace("n > 0", "n >"));
+    for wrong in [twice, format!("{ORDERS}[[plugin]]\nuse = 'absent'\nstage = 'produce'"), "[topic".to_owned()] {
+        let tried = site.ask("POST", "/v1/topics/orders/trial", &json!({"bundle": files(&[&wrong])}));
+        assert_eq!((tried.0, &tried), (422, &site.ask("POST", "/v1/plan", &files(&[&wrong]))));
+    }
+}
+
+#[test]
+fn a_trial_decodes_typed_records_for_views_and_routers() {
+    let (_broker, site) = start(&[]);
+    let schema =
+        r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},{"name":"to","type":"string"}]}"#;
+    site.post("/subjects/orders-value/versions", &json!({"schema": schema}));
+    let typed = format!("{ORDERS}[topic.config]\n'millrace.value.format' = 'registry'\n");
+    let view = "[topic]\nname = 'public'\nkind = 'view'\nof = 'orders'\n";
+    let filter = plugin("filter-fields", "fetch", "config = { where = 'id < 0' }");
+    site.apply(&[&typed, &format!("{view}{filter}"), OUTPUTS[0], OUTPUTS[1], LETTERS]);
+    site.put("orders", r#"{"id":9007199254740993,"to":"us"}"#);
+
+    let routed = results(&trial(&site, "orders", &format!("{typed}{ROUTER}")), 0);
+    assert_eq!(json!([routed[0]["outcome"], routed[0]["records"][0]["to"]]), json!(["kept", ["us"]]), "{routed:?}");
+    let mask = plugin("mask-fields", "fetch", "config = { fields = ['to'], with = { text = 'x' } }");
+    let masked = results(&trial(&site, "public", &format!("{view}{mask}")), 0);
+    assert_eq!(values(&masked[0]["records"]), [r#"{"id":9007199254740993,"to":"x"}"#], "{masked:?}");
+}
