@@ -42,12 +42,14 @@ export const SECTIONS = [
     title: "Plugins",
     path: "plugins",
     icon: "plugin",
+    load: () => import("./pages/plugins/index.js"),
   },
   {
     heading: "Processing",
     title: "Dead letters",
     path: "dead-letters",
     icon: "letter",
+    load: () => import("./pages/dead-letters/index.js"),
   },
   {
     heading: "Processing",

@@ -1,0 +1,96 @@
+import type { Int64, ListPage } from "../../types.js";
+import type { StoredRecord } from "../topics/types.js";
+
+export type May = ReturnType<typeof import("../../ui.js").useRights>;
+export type Unanswered = { id: number; reason: string }[];
+
+export interface Settings {
+  plugin: string;
+  stage: "produce" | "fetch" | "follow";
+  on_fault: string;
+  config: unknown;
+  limits: { memory_bytes: number; time_ms: number; failures?: number };
+  outputs?: string[];
+  follow?: { state_bytes?: number; rate?: number; table?: { topic: string } };
+  dead_letter_topic?: string;
+  owner?: string;
+}
+
+export interface Usage {
+  balance: Record<"read" | "written" | "filtered" | "late" | "dead_letters" | "dropped", number>;
+  seconds: number;
+  records: number;
+  refused: number;
+  failed: number;
+  memory_bytes: number;
+  lag: Int64 | null;
+}
+
+export interface Attachment {
+  topic: string;
+  position: number;
+  name: string;
+  info: Settings;
+  paused: boolean;
+  halted: boolean;
+  problems: { code: string; since: number; cause: string; next_step: string }[];
+  usage: Usage | null;
+  /** Records and seconds for each second, which the console computes from two responses. */
+  rates?: { records: number; load: number };
+}
+
+export type Attachments = ListPage<Attachment> & { unanswered: Unanswered };
+
+export interface TopicInfo {
+  view_of?: string;
+  generation: number;
+  plugins: Settings[];
+  previous_plugins?: Settings[];
+  generations?: { partition: number; generation: number; first_offset: Int64; plugins: string[] }[];
+}
+
+export interface Version {
+  name: string;
+  version: string;
+  hash: string;
+  size: number;
+  topics: string[];
+  built_in: boolean;
+}
+
+export interface Refusal {
+  time_ms: number;
+  plugin: string;
+  partition: number;
+  offset?: Int64;
+  effect: string;
+  reason: string;
+}
+
+export type Bytes = string | { hex: string } | null;
+
+export interface StateEntry {
+  partition: number;
+  key: Bytes;
+  value: Bytes;
+  expires: Int64 | null;
+}
+
+export interface Bundle {
+  files: { file: string; text: string }[];
+}
+
+export type Content = Pick<StoredRecord, "key" | "value" | "headers" | "timestamp">;
+
+export interface TrialResult {
+  outcome: "kept" | "changed" | "dropped" | "refused" | "not-run";
+  records: (Content & { to: string[] })[];
+  record_count: number;
+  refusals: { plugin: string | null; on_fault: string | null; reason: string }[];
+}
+
+export interface Trial {
+  pipelines: { stage: string; name: string | null; plugins: string[] }[];
+  records: { stored: StoredRecord; results: TrialResult[] }[];
+  notes: string[];
+}
