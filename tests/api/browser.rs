@@ -123,3 +123,13 @@ fn a_node_is_drained_with_progress_and_the_overview_shows_its_death() {
 fn screenshot_of_the_flow() {
     run("screenshot.js", &mut start(1, &[]));
 }
+
+#[test]
+fn a_halted_plugin_is_found_and_mended_and_its_letters_are_redriven() {
+    run("workbench.js", &mut start(1, &[]));
+}
+
+#[test]
+fn plugins_are_inspected_and_operated_by_those_who_may() {
+    run("plugins.js", &mut start_secured());
+}
