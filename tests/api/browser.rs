@@ -39,11 +39,16 @@ fn wait_until_ready(cluster: &Cluster, id: usize) {
     patience::until(|| rest::call(cluster.http(id), "GET", "/ready", None), |it| matches!(it, Some((200, _))));
 }
 
+/// Returns the command for a script, which takes the addresses of nodes, or nothing if a tool is missing.
+pub fn command(script: &str) -> Option<Command> {
+    let mut node = Command::new("node");
+    node.arg(paths::root().join("tests/api/browser").join(script)).env("PACKAGES", tools::browser()?);
+    Some(node)
+}
+
 /// Runs a script with the addresses of all nodes, and serves its requests `kill N` and `start N`.
 fn run(script: &str, cluster: &mut Cluster) {
-    let Some(packages) = tools::browser() else { return };
-    let mut node = Command::new("node");
-    node.arg(paths::root().join("tests/api/browser").join(script)).env("PACKAGES", packages);
+    let Some(mut node) = command(script) else { return };
     node.args(cluster.ids().map(|id| format!("http://127.0.0.1:{}", cluster.http(id))));
     let (output, input) = std::io::pipe().unwrap();
     let mut process = Leashed::spawn(node.stdin(Stdio::piped()).stdout(input.try_clone().unwrap()).stderr(input));

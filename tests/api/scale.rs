@@ -1,23 +1,18 @@
-//! Measures the routes of the console on a node with 10,000 topics of 10 partitions. `MILLRACE_TOPICS` sets another number.
-
-use std::time::{Duration, Instant};
+//! Measures the console on a node with 10,000 topics of 10 partitions. `MILLRACE_TOPICS` sets another number.
 
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::{CreateTopicsRequest, TopicName};
 use millrace_tests::broker::Broker;
-use millrace_tests::cluster::Usage;
 use millrace_tests::patience::until;
 use millrace_tests::wire;
 use serde_json::{Value, json};
 
-use crate::admin::{ask, broker, get, post};
-
-/// The time between two requests of an open page, and the number that is measured.
-const POLLING: (Duration, u32) = (Duration::from_secs(2), 15);
+use crate::admin::{ask, broker, post};
+use crate::browser;
 
 /// Creates the topics `topic-00000` and on, with 10 partitions each. For every hundred of them, the first has records, and a group
 /// such as `group-00000` reads the first ten.
-pub fn fill(broker: &Broker, topics: usize) {
+fn fill(broker: &Broker, topics: usize) {
     let port = broker.http();
     for first in (0..topics).step_by(100) {
         let names = Vec::from_iter((first..topics.min(first + 100)).map(|it| format!("topic-{it:05}")));
@@ -44,34 +39,10 @@ pub fn fill(broker: &Broker, topics: usize) {
 
 #[test]
 #[ignore = "a benchmark: .ci/campaign measure console"]
-fn the_cost_of_the_routes_of_the_console() {
+fn the_cost_of_the_pages_of_the_console() {
+    let Some(mut script) = browser::command("scale.js") else { return };
     let mut broker = broker(&[]);
     fill(&broker, std::env::var("MILLRACE_TOPICS").map_or(10_000, |text| text.parse().expect("a number")));
-    let (port, pid) = (broker.http(), broker.pid().expect("a single node"));
-    eprintln!("| route | slowest response | CPU of the broker at one request in {:?} |\n|---|---|---|", POLLING.0);
-    for path in [
-        "/health",
-        "/v1/overview",
-        "/v1/flow",
-        "/v1/flow?topic=topic-00000",
-        "/v1/topic-summaries?limit=50",
-        "/v1/topic-summaries?limit=50&search=00",
-        "/v1/topics/topic-00000",
-        "/v1/topics/topic-00000/partitions?limit=50",
-        "/v1/topics/topic-00000/file",
-        "/v1/groups?limit=50",
-        "/v1/groups/group-00000",
-        "/v1/groups/group-00000/positions?limit=50",
-        "/v1/export",
-    ] {
-        let (began, before, mut slowest) = (Instant::now(), Usage::of(pid).cpu, Duration::ZERO);
-        for _ in 0..POLLING.1 {
-            let asked = Instant::now();
-            get(port, path);
-            slowest = slowest.max(asked.elapsed());
-            std::thread::sleep(POLLING.0.saturating_sub(asked.elapsed()));
-        }
-        let share = (Usage::of(pid).cpu - before).div_duration_f64(began.elapsed());
-        eprintln!("| `GET {path}` | {} ms | {:.2} % |", slowest.as_millis(), 100.0 * share);
-    }
+    script.arg(format!("http://127.0.0.1:{}", broker.http()));
+    assert!(script.env("PID", broker.pid().expect("a single node").to_string()).status().unwrap().success());
 }
