@@ -46,7 +46,23 @@ pub fn command(script: &str) -> Option<Command> {
     Some(node)
 }
 
-/// Runs a script with the addresses of all nodes, and serves its requests `kill N` and `start N`.
+/// Restarts node 1 with an HTTP port that takes only the users of the identity provider on this port.
+fn trust_provider(cluster: &mut Cluster, port: usize) {
+    let tables = format!(
+        "[console]\nclient-id = 'console'\n[config]\n\
+         'listener.security.protocol.map' = 'HTTP:SASL_PLAINTEXT'\n\
+         'sasl.enabled.mechanisms' = 'OAUTHBEARER'\n\
+         'sasl.oauthbearer.jwks.endpoint.url' = 'http://127.0.0.1:{port}/keys'\n\
+         'sasl.oauthbearer.expected.issuer' = 'http://127.0.0.1:{port}'\n\
+         'sasl.oauthbearer.expected.audience' = 'millrace'\n"
+    );
+    cluster.kill(1);
+    cluster.edit(1, "[config]\n", &tables);
+    cluster.spawn(1);
+    wait_until_ready(cluster, 1);
+}
+
+/// Runs a script with the addresses of all nodes, and serves its requests `kill N`, `start N` and `trust PORT`.
 fn run(script: &str, cluster: &mut Cluster) {
     let Some(mut node) = command(script) else { return };
     node.args(cluster.ids().map(|id| format!("http://127.0.0.1:{}", cluster.http(id))));
@@ -65,6 +81,7 @@ fn run(script: &str, cluster: &mut Cluster) {
                     cluster.spawn(id);
                     wait_until_ready(cluster, id);
                 }
+                ("trust", port) => trust_provider(cluster, port),
                 _ => panic!("{script} has made an unknown {line}"),
             }
             writeln!(answers).unwrap();
@@ -91,6 +108,11 @@ fn schemas_are_registered_and_compared() {
 #[test]
 fn rights_are_given_and_explained_and_a_user_sees_only_its_own() {
     run("access.js", &mut start_secured());
+}
+
+#[test]
+fn users_log_in_at_an_identity_provider_or_with_its_token() {
+    run("login.js", &mut start(1, &[]));
 }
 
 #[test]

@@ -61,7 +61,7 @@ export async function until(what, look) {
   assert.fail(`this has not happened: ${what}`);
 }
 
-/** Asks the Rust side for `kill N` or `start N`, and waits until that is done. By hand, do it and press Enter. */
+/** Asks the Rust side for `kill N`, `start N` or `trust PORT`, and waits for that. By hand, do it and press Enter. */
 export async function ask(request) {
   const input = createInterface({ input: process.stdin });
   console.log(`request: ${request}`);
