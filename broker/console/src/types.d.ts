@@ -43,6 +43,8 @@ export interface Query<T> {
 export interface ListPage<T> {
   rows: T[];
   total: number;
+  /** The ids of the nodes that have not answered. */
+  silentNodes?: string[];
 }
 
 export interface Column<T> {

@@ -127,7 +127,8 @@ export async function getPage(url, options) {
   const { data, headers } = await request("GET", url, undefined, { timeout: TIMEOUT, ...options });
   // Kafka Connect's expanded list is an object with an entry for each name.
   const rows = Object.values(/** @type {T[] | Record<string, T>} */ (data));
-  return { rows, total: Number(headers.get("X-Total-Count") ?? rows.length) };
+  const total = Number(headers.get("X-Total-Count") ?? rows.length);
+  return { rows, total, silentNodes: headers.get("X-Unanswered")?.split(",") };
 }
 
 /**

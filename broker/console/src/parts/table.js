@@ -8,7 +8,7 @@ import { html } from "../core/html.js";
 import { navigate, setParams, useParams, withParams } from "../core/router.js";
 import { Button } from "./button.js";
 import { Icon } from "./icon.js";
-import { Empty, Loaded } from "./status.js";
+import { Empty, Loaded, Unanswered } from "./status.js";
 import { asText } from "./text.js";
 
 /** @import { Children, Column, ListPage, Query } from "../types.js" */
@@ -132,7 +132,9 @@ export function List({ label, list, tools, empty, ...table }) {
     ? html`<${Empty} icon="search" title=${`No ${label} match “${search}”`} actions=${clear} />`
     : empty;
   const total = list.data && `${count(list.data.total)} ${search ? "found" : "in all"}`;
+  const silent = list.data?.silentNodes?.map((id) => ({ id, reason: "its part of this list is missing" }));
   return html`
+    <${Unanswered} nodes=${silent} />
     <div class="card list" aria-busy=${list.loading}>
       <div class="toolbar">
         <${Search} label=${`Search ${label}`} />

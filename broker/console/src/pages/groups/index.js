@@ -1,5 +1,4 @@
 import { Empty, get, html, link, Page, useList, withQuery } from "../../ui.js";
-import { Incomplete } from "../topics/shared.js";
 import { GroupPage } from "./group.js";
 import { GroupList } from "./list.js";
 
@@ -13,7 +12,6 @@ function GroupsPage() {
     <//>`;
   return html`
     <${Page} title="Groups and queues" about="Who reads the topics, and how far behind each reader is.">
-      <${Incomplete} />
       <${GroupList} list=${useList("/v1/groups", { every: 5000 })} empty=${empty} />
     <//>`;
 }

@@ -19,7 +19,7 @@ import {
 } from "../../ui.js";
 import { CreateTopic } from "./changes.js";
 import { RecordPage } from "./records.js";
-import { healthOf, Incomplete, kindOf, topicLink } from "./shared.js";
+import { healthOf, kindOf, topicLink } from "./shared.js";
 import { TopicPage } from "./topic.js";
 
 /** @import { Column, Find } from "../../types.js" */
@@ -58,7 +58,6 @@ function TopicsPage() {
     <//>`;
   return html`
     <${Page} title="Topics" about="Topics, views and mirrors. Open one to read and search its records." actions=${create}>
-      <${Incomplete} />
       <${List} label="topics" list=${list} columns=${COLUMNS} rowKey=${(it) => it.name} tools=${tools} empty=${empty} />
     <//>`;
 }

@@ -1,6 +1,6 @@
 // What the pages for topics and for groups have in common.
 
-import { Badge, Card, format, html, link, NameLink, Notice, Table, TextField, Unanswered, useQuery } from "../../ui.js";
+import { Badge, Card, format, html, link, NameLink, Notice, Table, TextField } from "../../ui.js";
 
 /** @import { Tone } from "../../types.js" */
 /** @import { Health, TopicSummary } from "./types.js" */
@@ -60,12 +60,3 @@ export const EffectTable = ({ rows, columns }) => html`
     <${Table} label="The effect on each partition" columns=${columns} rows=${rows.slice(0, 200)} />
     ${rows.length > 200 && html`<p class="padded muted">These are the first 200 of ${format.count(rows.length)} partitions.</p>`}
   <//>`;
-
-/** Warns while nodes do not answer. The lists of topics and groups then lack their parts. */
-export function Incomplete() {
-  const options = { headers: { "X-Millrace-Console": "1" } };
-  const ask = async () => (await fetch("/v1/groups?limit=1", options)).headers.get("X-Unanswered");
-  const { data } = useQuery("unanswered", ask, { every: 5000 });
-  const nodes = data?.split(",").map((id) => ({ id, reason: "its groups and its figures are missing here" }));
-  return html`<${Unanswered} nodes=${nodes} />`;
-}
