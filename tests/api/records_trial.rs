@@ -62,6 +62,18 @@ fn dead_letters_are_counted_explained_tried_and_marked_when_they_are_redriven() 
 }
 
 #[test]
+fn a_trial_is_repeated_on_the_same_records_although_newer_ones_arrive() {
+    let (_broker, site) = start(&[]);
+    site.apply(&[ORDERS]);
+    ["1", "2"].iter().for_each(|text| site.put("orders", text));
+    let first = trial(&site, "orders", ORDERS);
+    site.put("orders", "3");
+    let request = json!({"bundle": files(&[ORDERS]), "records": {"cursor": first["again"]}});
+    assert_eq!(first["records"].as_array().unwrap().len(), 2);
+    assert_eq!(site.post("/v1/topics/orders/trial", &request)["records"], first["records"]);
+}
+
+#[test]
 fn a_trial_shows_each_outcome_and_changes_nothing() {
     let (_broker, site) = start(&[]);
     site.apply(&[ORDERS, OUTPUTS[0], "[topic]\nname = 'table'\n[topic.config]\n'cleanup.policy' = 'compact'"]);

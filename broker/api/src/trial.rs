@@ -28,6 +28,8 @@ pub struct TrialAnswer {
     pub records: Vec<TrialRecord>,
     /// The cursor for further records.
     pub next: String,
+    /// With the order newest, the cursor for the same records, although newer ones have arrived.
+    pub again: Option<String>,
     /// How the trial differs from what would happen after an apply.
     pub notes: Vec<String>,
 }

@@ -6,7 +6,7 @@ mod results;
 
 use super::refused;
 use crate::plan::{self, Desired, Plan};
-use crate::read::{Found, ReadOptions, Reader, invalid, panicked};
+use crate::read::{Found, ReadOptions, Reader, invalid, panicked, turned_back};
 use crate::{Control, ControlError, Operation, Resource};
 use futures::FutureExt;
 use millrace_access::{Caller, rights};
@@ -103,7 +103,8 @@ impl Control {
         }
         let records = trial.run(page.found, request.dead_letters.is_some()).boxed().await?;
         let pipelines = trial.pipelines.iter().map(Pipeline::describe).collect();
-        Ok(TrialAnswer { pipelines, records, next: page.answer.next, notes: trial.notes })
+        let again = page.answer.newer.as_deref().and_then(turned_back);
+        Ok(TrialAnswer { pipelines, records, next: page.answer.next, again, notes: trial.notes })
     }
 
     /// Checks files as a plan does, but starts no plugin. Returns the topics of the file of `name`, and the metadata after an apply.

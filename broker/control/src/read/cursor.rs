@@ -37,6 +37,11 @@ pub(super) fn mark(topic: TopicId) -> i64 {
     topic.get().as_u64_pair().1.cast_signed()
 }
 
+/// Turns the cursor `newer` of a response around, so that it reads the records of that response again.
+pub(crate) fn turned_back(newer: &str) -> Option<String> {
+    Some(Cursor { is_newest: true, ..Cursor::parse(newer)? }.text())
+}
+
 impl Cursor {
     pub fn text(&self) -> String {
         let (kind, start) = match self.start {

@@ -24,6 +24,7 @@ pub(crate) mod show;
 mod stream;
 
 pub use budget::StreamSlot;
+pub(crate) use cursor::turned_back;
 pub(crate) use options::{LONGEST_CUT, ReadOptions};
 pub(crate) use reader::{Page, Reader};
 pub(crate) use selection::Found;

@@ -61,7 +61,10 @@ export function Registry() {
   /** @type {Column<Version>[]} */
   const columns = [
     { title: "Plugin", cell: (it) => html`<span class="plugin-name"><${Text} value=${it.name} /></span>` },
-    { title: "Version", cell: (it) => html`<${Text} value=${it.version} /> ${it.built_in && html`<${ui.Badge}>built in<//>`}` },
+    {
+      title: "Version",
+      cell: (it) => html`<${Text} value=${it.version} /> ${it.built_in && html`<${ui.Badge}>built in<//>`}`,
+    },
     { title: "Used by", cell: usersOf },
     { title: "Hash", cell: (it) => html`<span class="mono muted" title=${it.hash}>${it.hash.slice(0, 12)}</span>` },
     { title: "Size", kind: "number", cell: (it) => format.bytes(it.size) },

@@ -31,24 +31,23 @@ const numberOf = (text) => BigInt(/^\d{1,18}$/.test(text ?? "") ? (text ?? "") :
 export function useTrial(topic, bundle) {
   const { from, partition, offset, letters } = ui.useParams();
   const source = [from, partition, offset, letters].join();
-  const last = ui.useRef(/** @type {{source?: string, time?: number, data?: Trial}} */ ({}));
+  const last = ui.useRef(/** @type {{source?: string, cursor?: string | null, data?: Trial}} */ ({}));
   async function load(/** @type {AbortSignal} */ signal) {
     // The records stay the same while the user types, although newer ones arrive.
-    const time = last.current.source === source ? last.current.time : undefined;
+    const cursor = last.current.source === source ? last.current.cursor : undefined;
     const records =
       from === "offset"
         ? { partition: numberOf(partition), offset: numberOf(offset) }
-        : { order: "newest", time, waiting: from === "letters" };
+        : { order: "newest", cursor, waiting: from === "letters" };
     const request = { bundle, records, dead_letters: from === "letters" ? letters : undefined };
     /** @type {Trial} */
     const data = await ui.send("POST", ui.path`/v1/topics/${topic}/trial`, request, { signal });
-    const newest = Math.max(...data.records.map((it) => Number(it.stored.timestamp)));
-    last.current = { source, time: time ?? (newest > 0 && newest < 2 ** 53 ? newest + 1 : undefined), data };
+    last.current = { source, cursor: cursor ?? (data.records.length > 0 ? data.again : null), data };
     return data;
   }
   const query = ui.useQuery(bundle && source + ui.stringifyJson(bundle), load);
   function reload() {
-    last.current.time = undefined;
+    last.current.cursor = undefined;
     query.reload();
   }
   return { ...query, data: query.data ?? last.current.data, reload };

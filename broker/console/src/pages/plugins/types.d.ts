@@ -92,5 +92,6 @@ export interface TrialResult {
 export interface Trial {
   pipelines: { stage: string; name: string | null; plugins: string[] }[];
   records: { stored: StoredRecord; results: TrialResult[] }[];
+  again: string | null;
   notes: string[];
 }
