@@ -13,9 +13,17 @@ from confluent_kafka.schema_registry import (
 )
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
-from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.schema_registry.protobuf import (
+    ProtobufDeserializer,
+    ProtobufSerializer,
+)
 from confluent_kafka.serialization import MessageField, SerializationContext
-from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
+from google.protobuf import (
+    descriptor_pb2,
+    descriptor_pool,
+    json_format,
+    message_factory,
+)
 
 HEADER = "__value_schema_id"
 
@@ -67,6 +75,6 @@ for line in sys.stdin:
         # A new client has nothing in its cache.
         with SchemaRegistryClient({"url": sys.argv[1]}) as registry:
             answer = {"ok": {"write": write, "read": read}[command["op"]](registry, command)}
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001 (the test reads each error of the library)
         answer = {"error": f"{error!r}: {error}"}
     print(json.dumps(answer), flush=True)

@@ -10,15 +10,22 @@ import json
 import sys
 import uuid
 
-from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
+from confluent_kafka.schema_registry import (
+    Schema,
+    SchemaRegistryClient,
+    header_schema_id_serializer,
+)
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.common.protobuf import _init_pool, _str_to_proto
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
-from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.schema_registry.protobuf import (
+    ProtobufDeserializer,
+    ProtobufSerializer,
+)
 from confluent_kafka.serialization import SerializationContext
 from google.protobuf import descriptor_pool, json_format, message_factory
 
-AT = datetime.datetime(2026, 1, 2, 3, 4, 5, 678901, datetime.timezone.utc)
+AT = datetime.datetime(2026, 1, 2, 3, 4, 5, 678901, datetime.UTC)
 REF = "b68a35a7-17ad-35b3-af2a-000000000000"
 AVRO = {
     "id": "long",
