@@ -36,6 +36,12 @@ export function useSamples(data, valuesOf, most = 150) {
   }, [data]);
 }
 
+/** At least a minute that ends with the last sample. @param {ArrayLike<number>} [times] @returns {[number, number]} */
+function timeRange(times = []) {
+  const last = times[times.length - 1] ?? Date.now();
+  return [Math.min(times[0] ?? last, last - 60_000), last];
+}
+
 /** A canvas knows no variables of CSS. @param {HTMLElement} element @param {string} token */
 function colourOf(element, token) {
   element.style.color = `var(--${token})`;
@@ -57,7 +63,7 @@ function optionsOf(element, { count, height, format, onCursor }) {
   const series = Array.from({ length: count }, (_, at) => {
     const stroke = colour(`series-${at % COLOURS}`);
     const fill = () => stroke().replace(")", count > 2 ? ", 0)" : ", 0.09)");
-    return { stroke, fill, width: 1.75, points: { show: false } };
+    return { stroke, fill, width: 1.75, points: { show: (/** @type {UPlot} */ plot) => plot.data[0].length === 1 } };
   });
   return {
     width: element.clientWidth,
@@ -67,7 +73,7 @@ function optionsOf(element, { count, height, format, onCursor }) {
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false } },
     scales: {
-      x: { range: (_, first, last) => [Math.min(first, last - 60_000), last] },
+      x: { range: ({ data }) => timeRange(data[0]) },
       y: { range: (_, least, most) => [Math.min(0, least), most > 0 ? most * 1.15 : 1] },
     },
     axes: [
