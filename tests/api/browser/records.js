@@ -53,7 +53,7 @@ await post(
   Array.from({ length: 120 }, (_, at) => order({ 7: BIG, 8: "9007199254740992" }[at] ?? at, at)),
 );
 for (const topic of ["avro", "proto"]) await post(topic, 0, [`{"id":${BIG}}`, '{"id":9007199254740992}']);
-const LARGE = "0123456789".repeat(5000);
+const LARGE = JSON.stringify({ digits: "0123 56789".repeat(5000) });
 await produce("odd", {
   key: { text: HOSTILE },
   value: { json: JSON.stringify({ [HOSTILE]: HOSTILE }) },
@@ -102,6 +102,9 @@ await run({
     await tab.click("0:7");
     await tab.page.reload();
     await tab.see(BIG, "7.50");
+    await tab.open("/topics/orders");
+    await search(tab, "Accra");
+    await tab.see("40 records found");
     for (const [topic, encoding] of [
       ["avro", "Avro"],
       ["proto", "Protobuf"],
@@ -132,6 +135,17 @@ await run({
     await seeRecords(tab, 40, "0:118", "0:1");
   },
 
+  async "a search that breaks off goes on where it was, and keeps its figures"(tab) {
+    const url = `/v1/topics/orders/records?order=newest&where=${encodeURIComponent("city == 'Lima'")}&limit=10`;
+    const first = await (await fetch(`${nodes[0]}${url}&stream=true`)).text();
+    const body = first.slice(0, first.lastIndexOf("\n\n", first.indexOf("event: end")) + 2);
+    const breakOff = (route) => route.fulfill({ contentType: "text/event-stream", body });
+    await tab.page.route(/\/v1\/.*where=/, breakOff, { times: 1 });
+    await tab.page.reload();
+    await tab.see("40 records found · 120 of 120 scanned");
+    await seeRecords(tab, 40, "0:118", "0:1");
+  },
+
   async "markup stays text, bytes are hex, and a cut value is downloaded whole"(tab) {
     await tab.open("/topics/odd");
     await tab.see("Tombstone", "ff 00 41 42");
@@ -141,6 +155,7 @@ await run({
     await tab.click("Details of 0:1");
     await tab.click("Details of 0:3");
     await tab.see("only the beginning of the value");
+    assert.match(await tab.page.locator(".record pre").innerText(), /^\{\n {2}"digits": "(0123 56789){1000}/);
     const saved = tab.page.waitForEvent("download");
     await tab.click("Download the value");
     assert.equal(await readFile(await (await saved).path(), "utf8"), LARGE);

@@ -14,6 +14,8 @@ const DETAILS = [
   ...["records", "partitions", "configs", "groups", "file"].map((tab) => `${TOPIC}?tab=${tab}`),
   `${TOPIC}/records/0/0`,
   "/groups/group-00000",
+  "/flow?topic=topic-00000",
+  "/plugins/~topic/topic-00000",
 ];
 /** A row, a figure, a text, a part of the flow, or the statement that there is none. */
 const USABLE = "main :is(tbody tr, .figure, pre, .empty, .graph .part)";

@@ -1,6 +1,6 @@
 // JSON without rounding. `JSON.parse` makes a double of every number, which changes integers above 2^53.
 
-const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
+const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"?|[{}[\],:]|[^\s{}[\],:"]+/g;
 const DEEPEST_INDENT = 40;
 
 /** Parses JSON. An integer that a double cannot hold becomes a bigint. @param {string} text @returns {unknown} */
@@ -43,11 +43,12 @@ export function stringifyJson(value) {
  * Returns the tokens of a text with indentation, or null if it is not JSON. Numbers and strings keep their spelling.
  * @param {string} text
  * @param {boolean} [compact] Puts all tokens on one line.
+ * @param {boolean} [isCut] True for a text that is known to be the beginning of JSON.
  * @returns {Token[] | null}
  */
-export function jsonTokens(text, compact = false) {
+export function jsonTokens(text, compact = false, isCut = false) {
   try {
-    JSON.parse(text);
+    if (!isCut) JSON.parse(text);
   } catch {
     return null;
   }
@@ -60,7 +61,7 @@ export function jsonTokens(text, compact = false) {
       return { kind: "mark", text: after === "}" || after === "]" ? token : token + line() };
     }
     if (token === "}" || token === "]") {
-      depth--;
+      depth = Math.max(0, depth - 1);
       return { kind: "mark", text: before === "{" || before === "[" ? token : line() + token };
     }
     if (token === ",") return { kind: "mark", text: `,${line() || " "}` };

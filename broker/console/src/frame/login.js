@@ -43,7 +43,7 @@ export function Login({ methods }) {
   const hasChoice = methods.token && (methods.password || methods.oidc);
   return html`
     <${Gate} title="Log in to the console">
-      ${methods.oidc && html`<${Button} href=${provider} kind=${!methods.password && "primary"} icon="key">Continue with single sign-on<//>`}
+      ${methods.oidc && html`<${Button} href=${provider} kind=${!methods.password && !byToken && "primary"} icon="key">Continue with single sign-on<//>`}
       ${byToken ? methods.token && tokenForm : methods.password && passwordForm}
       ${
         hasChoice &&

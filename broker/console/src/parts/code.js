@@ -44,11 +44,11 @@ export const Code = ({ text }) => html`<${Block} text=${text} tokens=${useMemo((
 
 /**
  * Shows a text as indented JSON, or as it is if it is not JSON. Numbers keep every digit. `inline` shows its first
- * `max` characters on one line, for a table.
- * @param {{text: string, inline?: boolean, max?: number}} props
+ * `max` characters on one line, for a table. `cut` says that it is the beginning of JSON.
+ * @param {{text: string, inline?: boolean, max?: number, cut?: boolean}} props
  */
-export function JsonView({ text, inline, max = 300 }) {
-  const tokens = useMemo(() => jsonTokens(text, inline) ?? plain(text), [text, inline]);
+export function JsonView({ text, inline, max = 300, cut }) {
+  const tokens = useMemo(() => jsonTokens(text, inline, cut) ?? plain(text), [text, inline, cut]);
   if (!inline) return html`<${Block} text=${text} tokens=${tokens} />`;
   const { shown, rest } = coloured(tokens, max);
   return html`<bdi class="text mono" dir="ltr">${shown}${rest > 0 && "…"}</bdi>`;

@@ -124,8 +124,9 @@ function Pager({ total }) {
  * @param {Query<ListPage<T>>} props.list
  * @param {Children} [props.tools] Filters and buttons beside the search box.
  * @param {Children} [props.empty] Shown if there are no rows without a search.
+ * @param {boolean} [props.quiet] True if the page itself names the nodes that have not answered.
  */
-export function List({ label, list, tools, empty, ...table }) {
+export function List({ label, list, tools, empty, quiet, ...table }) {
   const { search } = usePaging();
   const clear = html`<${Button} onClick=${() => setParams({ search: null, page: null })}>Clear the search<//>`;
   const nothing = search
@@ -134,7 +135,7 @@ export function List({ label, list, tools, empty, ...table }) {
   const total = list.data && `${count(list.data.total)} ${search ? "found" : "in all"}`;
   const silent = list.data?.silentNodes?.map((id) => ({ id, reason: "its part of this list is missing" }));
   return html`
-    <${Unanswered} nodes=${silent} />
+    ${!quiet && html`<${Unanswered} nodes=${silent} />`}
     <div class="card list" aria-busy=${list.loading}>
       <div class="toolbar">
         <${Search} label=${`Search ${label}`} />

@@ -85,7 +85,7 @@ function Positions({ group }) {
   const empty = html`<${Empty} icon="clock" title="No positions yet">It gets one when a member commits, or by a reset.<//>`;
   return html`
     ${queues.length > 0 && html`<${Stats} entries=${figures} />`}
-    <${List} label="positions" list=${list} columns=${[...PLACE_COLUMNS, ...further]} rowKey=${(it) => `${it.topic} ${it.partition}`} empty=${empty} />`;
+    <${List} label="positions" quiet list=${list} columns=${[...PLACE_COLUMNS, ...further]} rowKey=${(it) => `${it.topic} ${it.partition}`} empty=${empty} />`;
 }
 
 /** @param {Member} member */
@@ -107,7 +107,7 @@ const MEMBER_COLUMNS = [
     cell: (it) =>
       html`<strong><${Text} value=${it.client} /></strong><div class="muted"><${Text} mono value=${it.id} /></div>`,
   },
-  { title: "Host", cell: (it) => it.host },
+  { title: "Host", cell: (it) => it.host.replace(/^\//, "") },
   { title: "Partitions", cell: assignment },
 ];
 

@@ -19,7 +19,7 @@ import {
 } from "../../ui.js";
 import { CreateTopic } from "./changes.js";
 import { RecordPage } from "./records.js";
-import { healthOf, kindOf, topicLink } from "./shared.js";
+import { atMost, healthOf, kindOf, topicLink } from "./shared.js";
 import { TopicPage } from "./topic.js";
 
 /** @import { Column, Find } from "../../types.js" */
@@ -36,7 +36,7 @@ const COLUMNS = [
   { title: "Health", cell: healthOf },
   { title: "Partitions", kind: "number", cell: (it) => format.count(it.partitions) },
   { title: "Replicas", kind: "number", cell: (it) => format.count(it.replication_factor) },
-  { title: "Records", kind: "number", cell: (it) => format.count(it.records) },
+  { title: "Records", kind: "number", cell: (it) => atMost(it) + format.count(it.records) },
   { title: "Size", kind: "number", cell: (it) => format.bytes(it.bytes) },
   { title: "Largest lag", kind: "number", cell: (it) => format.count(it.largest_lag) },
 ];

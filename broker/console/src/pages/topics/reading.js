@@ -9,6 +9,7 @@ import { ApiError, events, useLayoutEffect, useQuery, useRef, useState, withQuer
  * @property {StoredRecord[]} records
  * @property {string} [cursor] Where it continues after a pause or an error.
  * @property {ReadProgress} [progress]
+ * @property {ReadProgress} [earlier] The progress of the streams before this one.
  * @property {RecordsAnswer} [end]
  * @property {boolean} [hasGaps] True if live records were left out.
  * @property {ApiError} [error]
@@ -20,19 +21,32 @@ export const MOST_LIVE = 200;
 /** A live stream ends after so many records, and rests for a second. If more than these wait, it jumps to the end. */
 const BURST = 1000;
 
+/** Each stream counts from its own start. @param {ReadProgress} now @param {ReadProgress} [earlier] @returns {ReadProgress} */
+function added(now, earlier) {
+  if (!earlier) return now;
+  return {
+    ...now,
+    scanned: BigInt(earlier.scanned) + BigInt(now.scanned),
+    total: BigInt(earlier.scanned) + BigInt(now.total),
+    scanned_bytes: earlier.scanned_bytes + now.scanned_bytes,
+    skipped: earlier.skipped + now.skipped,
+    skipped_records: [...earlier.skipped_records, ...now.skipped_records].slice(0, 10),
+  };
+}
+
 /** Returns the state after an event. @param {Reading} old @param {{event: string, id: string, data: unknown}} event @param {boolean} isLive @returns {Reading} */
 function after(old, { event, id, data }, isLive) {
   const now = { ...old, cursor: id || old.cursor, error: undefined };
-  if (event === "progress") return { ...now, progress: /** @type {ReadProgress} */ (data) };
+  if (event === "progress") return { ...now, progress: added(/** @type {ReadProgress} */ (data), old.earlier) };
   if (event === "error") {
     const { kind, error } = /** @type {{kind: string, error: string}} */ (data);
     throw new ApiError(kind === "unavailable" ? 503 : 409, error);
   }
   if (event === "records") {
-    const added = /** @type {StoredRecord[]} */ (data);
+    const more = /** @type {StoredRecord[]} */ (data);
     return {
       ...now,
-      records: isLive ? [...added.toReversed(), ...old.records].slice(0, MOST_LIVE) : [...old.records, ...added],
+      records: isLive ? [...more.toReversed(), ...old.records].slice(0, MOST_LIVE) : [...old.records, ...more],
     };
   }
   const end = /** @type {RecordsAnswer} */ (data);
@@ -54,7 +68,8 @@ export function useReading(url, isLive) {
       show(reading);
     };
     if (latest.current.url !== url || latest.current.end) latest.current = { url, records: [] };
-    const { cursor, records } = latest.current;
+    const { cursor, records, progress } = latest.current;
+    latest.current = { ...latest.current, earlier: cursor || isLive ? progress : undefined };
     const limit = isLive ? BURST : Math.max(1, PAGE - records.length);
     try {
       for await (const event of events(withQuery(cursor ? url.replace(/&cursor=[^&]*/, "") : url, { cursor, limit }), {

@@ -54,9 +54,15 @@ export function PayloadView({ payload: { encoding, text, size, truncated }, inli
   if (encoding === "null" || size === 0)
     return html`<span class="muted">${encoding === "null" ? absent : "empty"}</span>`;
   if (encoding === "binary" && !inline) return html`<${Code} text=${hexDump(atob(text))} />`;
-  if (!inline) return html`<${JsonView} text=${text} />`;
-  if (encoding !== "binary")
-    return html`<${JsonView} inline max=${max} text=${text} />${truncated && text.length <= max && "…"}`;
+  const cut = truncated && encoding !== "text";
+  if (!inline) return html`<${JsonView} cut=${cut} text=${text} />`;
+  if (encoding !== "binary") {
+    // A key such as 9E3318 is a JSON number only by chance, so it gets no colour.
+    const view = /^\s*[[{]/.test(text)
+      ? html`<${JsonView} inline cut=${cut} max=${max} text=${text} />`
+      : html`<${Text} mono value=${text.length > max ? `${text.slice(0, max)}…` : text} />`;
+    return [view, truncated && text.length <= max && "…"];
+  }
   const bytes = atob(text).slice(0, max / 3);
   return html`<${Badge}>hex<//> <span class="mono">${hex(bytes)}${bytes.length < size && " …"}</span>`;
 }

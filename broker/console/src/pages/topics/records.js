@@ -72,8 +72,11 @@ function Condition({ where = "", error, reload }) {
   useLayoutEffect(() => setText(where), [where]);
   function submit(/** @type {Event} */ event) {
     event.preventDefault();
-    if (text.trim() === where) reload();
-    else setParams({ where: text.trim(), ...FIRST_PAGE });
+    // One word is never a condition. It is written out as one, which also shows the user how.
+    const wanted = text.trim().replace(/^[^\s'"\\=<>$]+$/, "$$value contains '$&' or $$key contains '$&'");
+    setText(wanted);
+    if (wanted === where) reload();
+    else setParams({ where: wanted, ...FIRST_PAGE });
   }
   function change(/** @type {string} */ value) {
     setText(value);
@@ -82,7 +85,7 @@ function Condition({ where = "", error, reload }) {
   const examples = Object.entries(EXAMPLES).map(([code, meaning]) => [html`<code>${code}</code>`, meaning]);
   return html`
     <form class="record-search" onSubmit=${submit}>
-      <${TextField} label="Condition" type="search" mono placeholder="A condition, such as amount > 100 and $key starts-with 'eu'" error=${error} value=${text} onChange=${change} />
+      <${TextField} label="Condition" type="search" mono placeholder="A word, or a condition such as amount > 100 and $key starts-with 'eu'" error=${error} value=${text} onChange=${change} />
       <${Button} type="submit" icon="search">Search<//>
       <${Button} kind="quiet" icon="info" label="Help on conditions" aria-expanded=${hasHelp} onClick=${() => setHelp(!hasHelp)} />
     </form>
@@ -95,12 +98,13 @@ function Parameter({ name, value = "", ...field }) {
   const shown = isTime ? format.time(Number(value)).replace(" ", "T") : value;
   const [text, setText] = useState(shown);
   const settled = useDebounced(text, 400);
+  const isWrong = !isTime && !/^\d{0,18}$/.test(settled);
   useLayoutEffect(() => setText(shown), [shown]);
   useEffect(() => {
     const wanted = isTime ? milliseconds(settled) : settled;
-    if (settled !== shown && wanted !== null) setParams({ [name]: wanted, ...FIRST_PAGE });
+    if (settled !== shown && wanted !== null && !isWrong) setParams({ [name]: wanted, ...FIRST_PAGE });
   }, [settled]);
-  return html`<${isTime ? TimeField : TextField} inline value=${text} onChange=${setText} ...${field} />`;
+  return html`<${isTime ? TimeField : TextField} inline error=${isWrong && "write a whole number"} value=${text} onChange=${setText} ...${field} />`;
 }
 
 /** @param {{given: Given, partitions: number}} props */
@@ -151,7 +155,7 @@ function Status({ reading: { records, progress, end, isStopped, hasGaps, stop, r
 function Omissions({ progress: { skipped, skipped_records, unanswered } }) {
   const reasons = skipped_records.slice(0, 3).map((it) => `${it.partition}:${it.offset}: ${it.reason}`);
   return html`
-    ${unanswered.map((it) => html`<${Notice} tone="warn" title="${format.plural(it.partitions.length, "partition")} cannot be read now">${`${it.partitions.slice(0, 20).join(", ")}: ${it.reason}`}<//>`)}
+    ${unanswered.map((it) => html`<${Notice} tone="warn" title="${format.plural(it.partitions.length, "partition")} cannot be read now">${`Partition ${it.partitions.slice(0, 20).join(", ")}: ${it.reason}`}<//>`)}
     ${skipped > 0 && html`<${Notice} tone="warn" title="${format.plural(skipped, "record")} could not be read or judged">${reasons.join("\n")}<//>`}`;
 }
 
@@ -207,7 +211,7 @@ export function Records({ topic: { name, partitions } }) {
   const [query, isLive] = [queryOf(given), given.from === "live"];
   const reading = useReading(withQuery(path`/v1/topics/${name}/records`, query), isLive);
   const { records, progress, error, reload } = reading;
-  const wrong = error?.message.startsWith("the condition") ? error.message : undefined;
+  const wrong = error?.message.startsWith("the condition") ? error.message.replace("`where`, ", "") : undefined;
   return html`
     <div class="card list">
       <div class="toolbar">

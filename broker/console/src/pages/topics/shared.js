@@ -20,6 +20,9 @@ export const healthOf = ({ health }) => html`<${Badge} dot tone=${HEALTH[health]
 export const kindOf = ({ kind }) =>
   kind !== "topic" && html`<${Badge} tone=${kind === "internal" ? "neutral" : "accent"}>${kind}<//>`;
 
+/** The broker counts offsets, and a record that a plugin drops has one, too. @param {TopicSummary} topic */
+export const atMost = ({ records, plugins }) => (records && plugins.length > 0 ? "up to " : "");
+
 /** @param {string} name */
 export const topicLink = (name) => html`<${NameLink} href=${link`/topics/${name}`} name=${name} />`;
 

@@ -35,7 +35,7 @@ import { AddPartitions, deleteTopic, EditConfig, TrimTopic } from "./changes.js"
 import { Configs } from "./configs.js";
 import { Produce } from "./produce.js";
 import { Records } from "./records.js";
-import { healthOf, kindOf, topicLink } from "./shared.js";
+import { atMost, healthOf, kindOf, topicLink } from "./shared.js";
 
 /** @import { Column, Query } from "../../types.js" */
 /** @import { Attachment, Config, Export, Partition, TopicDetail, TopicSummary } from "./types.js" */
@@ -63,7 +63,7 @@ function Partitions({ name }) {
     { title: "End offset", kind: "number", cell: (it) => String(it.end_offset ?? "–") },
     { title: "Size", kind: "number", cell: (it) => format.bytes(it.bytes) },
   ];
-  return html`<${List} label="partitions" list=${list} columns=${columns} rowKey=${(it) => it.partition} />`;
+  return html`<${List} label="partitions" quiet list=${list} columns=${columns} rowKey=${(it) => it.partition} />`;
 }
 
 /** @param {{detail: TopicDetail}} props */
@@ -112,7 +112,7 @@ function Actions({ topic, may }) {
     <${Button} icon="flow" href=${withQuery(link`/flow`, { topic: name })}>Show in the flow<//>
     ${isPlain && may("alter") && html`<${Button} icon="plus" onClick=${opens(AddPartitions)}>Add partitions<//>`}
     ${isPlain && may("delete") && html`<${Button} icon="filter" onClick=${opens(TrimTopic)}>Trim<//>`}
-    ${may("delete") && html`<${Button} icon="trash" onClick=${() => deleteTopic(topic)}>Delete<//>`}
+    ${kind !== "internal" && may("delete") && html`<${Button} icon="trash" onClick=${() => deleteTopic(topic)}>Delete<//>`}
     ${isPlain && may("write") && html`<${Button} kind="primary" icon="upload" onClick=${opens(Produce)}>Produce a record<//>`}`;
 }
 
@@ -147,11 +147,12 @@ function Details({ detail, may }) {
 }
 
 /** @param {TopicDetail} detail */
-function about({ summary: { records, bytes, replication_factor, largest_lag }, info: { view_of, mirror_of } }) {
+function about({ summary, info: { view_of, mirror_of } }) {
+  const { records, bytes, replication_factor, largest_lag } = summary;
   if (view_of) return html`The records of ${topicLink(view_of)}, after the plugins of this view.`;
   const facts = [
     mirror_of && `A mirror of ${mirror_of.topic} in the cluster ${mirror_of.cluster}`,
-    records !== null && format.plural(records, "record"),
+    records !== null && atMost(summary) + format.plural(records, "record"),
     bytes !== null && format.bytes(bytes),
     format.plural(replication_factor, "replica"),
     largest_lag !== null && `largest lag ${format.count(largest_lag)}`,
