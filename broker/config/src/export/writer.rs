@@ -6,6 +6,9 @@ use millrace_metadata::PluginReference;
 use serde_json::Value;
 use std::fmt::Write;
 
+/// The bytes of a line above which a table is divided.
+const LONGEST_LINE: usize = 100;
+
 impl ExportedFile {
     /// Begins the file of something that has a kind and a name.
     pub(super) fn new(kind: &str, name: &str) -> Self {
@@ -28,7 +31,16 @@ impl ExportedFile {
                 "{key} has a secret; for another cluster, replace {PLACEHOLDER} by it or by a reference such as ${{env:NAME}}"
             ));
         }
-        self.text.extend([&name(key), " = ", &inline(&value), "\n"]);
+        self.assign(&name(key), &value);
+    }
+
+    /// Writes a value on one line, or a long table as a dotted key for each of its fields.
+    fn assign(&mut self, path: &str, value: &Value) {
+        let line = format!("{path} = {}\n", inline(value));
+        match value.as_object().filter(|fields| line.len() > LONGEST_LINE && !fields.is_empty()) {
+            Some(fields) => fields.iter().for_each(|(key, value)| self.assign(&format!("{path}.{}", name(key)), value)),
+            None => self.text.push_str(&line),
+        }
     }
 
     /// Writes a config. A number or a flag has no quotes if it is read as the same text.
