@@ -4,7 +4,7 @@ export { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "..
 export { ApiError, events, get, getPage, path, send, withQuery } from "./core/api.js";
 export { refresh, useDebounced, useGet, useQuery } from "./core/data.js";
 export * as format from "./core/format.js";
-export { classes, html, loadStyles } from "./core/html.js";
+export { classes, html, loadStyles, Store, useStore } from "./core/html.js";
 export { indentJson, parseJson, stringifyJson } from "./core/json.js";
 export { link, navigate, setParams, useParams } from "./core/router.js";
 export { rightsOn, useNode, useRights } from "./core/session.js";

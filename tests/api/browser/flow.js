@@ -1,6 +1,7 @@
 // The overview and the flow. Needs a node with an authorizer, `admin`, and `eve` without rights.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { api, apply, HOSTILE, HOSTILE_SHOWN, run, until } from "./harness.js";
 
 const topic = (name) => `[topic]\nname = "${name}"\npartitions = 1\n`;
@@ -24,18 +25,24 @@ await run({
   async "an empty cluster says how to begin"(tab) {
     await tab.open("/");
     await tab.logIn("admin");
-    await tab.see("No problems", "Nothing flows yet", "1 of 1");
+    await tab.see("No problems", "Nothing flows yet", "1 of 1", /^Topics\s*0$/);
     await tab.audit("overview-empty");
   },
 
-  async "the quickstart's topic invites to send a flight"(tab) {
-    await apply(topic("flights"));
-    await tab.click("Send a flight");
+  async "the quickstart's topic invites to send flights"(tab) {
+    await apply(readFileSync(new URL("../../../examples/quickstart/flights.toml", import.meta.url), "utf8"));
+    await tab.click("Send flights");
     await part(tab, "millrace").waitFor();
+    const stored = await until("a flight", async () => (await api("GET", "/v1/topics/flights/records")).records[0]);
+    assert.match(stored.value.text, /"tailnum":"\*{4}\d\d"/);
+    await tab.click("Stop the flights");
+    await tab.control("Send flights").waitFor();
     assert.equal(
       await tab.page.getByRole("link", { name: /^Try a plugin/ }).getAttribute("href"),
       "/ui/plugins/~topic/flights/workbench",
     );
+    await apply('[topic]\nname = "flights"\npartitions = 3');
+    await tab.control("Send flights").waitFor({ state: "detached" });
   },
 
   async "the first page shows a halted plugin with its next step and its place"(tab) {

@@ -14,10 +14,7 @@ use = "cast-fields"
 stage = "follow"
 outputs = ["orders-clean"]
 config = { fields = { amount = "integer" } }`;
-await apply(
-  orders(),
-  ...["orders-clean", "orders-dead-letters"].map((it) => `[topic]\nname = "${it}"\npartitions = 1`),
-);
+await apply(orders(), '[topic]\nname = "orders-clean"\npartitions = 1');
 
 const BAD = JSON.stringify({ id: 2, amount: HOSTILE });
 const headers = [{ name: HOSTILE, value: { text: HOSTILE } }];
@@ -42,6 +39,7 @@ await run({
     await tab.open("");
     await tab.page.locator('main a[href="/ui/plugins/~topic/orders"]').first().click();
     await tab.see("cast-fields is halted");
+    assert.equal(await tab.control("Roll back").count(), 0);
     await tab.audit("plugins-topic");
   },
 
@@ -75,6 +73,8 @@ await run({
 
   async "a plan that is out of date is not applied, and the new one mends the plugin"(tab) {
     await replace(tab, '"later"', '"dead-letter"');
+    await tab.see("The topic orders-dead-letters does not exist");
+    await tab.fill({ "Also create the topic orders-dead-letters": true });
     await tab.see("on-fault: dead-letter");
     await tab.click("Show the plan");
     await tab.scope.getByRole("list", { name: "Differences" }).waitFor();
@@ -153,6 +153,11 @@ await run({
     await tab.confirm("Add to the file");
     await tab.see("1 changed", "2 unchanged");
     assert.deepEqual(await linesOf(tab, "del"), ['  "email": "a@example.com"']);
+    await tab.click("Add a plugin");
+    await tab.fill({ Plugin: "project-fields", Field: "amount" });
+    await tab.confirm("Add to the file");
+    await tab.see("3 changed");
+    assert.match(await editor(tab).inputValue(), /keep = \["amount"\]/);
     await tab.click("Discard");
     await tab.confirm("Discard");
     await tab.see("The file has no plugins");

@@ -65,7 +65,7 @@ function causeOf({ dead_letter: letter }) {
       ? html`<${Text} value=${topic} />, never stored`
       : html`<a href=${link`/topics/${topic}/records/${partition}/${offset}`}><${Text} value="${topic} ${partition}:${offset}" /></a>`;
   return html`
-    <div><${Text} max=${200} value=${letter.reason} /> ${letter.state === "redriven" && html`<${Badge} tone="good">redriven<//>`}</div>
+    <div style=${{ minWidth: "min(15em, 15vw)" }}><${Text} max=${200} value=${letter.reason} /> ${letter.state === "redriven" && html`<${Badge} tone="good">redriven<//>`}</div>
     <div class="hint"><${Text} value=${letter.name} /> · ${origin}${!letter.whole && " · the letter lacks a part of the record"}</div>`;
 }
 

@@ -2,6 +2,7 @@ import {
   Button,
   Card,
   format,
+  getPage,
   html,
   Loaded,
   link,
@@ -15,6 +16,7 @@ import {
   useGet,
   useNode,
   useParams,
+  useQuery,
   useRights,
 } from "../../ui.js";
 import { NodeTable, runningNodes } from "../cluster/nodes.js";
@@ -51,12 +53,12 @@ function Problems({ problems, seesAll }) {
     </section>`;
 }
 
-/** @param {{overview?: Overview}} props */
-function Figures({ overview }) {
+/** @param {{overview?: Overview, topics?: number}} props */
+function Figures({ overview, topics }) {
   const { status } = useNode();
   const entries = [
     overview ? runningNodes(overview.nodes) : { label: "Nodes running", value: "–" },
-    { label: "Topics", value: format.count(status?.topics) },
+    { label: "Topics", value: format.count(topics) },
     { label: "All partitions", value: format.count(status?.partitions) },
     { label: "Groups", value: format.count(overview?.groups.count) },
     { label: "Lag of groups", value: format.compact(overview?.groups.lag) },
@@ -74,18 +76,20 @@ const cluster = (overview) => html`
   <${Charts} overview=${overview} />`;
 
 function OverviewPage() {
-  const [{ status }, seesAll] = [useNode(), useRights("cluster")("describe")];
+  const seesAll = useRights("cluster")("describe");
+  // The count of the status includes the topics that plugins keep for themselves, which the list leaves out.
+  const count = (/** @type {AbortSignal} */ signal) => getPage("/v1/topic-summaries?limit=0", { signal });
+  const topics = useQuery(seesAll ? "topics" : null, count, { every: 10_000 }).data?.total;
   /** @type {Query<{problems: Problem[]}>} */
   const problems = useGet("/v1/problems", { every: 3000 });
   /** @type {Query<Overview>} */
   const overview = useGet(seesAll ? "/v1/overview" : null, { every: 2000 });
-  const count = problems.data?.problems.length;
   return html`
     <${Page} title="Overview" about=${!seesAll && "You see what you have rights on. Nodes and charts need DESCRIBE on the cluster."}>
-      <span class="unseen" role="status">${count !== undefined && `Problems: ${count}`}</span>
+      <span class="unseen" role="status">${problems.data && `Problems: ${problems.data.problems.length}`}</span>
       <${Loaded} query=${problems}>${(data) => html`<${Problems} problems=${data.problems} seesAll=${seesAll} />`}<//>
-      ${seesAll && html`<${Figures} overview=${overview.data} />`}
-      ${(!seesAll || (status?.topics ?? 0) <= FEW_TOPICS) && html`<${Start} />`}
+      ${seesAll && html`<${Figures} overview=${overview.data} topics=${topics} />`}
+      ${(!seesAll || (topics ?? Infinity) <= FEW_TOPICS) && html`<${Start} />`}
       ${seesAll && html`<${Loaded} query=${overview}>${cluster}<//>`}
     <//>`;
 }

@@ -1,16 +1,9 @@
 // What a new user sees: the flow of the few topics, and what to try with them.
 
-import { Button, Card, Command, Empty, html, Icon, Loaded, link, send, toast, useRights } from "../../ui.js";
+import { Button, Card, Empty, html, Icon, Loaded, link, useRights } from "../../ui.js";
 import { Graph } from "../flow/graph.js";
 import { useFlow } from "../flow/steady.js";
-
-/** A record that the plugins of the quickstart's topic accept. */
-const FLIGHT = '{"carrier":"UA","flight":1,"origin":"JFK","dest":"SFO","dep_time":900,"tailnum":"N14228"}';
-
-async function sendFlight() {
-  await send("POST", "/v1/topics/flights/records", JSON.parse(FLIGHT));
-  toast("The flight is sent. Watch it pass the plugins.");
-}
+import { FlightsButton, isQuickstart } from "./flights.js";
 
 /** @param {{icon: import("../../parts/icon.js").IconName, href: string, title: string, children: string}} props */
 const Suggestion = ({ icon, href, title, children }) => html`
@@ -30,14 +23,7 @@ function Suggestions({ topic }) {
     mayCluster("alter") &&
       html`<${Suggestion} icon="connector" title="Connect a system" href=${link`/connectors/~new`}>Copy from or to PostgreSQL, files, HTTP or Kafka.<//>`,
   ];
-  const flight = html`
-    <div class="row bottom flight">
-      <${Button} kind="primary" icon="play" onClick=${sendFlight}>Send a flight<//>
-      <div class="grow"><${Command} text=${`millrace produce flights '${FLIGHT}'`} /></div>
-    </div>`;
-  return html`
-    ${all.some(Boolean) && html`<nav class="columns suggestions" aria-label="Things to try">${all}</nav>`}
-    ${topic === "flights" && may("write") && flight}`;
+  return all.some(Boolean) && html`<nav class="columns suggestions" aria-label="Things to try">${all}</nav>`;
 }
 
 export function Start() {
@@ -51,7 +37,7 @@ export function Start() {
     <//>`;
   return html`
     <${Card} title="The way of your records" about=${!!leftOut && `The flow has ${leftOut} more parts.`} flush
-      actions=${html`<${Button} icon="flow" href=${link`/flow`}>Open the flow<//>`}>
+      actions=${html`${isQuickstart(flow.data) && html`<${FlightsButton} />`}<${Button} icon="flow" href=${link`/flow`}>Open the flow<//>`}>
       <${Loaded} query=${flow}>${(data) => (data.parts.length > 0 ? html`<${Graph} flow=${data} />` : empty)}<//>
     <//>
     ${topic && html`<${Suggestions} topic=${topic} />`}`;

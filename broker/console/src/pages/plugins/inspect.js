@@ -24,7 +24,7 @@ export function Refusals({ topic }) {
     (it) => `${it.plugin} ${it.reason}`,
   );
   function place(/** @type {Refusal} */ { partition, offset }) {
-    if (offset === undefined) return `Partition ${partition}`;
+    if (offset === undefined) return html`<span class="nowrap">Partition ${partition}</span>`;
     const href = ui.withQuery(`${pageOf(topic)}/workbench`, { from: "offset", partition, offset });
     const text = `${partition}:${offset}`;
     return topic === topicOfFile(topic)
@@ -48,6 +48,7 @@ export function Refusals({ topic }) {
 
 /** @param {Bytes} bytes */
 function bytesView(bytes) {
+  if (bytes === "") return html`<span class="muted">empty</span>`;
   if (typeof bytes === "string") return html`<${ui.JsonView} inline max=${2000} text=${bytes} />`;
   return bytes ? html`<${Badge}>hex<//> <${Text} mono max=${2000} value=${bytes.hex} />` : "–";
 }
@@ -106,7 +107,7 @@ export function Generations({ info }) {
     { title: "From offset", kind: "number", cell: (it) => String(it.first_offset) },
   ];
   return html`
-    <${ui.Card} flush title="The last change" about="It has made generation ${info.generation}. A rollback undoes it.">
+    <${ui.Card} flush title="The last change" about="It has made generation ${info.generation}.${info.previous_plugins ? " A rollback undoes it." : ""}">
       <${ui.Diff} before=${textOf(info.previous_plugins)} after=${textOf(info.plugins)} />
     <//>
     ${

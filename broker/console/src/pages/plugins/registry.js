@@ -1,6 +1,7 @@
 // The versions in the registry.
 
 import * as ui from "../../ui.js";
+import { purposeOf } from "./snippets.js";
 import { pageOf } from "./status.js";
 
 /** @import { Column, ListPage, Query } from "../../types.js" */
@@ -43,7 +44,7 @@ function remove({ name, version }) {
 
 /** @param {Version} version */
 function usersOf({ name, version, topics }) {
-  if (topics.length === 0) return html`<span class="muted">No topic</span>`;
+  if (topics.length === 0) return "–";
   const links = topics.slice(0, 3).map((it) => html`<a href=${pageOf(it)}><${Text} value=${it} /></a>`);
   const all = ui.withQuery(ui.link`/plugins`, { search: `${name}@${version}` });
   return html`<div class="row">${links}${topics.length > 3 && html`<a href=${all}>and ${format.count(topics.length - 3)} more</a>`}</div>`;
@@ -60,12 +61,16 @@ export function Registry() {
     !it.built_in && !it.topics.length && rights[names.indexOf(it.name)]?.includes("delete");
   /** @type {Column<Version>[]} */
   const columns = [
-    { title: "Plugin", cell: (it) => html`<span class="plugin-name"><${Text} value=${it.name} /></span>` },
+    {
+      title: "Plugin",
+      cell: (it) =>
+        html`<span class="plugin-name"><${Text} value=${it.name} /></span> <div class="hint">${it.built_in && purposeOf(it.name)}</div>`,
+    },
     {
       title: "Version",
       cell: (it) => html`<${Text} value=${it.version} /> ${it.built_in && html`<${ui.Badge}>built in<//>`}`,
     },
-    { title: "Used by", cell: usersOf },
+    { title: "Topics", cell: usersOf },
     { title: "Hash", cell: (it) => html`<span class="mono muted" title=${it.hash}>${it.hash.slice(0, 12)}</span>` },
     { title: "Size", kind: "number", cell: (it) => format.bytes(it.size) },
     {

@@ -29,6 +29,13 @@ const POLICIES = {
 const links = (section, names) =>
   html`<div class="row">${names.map((it) => html`<${ui.NameLink} href=${link`/${section}/${it}`} name=${it} />`)}</div>`;
 
+/** A long config is folded, so that the pipeline stays in view. @param {{config: unknown}} props */
+function Config({ config }) {
+  const text = ui.stringifyJson(config);
+  const [lines, view] = [ui.indentJson(text).split("\n").length, html`<${ui.JsonView} text=${text} />`];
+  return lines > 14 ? html`<${ui.Disclosure} title="Config, ${format.count(lines)} lines">${view}<//>` : view;
+}
+
 /** @param {{plugin: Attachment, may: May}} props */
 function Step({ plugin, may }) {
   const { config, limits, on_fault, outputs, follow, dead_letter_topic, owner } = plugin.info;
@@ -58,7 +65,7 @@ function Step({ plugin, may }) {
         ${follow && may("alter") && html`<${Commands} plugin=${plugin} />`}
       </div>
       <dl class="plugin-figures">${figures}</dl>
-      <div class="columns"><${ui.KeyValues} entries=${entries} /><${ui.JsonView} text=${ui.stringifyJson(config)} /></div>
+      <div class="columns"><${ui.KeyValues} entries=${entries} /><${Config} config=${config} /></div>
     </li>`;
 }
 
@@ -160,7 +167,7 @@ export function TopicPage({ topic }) {
   const info = detail.data?.info;
   const actions = html`
     <${Button} icon="topic" href=${link`/topics/${name}`}>Topic<//>
-    ${may("alter-configs") && !!info?.generation && html`<${Button} icon="undo" onClick=${() => rollBack(name)}>Roll back<//>`}
+    ${may("alter-configs") && !!info?.previous_plugins && html`<${Button} icon="undo" onClick=${() => rollBack(name)}>Roll back<//>`}
     <${Button} kind="primary" icon="edit" href="${pageOf(name)}/workbench">Workbench<//>`;
   const details = (/** @type {unknown} */ data) =>
     html`<${ui.Loaded} query=${detail}>${() => html`<${Details} name=${name} info=${info} list=${data} may=${may} />`}<//>`;

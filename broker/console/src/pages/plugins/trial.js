@@ -17,7 +17,7 @@ const OUTCOMES = {
   "not-run": ["not run", "warn"],
 };
 /** The lines of a pane, and the results of a record, that are shown at first. */
-const [MOST_LINES, MOST_RESULTS] = [24, 3];
+const [MOST_LINES, MOST_RESULTS] = [10, 3];
 
 /** @param {string | undefined} text */
 const numberOf = (text) => BigInt(/^\d{1,18}$/.test(text ?? "") ? (text ?? "") : 0);
@@ -98,34 +98,36 @@ function originalOf({ dead_letter, ...record }) {
   };
 }
 
-/** @typedef {{text: string, isChanged: boolean}} Line */
+/** @typedef {{text: string, isChanged: boolean, isShown: boolean}} Line */
 
-/** Marks the lines that only one side has. A comma at the end is no change. @param {string[]} before @param {string[]} after */
+/**
+ * Marks the lines that only one side has. A comma at the end is no change. Of a long record, both sides show the lines
+ * around its changes, or else its beginning.
+ * @param {string[]} before
+ * @param {string[]} after
+ */
 function marked(before, after) {
   const bare = (/** @type {string[]} */ lines) => `${lines.map((it) => it.replace(/,$/, "")).join("\n")}\n`;
-  const differences = ui.diffLines(bare(before), bare(after));
-  const side = (/** @type {string[]} */ lines, /** @type {"before" | "after"} */ name) =>
-    differences.filter((it) => it[name]).map((it, at) => ({ text: lines[at] ?? "", isChanged: it.kind !== "same" }));
+  const all = ui.diffLines(bare(before), bare(after));
+  const isNear = (/** @type {number} */ at) => all.slice(Math.max(0, at - 2), at + 3).some((it) => it.kind !== "same");
+  const near = all.length > MOST_LINES + 2 ? all.filter((_, at) => isNear(at)) : all;
+  function side(/** @type {string[]} */ lines, /** @type {"before" | "after"} */ name) {
+    const chosen = near.length > 0 ? near : all.slice(0, MOST_LINES);
+    const shown = new Set(chosen.filter((it) => it[name]).slice(0, 2 * MOST_LINES));
+    const own = all.filter((it) => it[name]);
+    return own.map((it, at) => ({ text: lines[at] ?? "", isChanged: it.kind !== "same", isShown: shown.has(it) }));
+  }
   return [side(before, "before"), side(after, "after")];
 }
 
-/** A long record begins with the lines around its changes. @param {{title: string, lines: Line[], tag: string}} props */
-function Pane({ title, lines, tag }) {
-  const [isWhole, setWhole] = ui.useState(false);
-  const isNear = (/** @type {number} */ at) => lines.slice(Math.max(0, at - 2), at + 3).some((it) => it.isChanged);
-  const all = lines.map((_, at) => at);
-  const near = lines.length > MOST_LINES && lines.some((it) => it.isChanged) ? all.filter(isNear) : all;
-  const shown = isWhole ? all : near.slice(0, MOST_LINES);
-  const rows = shown.map((at, place) => {
-    const { text, isChanged } = /** @type {Line} */ (lines[at]);
-    const gap = at > (shown[place - 1] ?? -1) + 1 && html`<div class="muted">⋯</div>`;
-    return html`${gap}<${isChanged ? tag : "div"}>${ui.escaped(text, true)}<//>`;
-  });
-  return html`
-    <div dir="ltr">
-      <p><${Text} value=${title} /></p>${rows}
-      ${shown.length < lines.length && html`<${Button} kind="quiet" onClick=${() => setWhole(true)}>Show all ${lines.length} lines<//>`}
-    </div>`;
+/** @param {{title: string, lines: Line[], tag: string, isWhole: boolean}} props */
+function Pane({ title, lines, tag, isWhole }) {
+  const rows = lines.map(({ text, isChanged, isShown }, at) =>
+    isWhole || isShown
+      ? html`<${isChanged ? tag : "div"}>${ui.escaped(text, true)}<//>`
+      : lines[at - 1]?.isShown !== false && html`<div class="muted">⋯</div>`,
+  );
+  return html`<div dir="ltr"><p><${Text} value=${title} /></p>${rows}</div>`;
 }
 
 /** @param {{before: Content, after?: TrialResult["records"][0], result: TrialResult}} props */
@@ -133,6 +135,8 @@ function Comparison({ before, after, result }) {
   const hasTime = !!after && after.timestamp !== before.timestamp;
   const old = linesOf(before, hasTime);
   const [left, right] = ui.useMemo(() => marked(old, after ? linesOf(after, hasTime) : old), [result]);
+  const [isWhole, setWhole] = ui.useState(false);
+  const isCut = [left, right].some((lines) => lines?.some((it) => !it.isShown));
   const reasons = result.refusals.map(
     (it) => html`
     <div class="trial-reason">
@@ -143,13 +147,14 @@ function Comparison({ before, after, result }) {
   return html`
     ${after && reasons}
     <div class="trial-panes">
-      <${Pane} title="Before" lines=${left} tag="del" />
+      <${Pane} title="Before" lines=${left} tag="del" isWhole=${isWhole} />
       ${
         after
-          ? html`<${Pane} title=${after.to.length > 0 ? `After, in ${after.to.join(", ")}` : "After"} lines=${right} tag="ins" />`
+          ? html`<${Pane} title=${after.to.length > 0 ? `After, in ${after.to.join(", ")}` : "After"} lines=${right} tag="ins" isWhole=${isWhole} />`
           : html`<div><p>After</p>${reasons.length > 0 ? reasons : html`<div class="trial-reason muted">No record comes out.</div>`}</div>`
       }
-    </div>`;
+    </div>
+    ${isCut && html`<${Button} kind="quiet" onClick=${() => setWhole(!isWhole)}>${isWhole ? "Show fewer lines" : "Show all lines"}<//>`}`;
 }
 
 /** @param {{stored: StoredRecord, result: TrialResult}} props */
@@ -185,17 +190,21 @@ function Records({ data: { pipelines, records, notes } }) {
     const count = tried.filter((it) => it.result.outcome === outcome).length;
     return count > 0 && html`<${Badge} tone=${tone}>${`${count} ${title}`}<//>`;
   });
-  const stored = pipelines[at]?.stage === "produce" && from !== "letters";
+  const stored =
+    pipelines[at]?.stage === "produce" && from !== "letters" && tried.every((it) => it.result.outcome === "kept");
   const hints = [
-    ...(stored ? ["stored records have already passed the plugins that were in force"] : []),
+    ...(stored && tried.length > 0
+      ? ["stored records have passed the plugins in force, so add a plugin or change a config to see a difference"]
+      : []),
     ...notes.filter((it) => !it.endsWith("`next`")),
   ];
   const shown = (from === "offset" ? tried : tried.toReversed()).map(
     (it) => html`<${Tried} key="${it.stored.partition}:${it.stored.offset}" ...${it} />`,
   );
+  const choice = html`<${ui.Segments} label="Pipeline" value=${options[at]?.[0]} options=${options} onChange=${(pipeline) => setParams({ pipeline })} />`;
   return html`
     <div class="row">
-      <${ui.Segments} label="Pipeline" value=${options[at]?.[0]} options=${options} onChange=${(pipeline) => setParams({ pipeline })} />
+      ${options.length > 1 ? choice : html`<h2>${options[0]?.[1]}</h2>`}
       <div class="row end grow" role="status">${counts}</div>
     </div>
     ${hints.length > 0 && html`<p class="hint"><${ui.Message} value=${hints.map(format.sentence).join(" ")} /></p>`}

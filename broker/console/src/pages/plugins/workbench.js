@@ -6,9 +6,14 @@ import { AddDialog } from "./snippets.js";
 import { pageOf, topicOfFile, useAttachments } from "./status.js";
 import { Results, Source, useTrial } from "./trial.js";
 
-/** @import { Plan, Query } from "../../types.js" */
+/** @import { FileProblem, Plan, Query } from "../../types.js" */
 /** @import { Attachment, Bundle, May, Refusal } from "./types.js" */
-/** @typedef {{text: string, base: string}} Draft `base` is the file in force when the draft began. */
+/**
+ * @typedef {object} Draft
+ * @property {string} text
+ * @property {string} base The file in force when the draft began.
+ * @property {string[]} [creates] The topics that are created with it.
+ */
 
 const { Button, html, link, Notice, path, send } = ui;
 
@@ -77,14 +82,47 @@ const Outdated = ({ draft, inForce }) => html`
     <${ui.Disclosure} title="Applying the draft may undo these changes"><${ui.Diff} before=${draft.base} after=${inForce} /><//>
   <//>`;
 
+/**
+ * Offers to create the outputs and dead-letter topics that the file lacks, and lists the chosen ones.
+ * @param {{problems?: FileProblem[], creates: string[], onChange: (creates: string[]) => void}} props
+ */
+function NewTopics({ problems = [], creates, onChange }) {
+  // An empty table would be of no use.
+  const missing = problems.flatMap(
+    ({ key, reason }) =>
+      (!key.endsWith("table.topic") && /^the topic ([\w.-]+) does not exist/.exec(reason)?.[1]) || [],
+  );
+  const box = (/** @type {string} */ name) => html`
+    <${ui.CheckField} key=${name} label="Also create the topic ${name}" value=${creates.includes(name)}
+      onChange=${(isOn) => onChange(isOn ? [...creates, name] : creates.filter((it) => it !== name))} />`;
+  return [...new Set([...creates, ...missing])].map(box);
+}
+
+/** Shows the end of the editor's text, once that is drawn. */
+const showEnd = () =>
+  requestAnimationFrame(() => {
+    const area = document.querySelector(".workbench textarea");
+    area?.scrollTo(0, area.scrollHeight);
+  });
+
+/** @param {{file: string, text: string, inForce: string, onDiscard: () => void}} props */
+function Tools({ file, text, inForce, onDiscard }) {
+  const effect = html`<${ui.Diff} before=${inForce} after=${text} />`;
+  const discard = () => ui.confirmChange({ title: "Discard the draft", effect, submit: "Discard", run: onDiscard });
+  return html`
+    ${text !== inForce && html`<${Button} kind="quiet" onClick=${discard}>Discard<//>`}
+    <${ui.CopyButton} text=${text} label="Copy the file" />
+    <${Button} kind="quiet" icon="download" label="Download the file" onClick=${() => ui.download(file, text)} />`;
+}
+
 /** @param {{topic: string, bundle: Bundle, plugins: Attachment[], may: May}} props */
 function Workbench({ topic, bundle, plugins, may }) {
   const { file = "", text: inForce = "" } = bundle.files[0] ?? {};
   const [draft, setDraft] = useDraft(topic);
-  const text = draft?.text ?? inForce;
-  const edit = (/** @type {string} */ text) =>
-    setDraft(text === inForce ? null : { text, base: draft?.base ?? inForce });
-  const withText = (/** @type {string} */ text) => ({ ...bundle, files: [{ file, text }] });
+  const { text = inForce, creates = [] } = draft ?? {};
+  const edit = (/** @type {string} */ text) => setDraft(text === inForce ? null : { base: inForce, ...draft, text });
+  const others = creates.map((name) => ({ file: `new-${name}.toml`, text: `[topic]\nname = "${name}"\n` }));
+  const withText = (/** @type {string} */ text) => ({ ...bundle, files: [{ file, text }, ...others] });
   const [mayTry, { from }] = [may("alter-configs") && may("read"), ui.useParams()];
   const start = ui.useQuery(mayTry && !from ? "start" : null, async (signal) => {
     ui.setParams(await haltingRecord(topic, plugins, signal));
@@ -92,18 +130,14 @@ function Workbench({ topic, bundle, plugins, may }) {
   });
   const settled = ui.useDebounced(text, 400);
   const trial = useTrial(topic, mayTry && (from || !start.loading) ? withText(settled) : null);
-  const onAdd = (/** @type {string} */ snippet) => edit(`${text.trimEnd()}\n\n${snippet}`);
-  const add = () => ui.openDialog(html`<${AddDialog} isView=${/^kind = "view"/m.test(inForce)} onAdd=${onAdd} />`);
-  const discard = () =>
-    ui.confirmChange({
-      title: "Discard the draft",
-      effect: html`<${ui.Diff} before=${inForce} after=${text} />`,
-      submit: "Discard",
-      run: () => setDraft(null),
-    });
-  const tools = html`
-    <${ui.CopyButton} text=${text} label="Copy the file" />
-    <${Button} kind="quiet" icon="download" label="Download the file" onClick=${() => ui.download(file, text)} />`;
+  function onAdd(/** @type {string} */ snippet) {
+    edit(`${text.trimEnd()}\n\n${snippet}`);
+    showEnd();
+  }
+  const values = trial.data?.records.map((it) => it.stored.value.text) ?? [];
+  const add = () =>
+    ui.openDialog(html`<${AddDialog} isView=${/^kind = "view"/m.test(inForce)} values=${values} onAdd=${onAdd} />`);
+  const tools = html`<${Tools} file=${file} text=${text} inForce=${inForce} onDiscard=${() => setDraft(null)} />`;
   const plan = () => showPlan(topic, withText(text), () => setDraft(null));
   const results = mayTry
     ? html`<${Source} plugins=${plugins} trial=${trial} /><${Results} trial=${trial} isStale=${settled !== text} />`
@@ -113,9 +147,9 @@ function Workbench({ topic, bundle, plugins, may }) {
     <div class="workbench">
       <${ui.Card} title=${html`<${ui.Text} value=${file} /> ${draft && html`<${ui.Badge} tone="warn">Draft<//>`}`} actions=${tools}>
         <${ui.Editor} label="Topic file" value=${text} onChange=${edit} marks=${trial.error?.problems} rows=${14} maxRows=${24} />
+        ${draft && html`<${NewTopics} problems=${trial.error?.problems} creates=${creates} onChange=${(creates) => setDraft({ ...draft, creates })} />`}
         <div class="row">
           <${Button} icon="plus" onClick=${add}>Add a plugin<//>
-          ${draft && html`<${Button} kind="quiet" onClick=${discard}>Discard<//>`}
           <span class="grow" />
           ${may("alter-configs") && html`<${Button} kind="primary" disabled=${!draft} onClick=${plan}>Show the plan<//>`}
         </div>
