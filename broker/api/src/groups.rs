@@ -127,8 +127,8 @@ pub struct GroupPosition {
     pub committed_offset: Option<i64>,
     /// The end of the partition. It is null if the leader has not answered.
     pub end_offset: Option<i64>,
-    /// The number of offsets between both, with those of records that plugins have dropped. For a share group, the records
-    /// that are not done with.
+    /// The number of offsets between both, with those of records that plugins have dropped, and without those before the
+    /// first offset of the partition. For a share group, the records that are not done with.
     pub lag: Option<i64>,
     /// The client id of the member to which the partition is assigned. Members of a share group share their partitions.
     pub client: Option<String>,

@@ -5,6 +5,10 @@ use millrace_metrics::PluginUsage;
 use millrace_model::TopicId;
 use millrace_problems::Problem;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// Partitions, each with the offsets from its log start to its high watermark.
+pub type LedOffsets = Vec<(i32, Range<i64>)>;
 
 /// The parts of a [`Report`] that a node asks for.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -36,8 +40,8 @@ pub struct Report {
     pub plugins: Vec<PluginUsage>,
     /// The problems that it knows.
     pub problems: Vec<Problem>,
-    /// For each topic, the partitions that it leads with their high watermarks.
-    pub ends: Vec<(TopicId, Vec<(i32, i64)>)>,
+    /// For each topic, the partitions that it leads with their offsets.
+    pub ends: Vec<(TopicId, LedOffsets)>,
     /// Its replicas of each topic.
     pub logs: Vec<LogReport>,
 }

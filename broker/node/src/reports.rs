@@ -4,7 +4,7 @@ use crate::scrape::Scraper;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_api::reports::{
-    GroupReport, LogReport, PositionsReport, ProducerReport, ReplicaReport, Report, ReportRequest,
+    GroupReport, LedOffsets, LogReport, PositionsReport, ProducerReport, ReplicaReport, Report, ReportRequest,
 };
 use millrace_api::{DiskInfo, DiskState, GroupState, NodeFigures};
 use millrace_cluster::Reporter;
@@ -167,9 +167,9 @@ impl NodeReporter {
     }
 }
 
-fn ends(topic: &TopicPartitions) -> (TopicId, Vec<(i32, i64)>) {
+fn ends(topic: &TopicPartitions) -> (TopicId, LedOffsets) {
     let led = topic.iter().filter(|it| it.is_leader());
-    (topic.id(), led.map(|it| (it.index().get(), it.high_watermark().get())).collect())
+    (topic.id(), led.map(|it| (it.index().get(), it.log_start().get()..it.high_watermark().get())).collect())
 }
 
 fn log(topic: &TopicPartitions) -> LogReport {

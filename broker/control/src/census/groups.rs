@@ -1,12 +1,14 @@
 //! All groups with their lag. The coordinators report the positions, and then the leaders the ends of the topics that are read.
 
 use super::{Reports, brokers, count, merged};
+use crate::groups::read::lag_in;
 use crate::{Control, Services};
 use millrace_api::reports::{GroupReport, PositionsReport, ReportRequest};
 use millrace_api::{GroupOwner, UnansweredBroker};
 use millrace_metadata::{Image, redrive_group};
 use millrace_model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The groups of the cluster.
@@ -18,8 +20,8 @@ pub(crate) struct GroupCensus {
     pub time_ms: i64,
 }
 
-/// The high watermarks by topic and partition.
-type Ends = BTreeMap<TopicId, BTreeMap<i32, i64>>;
+/// The offsets from the log start to the high watermark, by topic and partition.
+type Ends = BTreeMap<TopicId, BTreeMap<i32, Range<i64>>>;
 
 impl Control {
     pub(crate) async fn group_census(&self, services: &Services) -> Arc<GroupCensus> {
@@ -57,7 +59,7 @@ async fn take(services: &Services, image: Arc<Image>) -> (GroupCensus, usize) {
 fn lag(image: &Image, positions: &PositionsReport, ends: &Ends) -> Option<u64> {
     let ends = ends.get(&image.source(image.topic(&positions.topic)?).id)?;
     positions.offsets.iter().try_fold(0_u64, |sum, (partition, offset)| {
-        Some(sum.saturating_add(count(ends.get(partition)?.saturating_sub(*offset))))
+        Some(sum.saturating_add(count(lag_in(ends.get(partition)?, *offset))))
     })
 }
 

@@ -1,7 +1,7 @@
 //! Reads groups of all kinds with a Kafka client. The routes do that in process, and `millrace group` also with any Kafka cluster.
 
 use crate::requests::known_offsets;
-use futures::future::try_join_all;
+use futures::future::{join, try_join_all};
 use millrace_api::{GroupMember, GroupPosition, GroupState, QueueInfo};
 use millrace_client::{
     Client, ClientError, CoordinatorKind, DescribedMember, Destination, MemberAssignment, OffsetSpec, PartitionRef,
@@ -10,6 +10,7 @@ use millrace_client::{
 use millrace_coordinator::group::consumer_protocol::Assignment;
 use millrace_protocol::queues::QueueCounts;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Returns the groups that these brokers coordinate, by name.
@@ -89,10 +90,16 @@ pub async fn add_ends(
     partitions: &[PartitionRef],
     limit: Duration,
 ) -> Result<(), ClientError> {
-    let (ends, error) = known_offsets(client, partitions, OffsetSpec::HighWatermark, limit).await;
-    for (position, end) in positions.iter_mut().zip(ends) {
-        let behind = end.zip(position.committed_offset).map(|(end, committed)| end.saturating_sub(committed).max(0));
+    let ask = |spec| known_offsets(client, partitions, spec, limit);
+    let ((starts, of_starts), (ends, of_ends)) = join(ask(OffsetSpec::LogStart), ask(OffsetSpec::HighWatermark)).await;
+    for (position, (start, end)) in positions.iter_mut().zip(starts.into_iter().zip(ends)) {
+        let behind = start.zip(end).zip(position.committed_offset).map(|((start, end), at)| lag_in(&(start..end), at));
         (position.end_offset, position.lag) = (end, position.lag.or(behind));
     }
-    error.map_or(Ok(()), Err)
+    of_ends.or(of_starts).map_or(Ok(()), Err)
+}
+
+/// Returns how many offsets of a partition follow a position. Deleted ones do not count, because no consumer can read them.
+pub(crate) fn lag_in(offsets: &Range<i64>, position: i64) -> i64 {
+    offsets.end.saturating_sub(position.max(offsets.start)).max(0)
 }
