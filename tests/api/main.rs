@@ -21,5 +21,6 @@ mod records;
 mod records_cost;
 mod records_site;
 mod records_trial;
+mod reports;
 mod scale;
 mod topics;

@@ -6,6 +6,7 @@ use super::escape::{in_json, on_one_line};
 use super::format::{self, Encoding, Format, Piece, RecordWriter, Text};
 use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
 use super::output::{MOST_LISTED, Output, Paint, counted};
+use super::time::timestamp;
 use super::typed::Reader;
 use clap::Args;
 use millrace_api::as_json;
@@ -142,7 +143,7 @@ fn start_position(text: &str) -> Result<StartPosition, String> {
         (_, Ok(last)) => Ok(StartPosition::Last(last.saturating_neg())),
         _ => {
             let ago = units::duration(text.strip_suffix("ago").unwrap_or(text)).ok().map(StartPosition::Ago);
-            ago.or_else(|| units::date(text).map(StartPosition::Time)).ok_or_else(|| {
+            ago.or_else(|| timestamp(text).map(StartPosition::Time)).ok_or_else(|| {
                 "write beginning, end, an offset, -10 for the last ten records, 15m for 15 minutes ago, or a date such as \
                  2026-12-17 or 2026-12-17T08:30 in UTC"
                     .to_owned()

@@ -32,6 +32,11 @@ impl CliError {
         Self { error: error.to_string(), kind: None, class: "failed", problems: Vec::new(), next: None }
     }
 
+    /// Creates the error for something that the command names and the cluster does not have.
+    pub fn not_found(error: impl ToString) -> Self {
+        Self::new(error).of_class("not-found")
+    }
+
     /// Creates the error of a file or a directory.
     pub fn of_path(path: &Path, error: impl Display) -> Self {
         Self::new(format!("{}: {error}", path.display()))
@@ -51,6 +56,14 @@ impl CliError {
             ("next", self.next.as_ref().map(|next| json!(next))),
         ];
         fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    }
+
+    /// Like [`Self::to_json`], with the fields of the result of a command that has done a part of its work.
+    pub fn to_json_with(&self, mut result: Value) -> Value {
+        if let (Some(fields), Value::Object(own)) = (result.as_object_mut(), self.to_json()) {
+            fields.extend(own);
+        }
+        result
     }
 
     /// Adds advice.

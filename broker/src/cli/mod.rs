@@ -34,6 +34,7 @@ mod security;
 mod target;
 #[cfg(test)]
 mod tests;
+mod time;
 mod topics;
 mod typed;
 
@@ -48,7 +49,7 @@ use consume::ConsumeOptions;
 use error::CliError;
 use groups::GroupCommand;
 use millrace_plugin_host::run_as_compiler;
-use output::Output;
+use output::{Output, printable};
 use plugin::PluginCommand;
 use produce::ProduceOptions;
 use profiles::ProfileCommand;
@@ -239,10 +240,15 @@ pub fn main() -> ExitCode {
 /// Prints the help, the version or the mistake in the arguments. With `--json`, a mistake is JSON like other errors.
 fn refuse(error: &clap::Error) -> ExitCode {
     let mut flags = std::env::args_os().skip(1).take_while(|argument| argument != "--");
-    if !error.use_stderr() || !flags.any(|flag| flag == "--json") {
+    let (text, is_json) = (error.to_string(), flags.any(|flag| flag == "--json"));
+    // Clap quotes arguments as they are.
+    let needs_escapes = std::env::args_os().any(|it| printable(&it.to_string_lossy()) != it.to_string_lossy());
+    if !error.use_stderr() || !is_json && !needs_escapes {
         error.exit();
+    } else if !is_json {
+        Output::of_the_process().note(text.trim_end());
+        return ExitCode::from(2);
     }
-    let text = error.to_string();
     let paragraphs = text.trim_start_matches("error: ").split("\n\n").map(str::trim);
     let (usage, said): (Vec<_>, Vec<_>) =
         paragraphs.filter(|it| !it.starts_with("For more information")).partition(|it| it.starts_with("Usage: "));

@@ -32,9 +32,10 @@ pub struct ProduceOptions {
     /// The topic
     pub topic: String,
     /// The value of the record [default: a record for each line of stdin]
+    #[arg(allow_negative_numbers = true)]
     pub value: Option<String>,
     /// The key of every record for which the input has none
-    #[arg(long, short)]
+    #[arg(long, short, allow_negative_numbers = true)]
     pub key: Option<String>,
     /// A header of every record; may be given several times
     #[arg(long = "header", short = 'H', value_name = "KEY=VALUE", value_parser = header)]
@@ -350,6 +351,9 @@ fn refused(error: ClientError, records: &[&NewRecord], sent: usize) -> CliError 
         next.push_str(
             "; fewer replicas than min.insync.replicas are in sync, and `millrace cluster status` shows which",
         );
+    }
+    if error.response().is_some_and(|it| it.code() == Some(ErrorCode::InvalidTopicException) && it.message.is_none()) {
+        next.push_str("; clients cannot write to internal topics, so choose another topic");
     }
     let error = CliError::from(error);
     CliError { problems, next: error.next.or(Some(next)), ..error }

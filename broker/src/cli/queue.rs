@@ -3,7 +3,7 @@
 use super::consume::{ConsumeOptions, Printer};
 use super::error::CliError;
 use super::kafka::{Kafka, Worker, describe};
-use super::output::Output;
+use super::output::{Output, printable};
 use millrace_client::ClientError;
 use std::time::Duration;
 
@@ -44,6 +44,7 @@ pub async fn consume(
     };
     worker.leave(kafka).await;
     if outcome.is_ok() && left == most && is_new {
+        let group = printable(group);
         output.note(format!("note: {group} had not read this topic. It begins at its end, unless a topic file describes it as a [[queue]]"));
     }
     outcome.map_err(CliError::from).and(printer.outcome)

@@ -16,6 +16,9 @@ use millrace_model::{Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+/// The least number that looks like a time: this is September 2001 in seconds.
+const LEAST_TIME: i64 = 1_000_000_000;
+
 /// The positions of a group by topic and partition.
 type Positions = BTreeMap<(String, i32), GroupPosition>;
 
@@ -56,6 +59,7 @@ impl Control {
             });
         }
         let choices = choices(&client, partitions, &request.to, (&before, model.as_ref())).await?;
+        check_offset(&request.to, &choices)?;
         let mut answer = self.effect(&image, &choices).await?;
         answer.warnings.extend(group.is_none().then(|| format!("there is no group {name:.250}; the seek creates it")));
         if !request.dry_run && !answer.partitions.is_empty() {
@@ -151,6 +155,20 @@ async fn choices(
         Choice { partition, offsets: start..=end, position, wanted }
     };
     Ok(partitions.into_iter().zip(starts.into_iter().zip(ends)).map(choice).collect())
+}
+
+/// Refuses an offset that is probably a time, which rpk takes in the same place. The group would skip all its records.
+fn check_offset(target: &SeekTarget, choices: &[Choice]) -> Result<(), ControlError> {
+    match target {
+        SeekTarget::Offset(offset @ LEAST_TIME..) if choices.iter().all(|it| it.offsets.end() < offset) => {
+            let reason = format!(
+                "the offset {offset} is beyond the end of each partition, and looks like a time; give it as a time \
+                 (`--to @{offset}`), or seek to the end"
+            );
+            Err(refusal(ErrorKind::Conflict, reason))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Says which partitions do not get what the request asks for.

@@ -49,7 +49,7 @@ pub async fn record_at(kafka: &mut Kafka, topic: &str, (partition, offset): (i32
     if kafka.ranges(topic, Some(partition)).await?.values().any(|range| range.contains(&offset)) {
         kafka.read(topic, partition, offset..offset.next(), |record| found = Some(record)).await?;
     }
-    found.ok_or_else(|| CliError::new(format!("{topic} has no committed record at {partition}:{offset}")))
+    found.ok_or_else(|| CliError::not_found(format!("{topic} has no committed record at {partition}:{offset}")))
 }
 
 /// Returns the topic from which a dead letter came, and the record as it was there.

@@ -35,7 +35,7 @@ impl FollowerName {
             (_, []) => {
                 let next = internal_topic(plugins)
                     .map(|internal| format!("the plugin after `repartition` is attached to {internal}"));
-                return Err(CliError { next, ..CliError::new(format!("{topic} has no plugin {kind}")) });
+                return Err(CliError { next, ..CliError::not_found(format!("{topic} has no plugin {kind}")) });
             }
             (None, [only]) => Some(only),
             (name, all) => all.iter().find(|follow| Some(&follow.name) == name.as_ref()),
@@ -63,7 +63,9 @@ pub fn note_repartition<'a>(plugins: impl IntoIterator<Item = &'a AttachmentInfo
 pub fn find_topic(name: &str, connection: &Connection) -> Result<TopicInfo, CliError> {
     let topics: Vec<TopicInfo> = Client::new(connection)?.get("/v1/topics")?;
     let found = topics.into_iter().find(|topic| topic.name == name);
-    found.ok_or_else(|| CliError::new(format!("there is no topic {name}")).next("list topics with `millrace topics`"))
+    found.ok_or_else(|| {
+        CliError::not_found(format!("there is no topic {name}")).next("list topics with `millrace topics`")
+    })
 }
 
 /// Returns the topic that stores the records of this one: itself, or the source of a view.

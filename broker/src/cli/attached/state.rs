@@ -80,7 +80,7 @@ pub fn run(command: &StateCommand, output: &mut Output) -> Result<(), CliError> 
         }
         match command {
             StateCommand::Get { key, .. } if found == 0 => {
-                let error = CliError::new(format!("the state of {} has no key {key}", follow.name));
+                let error = CliError::not_found(format!("the state of {} has no key {key}", follow.name));
                 Err(error.next("list its keys with `millrace state scan`"))
             }
             _ => Ok(()),

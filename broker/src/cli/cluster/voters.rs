@@ -24,7 +24,7 @@ pub(super) fn change_voter(options: &ClusterNodeOptions, votes: bool, output: &m
         let (_, members) = quorum(&mut kafka).await?;
         let member = members.into_iter().map(|(member, _)| member).find(|member| member.replica_id.0 == options.node);
         let member = member.ok_or_else(|| {
-            CliError::new(format!("the cluster has no node {}", options.node))
+            CliError::not_found(format!("the cluster has no node {}", options.node))
                 .next("start the node, and list all nodes with `millrace cluster status`")
         })?;
         let (node, directory) = (options.node, member.replica_directory_id);
@@ -53,7 +53,7 @@ pub(super) fn unregister(options: &ClusterNodeOptions, output: &mut Output) -> R
         let node = options.node;
         let status = read_status(&mut kafka).await?;
         let found = status.nodes.iter().find(|one| one.id == node);
-        let found = found.ok_or_else(|| CliError::new(format!("the cluster has no node {node}")))?;
+        let found = found.ok_or_else(|| CliError::not_found(format!("the cluster has no node {node}")))?;
         if found.replicas > 0 {
             return Err(CliError::new(format!("node {node} still has {}", counted(found.replicas, "replica")))
                 .next(format!("move them to other brokers with `millrace cluster drain {node}`")));

@@ -42,7 +42,7 @@ pub(super) fn restart(options: &RestartOptions, output: &mut Output) -> Result<(
     let below = match task {
         Some(task) if *task >= connector.get::<Status>("/status")?.tasks.len() => {
             let next = format!("list its tasks with {}", connector.command("status NAME"));
-            return Err(CliError::new(format!("{} has no task {task}", of.name)).next(next));
+            return Err(CliError::not_found(format!("{} has no task {task}", of.name)).next(next));
         }
         Some(task) => format!("/tasks/{task}/restart"),
         None => format!("/restart?includeTasks=true&onlyFailed={failed}"),

@@ -91,7 +91,8 @@ fn describe(options: &GroupOptions, output: &mut Output) -> Result<(), CliError>
     options.connection.run(async |kafka| {
         let group = groups(&kafka).await?.into_iter().find(|group| group.name == options.name);
         let group = group.ok_or_else(|| {
-            CliError::new(format!("there is no group {}", options.name)).next("list groups with `millrace group list`")
+            CliError::not_found(format!("there is no group {}", options.name))
+                .next("list groups with `millrace group list`")
         })?;
         let description = kafka.client().retry(&kafka.retry(), || description(kafka.client(), group.clone())).await?;
         if options.connection.http.json {

@@ -78,8 +78,16 @@ pub(super) async fn run(options: &ImportOptions, output: &mut Output) -> Result<
     }
     answer.skipped.extend(skipped);
     let ImportAnswer { imported, present, deleted, settings, skipped, .. } = &answer;
+    let error = (!skipped.is_empty()).then(|| {
+        CliError::new(format!("not everything is imported:{}", lines(skipped)))
+            .next("remove the causes, and run the command again; it adds only what is missing")
+    });
     if options.connection.json {
-        output.json(&answer)?;
+        let result = serde_json::json!(answer);
+        output.json(&match error {
+            Some(error) => error.to_json_with(result),
+            None => result,
+        })?;
     } else {
         let (verb, imported) =
             (if options.dry_run { "would import" } else { "imported" }, counted(imported, "version"));
@@ -87,10 +95,7 @@ pub(super) async fn run(options: &ImportOptions, output: &mut Output) -> Result<
             "{verb} {imported}; already here: {present}, of which newly deleted: {deleted}{}",
             lines(settings)
         ));
-    }
-    if !skipped.is_empty() && !options.connection.json {
-        let error = CliError::new(format!("not everything is imported:{}", lines(skipped)));
-        output.error(&error.next("remove the causes, and run the command again; it adds only what is missing"));
+        error.iter().for_each(|error| output.error(error));
     }
     Ok(if skipped.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -8,7 +8,7 @@ pub(super) use change::point;
 use super::client::{Client, Connection, KafkaConnection};
 use super::error::CliError;
 use super::kafka::{self, TIMEOUT_MS, check};
-use super::output::{Output, counted};
+use super::output::{Output, counted, joined};
 use super::preview::DryRun;
 use super::produce::pair;
 use super::remote;
@@ -18,7 +18,7 @@ use millrace_client::{ClientError, text, topic_name};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::process::ExitCode;
 
 /// The result of a deletion that was not committed in time.
@@ -192,7 +192,8 @@ fn promote(names: &[String], preview: DryRun, connection: &Connection, output: &
 /// Deletes topics. Some can fail while others are deleted, so each result is reported.
 fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode, CliError> {
     if let Some(internal) = options.names.iter().find(|name| millrace_metadata::is_internal_topic(name)) {
-        return Err(CliError::new(format!("{internal} is an internal topic, and the broker needs its records")));
+        return Err(CliError::new(format!("{internal} is an internal topic, and the broker needs its records"))
+            .of_class("conflict"));
     }
     if !options.preview.announce(
         &PreviewRequest::DeleteTopics(options.names.clone()),
@@ -207,34 +208,40 @@ fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode,
     options.connection.run(async |mut kafka| {
         for topic in kafka.ask(&request).await?.responses {
             let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
-            match (check(topic.error_code, topic.error_message.as_ref()), ErrorCode::from_code(topic.error_code)) {
-                (Ok(()), _) => deleted.push(name),
-                (_, Some(ErrorCode::UnknownTopicOrPartition)) => {
-                    failed.push((name, "there is no such topic".to_owned()))
-                }
-                (_, Some(ErrorCode::RequestTimedOut)) => failed.push((name, NOT_KNOWN.to_owned())),
-                (Err(error), _) => failed.push((name, kafka::describe(&error))),
+            match check(topic.error_code, topic.error_message.as_ref()) {
+                Ok(()) => deleted.push(name),
+                Err(error) => failed.push((name, not_deleted(error))),
             }
         }
         Ok(())
     })?;
     let code = if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if options.connection.http.json {
-        let names: Vec<&str> = failed.iter().map(|(topic, _)| topic.as_str()).collect();
-        let error = (!names.is_empty()).then(|| format!("not deleted: {}", names.join(", ")));
-        let failed: Vec<_> = failed.iter().map(|(topic, error)| json!({"topic": topic, "error": error})).collect();
-        let result = match error {
-            Some(error) => json!({"error": error, "deleted": deleted, "failed": failed}),
-            None => json!({"deleted": deleted}),
-        };
-        output.json(&result)?;
+        output.json(&deletion_as_json(&deleted, &failed))?;
     } else {
         if !deleted.is_empty() {
             output.line(format!("deleted {}", deleted.join(", ")));
         }
         for (topic, error) in &failed {
-            output.error(&CliError::new(format!("{topic} is not deleted: {error}")));
+            output.error(&CliError::new(format!("{topic} is not deleted: {}", error.error)));
         }
     }
     Ok(code)
+}
+
+fn not_deleted(error: ClientError) -> CliError {
+    let reason = match error.code() {
+        Some(ErrorCode::UnknownTopicOrPartition) => "there is no such topic".to_owned(),
+        Some(ErrorCode::RequestTimedOut) => NOT_KNOWN.to_owned(),
+        _ => kafka::describe(&error),
+    };
+    CliError { error: reason, ..error.into() }
+}
+
+/// If topics have failed, the result is also an error, with the kind of the first failure.
+fn deletion_as_json(deleted: &[String], failed: &[(String, CliError)]) -> Value {
+    let Some((_, first)) = failed.first() else { return json!({"deleted": deleted}) };
+    let error = format!("not deleted: {}", joined(failed.iter().map(|(topic, _)| topic), ", "));
+    let failed = Value::from_iter(failed.iter().map(|(topic, it)| json!({"topic": topic, "error": it.error})));
+    CliError::new(error).of_class(first.class).to_json_with(json!({"deleted": deleted, "failed": failed}))
 }
