@@ -10,7 +10,9 @@ import { api, apply, run, until } from "./harness.js";
 
 const dir = mkdtempSync(join(tmpdir(), "millrace-screenshot-"));
 const bytesOf = (path) => readFileSync(new URL(`../../../examples/${path}`, import.meta.url));
-const example = (path) => bytesOf(`${path}.toml`).toString().replaceAll("/tmp/millrace-example", dir);
+// The name of the dead-letter topic is too long for its box.
+const example = (path) =>
+  bytesOf(`${path}.toml`).toString().replaceAll("/tmp/millrace-example", dir).replaceAll("app-log-unread", "bad-lines");
 
 // Some of the real flights were diverted and have no delay of arrival, so this plugin halts.
 const strict = `
@@ -30,7 +32,7 @@ appendFileSync(join(dir, "app.log"), "");
 await apply(
   example("quickstart/flights") + strict,
   '[topic]\nname = "arrivals"',
-  '[topic]\nname = "app-log-unread"',
+  '[topic]\nname = "bad-lines"',
   ...[...others, "connect/app-log", "connect/log-in", "connect/errors-out"].map(example),
 );
 

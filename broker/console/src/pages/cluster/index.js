@@ -1,26 +1,13 @@
-import {
-  Button,
-  Card,
-  format,
-  html,
-  Loaded,
-  loadStyles,
-  openDialog,
-  Page,
-  Stats,
-  Unanswered,
-  useGet,
-  useNode,
-  useRights,
-  useState,
-} from "../../ui.js";
+import * as ui from "../../ui.js";
 import { JobCard, MoveDialog, MovesCard } from "./moves.js";
 import { NodeTable, runningNodes } from "./nodes.js";
 
 /** @import { Query } from "../../types.js" */
 /** @import { ClusterNode, Job, Overview, Versions } from "./types.js" */
 
-await loadStyles(import.meta.resolve("./cluster.css"));
+const { format, html } = ui;
+
+await ui.loadStyles(import.meta.resolve("./cluster.css"));
 
 const REBALANCE = {
   title: "Rebalance the cluster",
@@ -58,16 +45,19 @@ function Figures({ overview: { nodes, moving }, versions }) {
     { label: "Moving partitions", value: format.count(moving) },
     { label: "Metadata version", value: format.count(versions?.metadata_version) },
   ];
-  return html`<${Stats} entries=${entries} />`;
+  return html`<${ui.Stats} entries=${entries} />`;
 }
 
 function ClusterPage() {
-  const [may, { status }] = [useRights("cluster"), useNode()];
+  const [may, { status }] = [ui.useRights("cluster"), ui.useNode()];
   /** @type {[Query<Overview>, Query<Versions>]} */
-  const [overview, versions] = [useGet("/v1/overview", { every: 2000 }), useGet("/v1/versions", { every: 30_000 })];
-  const [job, setJob] = useState(/** @type {Job | null} */ (null));
+  const [overview, versions] = [
+    ui.useGet("/v1/overview", { every: 2000 }),
+    ui.useGet("/v1/versions", { every: 30_000 }),
+  ];
+  const [job, setJob] = ui.useState(/** @type {Job | null} */ (null));
   const button = (/** @type {{title: string, submit: string}} */ change, text = change.submit) => html`
-    <${Button} disabled=${!!job} aria-label=${change.title} onClick=${() => openDialog(html`<${MoveDialog} ...${change} onStart=${setJob} />`)}>${text}<//>`;
+    <${ui.Button} disabled=${!!job} aria-label=${change.title} onClick=${() => ui.openDialog(html`<${MoveDialog} ...${change} onStart=${setJob} />`)}>${text}<//>`;
   const isAlone = (overview.data?.nodes.filter((node) => node.roles.includes("broker")).length ?? 0) < 2;
   const actions = (/** @type {ClusterNode} */ { id, roles, drained, replicas }) => [
     roles.includes("broker") && !isAlone && (!drained || replicas > 0) && button(drain(id)),
@@ -75,17 +65,17 @@ function ClusterPage() {
   ];
   const hint = isAlone && "With a second broker, you can drain a node and rebalance the replicas here.";
   const content = (/** @type {Overview} */ data) => html`
-    <${Unanswered} nodes=${data.unanswered} />
+    <${ui.Unanswered} nodes=${data.unanswered} />
     <${Figures} overview=${data} versions=${versions.data} />
-    <${Card} title="Nodes" about=${hint} flush>
+    <${ui.Card} title="Nodes" about=${hint} flush>
       <${NodeTable} nodes=${data.nodes} versions=${versions.data} detailed actions=${may("alter") ? actions : undefined} />
     <//>
     <${MovesCard} overview=${data} />`;
   return html`
-    <${Page} title="Cluster" about=${`The nodes of the cluster ${status?.cluster_id ?? ""}, and where its replicas are.`}
+    <${ui.Page} title="Cluster" about=${`The nodes of the cluster ${status?.cluster_id ?? ""}, and where its replicas are.`}
       actions=${may("alter") && !isAlone && button(REBALANCE)}>
       ${job && html`<${JobCard} job=${job} onEnd=${() => setJob(null)} />`}
-      <${Loaded} query=${overview}>${content}<//>
+      <${ui.Loaded} query=${overview}>${content}<//>
     <//>`;
 }
 

@@ -1,34 +1,16 @@
 // Moves of replicas. The broker begins a batch for each request, so the page repeats it until the goal is reached.
 
-import {
-  ApiError,
-  Button,
-  Card,
-  CheckField,
-  done,
-  ErrorNotice,
-  FormDialog,
-  format,
-  html,
-  Loaded,
-  link,
-  NameLink,
-  Notice,
-  Progress,
-  send,
-  Table,
-  useEffect,
-  useQuery,
-  useState,
-} from "../../ui.js";
+import * as ui from "../../ui.js";
 
 /** @import { Column, Query } from "../../types.js" */
 /** @import { Goal, Job, Move, Moves, Moving, Overview } from "./types.js" */
 
+const { format, html, link } = ui;
+
 const [PAUSE, MOST_SHOWN] = [1000, 100];
 
 /** @param {Goal} goal @param {boolean} dry_run @param {AbortSignal} signal @returns {Promise<Moves>} */
-const step = (goal, dry_run, signal) => send("POST", "/v1/moves", { goal, dry_run }, { signal });
+const step = (goal, dry_run, signal) => ui.send("POST", "/v1/moves", { goal, dry_run }, { signal });
 
 /** @type {Column<Move>[]} */
 const PLANNED = [
@@ -41,42 +23,42 @@ const PLANNED = [
 function PlannedMoves({ plan: { moves, moving } }) {
   const earlier = moving > 0 ? ` ${format.plural(moving, "move is", "moves are")} already under way.` : "";
   const cut = moves.length > MOST_SHOWN ? ` These are the first ${MOST_SHOWN}.` : "";
-  if (moves.length === 0) return html`<${Notice}>${`No partition has to begin a move.${earlier}`}<//>`;
+  if (moves.length === 0) return html`<${ui.Notice}>${`No partition has to begin a move.${earlier}`}<//>`;
   return html`
     <p><b>${format.plural(moves.length, "partition")} will move.</b>${earlier}${cut}</p>
     <div class="card planned" tabindex="0" role="group" aria-label="Planned moves">
-      <${Table} label="Planned moves" columns=${PLANNED} rows=${moves.slice(0, MOST_SHOWN)} />
+      <${ui.Table} label="Planned moves" columns=${PLANNED} rows=${moves.slice(0, MOST_SHOWN)} />
     </div>`;
 }
 
 /** Shows the moves to a goal, and hands the job on if the user agrees. @param {{title: string, submit: string, effect: string, goal: Goal, onStart: (job: Job) => void}} props */
 export function MoveDialog({ title, submit, effect, goal: given, onStart }) {
-  const [unpin, setUnpin] = useState(false);
+  const [unpin, setUnpin] = ui.useState(false);
   const goal = "rebalance" in given ? { rebalance: { unpin } } : given;
   /** @type {Query<Moves>} */
-  const query = useQuery(JSON.stringify(goal), (signal) => step(goal, true, signal), { keep: true });
+  const query = ui.useQuery(JSON.stringify(goal), (signal) => step(goal, true, signal), { keep: true });
   const plan = query.loading ? undefined : query.data;
   const pinned = "rebalance" in given && (query.data?.pinned ?? 0);
   const label = `Also release ${format.plural(pinned || 0, "pinned partition")}, for good`;
   return html`
-    <${FormDialog} title=${title} submit=${submit} disabled=${!plan} onSubmit=${() => plan && onStart({ title, goal, plan })}>
+    <${ui.FormDialog} title=${title} submit=${submit} disabled=${!plan} onSubmit=${() => plan && onStart({ title, goal, plan })}>
       <p>${effect}</p>
-      ${(unpin || !!pinned) && html`<${CheckField} label=${label} value=${unpin} onChange=${setUnpin} />`}
-      <${Loaded} query=${query}>${(data) => html`<${PlannedMoves} plan=${data} />`}<//>
+      ${(unpin || !!pinned) && html`<${ui.CheckField} label=${label} value=${unpin} onChange=${setUnpin} />`}
+      <${ui.Loaded} query=${query}>${(data) => html`<${PlannedMoves} plan=${data} />`}<//>
     <//>`;
 }
 
 /** Takes steps until the goal is reached or the component is gone. Unlike a query, it goes on in a hidden tab. @param {Job} job @param {() => void} onEnd */
 function useSteps({ title, goal, plan }, onEnd) {
-  const first = { begun: plan.moving, moved: 0, stalled: 0, error: /** @type {ApiError | undefined} */ (undefined) };
-  const [state, setState] = useState(first);
-  useEffect(() => {
+  const first = { begun: plan.moving, moved: 0, stalled: 0, error: /** @type {ui.ApiError | undefined} */ (undefined) };
+  const [state, setState] = ui.useState(first);
+  ui.useEffect(() => {
     const gone = new AbortController();
     async function next() {
       try {
         const answer = await step(goal, false, gone.signal);
         if (answer.done) {
-          done(`${title}: done.`);
+          ui.done(`${title}: done.`);
           return onEnd();
         }
         const { moves, moving, stalled } = answer;
@@ -88,7 +70,7 @@ function useSteps({ title, goal, plan }, onEnd) {
         }));
       } catch (thrown) {
         if (gone.signal.aborted) return;
-        const error = ApiError.from(thrown);
+        const error = ui.ApiError.from(thrown);
         setState((old) => ({ ...old, error }));
         if (!error.isPassing) return;
       }
@@ -106,10 +88,10 @@ export function JobCard({ job, onEnd }) {
   const hasFailed = error && !error.isPassing;
   const about = "Keep this page open. If you stop or leave, the moves under way finish, and no others begin.";
   return html`
-    <${Card} title=${job.title} about=${!hasFailed && about} actions=${html`<${Button} onClick=${onEnd}>${hasFailed ? "Close" : "Stop"}<//>`}>
-      <${Progress} label=${job.title} value=${moved} max=${total} text=${`${format.count(moved)} of ${format.plural(total, "partition")} moved`} />
-      ${stalled > 0 && html`<${Notice} tone="warn">${`${format.plural(stalled, "move waits", "moves wait")} for a broker that is down. Start it, and they continue.`}<//>`}
-      <${ErrorNotice} error=${error} title=${hasFailed ? "No further moves begin" : "The console keeps trying"} />
+    <${ui.Card} title=${job.title} about=${!hasFailed && about} actions=${html`<${ui.Button} onClick=${onEnd}>${hasFailed ? "Close" : "Stop"}<//>`}>
+      <${ui.Progress} label=${job.title} value=${moved} max=${total} text=${`${format.count(moved)} of ${format.plural(total, "partition")} moved`} />
+      ${stalled > 0 && html`<${ui.Notice} tone="warn">${`${format.plural(stalled, "move waits", "moves wait")} for a broker that is down. Start it, and they continue.`}<//>`}
+      <${ui.ErrorNotice} error=${error} title=${hasFailed ? "No further moves begin" : "The console keeps trying"} />
     <//>`;
 }
 
@@ -117,14 +99,14 @@ export function JobCard({ job, onEnd }) {
 function copied({ topic, partition, bytes, copied_bytes }) {
   if (bytes === null || copied_bytes === null) return "–";
   const text = `${format.bytes(copied_bytes)} of ${format.bytes(bytes)}`;
-  return html`<${Progress} label=${`Copy of ${topic}/${partition}`} value=${Number(copied_bytes)} max=${Number(bytes)} text=${text} />`;
+  return html`<${ui.Progress} label=${`Copy of ${topic}/${partition}`} value=${Number(copied_bytes)} max=${Number(bytes)} text=${text} />`;
 }
 
 /** @type {Column<Moving>[]} */
 const UNDER_WAY = [
   {
     title: "Partition",
-    cell: (it) => html`<${NameLink} href=${link`/topics/${it.topic}`} name=${`${it.topic}/${it.partition}`} />`,
+    cell: (it) => html`<${ui.NameLink} href=${link`/topics/${it.topic}`} name=${`${it.topic}/${it.partition}`} />`,
   },
   { title: "From node", cell: (it) => it.removing.join(", ") || "–" },
   { title: "To node", cell: (it) => it.adding.join(", ") || "–" },
@@ -135,7 +117,7 @@ const UNDER_WAY = [
 export function MovesCard({ overview: { moves, moving } }) {
   if (moving === 0) return null;
   return html`
-    <${Card} title="Moves under way" about=${moving > moves.length && `The first ${moves.length} of ${format.count(moving)}.`} flush>
-      <${Table} label="Moves under way" columns=${UNDER_WAY} rows=${moves} rowKey=${(it) => `${it.topic}/${it.partition}`} />
+    <${ui.Card} title="Moves under way" about=${moving > moves.length && `The first ${moves.length} of ${format.count(moving)}.`} flush>
+      <${ui.Table} label="Moves under way" columns=${UNDER_WAY} rows=${moves} rowKey=${(it) => `${it.topic}/${it.partition}`} />
     <//>`;
 }

@@ -4,8 +4,7 @@ import { RedriveDialog } from "./redrive.js";
 
 /** @import { Column, ListPage, Query } from "../../types.js" */
 /** @import { StoredRecord } from "../topics/types.js" */
-/** @import { LetterTopic } from "./types.js" */
-/** @typedef {{records: StoredRecord[], next: string, complete: boolean, progress: {unanswered: {partitions: number[], reason: string}[]}}} Letters */
+/** @import { LetterTopic, Letters } from "./types.js" */
 
 const { Badge, Button, Empty, format, html, link, Notice, setParams, Text, withQuery } = ui;
 
@@ -106,8 +105,13 @@ function LettersPage({ name }) {
   const query = ui.useGet(may("describe") ? withQuery("/v1/dead-letters", { search: name }) : null, { every: 3000 });
   // A topic whose sources are gone is not listed, but still has its letters.
   const topic = query.data?.find((it) => it.topic === name);
-  const source = topic?.sources.find((it) => it.topic)?.topic;
-  const workbench = source && withQuery(link`/plugins/~topic/${source}/workbench`, { from: "letters", letters: name });
+  const source = topic?.sources.find((it) => it.topic);
+  const trial = {
+    from: "letters",
+    letters: name,
+    pipeline: source?.kind === "follow" ? source.name.split("@")[0] : null,
+  };
+  const workbench = source?.topic && withQuery(link`/plugins/~topic/${source.topic}/workbench`, trial);
   const redrive = () => ui.openDialog(html`<${RedriveDialog} topic=${name} />`);
   const actions = html`
     ${workbench && html`<${Button} icon="edit" href=${workbench}>Try them in the workbench<//>`}

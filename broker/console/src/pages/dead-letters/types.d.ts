@@ -1,4 +1,5 @@
 import type { Int64 } from "../../types.js";
+import type { StoredRecord } from "../topics/types.js";
 
 export interface LetterTopic {
   topic: string;
@@ -18,4 +19,11 @@ export interface Report {
   stops: { partition: number; offset: Int64; remaining: number; reason: string; next: string | null }[];
   ends: Record<string, Int64>;
   notes: string[];
+}
+
+export interface Letters {
+  records: StoredRecord[];
+  next: string;
+  complete: boolean;
+  progress: { unanswered: { partitions: number[]; reason: string }[] };
 }

@@ -1,25 +1,15 @@
 // The flow as a picture. The edges are SVG, and the parts are links above it.
 
-import {
-  classes,
-  format,
-  html,
-  Icon,
-  loadStyles,
-  printable,
-  Text,
-  useLayoutEffect,
-  useMemo,
-  useRef,
-  useState,
-} from "../../ui.js";
+import * as ui from "../../ui.js";
 import { HEIGHT, keyOf, layOut, WIDTH } from "./layout.js";
 import { describe, STATES, trafficOf } from "./parts.js";
 
 /** @import { Described } from "./parts.js" */
 /** @import { Edge, Flow, Layout, Point } from "./types.js" */
 
-await loadStyles(import.meta.resolve("./flow.css"));
+const { format, html } = ui;
+
+await ui.loadStyles(import.meta.resolve("./flow.css"));
 
 /** A graph that would need a smaller scale scrolls instead. */
 const SMALLEST_SCALE = 0.75;
@@ -27,8 +17,8 @@ const SMALLEST_SCALE = 0.75;
 const MOST_MOVING = 80;
 
 function useWidth() {
-  const [element, [width, setWidth]] = [useRef(/** @type {HTMLElement | null} */ (null)), useState(0)];
-  useLayoutEffect(() => {
+  const [element, [width, setWidth]] = [ui.useRef(/** @type {HTMLElement | null} */ (null)), ui.useState(0)];
+  ui.useLayoutEffect(() => {
     const target = /** @type {HTMLElement} */ (element.current);
     const observer = new ResizeObserver(() => requestAnimationFrame(() => setWidth(target.clientWidth)));
     setWidth(target.clientWidth);
@@ -44,7 +34,7 @@ function Arrow({ edge, route: { path, label, isStacked }, look, moves }) {
   const style = { "--width": `${1.25 + magnitude * 0.3}px`, "--period": `${1.6 - Math.round(magnitude) * 0.22}s` };
   const [x, y] = label ?? [0, 0];
   return html`
-    <g class=${classes("edge", edge.kind, magnitude > 0 && "busy", isStacked && "stacked", look)} style=${style}>
+    <g class=${ui.classes("edge", edge.kind, magnitude > 0 && "busy", isStacked && "stacked", look)} style=${style}>
       <path d=${path} marker-end="url(#arrow)" />
       ${moves && magnitude > 0 && html`<path class="drops" d=${path} />`}
       ${label && html`<text x=${x} y=${y - 6}>${trafficOf(edge)}</text>`}
@@ -60,30 +50,33 @@ function Box({ part, place: [x, y], isFound, onActive }) {
   const tip = [part.name, part.plugin, part.principal, part.problem?.cause].filter(Boolean);
   const focus = `Show only the flow of ${part.name}`;
   return html`
-    <li class=${classes("part", `is-${part.look}`, state.icon && `troubled ${state.tone}`, isFound && "found")} style=${style}
+    <li class=${ui.classes("part", `is-${part.look}`, state.icon && `troubled ${state.tone}`, isFound && "found")} style=${style}
       onPointerEnter=${enter} onPointerLeave=${leave} onFocusIn=${enter} onFocusOut=${leave}>
-      <a href=${part.href} title=${tip.map((line) => printable(line ?? "")).join("\n")}>
-        <span class="tile"><${Icon} name=${state.icon ?? part.icon} /></span>
+      <a href=${part.href} title=${tip.map((line) => ui.printable(line ?? "")).join("\n")}>
+        <span class="tile"><${ui.Icon} name=${state.icon ?? part.icon} /></span>
         <span class="grow">
-          <b><${Text} value=${part.name} max=${200} /></b>${" "}
-          <small><${Text} value=${state.icon ? `${state.title} · ${part.kind}` : part.note} max=${200} /></small>
+          <b><${ui.Text} value=${part.name} max=${200} /></b>${" "}
+          <small><${ui.Text} value=${state.icon ? `${state.title} · ${part.kind}` : part.note} max=${200} /></small>
         </span>
       </a>
-      ${part.focus && html`<a class="narrow" href=${part.focus} aria-label=${focus} title=${focus}><${Icon} name="filter" /></a>`}
+      ${part.focus && html`<a class="narrow" href=${part.focus} aria-label=${focus} title=${focus}><${ui.Icon} name="filter" /></a>`}
     </li>`;
 }
 
 /** `isFound` marks parts, and `still` stops the motion. @param {{flow: Flow, isFound?: (part: Described) => boolean, still?: boolean}} props */
 export function Graph({ flow, isFound, still }) {
-  const shape = useMemo(() => [...flow.parts.map((it) => it.id), ...flow.edges.map(keyOf)].sort().join("\n"), [flow]);
-  const { width, height, places, routes } = useMemo(() => layOut(flow), [shape]);
-  const parts = useMemo(() => describe(flow), [flow]);
-  const [active, setActive] = useState(/** @type {string | undefined} */ (undefined));
+  const shape = ui.useMemo(
+    () => [...flow.parts.map((it) => it.id), ...flow.edges.map(keyOf)].sort().join("\n"),
+    [flow],
+  );
+  const { width, height, places, routes } = ui.useMemo(() => layOut(flow), [shape]);
+  const parts = ui.useMemo(() => describe(flow), [flow]);
+  const [active, setActive] = ui.useState(/** @type {string | undefined} */ (undefined));
   const room = useWidth();
   const scale = Math.max(SMALLEST_SCALE, Math.min(1, room.width / width));
   const arrows = flow.edges.map((edge, at) => {
     const isFaint = parts.has(active ?? "") && edge.from !== active && edge.to !== active;
-    const look = classes(parts.get(edge.to)?.state === "halted" && "blocked", isFaint && "faint");
+    const look = ui.classes(parts.get(edge.to)?.state === "halted" && "blocked", isFaint && "faint");
     const [key, moves] = [keyOf(edge), !still && at < MOST_MOVING];
     return {
       key,

@@ -1,27 +1,4 @@
-import {
-  Allowed,
-  Badge,
-  Button,
-  Empty,
-  format,
-  html,
-  Loaded,
-  link,
-  Message,
-  NameLink,
-  Page,
-  ProblemNotice,
-  Search,
-  Segments,
-  setParams,
-  Table,
-  Text,
-  Unanswered,
-  useParams,
-  useRights,
-  useState,
-  withQuery,
-} from "../../ui.js";
+import * as ui from "../../ui.js";
 import { Graph, Legend } from "./graph.js";
 import { describe, STATES, trafficOf } from "./parts.js";
 import { useFlow } from "./steady.js";
@@ -29,6 +6,8 @@ import { useFlow } from "./steady.js";
 /** @import { Column } from "../../types.js" */
 /** @import { Described } from "./parts.js" */
 /** @import { Edge, Flow } from "./types.js" */
+
+const { Button, format, html, link } = ui;
 
 /** The number of parts at first, and after "Show more". */
 const [FEW, MANY] = [60, 300];
@@ -40,15 +19,18 @@ function PartList({ flow }) {
     const count = edge.kind === "table" || edge.records_per_second || edge.records === null ? "" : " so far";
     const facts = [edge.kind === "dead-letters" && "dead letters", trafficOf(edge) + count];
     const text = [...facts, edge.lag && `lag ${format.count(edge.lag)}`].filter(Boolean).join(", ");
-    return html`<div><${Text} value=${parts.get(edge.to)?.name ?? ""} /> <span class="muted">${text}</span></div>`;
+    return html`<div><${ui.Text} value=${parts.get(edge.to)?.name ?? ""} /> <span class="muted">${text}</span></div>`;
   }
   const outputs = (/** @type {Described} */ { id }) =>
     flow.edges.filter((edge) => edge.from === id).sort((a, b) => a.to.localeCompare(b.to));
   /** @type {Column<Described>[]} */
   const columns = [
-    { title: "Name", cell: ({ href, name }) => html`<${NameLink} href=${href} name=${name} />` },
+    { title: "Name", cell: ({ href, name }) => html`<${ui.NameLink} href=${href} name=${name} />` },
     { title: "Kind", cell: ({ note, topic }) => (topic ? `${note} · ${topic}` : note) },
-    { title: "State", cell: ({ state }) => html`<${Badge} dot tone=${STATES[state].tone}>${STATES[state].title}<//>` },
+    {
+      title: "State",
+      cell: ({ state }) => html`<${ui.Badge} dot tone=${STATES[state].tone}>${STATES[state].title}<//>`,
+    },
     { title: "Sends to", cell: (part) => (outputs(part).length > 0 ? outputs(part).map(output) : "–") },
     {
       title: "Actions",
@@ -61,8 +43,8 @@ function PartList({ flow }) {
   const rank = (/** @type {Described} */ part) => Object.keys(STATES).indexOf(part.state);
   const rows = [...parts.values()].sort((a, b) => rank(a) - rank(b) || a.id.localeCompare(b.id));
   const detail = (/** @type {Described} */ { problem }) =>
-    problem && html`<${Message} value=${format.sentence(problem.cause)} />`;
-  return html`<${Table} label="The parts of the flow" columns=${columns} rows=${rows} rowKey=${(it) => it.id} detail=${detail} />`;
+    problem && html`<${ui.Message} value=${format.sentence(problem.cause)} />`;
+  return html`<${ui.Table} label="The parts of the flow" columns=${columns} rows=${rows} rowKey=${(it) => it.id} detail=${detail} />`;
 }
 
 /** @param {{flow: Flow}} props */
@@ -70,19 +52,19 @@ function Summary({ flow: { parts, left_out } }) {
   const halted = parts.filter((part) => part.state === "halted").length;
   return html`
     ${format.plural(parts.length, "part")}${left_out > 0 && `, ${format.count(left_out)} left out`}${" "}
-    ${halted > 0 && html`<${Badge} dot tone="bad">${`${format.count(halted)} halted`}<//>`}`;
+    ${halted > 0 && html`<${ui.Badge} dot tone="bad">${`${format.count(halted)} halted`}<//>`}`;
 }
 
 /** @param {{flow: Flow, isList: boolean, still: boolean}} props */
 function Content({ flow, isList, still }) {
-  const { search, topic, more } = useParams();
+  const { search, topic, more } = ui.useParams();
   if (flow.parts.length === 0 && search) {
-    const clear = html`<${Button} onClick=${() => setParams({ search: null })}>Clear the search<//>`;
-    return html`<${Empty} icon="search" title=${`No part matches “${search}”`} actions=${clear} />`;
+    const clear = html`<${Button} onClick=${() => ui.setParams({ search: null })}>Clear the search<//>`;
+    return html`<${ui.Empty} icon="search" title=${`No part matches “${search}”`} actions=${clear} />`;
   }
   if (flow.parts.length === 0) {
     return html`
-      <${Empty} icon="flow" title="Nothing flows yet" command="millrace topic create orders">
+      <${ui.Empty} icon="flow" title="Nothing flows yet" command="millrace topic create orders">
         Topics appear here with their producers, plugins and consumers, if you may describe them.
       <//>`;
   }
@@ -94,7 +76,7 @@ function Content({ flow, isList, still }) {
         ${format.plural(flow.left_out, "more part is", "more parts are")} left out. Those with a problem come first, then${" "}
         ${topic ? "the nearest" : "the busiest"}. Search for a name to see another.
       </p>
-      ${!more && html`<${Button} onClick=${() => setParams({ more: 1 })}>Show more<//>`}
+      ${!more && html`<${Button} onClick=${() => ui.setParams({ more: 1 })}>Show more<//>`}
     </div>`;
   return html`
     ${flow.left_out > 0 && rest}
@@ -102,38 +84,38 @@ function Content({ flow, isList, still }) {
 }
 
 function FlowCard() {
-  const { search, topic, more, view } = useParams();
-  const [still, setStill] = useState(false);
-  const [usual] = useState(matchMedia("(max-width: 640px)").matches ? "list" : "graph");
-  const url = withQuery("/v1/flow", { search, topic, limit: more ? MANY : FEW });
+  const { search, topic, more, view } = ui.useParams();
+  const [still, setStill] = ui.useState(false);
+  const [usual] = ui.useState(matchMedia("(max-width: 640px)").matches ? "list" : "graph");
+  const url = ui.withQuery("/v1/flow", { search, topic, limit: more ? MANY : FEW });
   const flow = useFlow(url, !still);
   const isList = (view ?? usual) === "list";
   const halted = flow.data?.parts.flatMap((part) => (part.state === "halted" && part.problem) || []) ?? [];
   return html`
-    <${Unanswered} nodes=${flow.data?.unanswered} />
+    <${ui.Unanswered} nodes=${flow.data?.unanswered} />
     <div class="card list" aria-busy=${flow.loading}>
       <div class="toolbar">
-        <${Search} label="Search the flow" />
+        <${ui.Search} label="Search the flow" />
         <span class="grow muted" role="status">${flow.data && html`<${Summary} flow=${flow.data} />`}</span>
         <${Button} icon=${still ? "play" : "pause"} onClick=${() => setStill(!still)}>${still ? "Go live" : "Freeze"}<//>
-        <${Segments} label="View" value=${isList ? "list" : "graph"} onChange=${(view) => setParams({ view })}
+        <${ui.Segments} label="View" value=${isList ? "list" : "graph"} onChange=${(view) => ui.setParams({ view })}
           options=${[["graph", "Graph"], ["list", "List"]]} />
       </div>
-      <${Loaded} query=${flow}>${(data) => html`<${Content} flow=${data} isList=${isList} still=${still} />`}<//>
+      <${ui.Loaded} query=${flow}>${(data) => html`<${Content} flow=${data} isList=${isList} still=${still} />`}<//>
     </div>
-    ${!isList && halted.slice(0, 3).map((problem) => html`<${ProblemNotice} problem=${problem} />`)}`;
+    ${!isList && halted.slice(0, 3).map((problem) => html`<${ui.ProblemNotice} problem=${problem} />`)}`;
 }
 
 function FlowPage() {
-  const { topic } = useParams();
-  const may = useRights("topic", topic || null);
+  const { topic } = ui.useParams();
+  const may = ui.useRights("topic", topic || null);
   if (!topic) {
-    return html`<${Page} title="Flow" about="Where records come from, what they pass, and who reads them."><${FlowCard} /><//>`;
+    return html`<${ui.Page} title="Flow" about="Where records come from, what they pass, and who reads them."><${FlowCard} /><//>`;
   }
   return html`
-    <${Page} title=${`Flow of ${topic}`} trail=${[["Flow", link`/flow`]]} about="What leads to this topic, and what its records reach."
+    <${ui.Page} title=${`Flow of ${topic}`} trail=${[["Flow", link`/flow`]]} about="What leads to this topic, and what its records reach."
       actions=${html`<${Button} icon="flow" href=${link`/flow`}>Show the whole flow<//>`}>
-      <${Allowed} may=${may} needs="describe"><${FlowCard} key=${topic} /><//>
+      <${ui.Allowed} may=${may} needs="describe"><${FlowCard} key=${topic} /><//>
     <//>`;
 }
 

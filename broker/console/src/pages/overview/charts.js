@@ -5,8 +5,7 @@ import { usedShare } from "../cluster/nodes.js";
 import { advance } from "../flow/steady.js";
 
 /** @import { ClusterNode, Figures, Overview } from "../cluster/types.js" */
-/** @typedef {(number | null)[]} Values */
-/** @typedef {"records_in" | "bytes_in" | "bytes_out" | "cpu_seconds"} Counter */
+/** @import { Counter, LiveProps, Reading, Values } from "./types.js" */
 
 /**
  * Returns the rate of a counter, or null if it is unknown or has begun anew.
@@ -20,8 +19,6 @@ function rateOf(before, now, counter) {
 
 /** @param {Values} values @param {(a: number, b: number) => number} join */
 const fold = (values, join) => values.reduce((a, b) => (a === null || b === null ? (a ?? b) : join(a, b)), null);
-
-/** @typedef {{overview: Overview, steps: import("../flow/steady.js").Steps, records: Values, bytes: Values, cpu: Values}} Reading */
 
 /** @param {Reading | undefined} last @param {Overview} overview @returns {Reading} */
 function read(last, overview) {
@@ -43,7 +40,7 @@ function read(last, overview) {
   return { overview, steps, records: [sum(rates("records_in")), consumed], bytes, cpu: rates("cpu_seconds") };
 }
 
-/** @param {{title: string, series: string[], reading: Reading, values: Values, format: (value: number | null) => string}} props */
+/** @param {LiveProps} props */
 function Live({ title, reading, values, ...chart }) {
   const samples = useSamples(reading, () => values);
   return html`<${Card} title=${title}><${Chart} label=${title} samples=${samples} height=${116} ...${chart} /><//>`;
@@ -57,7 +54,7 @@ export function Charts({ overview }) {
   const { nodes, groups, plugin_lag } = overview;
   const names = nodes.map((node) => `Node ${node.id}`);
   const fullest = nodes.map(({ figures }) => fold(figures?.disks.map(usedShare) ?? [], Math.max));
-  /** @type {[string, string[], Values, (value: number | null) => string][]} */
+  /** @type {[string, string[], Values, LiveProps["format"]][]} */
   const charts = [
     ["Records", ["Written", "Read by groups"], reading.records, format.rate],
     ["Throughput", ["In", "Out"], reading.bytes, format.byteRate],

@@ -3,7 +3,7 @@
 import * as ui from "../../ui.js";
 
 /** @import { Plan } from "../../types.js" */
-/** @import { Attachment } from "./types.js" */
+/** @import { Attachment, PlanProps } from "./types.js" */
 
 const { Button, html, path, send } = ui;
 
@@ -52,12 +52,7 @@ const isSamePlan = (one, other) => ui.stringifyJson(one.differences) === ui.stri
 
 /**
  * Shows a plan, and runs it only if the broker still makes the same one. Otherwise it shows the new plan.
- * @param {object} props
- * @param {string} props.title
- * @param {string} props.effect
- * @param {string} props.submit
- * @param {(signal?: AbortSignal) => Promise<Plan>} props.plan
- * @param {() => Promise<void>} props.run
+ * @param {PlanProps} props
  */
 export function PlanDialog({ title, effect, submit, plan, run }) {
   const first = ui.useQuery("plan", plan);

@@ -23,9 +23,10 @@ export function Refusals({ topic }) {
     { ...query, data: query.data?.refusals.toReversed() },
     (it) => `${it.plugin} ${it.reason}`,
   );
-  function place(/** @type {Refusal} */ { partition, offset }) {
+  function place(/** @type {Refusal} */ { partition, offset, plugin }) {
     if (offset === undefined) return html`<span class="nowrap">Partition ${partition}</span>`;
-    const href = ui.withQuery(`${pageOf(topic)}/workbench`, { from: "offset", partition, offset });
+    const pipeline = plugin.split("@")[0];
+    const href = ui.withQuery(`${pageOf(topic)}/workbench`, { from: "offset", partition, offset, pipeline });
     const text = `${partition}:${offset}`;
     return topic === topicOfFile(topic)
       ? html`<a class="mono" href=${href} title="Try it in the workbench">${text}</a>`

@@ -3,7 +3,7 @@
 import * as ui from "../../ui.js";
 
 /** @import { Query } from "../../types.js" */
-/** @import { Version } from "./types.js" */
+/** @import { AddProps, Version } from "./types.js" */
 
 const { html, SelectField } = ui;
 
@@ -59,7 +59,7 @@ function fieldsOf(texts) {
     }
   });
   const literal = (/** @type {unknown} */ it) =>
-    typeof it === "string" && /^[\w .@-]{1,40}$/.test(it) ? `'${it}'` : Number.isSafeInteger(it) ? String(it) : "null";
+    typeof it === "string" && /^[\w .@-]{1,80}$/.test(it) ? `'${it}'` : Number.isSafeInteger(it) ? String(it) : "null";
   const plain = entries.filter(([name]) => /^[a-z_]\w{0,60}$/i.test(name));
   return new Map(plain.slice(0, 1000).map(([name, value]) => [name, literal(value)]));
 }
@@ -83,7 +83,7 @@ async function loadNames(signal) {
   return [...new Set(versions.map((it) => it.name))].filter((name) => !connectors.some((it) => it.class === name));
 }
 
-/** `values` are those of stored records. @param {{isView: boolean, values: string[], onAdd: (snippet: string) => void}} props */
+/** @param {AddProps} props */
 export function AddDialog({ isView, values, onAdd }) {
   /** @type {Query<string[]>} */
   const { data, error } = ui.useQuery("names", loadNames);
@@ -99,7 +99,7 @@ export function AddDialog({ isView, values, onAdd }) {
   const stage = stages.find((it) => it === chosen.stage) ?? stages[0] ?? "";
   const snippet = snippetOf(name, stage, output.trim(), { FIELD: field, VALUE: fields.get(field) ?? "1" });
   return html`
-    <${ui.FormDialog} title="Add a plugin" submit="Add to the file" onSubmit=${() => onAdd(snippet)}>
+    <${ui.FormDialog} title="Add a plugin" submit="Add to the file" onSubmit=${() => onAdd(snippet, stage === "follow" ? name : `~${stage}`)}>
       <${ui.ErrorNotice} error=${error} />
       <div class="fields">
         <${SelectField} label="Plugin" options=${names} hint=${purposeOf(name)} ...${bind("name")} />

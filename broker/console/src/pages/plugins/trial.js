@@ -4,7 +4,7 @@ import * as ui from "../../ui.js";
 
 /** @import { Query, Tone } from "../../types.js" */
 /** @import { StoredRecord } from "../topics/types.js" */
-/** @import { Attachment, Bundle, Content, Trial, TrialResult } from "./types.js" */
+/** @import { Attachment, Bundle, Content, Line, Trial, TrialResult } from "./types.js" */
 
 const { Badge, Button, format, html, Notice, setParams, Text } = ui;
 
@@ -98,8 +98,6 @@ function originalOf({ dead_letter, ...record }) {
   };
 }
 
-/** @typedef {{text: string, isChanged: boolean, isShown: boolean}} Line */
-
 /**
  * Marks the lines that only one side has. A comma at the end is no change. Of a long record, both sides show the lines
  * around its changes, or else its beginning.
@@ -175,8 +173,8 @@ function Tried({ stored, result }) {
     </li>`;
 }
 
-/** @param {{data: Trial}} props */
-function Records({ data: { pipelines, records, notes } }) {
+/** `hasPassed` is true if the topic has plugins at the stage produce. @param {{data: Trial, hasPassed: boolean}} props */
+function Records({ data: { pipelines, records, notes }, hasPassed }) {
   const { pipeline = "", from } = ui.useParams();
   const options = pipelines.map((it) => [it.name ?? `~${it.stage}`, it.name ?? `Stage ${it.stage}`]);
   const at = Math.max(
@@ -190,14 +188,12 @@ function Records({ data: { pipelines, records, notes } }) {
     const count = tried.filter((it) => it.result.outcome === outcome).length;
     return count > 0 && html`<${Badge} tone=${tone}>${`${count} ${title}`}<//>`;
   });
-  const stored =
-    pipelines[at]?.stage === "produce" && from !== "letters" && tried.every((it) => it.result.outcome === "kept");
-  const hints = [
-    ...(stored && tried.length > 0
-      ? ["stored records have passed the plugins in force, so add a plugin or change a config to see a difference"]
-      : []),
-    ...notes.filter((it) => !it.endsWith("`next`")),
-  ];
+  const hints = notes.filter((it) => !it.endsWith("`next`"));
+  if (pipelines[at]?.stage === "produce" && hasPassed && from !== "letters") {
+    const isSame = tried.every((it) => it.result.outcome === "kept");
+    const result = isSame ? "add a plugin or change a config to see a difference" : "a trial runs these a second time";
+    hints.unshift(`stored records have already passed the plugins in force, so ${result}`);
+  }
   const shown = (from === "offset" ? tried : tried.toReversed()).map(
     (it) => html`<${Tried} key="${it.stored.partition}:${it.stored.offset}" ...${it} />`,
   );
@@ -215,8 +211,8 @@ function Records({ data: { pipelines, records, notes } }) {
     }`;
 }
 
-/** @param {{trial: Query<Trial>, isStale: boolean}} props */
-export function Results({ trial: { data, error, loading }, isStale }) {
+/** @param {{trial: Query<Trial>, plugins: Attachment[], isStale: boolean}} props */
+export function Results({ trial: { data, error, loading }, plugins, isStale }) {
   const earlier = data ? " The results below are those of the last file that ran." : "";
   return html`
     ${
@@ -225,6 +221,6 @@ export function Results({ trial: { data, error, loading }, isStale }) {
         : html`<${ui.ErrorNotice} error=${error} />`
     }
     <div class="stack" aria-busy=${loading || isStale}>
-      ${data ? html`<${Records} data=${data} />` : !error && html`<${ui.Loading} />`}
+      ${data ? html`<${Records} data=${data} hasPassed=${plugins.some((it) => it.info.stage === "produce")} />` : !error && html`<${ui.Loading} />`}
     </div>`;
 }

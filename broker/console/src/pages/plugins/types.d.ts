@@ -1,4 +1,4 @@
-import type { Int64, ListPage } from "../../types.js";
+import type { Int64, ListPage, Plan } from "../../types.js";
 import type { StoredRecord } from "../topics/types.js";
 
 export type May = ReturnType<typeof import("../../ui.js").useRights>;
@@ -94,4 +94,33 @@ export interface Trial {
   records: { stored: StoredRecord; results: TrialResult[] }[];
   again: string | null;
   notes: string[];
+}
+
+export interface Draft {
+  text: string;
+  /** The file in force when the draft began. */
+  base: string;
+  /** The topics that are created with it. */
+  creates?: string[];
+}
+
+export interface PlanProps {
+  title: string;
+  effect: string;
+  submit: string;
+  plan: (signal?: AbortSignal) => Promise<Plan>;
+  run: () => Promise<void>;
+}
+
+export interface Line {
+  text: string;
+  isChanged: boolean;
+  isShown: boolean;
+}
+
+export interface AddProps {
+  isView: boolean;
+  /** The values of stored records. */
+  values: string[];
+  onAdd: (snippet: string, pipeline: string) => void;
 }

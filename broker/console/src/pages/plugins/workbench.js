@@ -7,13 +7,7 @@ import { pageOf, topicOfFile, useAttachments } from "./status.js";
 import { Results, Source, useTrial } from "./trial.js";
 
 /** @import { FileProblem, Plan, Query } from "../../types.js" */
-/** @import { Attachment, Bundle, May, Refusal } from "./types.js" */
-/**
- * @typedef {object} Draft
- * @property {string} text
- * @property {string} base The file in force when the draft began.
- * @property {string[]} [creates] The topics that are created with it.
- */
+/** @import { Attachment, Bundle, Draft, May, Refusal } from "./types.js" */
 
 const { Button, html, link, Notice, path, send } = ui;
 
@@ -52,8 +46,10 @@ function useDraft(topic) {
 
 /** Returns the place of the record that halts a plugin, if there is one. @param {string} topic @param {Attachment[]} plugins @param {AbortSignal} signal */
 async function haltingRecord(topic, plugins, signal) {
-  const halted = plugins.find((it) => it.halted && it.topic === topic);
-  if (!halted) return {};
+  const halted = plugins.find((it) => it.halted);
+  // The offsets behind `repartition` are not those of the topic.
+  if (halted?.topic !== topic) return halted ? { pipeline: halted.name } : {};
+  showPlugin(halted.position);
   /** @type {{refusals: Refusal[]}} */
   const { refusals } = await ui.get(path`/v1/topics/${topic}/refusals`, { signal });
   const stops = refusals.filter((it) => /halted|batch-refused/.test(it.effect) && it.offset !== undefined);
@@ -98,11 +94,13 @@ function NewTopics({ problems = [], creates, onChange }) {
   return [...new Set([...creates, ...missing])].map(box);
 }
 
-/** Shows the end of the editor's text, once that is drawn. */
-const showEnd = () =>
+/** Scrolls the editor to a plugin, once its text is drawn. -1 is the last. @param {number} position */
+const showPlugin = (position) =>
   requestAnimationFrame(() => {
-    const area = document.querySelector(".workbench textarea");
-    area?.scrollTo(0, area.scrollHeight);
+    const area = /** @type {HTMLTextAreaElement | null} */ (document.querySelector(".workbench textarea"));
+    const lines = area?.value.split("\n") ?? [];
+    const line = lines.flatMap((text, at) => (text === "[[plugin]]" ? at : [])).at(position) ?? 0;
+    area?.scrollTo(0, (area.scrollHeight * (line - 1)) / lines.length);
   });
 
 /** @param {{file: string, text: string, inForce: string, onDiscard: () => void}} props */
@@ -130,9 +128,10 @@ function Workbench({ topic, bundle, plugins, may }) {
   });
   const settled = ui.useDebounced(text, 400);
   const trial = useTrial(topic, mayTry && (from || !start.loading) ? withText(settled) : null);
-  function onAdd(/** @type {string} */ snippet) {
+  function onAdd(/** @type {string} */ snippet, /** @type {string} */ pipeline) {
     edit(`${text.trimEnd()}\n\n${snippet}`);
-    showEnd();
+    ui.setParams({ pipeline });
+    showPlugin(-1);
   }
   const values = trial.data?.records.map((it) => it.stored.value.text) ?? [];
   const add = () =>
@@ -140,7 +139,7 @@ function Workbench({ topic, bundle, plugins, may }) {
   const tools = html`<${Tools} file=${file} text=${text} inForce=${inForce} onDiscard=${() => setDraft(null)} />`;
   const plan = () => showPlan(topic, withText(text), () => setDraft(null));
   const results = mayTry
-    ? html`<${Source} plugins=${plugins} trial=${trial} /><${Results} trial=${trial} isStale=${settled !== text} />`
+    ? html`<${Source} plugins=${plugins} trial=${trial} /><${Results} trial=${trial} plugins=${plugins} isStale=${settled !== text} />`
     : html`<${ui.Empty} icon="lock" title="You may not try this file">A trial needs READ and ALTER_CONFIGS on the topic. You can edit and copy the file.<//>`;
   return html`
     ${draft && draft.base !== inForce && html`<${Outdated} draft=${draft} inForce=${inForce} />`}
