@@ -3,16 +3,15 @@
 
 use super::HttpContext;
 use super::error::ApiError;
+use crate::call::Call;
 use crate::cookies::Cookie;
 use crate::credentials::Credentials;
 use crate::peer::Peer;
 use crate::{origin, session};
-use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use futures::StreamExt;
 use millrace_access::{Caller, Event, Identity, Proof};
 use millrace_api::{ErrorKind, LoginRequest};
 use millrace_config::http_port::HttpLogin;
@@ -32,6 +31,7 @@ const DIAGNOSIS: [&str; 3] = ["/metrics", "/v1/status", "/v1/problems"];
 const TOKEN_FILE: &str = "Token:http-token-file";
 const NODES_TOKEN: &str = "the node's token: Authorization: Bearer TOKEN";
 const NO_PASSWORDS: &str = "the port takes no passwords";
+const ENDED: &str = "the session has ended; log in again";
 const WRONG_TOKEN: &str = "the token is wrong";
 const MALFORMED: &str = "the header Authorization is neither Basic nor Bearer, or is malformed";
 /// Why a port with [`HttpLogin::Missing`] and without a token file serves nobody, and what to do about it.
@@ -101,8 +101,8 @@ impl Drop for Waiting<'_> {
 /// The sender of a request.
 pub(crate) struct Visitor {
     pub(crate) caller: Caller,
-    /// The secret of the session that names it.
-    pub(crate) session: Option<String>,
+    /// True if a session names it.
+    pub(crate) has_session: bool,
 }
 
 /// Gives a request its [`Caller`], or refuses it.
@@ -110,20 +110,44 @@ pub(super) async fn check(State(guard): State<Arc<Guard>>, mut request: Request,
     let Some(peer) = request.extensions().get::<Peer>().cloned() else {
         return ApiError::new(ErrorKind::Internal, "the request has no connection").into_response();
     };
-    let Visitor { caller, session } = match guard.admit(&peer, request.uri().path(), request.headers()).await {
-        Ok(visitor) => visitor,
+    let caller = match guard.admit(&peer, request.uri().path(), request.headers()).await {
+        Ok(caller) => caller,
         Err(error) => return guard.refusal(error, request.uri().path(), request.headers()),
     };
     request.extensions_mut().insert(caller);
     request.extensions_mut().insert(Arc::clone(&guard));
-    let response = next.run(request).await;
-    match session.filter(|_| response.body().size_hint().exact().is_none()) {
-        // A stream ends with its session.
-        Some(secret) => response.map(|body| {
-            let is_valid = move |_: &_| std::future::ready(guard.context.sessions.find(&secret, peer.host).is_some());
-            Body::from_stream(body.into_data_stream().take_while(is_valid))
-        }),
-        None => response,
+    let mut response = next.run(request).await;
+    // The routes of a session refuse credentials themselves, and every 401 needs a challenge (RFC 9110, 15.5.2).
+    if response.status() == StatusCode::UNAUTHORIZED {
+        response.headers_mut().entry(header::WWW_AUTHENTICATE).or_insert(HeaderValue::from_static("Bearer"));
+    }
+    response
+}
+
+/// Returns the guard that a request has passed, and its connection.
+pub(crate) fn entrance(call: &Call) -> Result<(&Arc<Guard>, &Peer), ApiError> {
+    let both = call.extension().zip(call.extension());
+    both.ok_or_else(|| ApiError::new(ErrorKind::Internal, "the request has not passed the guard"))
+}
+
+/// The credentials of a request whose response lasts. It must not outlast them.
+pub(crate) struct KeptCredentials {
+    guard: Arc<Guard>,
+    peer: Peer,
+    headers: HeaderMap,
+    caller: Caller,
+}
+
+impl KeptCredentials {
+    pub(crate) fn of(call: &Call) -> Result<Self, ApiError> {
+        let ((guard, peer), caller) = (entrance(call)?, call.caller.clone());
+        Ok(Self { guard: Arc::clone(guard), peer: peer.clone(), headers: call.headers().clone(), caller })
+    }
+
+    /// Fails if a new request with them would be refused, or would have another caller.
+    pub(crate) async fn check(&self) -> Result<(), ApiError> {
+        let visitor = self.guard.identify(&self.peer, &self.headers).await?;
+        visitor.filter(|visitor| visitor.caller == self.caller).map(drop).ok_or_else(|| unauthorized(ENDED))
     }
 }
 
@@ -132,19 +156,19 @@ impl Guard {
         Arc::new(Self { context, waiting: Mutex::default() })
     }
 
-    async fn admit(&self, peer: &Peer, path: &str, headers: &HeaderMap) -> Result<Visitor, ApiError> {
+    async fn admit(&self, peer: &Peer, path: &str, headers: &HeaderMap) -> Result<Caller, ApiError> {
         if is_probe(path) || session::serves(path) {
-            return Ok(Visitor { caller: Caller::anonymous(peer.host), session: None });
+            return Ok(Caller::anonymous(peer.host));
         }
         let visitor = self.identify(peer, headers).await?.ok_or_else(|| match self.cookie(headers) {
-            Some(_) => unauthorized("the session has ended; log in again"),
+            Some(_) => unauthorized(ENDED),
             None => unauthorized(format!("the request needs {}", self.wanted())),
         })?;
         if !DIAGNOSIS.contains(&path) && !self.context.control.has_current_acls(&visitor.caller).await {
             let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
             return Err(ApiError::new(ErrorKind::Unavailable, reason));
         }
-        Ok(visitor)
+        Ok(visitor.caller)
     }
 
     /// Returns true if the port takes passwords or tokens.
@@ -158,9 +182,10 @@ impl Guard {
 
     /// Returns `None` if the request needs credentials and has none.
     pub(crate) async fn identify(&self, peer: &Peer, headers: &HeaderMap) -> Result<Option<Visitor>, ApiError> {
-        let (admission, without_session) = (&self.context.admission, |caller| Some(Visitor { caller, session: None }));
+        let (admission, without_session) =
+            (&self.context.admission, |caller| Some(Visitor { caller, has_session: false }));
         let credentials = credentials(headers).filter(|_| self.has_login());
-        let session = self.cookie(headers).and_then(|it| Some((it, self.context.sessions.find(it, peer.host)?)));
+        let session = self.cookie(headers).and_then(|it| self.context.sessions.find(it, peer.host));
         // A browser adds a password, a cookie or a certificate by itself, but no token.
         let is_automatic = match &credentials {
             Some(credentials) => matches!(credentials, Credentials::Basic { .. }),
@@ -171,9 +196,7 @@ impl Guard {
         }
         match (credentials, session, &peer.certified) {
             (Some(credentials), ..) => Ok(without_session(self.verify(&credentials, peer.host).await?.into())),
-            (None, Some((secret, identity)), _) => {
-                Ok(Some(Visitor { caller: identity.into(), session: Some(secret.to_owned()) }))
-            }
+            (None, Some(identity), _) => Ok(Some(Visitor { caller: identity.into(), has_session: true })),
             (None, None, Some(caller)) => {
                 let audit = self.context.control.authorizer().audit();
                 let event = caller.client().map(|identity| Event::Login { identity, listener: HTTP, mechanism: "SSL" });

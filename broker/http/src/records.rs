@@ -4,6 +4,7 @@ mod events;
 
 use crate::call::{Call, paged, to};
 use crate::error::ApiError;
+use crate::guard::KeptCredentials;
 use crate::ingest;
 use crate::routes::Answer;
 use crate::rule::Rule::{Each, Topic};
@@ -52,7 +53,7 @@ async fn list(call: Call) -> Answer {
     let control = &call.context.control;
     if query.stream || query.follow || text("accept").is_some_and(|types| types.contains(events::MEDIA_TYPE)) {
         let (pages, slot) = control.stream_records(&call.caller, call.name(), &query).await?;
-        return Ok(events::response(pages, slot, call.lasting()));
+        return Ok(events::response(pages, slot, call.lasting(), KeptCredentials::of(&call)?));
     }
     held_json(&call, &control.read_records(&call.caller, call.name(), &query).await?)
 }

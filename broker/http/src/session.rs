@@ -4,8 +4,7 @@ use crate::call::{Call, json, to};
 use crate::console::below_ui;
 use crate::cookies::Cookie;
 use crate::error::ApiError;
-use crate::guard::Guard;
-use crate::peer::Peer;
+use crate::guard::entrance;
 use crate::routes::Answer;
 use crate::rule::Rule::Open;
 use crate::table::{Content, Route};
@@ -14,7 +13,6 @@ use axum::response::{AppendHeaders, IntoResponse};
 use millrace_access::Identity;
 use millrace_api::{CallbackQuery, ErrorKind, LoginRequest, LoginWays, OidcQuery, SessionAnswer};
 use millrace_login::{CodeFlow, Return, Ticket};
-use std::sync::Arc;
 
 const SESSION: &str = "/v1/session";
 const OIDC: &str = "/v1/session/oidc";
@@ -56,11 +54,6 @@ pub(crate) fn serves(path: &str) -> bool {
     [SESSION, OIDC, CALLBACK].contains(&path)
 }
 
-fn entrance(call: &Call) -> Result<(&Arc<Guard>, &Peer), ApiError> {
-    let both = call.extension().zip(call.extension());
-    both.ok_or_else(|| ApiError::new(ErrorKind::Internal, "the request has not passed the guard"))
-}
-
 fn described(call: &Call, identity: Option<&Identity>, can_log_out: bool) -> SessionAnswer {
     let (context, login) = (&call.context, call.context.login.as_deref());
     SessionAnswer {
@@ -79,7 +72,7 @@ async fn show(call: Call) -> Answer {
     let (guard, peer) = entrance(&call)?;
     let visitor = guard.identify(peer, call.headers()).await?;
     let identity = visitor.as_ref().and_then(|visitor| visitor.caller.client());
-    Ok(json(&described(&call, identity, visitor.as_ref().is_some_and(|visitor| visitor.session.is_some()))))
+    Ok(json(&described(&call, identity, visitor.as_ref().is_some_and(|visitor| visitor.has_session))))
 }
 
 /// Returns the header `Origin`, unless it is that of another page. Such a page could log its visitor in as somebody else.

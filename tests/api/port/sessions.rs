@@ -2,8 +2,11 @@
 
 use super::node::Node;
 use super::{ADMIN, CONSOLE, Response, TOKEN, get, send, start};
+use crate::records_site::{Events, Site, values};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use millrace_tests::patience;
 use serde_json::{Value, json};
+use std::io::Read as _;
 
 const PASSWORDS: &str = "[security]\nlogin = ['password']";
 
@@ -86,12 +89,44 @@ fn a_session_ends_at_a_logout_with_its_password_and_with_its_user() {
 }
 
 #[test]
+fn a_stream_ends_with_its_session_and_with_its_password() {
+    let (_node, port, login) = with_alice();
+    let admin = Site(port, format!("{ADMIN}\r\n"));
+    admin.post("/v1/topics", &json!({"name": "orders"}));
+    admin.put("orders", "before the streams");
+    let other = log_in(port, &json!({"user": "alice", "password": "first"}));
+    let of_session = |login: &Response| format!("{CONSOLE}\r\n{}\r\n", login.cookie());
+    let basic = format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode("alice:first"));
+    let [logged_out, mut of_other, mut of_password] =
+        [of_session(&login), of_session(&other), basic].map(|lines| Site(port, lines).follow("orders"));
+    let assert_ends = |mut events: Events| {
+        assert_eq!(events.next("error")["kind"], "unauthorized");
+        let mut rest = String::new();
+        events.reader.read_to_string(&mut rest).unwrap();
+        assert_eq!(rest, "\n");
+    };
+
+    assert_eq!(send(port, "DELETE /v1/session", &[CONSOLE, &login.cookie()], &Value::Null).status, 204);
+    admin.put("orders", "after the logout");
+    assert_ends(logged_out);
+    for events in [&mut of_other, &mut of_password] {
+        assert_eq!(values(&events.next("records")), ["after the logout"]);
+    }
+
+    change(port, &json!({"set-password": {"name": "alice", "credentials": credentials(port, "second")}}));
+    admin.put("orders", "after the new password");
+    assert_ends(of_other);
+    assert_ends(of_password);
+}
+
+#[test]
 fn wrong_logins_are_delayed_and_audited_and_open_no_dialog() {
     let (node, port, login) = with_alice();
     for wrong in [json!({"user": "alice", "password": "wrong-secret"}), json!({"token": "wrong-secret"})] {
         let began = std::time::Instant::now();
         let refused = log_in(port, &wrong);
         assert_eq!((refused.status, refused.header("set-cookie")), (401, ""));
+        assert_eq!(refused.header("www-authenticate"), "Bearer");
         assert!(began.elapsed().as_millis() >= 100);
     }
     let is_audited = |log: &String| ["wrong password", "the token is wrong"].iter().all(|reason| log.contains(reason));

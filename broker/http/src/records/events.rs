@@ -3,6 +3,7 @@
 //! A task of its own reads the pages, so a client that stops reading stops it between two pages, where it has no turn of the node's budget.
 
 use crate::connections::Lasting;
+use crate::guard::KeptCredentials;
 use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
@@ -18,8 +19,13 @@ pub(super) const MEDIA_TYPE: &str = "text/event-stream";
 /// The time without events after which a comment is sent, so that proxies keep the connection and a lost client is noticed.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
-/// Returns the response that sends the pages. Dropping its body ends the reading.
-pub(super) fn response(pages: RecordStream, slot: StreamSlot, connection: Lasting) -> Response {
+/// Returns the response that sends the pages. Dropping its body ends the reading, and so do credentials that are no longer valid.
+pub(super) fn response(
+    pages: RecordStream,
+    slot: StreamSlot,
+    connection: Lasting,
+    credentials: KeptCredentials,
+) -> Response {
     let (send, receive) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
@@ -28,19 +34,25 @@ pub(super) fn response(pages: RecordStream, slot: StreamSlot, connection: Lastin
             () = read(pages, &send) => {}
         }
     });
-    let events = stream::unfold(Some((receive, slot, connection)), |open| async move {
-        let (mut receive, slot, connection) = open?;
+    let events = stream::unfold(Some((receive, slot, connection, credentials)), |open| async move {
+        let (mut receive, slot, connection, credentials) = open?;
         connection.keep();
-        let (events, is_last) = tokio::select! {
+        let (mut events, mut is_last) = tokio::select! {
             biased;
             () = connection.stopped() => (Some(shutdown()), true),
             events = receive.recv() => (events, false),
             () = tokio::time::sleep(HEARTBEAT) => (Some(Bytes::from_static(b": heartbeat\n\n")), false),
         };
+        if !is_last
+            && events.is_some()
+            && let Err(refusal) = credentials.check().await
+        {
+            (events, is_last) = (Some(failure(&refusal.0)), true);
+        }
         if is_last || events.is_none() {
             connection.release();
         }
-        Some((events?, (!is_last).then_some((receive, slot, connection))))
+        Some((events?, (!is_last).then_some((receive, slot, connection, credentials))))
     });
     // The last header keeps nginx from collecting the events.
     let headers = [
@@ -52,8 +64,12 @@ pub(super) fn response(pages: RecordStream, slot: StreamSlot, connection: Lastin
 }
 
 fn shutdown() -> Bytes {
-    let (mut out, reason) = (Vec::new(), "the node shuts down; continue at the last id on another node");
-    event(&mut out, "error", None, &ErrorAnswer::new(ErrorKind::Unavailable, reason));
+    failure(&ErrorAnswer::new(ErrorKind::Unavailable, "the node shuts down; continue at the last id on another node"))
+}
+
+fn failure(error: &ErrorAnswer) -> Bytes {
+    let mut out = Vec::new();
+    event(&mut out, "error", None, error);
     out.into()
 }
 
