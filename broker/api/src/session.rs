@@ -15,6 +15,9 @@ pub struct SessionAnswer {
     pub login: LoginWays,
     /// True if the caller has a session, and false if it has other credentials or none.
     pub can_log_out: bool,
+    /// Why the browser's login at the identity provider has just failed. Only one response has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login_failure: Option<String>,
 }
 
 /// The ways to begin a session.
@@ -63,6 +66,8 @@ pub struct CallbackQuery {
     pub code: Option<String>,
     /// The reason why there is no code.
     pub error: Option<String>,
+    /// That reason in words.
+    pub error_description: Option<String>,
 }
 
 /// The query of `GET /v1/rights`.

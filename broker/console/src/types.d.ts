@@ -96,6 +96,7 @@ export interface Session {
   groups: string[];
   login: { password: boolean; token: boolean; oidc: boolean };
   can_log_out: boolean;
+  login_failure?: string;
 }
 
 export interface Status {

@@ -96,7 +96,7 @@ fn accepts(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
 }
 
 /// By default, `HttpURLConnection` of Java asks for HTML, GIF and JPEG. Such a client wants Kafka Connect's response.
-fn is_browser(headers: &HeaderMap) -> bool {
+pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     accepts(headers, header::ACCEPT, "text/html") && !accepts(headers, header::ACCEPT, "image/gif")
 }
 

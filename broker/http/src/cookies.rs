@@ -11,6 +11,8 @@ pub(crate) enum Cookie {
     Session,
     /// It ties a login at the identity provider to the browser that has begun it.
     Login,
+    /// It tells the login page why that login has failed. In the URL, a stranger could choose the text.
+    Failure,
 }
 
 impl Cookie {
@@ -20,6 +22,7 @@ impl Cookie {
         let purpose = match self {
             Self::Session => "session",
             Self::Login => "login",
+            Self::Failure => "failure",
         };
         format!("{prefix}millrace-{purpose}-{}", context.sessions.label())
     }
@@ -42,7 +45,7 @@ impl Cookie {
         // The provider's page is another site, and the browser must bring the cookie back from there.
         let same_site = match self {
             Self::Session => "Strict",
-            Self::Login => "Lax",
+            Self::Login | Self::Failure => "Lax",
         };
         let secure = if context.admission.has_tls || origin.starts_with("https://") { "; Secure" } else { "" };
         let (name, seconds) = (self.name(context), lifetime.as_secs());

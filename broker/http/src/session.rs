@@ -1,7 +1,7 @@
 //! The routes by which a browser logs in and out. The guard lets every request to them pass, so they ask it themselves.
 
 use crate::call::{Call, json, to};
-use crate::console::below_ui;
+use crate::console::{below_ui, is_browser};
 use crate::cookies::Cookie;
 use crate::error::ApiError;
 use crate::guard::entrance;
@@ -10,17 +10,22 @@ use crate::rule::Rule::Open;
 use crate::table::{Content, Route};
 use axum::http::{HeaderName, Method, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use millrace_access::Identity;
 use millrace_api::{CallbackQuery, ErrorKind, LoginRequest, LoginWays, OidcQuery, SessionAnswer};
 use millrace_login::{CodeFlow, Return, Ticket};
+use std::time::Duration;
 
 const SESSION: &str = "/v1/session";
 const OIDC: &str = "/v1/session/oidc";
 const CALLBACK: &str = "/v1/session/oidc/callback";
+const FIRST_PAGE: &str = "/ui";
 /// The largest body of a login. Anybody can send one, and a token has at most 64 KiB.
 const LARGEST_LOGIN: usize = 80 << 10;
 /// The longest `next`. It is kept in a cookie, which has at most 4 KiB.
 const LONGEST_NEXT: usize = 2000;
+/// The time in which the login page must ask for the reason of a failure.
+const FAILURE_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -65,6 +70,7 @@ fn described(call: &Call, identity: Option<&Identity>, can_log_out: bool) -> Ses
             oidc: context.code_flow.is_some(),
         },
         can_log_out,
+        login_failure: None,
     }
 }
 
@@ -72,7 +78,12 @@ async fn show(call: Call) -> Answer {
     let (guard, peer) = entrance(&call)?;
     let visitor = guard.identify(peer, call.headers()).await?;
     let identity = visitor.as_ref().and_then(|visitor| visitor.caller.client());
-    Ok(json(&described(&call, identity, visitor.as_ref().is_some_and(|visitor| visitor.has_session))))
+    let answer = described(&call, identity, visitor.as_ref().is_some_and(|visitor| visitor.has_session));
+    let failure = Cookie::Failure.get(&call.context, call.headers());
+    let login_failure = failure.and_then(|text| String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(text).ok()?).ok());
+    let origin = call.context.admission.own_origin(call.headers()).unwrap_or_default();
+    let removal = failure.map(|_| [Cookie::Failure.remove(&call.context, &origin)]);
+    Ok((removal, json(&SessionAnswer { login_failure, ..answer })).into_response())
 }
 
 /// Returns the header `Origin`, unless it is that of another page. Such a page could log its visitor in as somebody else.
@@ -111,29 +122,61 @@ fn code_flow(call: &Call) -> Result<&CodeFlow, ApiError> {
     call.context.code_flow.as_deref().ok_or_else(|| ApiError::new(ErrorKind::NotFound, error))
 }
 
-async fn begin(call: Call) -> Answer {
-    let invalid = |reason: String| ApiError::new(ErrorKind::InvalidRequest, reason);
-    let ((guard, peer), flow) = (entrance(&call)?, code_flow(&call)?);
-    let next = call.query::<OidcQuery>()?.next.unwrap_or_else(|| "/ui".to_owned());
-    if below_ui(&next).is_none() || next.len() > LONGEST_NEXT || !next.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(invalid(format!("next must be /ui or an encoded path below it, of at most {LONGEST_NEXT} bytes")));
+/// Leads a browser back to a page of the console, whose login then shows the reason. Other clients get the error.
+fn to_login_page(call: &Call, page: &str, error: ApiError) -> Answer {
+    if !is_browser(call.headers()) {
+        return Err(error);
     }
+    let origin = call.context.admission.own_origin(call.headers()).unwrap_or_default();
+    // A character has up to four bytes, and a cookie 4 KiB.
+    let reason = BASE64_URL_SAFE_NO_PAD.encode(format!("{:.600}", error.0.error));
+    let cookie = Cookie::Failure.set(&call.context, &origin, (&reason, FAILURE_TIME));
+    Ok((StatusCode::SEE_OTHER, [(header::LOCATION, page.to_owned()), cookie]).into_response())
+}
+
+/// Returns the page that the browser wants to see after the login.
+fn next_page(call: &Call) -> Result<String, ApiError> {
+    let next = call.query::<OidcQuery>()?.next.unwrap_or_else(|| FIRST_PAGE.to_owned());
+    if below_ui(&next).is_none() || next.len() > LONGEST_NEXT || !next.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let reason = format!("next must be /ui or an encoded path below it, of at most {LONGEST_NEXT} bytes");
+        return Err(ApiError::new(ErrorKind::InvalidRequest, reason));
+    }
+    Ok(next)
+}
+
+async fn begin(call: Call) -> Answer {
+    let failed = |error| to_login_page(&call, next_page(&call).as_deref().unwrap_or(FIRST_PAGE), error);
+    to_provider(&call).await.or_else(failed)
+}
+
+async fn to_provider(call: &Call) -> Answer {
+    let ((guard, peer), flow, next) = (entrance(call)?, code_flow(call)?, next_page(call)?);
     let origin = call.context.admission.own_origin(call.headers());
-    let origin = origin.ok_or_else(|| invalid("the request needs the header Host".to_owned()))?;
+    let origin = origin.ok_or_else(|| ApiError::new(ErrorKind::InvalidRequest, "the request needs the header Host"))?;
     let _waiting = guard.wait(peer.host)?;
     let (url, cookie) = flow.begin(&Return { redirect_uri: format!("{origin}{CALLBACK}"), next }).await?;
     let cookie = Cookie::Login.set(&call.context, &origin, (&cookie, CodeFlow::TIME_TO_LOG_IN));
     Ok((StatusCode::SEE_OTHER, [(header::LOCATION, url), cookie]).into_response())
 }
 
-/// The request is from the provider's site. Its state, not its origin, shows that this browser has asked for it.
 async fn finish(call: Call) -> Answer {
-    let ((guard, peer), flow) = (entrance(&call)?, code_flow(&call)?);
-    let CallbackQuery { state, code, error } = call.query()?;
+    from_provider(&call).await.or_else(|error| {
+        let cookie = Cookie::Login.get(&call.context, call.headers()).unwrap_or_default();
+        let state = call.parameter("state").pop().unwrap_or_default();
+        let back = call.context.code_flow.as_ref().and_then(|flow| flow.read_cookie(cookie, &state));
+        to_login_page(&call, back.as_ref().map_or(FIRST_PAGE, |back| back.next.as_str()), error)
+    })
+}
+
+/// The request is from the provider's site. Its state, not its origin, shows that this browser has asked for it.
+async fn from_provider(call: &Call) -> Answer {
+    let ((guard, peer), flow) = (entrance(call)?, code_flow(call)?);
+    let CallbackQuery { state, code, error, error_description } = call.query()?;
+    let error = error.map(|error| error_description.into_iter().fold(error, |error, text| format!("{error}: {text}")));
     let code = code.as_deref().ok_or(error.as_deref().unwrap_or("without a code"));
     let cookie = Cookie::Login.get(&call.context, call.headers()).unwrap_or_default();
     let _waiting = guard.wait(peer.host)?;
     let (ticket, Return { redirect_uri, next }) = flow.finish((cookie, &state), code, peer.host).await?;
-    let cookies = [open(&call, ticket, &redirect_uri), Cookie::Login.remove(&call.context, &redirect_uri)];
+    let cookies = [open(call, ticket, &redirect_uri), Cookie::Login.remove(&call.context, &redirect_uri)];
     Ok((StatusCode::SEE_OTHER, [(header::LOCATION, next)], AppendHeaders(cookies)).into_response())
 }

@@ -9,6 +9,24 @@ fn path(url: &str) -> &str {
     &url[url.match_indices('/').nth(2).unwrap().0..]
 }
 
+fn a_failure_leads_to_the_login_page(port: u16, begun: &Response) {
+    let state = begun.header("location").split('&').find(|it| it.starts_with("state=")).unwrap();
+    let denied = |state| format!("/callback?{state}&error=access_denied&error_description=Not+%3Cb%3Eassigned");
+    for (route, page, reason) in [
+        (denied(state), "/ui/topics?search=a", "the provider answers \"access_denied: Not <b>assigned\""),
+        // The link of a stranger cannot choose the text.
+        (denied("state=other"), "/ui", "log in again at /ui"),
+        ("?next=//pages.example".to_owned(), "/ui", "of at most 2000 bytes"),
+    ] {
+        let failed = get(port, &format!("/v1/session/oidc{route}"), &[&begun.cookie(), "Accept: text/html"]);
+        assert_eq!((failed.status, failed.header("location")), (303, page), "{failed:?}");
+        let shown = get(port, "/v1/session", &[CONSOLE, &failed.cookie()]);
+        assert!(shown.json()["principal"].is_null(), "{shown:?}");
+        assert!(shown.json()["login_failure"].as_str().unwrap().ends_with(reason), "{shown:?}");
+        assert!(shown.header("set-cookie").contains("Max-Age=0"), "{shown:?}");
+    }
+}
+
 #[test]
 fn a_browser_logs_in_at_the_provider_and_gets_the_principal_of_its_token() {
     let Some(provider) = Provider::mock() else { return };
@@ -49,6 +67,7 @@ fn a_browser_logs_in_at_the_provider_and_gets_the_principal_of_its_token() {
         let refused = finish(&visit(&begun, [parameter, &format!("{parameter}x")]), &begun);
         assert!(refused.status == 401 && refused.body.contains(reason), "{refused:?}");
     }
+    a_failure_leads_to_the_login_page(port, &begin());
     for next in ["https://pages.example/ui", "//pages.example", "/uix", "/ui/%0d%0aa:b"] {
         assert_eq!(get(port, &format!("/v1/session/oidc?next={next}"), &[]).status, 400, "{next}");
     }

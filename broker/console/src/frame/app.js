@@ -48,7 +48,7 @@ export function App() {
 /** @param {{node: NodeState}} props */
 function Content({ node }) {
   const { session, status, error } = node;
-  if (session?.principal === null) return html`<${Login} methods=${session.login} />`;
+  if (session?.principal === null) return html`<${Login} methods=${session.login} failure=${session.login_failure} />`;
   if (status) return html`<${Frame} key=${session?.principal} node=${node} />`;
   if (!error) return html`<main class="starting"><${Loading} /></main>`;
   const user = format.shellWord(session?.principal?.replace(/^User:/, "") ?? "");

@@ -24,8 +24,11 @@ export function Gate({ title, children }) {
     </main>`;
 }
 
-/** The URL stays, so the login leads to the view that the user has asked for. @param {{methods: Session["login"]}} props */
-export function Login({ methods }) {
+/**
+ * The URL stays, so the login leads to the view that the user has asked for.
+ * @param {{methods: Session["login"], failure?: string}} props
+ */
+export function Login({ methods, failure }) {
   const [byToken, setByToken] = useState(!methods.password && !methods.oidc);
   const [{ user, password, token }, bind] = useFields({ user: "", password: "", token: "" });
   useLayoutEffect(() => document.querySelector("input")?.focus(), [byToken]);
@@ -43,6 +46,7 @@ export function Login({ methods }) {
   const hasChoice = methods.token && (methods.password || methods.oidc);
   return html`
     <${Gate} title="Log in to the console">
+      ${failure && html`<${Notice} tone="bad" title="Single sign-on has failed">${failure}<//>`}
       ${methods.oidc && html`<${Button} href=${provider} kind=${!methods.password && !byToken && "primary"} icon="key">Continue with single sign-on<//>`}
       ${byToken ? methods.token && tokenForm : methods.password && passwordForm}
       ${

@@ -146,7 +146,8 @@ impl CodeFlow {
         BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.key, format!("{purpose} {cookie}").as_bytes()))
     }
 
-    fn read_cookie(&self, cookie: &str, state: &str) -> Option<Return> {
+    /// Returns where a login leads, if this node has begun it for the browser with this cookie, and in time.
+    pub fn read_cookie(&self, cookie: &str, state: &str) -> Option<Return> {
         let is_own = bool::from(self.derive("state", cookie).as_bytes().ct_eq(state.as_bytes()));
         let text = String::from_utf8(decode(cookie).filter(|_| is_own)?).ok()?;
         let [_, began, redirect_uri, next] = <[&str; 4]>::try_from(Vec::from_iter(text.splitn(4, ' '))).ok()?;
