@@ -74,6 +74,8 @@ pub(crate) async fn serve(State(assets): State<Assets>, request: Request, next: 
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         // With `no-referrer`, browsers may send `Origin: null` for the console's own requests.
         (header::REFERRER_POLICY, "same-origin"),
+        // Without TLS, the guard cannot recognize an image or a script in a foreign page, for which a browser repeats a password.
+        (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
         (header::CACHE_CONTROL, "no-store"),
     ] {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
@@ -108,7 +110,8 @@ fn file(assets: &Assets, path: &str, headers: &HeaderMap) -> Response {
     // The tag is weak, because both encodings have it.
     let tag = asset.tag.get_or_init(|| format!("W/\"{:.32}\"", ContentHash::of(asset.content).to_string())).as_str();
     let caching = [(header::ETAG, tag), (header::CACHE_CONTROL, "no-cache"), (header::VARY, "accept-encoding")];
-    if entries(headers, header::IF_NONE_MATCH).any(|it| it.trim_start_matches("W/") == tag.trim_start_matches("W/")) {
+    let is_known = |known: &str| known == "*" || known.trim_start_matches("W/") == tag.trim_start_matches("W/");
+    if entries(headers, header::IF_NONE_MATCH).any(is_known) {
         return (StatusCode::NOT_MODIFIED, caching).into_response();
     }
     let compressed = accepts(headers, header::ACCEPT_ENCODING, "gzip")

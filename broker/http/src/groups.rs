@@ -14,6 +14,7 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/v1/groups", to(Each, list), "Lists the groups with their lag")
             .query::<PageQuery>()
+            .partial()
             .returns(Content::json::<Vec<GroupSummary>>()),
         Route::new(Method::GET, "/v1/groups/{name}", to(Group(Describe), detail), "Describes a group")
             .returns(Content::json::<GroupDetail>()),

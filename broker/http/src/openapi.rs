@@ -5,7 +5,7 @@ mod schemas;
 use crate::call::{Call, to};
 use crate::routes::Answer;
 use crate::rule::Rule;
-use crate::table::{Api, Content, Route};
+use crate::table::{Api, Content, Parameter, Route};
 use crate::{guard, routes};
 use axum::http::{Method, StatusCode, header};
 use axum::response::IntoResponse;
@@ -112,9 +112,9 @@ fn parameters(route: &Route) -> Value {
     let segments = route.path.split(['{', '}']).skip(1).step_by(2);
     let segment =
         |name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string", "minLength": 1}});
-    let single = route.parameters.iter().map(|it| {
-        json!({"name": it.name, "in": "query", "description": it.description, "schema": schemas::inline(it.schema)})
-    });
+    let named = |it: &Parameter, place: &str| json!({"name": it.name, "in": place, "description": it.description, "schema": schemas::inline(it.schema)});
+    let single = route.parameters.iter().map(|it| named(it, "query"));
+    let single = single.chain(route.headers.iter().map(|it| named(it, "header")));
     segments.map(segment).chain(route.queries.iter().copied().flat_map(schemas::fields)).chain(single).collect()
 }
 
@@ -130,10 +130,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
         if !forms.is_empty() {
             fields.push(("content", content(&route.api.negotiated(forms), |describe| schemas.of_response(describe))));
         }
-        if route.is_paged && status.is_success() {
-            let total = json!({"description": "The number of entries in all parts.", "schema": {"type": "integer"}});
-            fields.push(("headers", json!({"X-Total-Count": total})));
-        }
+        fields.extend(headers(route, status).map(|headers| ("headers", headers)));
         all.insert(status.as_str().to_owned(), Value::from_iter(fields));
     };
     if !route.responses.is_empty() {
@@ -147,6 +144,19 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
         all.entry(status.to_string()).or_insert(reference);
     }
     all.into()
+}
+
+/// Returns the headers of a response, if it has any of its own.
+fn headers(route: &Route, status: StatusCode) -> Option<Value> {
+    let all = [
+        (route.is_paged && status.is_success(), "X-Total-Count", "integer", "The number of entries in all parts."),
+        (route.is_partial, "X-Unanswered", "string", "The ids of the brokers that have not answered, as in `2,3`."),
+        (status.is_redirection(), "Location", "string", "Where the browser goes next."),
+    ];
+    let own = all.into_iter().filter(|(applies, ..)| *applies);
+    let own =
+        own.map(|(_, name, kind, text)| (name.to_owned(), json!({"description": text, "schema": {"type": kind}})));
+    Some(own.collect::<Map<_, _>>()).filter(|own| !own.is_empty()).map(Value::Object)
 }
 
 /// Returns the statuses of the errors that a route can have.

@@ -8,7 +8,7 @@ use crate::guard::KeptCredentials;
 use crate::ingest;
 use crate::routes::Answer;
 use crate::rule::Rule::{Each, Topic};
-use crate::table::{Content, Route};
+use crate::table::{Content, Parameter, Route};
 use axum::http::{Method, StatusCode, header};
 use axum::response::IntoResponse;
 use millrace_access::Operation::{AlterConfigs, Read, Write};
@@ -26,6 +26,7 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/v1/topics/{name}/records", to(Topic(Read), list), "Reads or searches records")
             .query::<RecordsQuery>()
+            .header(Parameter::of::<String>("Last-Event-ID", "A cursor, which takes the place of `cursor`."))
             .returns(Content::json::<RecordsAnswer>())
             .returns(Content::of(events::MEDIA_TYPE)),
         Route::new(Method::GET, one, to(Topic(Read), record), "Returns a record, or the bytes of its key or value")

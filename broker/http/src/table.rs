@@ -48,7 +48,7 @@ impl Api {
     }
 }
 
-/// A parameter of the query that a handler reads by its name, because a foreign API has its own rules for the values.
+/// A header, or a parameter of the query that a handler reads by its name, because a foreign API has its own rules for the values.
 #[derive(Clone, Copy)]
 pub(crate) struct Parameter {
     pub(crate) name: &'static str,
@@ -76,6 +76,10 @@ pub(crate) struct Route {
     pub(crate) responses: Vec<Content>,
     /// The responses with other statuses, except for errors in the usual form of its API.
     pub(crate) others: Vec<(StatusCode, Option<Content>)>,
+    /// The headers of the request that the handler reads.
+    pub(crate) headers: Vec<Parameter>,
+    /// True if a response can have the header `X-Unanswered`.
+    pub(crate) is_partial: bool,
     /// True if a response has the header `X-Total-Count`.
     pub(crate) is_paged: bool,
     pub(crate) api: Api,
@@ -93,6 +97,8 @@ impl Route {
             bodies: Vec::new(),
             responses: Vec::new(),
             others: Vec::new(),
+            headers: Vec::new(),
+            is_partial: false,
             is_paged: false,
             api: Api::Millrace,
         }
@@ -114,6 +120,17 @@ impl Route {
     pub(crate) fn parameters(mut self, parameters: impl IntoIterator<Item = Parameter>) -> Self {
         self.parameters.extend(parameters);
         self
+    }
+
+    /// Adds a header of the request.
+    pub(crate) fn header(mut self, header: Parameter) -> Self {
+        self.headers.push(header);
+        self
+    }
+
+    /// Gives it the header `X-Unanswered`.
+    pub(crate) fn partial(self) -> Self {
+        Self { is_partial: true, ..self }
     }
 
     /// Gives it the header `X-Total-Count`, although it takes no [`PageQuery`].

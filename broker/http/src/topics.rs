@@ -19,6 +19,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(Method::GET, "/v1/topic-summaries", to(Each, list), "Lists the topics with their figures")
             .query::<PageQuery>()
             .query::<TopicFilter>()
+            .partial()
             .returns(Content::json::<Vec<TopicSummary>>()),
         Route::new(Method::POST, "/v1/topics", to(Each, create), "Creates a topic")
             .takes(Content::json::<CreateTopicRequest>())
@@ -29,6 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(Method::DELETE, "/v1/topics/{name}", to(Each, delete), "Deletes a topic with its records"),
         Route::new(Method::GET, "/v1/topics/{name}/partitions", to(Topic(Describe), partitions), "Lists partitions")
             .query::<PageQuery>()
+            .partial()
             .returns(Content::json::<Vec<PartitionInfo>>()),
         Route::new(Method::POST, "/v1/topics/{name}/partitions", to(Topic(Alter), add_partitions), "Adds partitions")
             .takes(Content::json::<AddPartitionsRequest>())

@@ -1,7 +1,7 @@
 //! The files of the console, and the pages that may use a port without authentication.
 
 use super::node::Node;
-use super::{CONSOLE, get, send, start};
+use super::{ADMIN, CONSOLE, get, send, start};
 use millrace_tests::paths;
 use serde_json::{Value, json};
 
@@ -26,12 +26,28 @@ fn the_files_need_no_credentials_and_every_other_path_is_the_page() {
     assert_eq!(packed.header("content-encoding"), "gzip");
     let known = format!("If-None-Match: {}", plain.header("etag"));
     assert_eq!([script, "/ui"].map(|path| get(port, path, &[&known]).status), [304, 200]);
+    assert_eq!(get(port, script, &["If-None-Match: *"]).status, 304);
+    assert_eq!(get(port, "/v1/topics", &[ADMIN]).header("cross-origin-resource-policy"), "same-origin");
     assert_eq!([send(port, "POST /ui", &[], &Value::Null).status, get(port, "/uix", &[]).status], [405, 401]);
 
     assert_eq!(get(port, "/", &["Accept: text/html,application/xhtml+xml,*/*;q=0.8"]).header("location"), "/ui");
     for of_program in ["Accept: */*", "Accept: text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"] {
-        assert_eq!(get(port, "/", &[of_program, super::ADMIN]).json()["version"], "4.3.1");
+        assert_eq!(get(port, "/", &[of_program, ADMIN]).json()["version"], "4.3.1");
     }
+}
+
+#[test]
+fn the_description_names_the_headers_that_clients_need() {
+    let node = start("");
+    let paths = get(node.port("http"), "/v1/openapi.json", &[ADMIN]).json()["paths"].take();
+    let has =
+        |path: &str, status: &str, name: &str| paths[path]["get"]["responses"][status]["headers"][name].is_object();
+    let lists = ["/v1/groups", "/v1/topic-summaries", "/v1/topics/{name}/partitions", "/v1/users"];
+    assert_eq!(lists.map(|path| has(path, "200", "X-Total-Count")), [true; 4]);
+    assert_eq!(lists.map(|path| has(path, "200", "X-Unanswered")), [true, true, true, false]);
+    assert!(has("/v1/session/oidc", "303", "Location"));
+    let parameters = paths["/v1/topics/{name}/records"]["get"]["parameters"].as_array().unwrap();
+    assert!(parameters.iter().any(|it| it["in"] == "header" && it["name"] == "Last-Event-ID"));
 }
 
 #[test]
