@@ -15,7 +15,7 @@ const LARGE: &str = "[topic]\nname = 'large'\n[topic.config]\n'max.message.bytes
 const TIME: i64 = 1_700_000_000_000;
 
 /// Returns the largest growth of the heap of a process while something is done, in MiB.
-fn growth(pid: u32, act: impl FnOnce()) -> u64 {
+pub fn growth(pid: u32, act: impl FnOnce()) -> u64 {
     let (before, is_done) = (Usage::of(pid).heap_kb, AtomicBool::new(false));
     std::thread::scope(|scope| {
         let peak = scope.spawn(|| {

@@ -57,6 +57,8 @@ pub struct Context {
     pub queues: Queues,
     /// What stands for the connections of clients that use the HTTP port.
     pub(super) stand_ins: crate::relayed::StandIns,
+    /// Limits the records that are being read for these clients.
+    pub(super) relayed_reads: crate::relayed::ReadLimit,
     /// The metrics that clients have sent.
     pub telemetry: Arc<crate::telemetry::Telemetry>,
     /// What clients have produced and fetched.
@@ -146,6 +148,7 @@ impl Context {
             queues,
             telemetry: Arc::default(),
             stand_ins: crate::relayed::StandIns::default(),
+            relayed_reads: crate::relayed::ReadLimit::default(),
             traffic: Arc::default(),
             subsystems,
             sessions: Arc::default(),

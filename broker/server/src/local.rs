@@ -1,9 +1,10 @@
 //! Requests of this node to itself, without a connection.
 
 use super::api::KafkaApi;
+use super::relayed::ReadLimit;
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply, Service};
 use bytes::{Buf, Bytes, BytesMut};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use millrace_access::Caller;
 use millrace_client::{CoordinatorKind, LocalBroker};
 use millrace_metadata::Image;
@@ -38,11 +39,11 @@ impl LocalBroker for KafkaApi {
     }
 
     fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        self.answer_with(caller, request, Self::call)
+        self.answer_with(caller, request, None, Self::call)
     }
 
     fn answer_relayed(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        self.answer_with(caller, request, |api, call| {
+        self.answer_with(caller, request, Some(self.0.relayed_reads.clone()), |api, call| {
             let client_id = call.header.client_id.clone();
             api.call_relayed(call, client_id)
         })
@@ -54,6 +55,7 @@ impl KafkaApi {
         &self,
         caller: &Caller,
         mut request: Bytes,
+        limit: Option<ReadLimit>,
         start: fn(&Self, Call) -> Answer,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         let answer = RequestHeader::split_from(&mut request).map(|header| {
@@ -73,7 +75,9 @@ impl KafkaApi {
                     Ok(reply.bytes.freeze())
                 }
                 Outcome::Reply(reply) => {
-                    offload.call(move || with_regions(&reply)).await.ok_or("the node shuts down")?
+                    let turn = OptionFuture::from(limit.map(|limit| limit.turn(&reply))).await;
+                    // The job has the turn, because it goes on if this future is dropped.
+                    offload.call(move || (with_regions(&reply), turn)).await.ok_or("the node shuts down")?.0
                 }
                 Outcome::Silent(_) => Err("there is no response".to_owned()),
                 Outcome::Close(reason) => Err(reason),

@@ -10,6 +10,7 @@ mod provider;
 mod description;
 mod files;
 mod oidc;
+mod relay;
 mod sessions;
 
 use serde_json::Value;
