@@ -245,6 +245,9 @@ impl<'a> Exporter<'a> {
             let scopes = schemas.settings().filter(|(scope, it)| {
                 it.mode.is_some() || it.config.as_ref().is_some_and(|config| !is_described(scope, config))
             });
+            let scopes = scopes.filter(|(scope, _)| {
+                scope.is_empty() || self.may(Operation::DescribeConfigs, Resource::subject(scope))
+            });
             let scopes: Vec<_> =
                 scopes.map(|(scope, _)| if scope.is_empty() { "the default context" } else { scope }).collect();
             self.note(

@@ -11,6 +11,7 @@ mod description;
 mod files;
 mod oidc;
 mod relay;
+mod rights;
 mod sessions;
 
 use serde_json::Value;

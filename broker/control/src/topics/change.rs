@@ -86,6 +86,11 @@ impl Control {
         }
         let altered = self.client_for(caller)?.alter_topic_configs(name, &changes, *dry_run).await;
         altered.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
+        // ALTER_CONFIGS implies this right, unless an ACL denies it.
+        if !self.may(caller, Operation::DescribeConfigs, Resource::topic(name)) {
+            let warning = format!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}");
+            return Ok(self.answer(Differences::of(name), vec![warning], *dry_run).await);
+        }
         let (mut after, mut differences) = (topic.config.clone(), Differences::of(name));
         after.retain(|key, _| !delete.contains(key));
         after.extend(set.clone());
