@@ -429,7 +429,7 @@ async fn status_topics_and_metrics_are_served() {
 async fn another_method_gets_an_error_and_the_methods_of_the_path() {
     let port = Port::open(None).await;
     let agent = ureq::Agent::new_with_config(ureq::config::Config::builder().http_status_as_error(false).build());
-    for (path, allowed) in [("/v1/topics", "GET,HEAD"), ("/v1/plugins/mask/1.2.0", "PUT,DELETE")] {
+    for (path, allowed) in [("/v1/status", "GET,HEAD"), ("/v1/plugins/mask/1.2.0", "PUT,DELETE")] {
         let request = agent.post(format!("{}{path}", port.base));
         let mut response = tokio::task::spawn_blocking(move || request.send_empty().unwrap()).await.unwrap();
         assert_eq!((response.status().as_u16(), response.headers()["allow"].to_str().unwrap()), (405, allowed));

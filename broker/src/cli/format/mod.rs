@@ -135,7 +135,8 @@ impl<'a> Parser<'a> {
     fn pieces(&mut self, in_header: bool) -> Result<Vec<Piece>, String> {
         let (mut pieces, mut starts, opening) = (Vec::new(), Vec::new(), self.start);
         loop {
-            self.start = self.rest;
+            let start = self.rest;
+            self.start = start;
             let piece = match self.next() {
                 None if in_header => {
                     self.start = opening;
@@ -151,7 +152,7 @@ impl<'a> Parser<'a> {
                 bytes.extend(more);
             } else {
                 pieces.push(piece);
-                starts.push(self.start);
+                starts.push(start);
             }
         }
         match read::flaw(&pieces, in_header).filter(|_| self.is_read) {
