@@ -12,20 +12,20 @@ export type Int64 = number | bigint;
 export type Params = Record<string, string | Int64 | boolean | null | undefined>;
 
 export interface Section {
-  title: string;
-  /** The first segment of its paths, below /ui. */
-  path: string;
-  icon: IconName;
-  heading?: string;
-  /** The right on the cluster without which it is hidden. */
-  needs?: Operation;
-  load?: () => Promise<SectionModule>;
+	title: string;
+	/** The first segment of its paths, below /ui. */
+	path: string;
+	icon: IconName;
+	heading?: string;
+	/** The right on the cluster without which it is hidden. */
+	needs?: Operation;
+	load?: () => Promise<SectionModule>;
 }
 
 export interface SectionModule {
-  /** The pages by their paths below /ui, such as `/topics/:name`. The parameters become props. The first match wins. */
-  routes: Record<string, ComponentType<never>>;
-  find?: Find;
+	/** The pages by their paths below /ui, such as `/topics/:name`. The parameters become props. The first match wins. */
+	routes: Record<string, ComponentType<never>>;
+	find?: Find;
 }
 
 /** Returns a few things whose names contain a text, for the quick jump. */
@@ -33,121 +33,121 @@ export type Find = (text: string, signal: AbortSignal) => Promise<{ name: string
 
 /** The state of a request. After a passing error, `data` is that of the last success. */
 export interface Query<T> {
-  data: T | undefined;
-  error: ApiError | undefined;
-  /** True until the first answer for the current key. */
-  loading: boolean;
-  reload: () => void;
+	data: T | undefined;
+	error: ApiError | undefined;
+	/** True until the first answer for the current key. */
+	loading: boolean;
+	reload: () => void;
 }
 
 export interface ListPage<T> {
-  rows: T[];
-  total: number;
-  /** The ids of the nodes that have not answered. */
-  silentNodes?: string[];
+	rows: T[];
+	total: number;
+	/** The ids of the nodes that have not answered. */
+	silentNodes?: string[];
 }
 
 export interface Column<T> {
-  title: string;
-  /** A string is shown as untrusted text. */
-  cell: (row: T) => Children;
-  /** `number` aligns to the right. `actions` also hides the title. */
-  kind?: "number" | "actions";
+	title: string;
+	/** A string is shown as untrusted text. */
+	cell: (row: T) => Children;
+	/** `number` aligns to the right. `actions` also hides the title. */
+	kind?: "number" | "actions";
 }
 
 export interface Sample {
-  /** Milliseconds since 1970. */
-  time: number;
-  /** One value for each series. Null is a gap. */
-  values: (number | null)[];
+	/** Milliseconds since 1970. */
+	time: number;
+	/** One value for each series. Null is a gap. */
+	values: (number | null)[];
 }
 
 export type ResourceType =
-  | "topic"
-  | "group"
-  | "cluster"
-  | "transactional-id"
-  | "delegation-token"
-  | "user"
-  | "plugin"
-  | "connector"
-  | "secret"
-  | "grant"
-  | "subject";
+	| "topic"
+	| "group"
+	| "cluster"
+	| "transactional-id"
+	| "delegation-token"
+	| "user"
+	| "plugin"
+	| "connector"
+	| "secret"
+	| "grant"
+	| "subject";
 
 export type Operation =
-  | "all"
-  | "read"
-  | "write"
-  | "create"
-  | "delete"
-  | "alter"
-  | "describe"
-  | "cluster-action"
-  | "describe-configs"
-  | "alter-configs"
-  | "idempotent-write"
-  | "create-tokens"
-  | "describe-tokens"
-  | "two-phase-commit";
+	| "all"
+	| "read"
+	| "write"
+	| "create"
+	| "delete"
+	| "alter"
+	| "describe"
+	| "cluster-action"
+	| "describe-configs"
+	| "alter-configs"
+	| "idempotent-write"
+	| "create-tokens"
+	| "describe-tokens"
+	| "two-phase-commit";
 
 export interface Session {
-  principal: string | null;
-  groups: string[];
-  login: { password: boolean; token: boolean; oidc: boolean };
-  can_log_out: boolean;
-  login_failure?: string;
+	principal: string | null;
+	groups: string[];
+	login: { password: boolean; token: boolean; oidc: boolean };
+	can_log_out: boolean;
+	login_failure?: string;
 }
 
 export interface Status {
-  version: string;
-  node_id: number;
-  ready: boolean;
-  cluster_id: string | null;
-  brokers: { id: number; address: string; fenced: boolean; drained: boolean }[];
-  controller: number | null;
-  voters: number[];
-  topics: number;
-  partitions: number;
-  plugins: number;
+	version: string;
+	node_id: number;
+	ready: boolean;
+	cluster_id: string | null;
+	brokers: { id: number; address: string; fenced: boolean; drained: boolean }[];
+	controller: number | null;
+	voters: number[];
+	topics: number;
+	partitions: number;
+	plugins: number;
 }
 
 export interface FileProblem {
-  file: string;
-  /** From 1. It is 0 if the problem is not in one line. */
-  line: number;
-  key: string;
-  reason: string;
+	file: string;
+	/** From 1. It is 0 if the problem is not in one line. */
+	line: number;
+	key: string;
+	reason: string;
 }
 
 export interface Difference {
-  topic: string;
-  action: "create" | "change" | "remove";
-  what: string;
-  before?: unknown;
-  after?: unknown;
+	topic: string;
+	action: "create" | "change" | "remove";
+	what: string;
+	before?: unknown;
+	after?: unknown;
 }
 
 export interface Impact {
-  subject: string;
-  repeated: Int64 | null;
-  skipped: Int64 | null;
-  exact: boolean;
-  reason: string;
+	subject: string;
+	repeated: Int64 | null;
+	skipped: Int64 | null;
+	exact: boolean;
+	reason: string;
 }
 
 export interface Plan {
-  differences: Difference[];
-  applied: boolean;
-  starts?: { topic: string; name: string; offsets: Int64[] }[];
-  warnings?: string[];
-  impacts?: Impact[];
+	differences: Difference[];
+	applied: boolean;
+	starts?: { topic: string; name: string; offsets: Int64[] }[];
+	warnings?: string[];
+	impacts?: Impact[];
 }
 
 export interface LogLine {
-  time_ms: number;
-  node: number;
-  plugin: string;
-  level: string;
-  line: string;
+	time_ms: number;
+	node: number;
+	plugin: string;
+	level: string;
+	line: string;
 }

@@ -5,79 +5,79 @@ import { api, apply, ask, HOSTILE, HOSTILE_SHOWN, run, until } from "./harness.j
 
 await apply('[topic]\nname = "orders"\npartitions = 3\nreplication-factor = 2');
 for (const partition of [0, 1, 2])
-  for (let count = 0; count < 8; count++)
-    await api("POST", `/v1/topics/orders/records?partition=${partition}`, { filler: "x".repeat(100_000) });
+	for (let count = 0; count < 8; count++)
+		await api("POST", `/v1/topics/orders/records?partition=${partition}`, { filler: "x".repeat(100_000) });
 
 const third = async () => (await api("GET", "/v1/overview")).nodes.find((node) => node.id === 3);
 const row = (tab) => tab.page.getByRole("row", { name: /^Node 3/ });
 
 await run({
-  async "markup in what a node reports stays text"(tab) {
-    const overview = await api("GET", "/v1/overview");
-    const [node] = overview.nodes;
-    node.rack = node.address = node.figures.version = node.figures.disks[0].path = HOSTILE;
-    overview.unanswered.push({ id: 2, reason: HOSTILE });
-    await tab.page.route("**/v1/overview", (route) => route.fulfill({ json: overview }));
-    await tab.open("/cluster");
-    await tab.see(HOSTILE_SHOWN);
-    assert.equal((await tab.page.locator("main").innerText()).split(HOSTILE_SHOWN).length - 1, 5);
-    await tab.audit("cluster-markup");
-    await tab.page.unroute("**/v1/overview");
-  },
+	async "markup in what a node reports stays text"(tab) {
+		const overview = await api("GET", "/v1/overview");
+		const [node] = overview.nodes;
+		node.rack = node.address = node.figures.version = node.figures.disks[0].path = HOSTILE;
+		overview.unanswered.push({ id: 2, reason: HOSTILE });
+		await tab.page.route("**/v1/overview", (route) => route.fulfill({ json: overview }));
+		await tab.open("/cluster");
+		await tab.see(HOSTILE_SHOWN);
+		assert.equal((await tab.page.locator("main").innerText()).split(HOSTILE_SHOWN).length - 1, 5);
+		await tab.audit("cluster-markup");
+		await tab.page.unroute("**/v1/overview");
+	},
 
-  async "a drain shows its moves first, and then its progress"(tab) {
-    await tab.open("/cluster");
-    await tab.see("3 of 3", "controller");
-    await tab.click("Drain node 3");
-    await tab.see(/\d+ partitions? will move/, /^orders\/\d$/);
-    await tab.audit("cluster-plan");
-    assert.equal((await third()).drained, false);
-    await tab.confirm("Drain");
-    await tab.see(/\d+ of \d+ partitions? moved/);
-    await tab.page
-      .getByRole("progressbar", { name: /^Copy of orders/ })
-      .first()
-      .waitFor();
-    await tab.audit("cluster-moving");
-    await api("POST", "/v1/topics/orders/trim", { before: "end" });
-    await row(tab).getByText("Drained").waitFor();
-    await tab.control("Stop").waitFor({ state: "detached" });
-    assert.equal((await third()).replicas, 0);
-  },
+	async "a drain shows its moves first, and then its progress"(tab) {
+		await tab.open("/cluster");
+		await tab.see("3 of 3", "controller");
+		await tab.click("Drain node 3");
+		await tab.see(/\d+ partitions? will move/, /^orders\/\d$/);
+		await tab.audit("cluster-plan");
+		assert.equal((await third()).drained, false);
+		await tab.confirm("Drain");
+		await tab.see(/\d+ of \d+ partitions? moved/);
+		await tab.page
+			.getByRole("progressbar", { name: /^Copy of orders/ })
+			.first()
+			.waitFor();
+		await tab.audit("cluster-moving");
+		await api("POST", "/v1/topics/orders/trim", { before: "end" });
+		await row(tab).getByText("Drained").waitFor();
+		await tab.control("Stop").waitFor({ state: "detached" });
+		assert.equal((await third()).replicas, 0);
+	},
 
-  async "a drain that cannot succeed says why"(tab) {
-    tab.expectRefusal(409, /\/v1\/moves/);
-    await tab.click("Drain node 2");
-    await tab.scope.getByRole("alert").waitFor();
-    assert(await tab.control("Drain").isDisabled());
-    await tab.click("Cancel");
-  },
+	async "a drain that cannot succeed says why"(tab) {
+		tab.expectRefusal(409, /\/v1\/moves/);
+		await tab.click("Drain node 2");
+		await tab.scope.getByRole("alert").waitFor();
+		assert(await tab.control("Drain").isDisabled());
+		await tab.click("Cancel");
+	},
 
-  async "an undrain gives the node its share, so that a rebalance has nothing to do"(tab) {
-    await tab.click("Undrain node 3");
-    await tab.confirm("Undrain");
-    await tab.see("Undrain node 3: done");
-    await until("node 3 has replicas", async () => (await third()).replicas > 0);
-    await tab.click("Rebalance the cluster");
-    await tab.see("No partition has to begin a move");
-    await tab.confirm("Rebalance");
-    await tab.see("Rebalance the cluster: done");
-  },
+	async "an undrain gives the node its share, so that a rebalance has nothing to do"(tab) {
+		await tab.click("Undrain node 3");
+		await tab.confirm("Undrain");
+		await tab.see("Undrain node 3: done");
+		await until("node 3 has replicas", async () => (await third()).replicas > 0);
+		await tab.click("Rebalance the cluster");
+		await tab.see("No partition has to begin a move");
+		await tab.confirm("Rebalance");
+		await tab.see("Rebalance the cluster: done");
+	},
 
-  async "when another node dies, the overview shows the problem and goes on"(tab) {
-    tab.expectOutage();
-    await tab.click("Overview");
-    await tab.see("3 of 3");
-    await ask("kill 3");
-    await tab.see("node-unreachable", "2 of 3");
-    await row(tab).getByText("Down").waitFor();
-    assert.equal(await tab.control("Open the cluster").first().getAttribute("href"), "/ui/cluster");
-    await tab.page
-      .getByRole("img", { name: /^Processor.* Node 1: [\d.]+ % now.* Node 3: (– now|no values)/ })
-      .waitFor();
-    await tab.audit("overview-node-down");
-    await ask("start 3");
-    await tab.see("3 of 3");
-    await tab.seeNo("node-unreachable");
-  },
+	async "when another node dies, the overview shows the problem and goes on"(tab) {
+		tab.expectOutage();
+		await tab.click("Overview");
+		await tab.see("3 of 3");
+		await ask("kill 3");
+		await tab.see("node-unreachable", "2 of 3");
+		await row(tab).getByText("Down").waitFor();
+		assert.equal(await tab.control("Open the cluster").first().getAttribute("href"), "/ui/cluster");
+		await tab.page
+			.getByRole("img", { name: /^Processor.* Node 1: [\d.]+ % now.* Node 3: (– now|no values)/ })
+			.waitFor();
+		await tab.audit("overview-node-down");
+		await ask("start 3");
+		await tab.see("3 of 3");
+		await tab.seeNo("node-unreachable");
+	},
 });

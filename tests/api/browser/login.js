@@ -14,58 +14,58 @@ const { port } = provider.address();
 const [issuer, site] = [`http://127.0.0.1:${port}`, `http://localhost:${port}`];
 
 function token(claims) {
-  const now = Math.floor(Date.now() / 1000);
-  const parts = [
-    { alg: "RS256", kid: "1" },
-    { iss: issuer, aud: "millrace", iat: now, exp: now + 3600, ...claims },
-  ];
-  const text = parts.map((it) => Buffer.from(JSON.stringify(it)).toString("base64url")).join(".");
-  return `${text}.${sign("sha256", Buffer.from(text), privateKey).toString("base64url")}`;
+	const now = Math.floor(Date.now() / 1000);
+	const parts = [
+		{ alg: "RS256", kid: "1" },
+		{ iss: issuer, aud: "millrace", iat: now, exp: now + 3600, ...claims },
+	];
+	const text = parts.map((it) => Buffer.from(JSON.stringify(it)).toString("base64url")).join(".");
+	return `${text}.${sign("sha256", Buffer.from(text), privateKey).toString("base64url")}`;
 }
 
 /** The provider logs everybody in as alice. Its code is the nonce. */
 async function serve(request, response) {
-  const { pathname, searchParams: query } = new URL(request.url, issuer);
-  if (pathname === "/authorize") {
-    const back = new URLSearchParams({ state: query.get("state"), code: query.get("nonce") });
-    const page = `<link rel="icon" href="data:,"><a href="${query.get("redirect_uri")}?${back}">Continue as alice</a>`;
-    return response.writeHead(200, { "Content-Type": "text/html" }).end(page);
-  }
-  const nonce = new URLSearchParams(Buffer.concat(await request.toArray()).toString()).get("code");
-  const answer = {
-    "/keys": { keys: [{ ...publicKey.export({ format: "jwk" }), kid: "1" }] },
-    "/token": { access_token: token({ sub: "alice" }), id_token: token({ sub: "alice", aud: "console", nonce }) },
-  }[pathname] ?? { issuer, authorization_endpoint: `${site}/authorize`, token_endpoint: `${issuer}/token` };
-  response.writeHead(200, { "Content-Type": "application/json", Connection: "close" }).end(JSON.stringify(answer));
+	const { pathname, searchParams: query } = new URL(request.url, issuer);
+	if (pathname === "/authorize") {
+		const back = new URLSearchParams({ state: query.get("state"), code: query.get("nonce") });
+		const page = `<link rel="icon" href="data:,"><a href="${query.get("redirect_uri")}?${back}">Continue as alice</a>`;
+		return response.writeHead(200, { "Content-Type": "text/html" }).end(page);
+	}
+	const nonce = new URLSearchParams(Buffer.concat(await request.toArray()).toString()).get("code");
+	const answer = {
+		"/keys": { keys: [{ ...publicKey.export({ format: "jwk" }), kid: "1" }] },
+		"/token": { access_token: token({ sub: "alice" }), id_token: token({ sub: "alice", aud: "console", nonce }) },
+	}[pathname] ?? { issuer, authorization_endpoint: `${site}/authorize`, token_endpoint: `${issuer}/token` };
+	response.writeHead(200, { "Content-Type": "application/json", Connection: "close" }).end(JSON.stringify(answer));
 }
 
 await ask(`trust ${port}`);
 
 await run({
-  async "the provider leads back to the view that was asked for, and a logout ends the session"(tab) {
-    tab.origins.push(site);
-    await tab.open("/topics?search=ord");
-    await tab.see("Log in to the console");
-    await tab.audit("login-provider");
-    await tab.click("Continue with single sign-on");
-    await tab.click("Continue as alice");
-    await tab.see("No topics match “ord”", "alice");
-    assert.equal(tab.page.url(), `${nodes[0]}/ui/topics?search=ord`);
-    await tab.click("Log out");
-    await tab.see("Log in to the console");
-    await tab.page.reload();
-    await tab.see("Log in to the console");
-  },
+	async "the provider leads back to the view that was asked for, and a logout ends the session"(tab) {
+		tab.origins.push(site);
+		await tab.open("/topics?search=ord");
+		await tab.see("Log in to the console");
+		await tab.audit("login-provider");
+		await tab.click("Continue with single sign-on");
+		await tab.click("Continue as alice");
+		await tab.see("No topics match “ord”", "alice");
+		assert.equal(tab.page.url(), `${nodes[0]}/ui/topics?search=ord`);
+		await tab.click("Log out");
+		await tab.see("Log in to the console");
+		await tab.page.reload();
+		await tab.see("Log in to the console");
+	},
 
-  async "a token logs in, and a wrong one gets its reason"(tab) {
-    tab.expectRefusal(401, /\/v1\/session$/);
-    await tab.click("Use a token");
-    await tab.fill({ Token: token({ sub: "bob", aud: "another" }) });
-    await tab.click("Log in");
-    await tab.page.getByRole("alert").getByText(/aud/).waitFor();
-    await tab.audit("login-token");
-    await tab.fill({ Token: token({ sub: "bob" }) });
-    await tab.click("Log in");
-    await tab.see("No topics match “ord”", "bob");
-  },
+	async "a token logs in, and a wrong one gets its reason"(tab) {
+		tab.expectRefusal(401, /\/v1\/session$/);
+		await tab.click("Use a token");
+		await tab.fill({ Token: token({ sub: "bob", aud: "another" }) });
+		await tab.click("Log in");
+		await tab.page.getByRole("alert").getByText(/aud/).waitFor();
+		await tab.audit("login-token");
+		await tab.fill({ Token: token({ sub: "bob" }) });
+		await tab.click("Log in");
+		await tab.see("No topics match “ord”", "bob");
+	},
 });

@@ -18,11 +18,11 @@ export const plural = (value, one, many = `${one}s`) => `${count(value)} ${Numbe
 
 /** 1.5 MiB. @param {Figure} value */
 export function bytes(value) {
-  if (value === null || value === undefined) return NONE;
-  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-  let [rest, unit] = [Number(value), 0];
-  for (; Math.abs(rest) >= 999.5 && unit < units.length - 1; unit++) rest /= 1024;
-  return `${rounded.format(rest)} ${units[unit]}`;
+	if (value === null || value === undefined) return NONE;
+	const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+	let [rest, unit] = [Number(value), 0];
+	for (; Math.abs(rest) >= 999.5 && unit < units.length - 1; unit++) rest /= 1024;
+	return `${rounded.format(rest)} ${units[unit]}`;
 }
 
 /** 1.2K/s. @param {Figure} value */
@@ -36,22 +36,22 @@ export const percent = (share) => (share === null || share === undefined ? NONE 
 
 /** 250 µs, 1.5 s, 3 h. @param {Figure} milliseconds */
 export function duration(milliseconds) {
-  if (milliseconds === null || milliseconds === undefined) return NONE;
-  const value = Number(milliseconds);
-  const units = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000, ms: 1, µs: 0.001, ns: 0.000_001 };
-  const [unit, size] = Object.entries(units).find(([, size]) => Math.abs(value) >= size) ?? ["ms", 1];
-  return `${rounded.format(value / size)} ${unit}`;
+	if (milliseconds === null || milliseconds === undefined) return NONE;
+	const value = Number(milliseconds);
+	const units = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000, ms: 1, µs: 0.001, ns: 0.000_001 };
+	const [unit, size] = Object.entries(units).find(([, size]) => Math.abs(value) >= size) ?? ["ms", 1];
+	return `${rounded.format(value / size)} ${unit}`;
 }
 
 /** 2026-03-01 14:05:09, in the browser's zone. A number that is no date stays a number. @param {Figure} milliseconds */
 export function time(milliseconds, withMilliseconds = false) {
-  if (milliseconds === null || milliseconds === undefined) return NONE;
-  const local = new Date(Number(milliseconds) - new Date(Number(milliseconds)).getTimezoneOffset() * 60_000);
-  if (Number.isNaN(local.getTime())) return String(milliseconds);
-  return local
-    .toISOString()
-    .replace("T", " ")
-    .slice(0, withMilliseconds ? -1 : -5);
+	if (milliseconds === null || milliseconds === undefined) return NONE;
+	const local = new Date(Number(milliseconds) - new Date(Number(milliseconds)).getTimezoneOffset() * 60_000);
+	if (Number.isNaN(local.getTime())) return String(milliseconds);
+	return local
+		.toISOString()
+		.replace("T", " ")
+		.slice(0, withMilliseconds ? -1 : -5);
 }
 
 /** 14:05:09. @param {Figure} milliseconds */
@@ -59,15 +59,15 @@ export const clock = (milliseconds) => time(milliseconds).replace(/^.* /, "");
 
 /** 5 min ago. @param {Figure} milliseconds */
 export function ago(milliseconds) {
-  if (milliseconds === null || milliseconds === undefined) return NONE;
-  const age = Date.now() - Number(milliseconds);
-  const text = duration(Math.abs(age)).replace(/\.\d+/, "");
-  return Math.abs(age) < 5000 ? "just now" : age > 0 ? `${text} ago` : `in ${text}`;
+	if (milliseconds === null || milliseconds === undefined) return NONE;
+	const age = Date.now() - Number(milliseconds);
+	const text = duration(Math.abs(age)).replace(/\.\d+/, "");
+	return Math.abs(age) < 5000 ? "just now" : age > 0 ? `${text} ago` : `in ${text}`;
 }
 
 /** Makes a sentence of a message of the broker, which begins in lower case. @param {string} message */
 export const sentence = (message) =>
-  message.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/(?<=[\w"`)])$/, ".");
+	message.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/(?<=[\w"`)])$/, ".");
 
 /** Quotes a name for a command that the user copies to a shell. @param {string} name */
 export const shellWord = (name) => (/^[\w@%+=:,./-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`);

@@ -14,43 +14,43 @@ export const classes = (...names) => names.filter((name) => name && typeof name 
 
 /** Loads a style sheet. A module awaits this at its top level. @param {string} url @returns {Promise<unknown>} */
 export function loadStyles(url) {
-  return new Promise((onload, reject) => {
-    const onerror = () => reject(new Error(`${url} cannot be loaded`));
-    document.head.append(
-      Object.assign(document.createElement("link"), { rel: "stylesheet", href: url, onload, onerror }),
-    );
-  });
+	return new Promise((onload, reject) => {
+		const onerror = () => reject(new Error(`${url} cannot be loaded`));
+		document.head.append(
+			Object.assign(document.createElement("link"), { rel: "stylesheet", href: url, onload, onerror }),
+		);
+	});
 }
 
 /** A value that components can watch. @template T */
 export class Store {
-  /** @type {Set<() => void>} */
-  #listeners = new Set();
+	/** @type {Set<() => void>} */
+	#listeners = new Set();
 
-  /** @param {T} value */
-  constructor(value) {
-    this.value = value;
-  }
+	/** @param {T} value */
+	constructor(value) {
+		this.value = value;
+	}
 
-  /** @param {T} value */
-  set(value) {
-    this.value = value;
-    for (const listener of [...this.#listeners]) listener();
-  }
+	/** @param {T} value */
+	set(value) {
+		this.value = value;
+		for (const listener of [...this.#listeners]) listener();
+	}
 
-  /** Returns the function that ends the subscription. @param {() => void} listener */
-  subscribe(listener) {
-    this.#listeners.add(listener);
-    return () => void this.#listeners.delete(listener);
-  }
+	/** Returns the function that ends the subscription. @param {() => void} listener */
+	subscribe(listener) {
+		this.#listeners.add(listener);
+		return () => void this.#listeners.delete(listener);
+	}
 }
 
 /** Returns the value of a store, and renders again when it changes. @template T @param {Store<T>} store */
 export function useStore(store) {
-  const [, setSeen] = useState(store.value);
-  useLayoutEffect(() => {
-    setSeen(store.value);
-    return store.subscribe(() => setSeen(store.value));
-  }, [store]);
-  return store.value;
+	const [, setSeen] = useState(store.value);
+	useLayoutEffect(() => {
+		setSeen(store.value);
+		return store.subscribe(() => setSeen(store.value));
+	}, [store]);
+	return store.value;
 }

@@ -11,8 +11,8 @@ import { Store, useStore } from "./html.js";
 const BASE = "/ui";
 
 const read = () => ({
-  segments: location.pathname.slice(BASE.length).split("/").filter(Boolean),
-  params: new URLSearchParams(location.search),
+	segments: location.pathname.slice(BASE.length).split("/").filter(Boolean),
+	params: new URLSearchParams(location.search),
 });
 
 export const route = new Store(read());
@@ -23,8 +23,8 @@ export const route = new Store(read());
  * @param {(string | number | bigint)[]} names
  */
 export function link(parts, ...names) {
-  const segments = names.map((name) => encodeURIComponent(String(name).replace(/^(?=~|\.{0,2}$)/, "~")));
-  return BASE + String.raw({ raw: parts }, ...segments);
+	const segments = names.map((name) => encodeURIComponent(String(name).replace(/^(?=~|\.{0,2}$)/, "~")));
+	return BASE + String.raw({ raw: parts }, ...segments);
 }
 
 /**
@@ -33,33 +33,33 @@ export function link(parts, ...names) {
  * @param {string[]} segments
  */
 export function match(pattern, segments) {
-  const wanted = pattern.split("/").filter(Boolean);
-  if (wanted.length !== segments.length) return null;
-  /** @type {Record<string, string>} */
-  const names = {};
-  for (const [at, part] of wanted.entries()) {
-    const segment = segments[at] ?? "";
-    if (!part.startsWith(":") && part !== segment) return null;
-    try {
-      if (part.startsWith(":")) names[part.slice(1)] = decodeURIComponent(segment).replace(/^~/, "");
-    } catch {
-      return null;
-    }
-  }
-  return names;
+	const wanted = pattern.split("/").filter(Boolean);
+	if (wanted.length !== segments.length) return null;
+	/** @type {Record<string, string>} */
+	const names = {};
+	for (const [at, part] of wanted.entries()) {
+		const segment = segments[at] ?? "";
+		if (!part.startsWith(":") && part !== segment) return null;
+		try {
+			if (part.startsWith(":")) names[part.slice(1)] = decodeURIComponent(segment).replace(/^~/, "");
+		} catch {
+			return null;
+		}
+	}
+	return names;
 }
 
 /** @param {string} url @param {{replace?: boolean}} [options] */
 export function navigate(url, { replace = false } = {}) {
-  const [before, target] = [location.pathname, new URL(url, location.href)];
-  history[replace || target.href === location.href ? "replaceState" : "pushState"](null, "", target);
-  route.set(read());
-  if (before !== location.pathname) scrollTo(0, 0);
+	const [before, target] = [location.pathname, new URL(url, location.href)];
+	history[replace || target.href === location.href ? "replaceState" : "pushState"](null, "", target);
+	route.set(read());
+	if (before !== location.pathname) scrollTo(0, 0);
 }
 
 /** Returns the current URL with other values for some parameters. @param {Params} changes */
 export const withParams = (changes) =>
-  withQuery(location.pathname, { ...Object.fromEntries(route.value.params), ...changes });
+	withQuery(location.pathname, { ...Object.fromEntries(route.value.params), ...changes });
 
 /** Changes parameters of the URL, without a new entry in the history. @param {Params} changes */
 export const setParams = (changes) => navigate(withParams(changes), { replace: true });
@@ -68,13 +68,13 @@ export const setParams = (changes) => navigate(withParams(changes), { replace: t
 export const useParams = () => Object.fromEntries(useStore(route).params);
 
 export function followLinks() {
-  addEventListener("popstate", () => route.set(read()));
-  document.addEventListener("click", (event) => {
-    const anchor = event.target instanceof Element ? event.target.closest("a") : null;
-    const href = anchor?.getAttribute("href") ?? "";
-    const isPlain = !(event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);
-    if (!isPlain || !/^\/ui($|[/?])/.test(href) || anchor?.hasAttribute("target")) return;
-    event.preventDefault();
-    navigate(href);
-  });
+	addEventListener("popstate", () => route.set(read()));
+	document.addEventListener("click", (event) => {
+		const anchor = event.target instanceof Element ? event.target.closest("a") : null;
+		const href = anchor?.getAttribute("href") ?? "";
+		const isPlain = !(event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);
+		if (!isPlain || !/^\/ui($|[/?])/.test(href) || anchor?.hasAttribute("target")) return;
+		event.preventDefault();
+		navigate(href);
+	});
 }

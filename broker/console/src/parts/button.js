@@ -19,49 +19,49 @@ import { toast, toastError } from "./toast.js";
  * @param {Children} [props.children]
  */
 export function Button({ kind, icon, label, href, type = "button", busy, onClick, children, ...rest }) {
-  const [isPending, setPending] = useState(false);
-  const isBusy = busy || isPending;
-  async function click() {
-    if (isBusy) return;
-    try {
-      const result = onClick?.();
-      setPending(result instanceof Promise);
-      await result;
-    } catch (error) {
-      toastError(error);
-    }
-    setPending(false);
-  }
-  const common = { class: classes("button", kind, !children && "square"), "aria-label": label, title: label, ...rest };
-  const content = [isBusy ? html`<span class="spinner" />` : icon && html`<${Icon} name=${icon} />`, children];
-  if (href) return html`<a href=${href} ...${common}>${content}</a>`;
-  // A disabled button would lose the focus.
-  return html`<button type=${type} aria-disabled=${isBusy || undefined} onClick=${click} ...${common}>${content}</button>`;
+	const [isPending, setPending] = useState(false);
+	const isBusy = busy || isPending;
+	async function click() {
+		if (isBusy) return;
+		try {
+			const result = onClick?.();
+			setPending(result instanceof Promise);
+			await result;
+		} catch (error) {
+			toastError(error);
+		}
+		setPending(false);
+	}
+	const common = { class: classes("button", kind, !children && "square"), "aria-label": label, title: label, ...rest };
+	const content = [isBusy ? html`<span class="spinner" />` : icon && html`<${Icon} name=${icon} />`, children];
+	if (href) return html`<a href=${href} ...${common}>${content}</a>`;
+	// A disabled button would lose the focus.
+	return html`<button type=${type} aria-disabled=${isBusy || undefined} onClick=${click} ...${common}>${content}</button>`;
 }
 
 /** @param {string} text */
 async function copy(text) {
-  if (navigator.clipboard) return navigator.clipboard.writeText(text);
-  // A page from another machine has that API only with TLS.
-  const fill = (/** @type {ClipboardEvent} */ event) => {
-    event.clipboardData?.setData("text/plain", text);
-    event.preventDefault();
-  };
-  document.addEventListener("copy", fill);
-  const isCopied = document.execCommand("copy");
-  document.removeEventListener("copy", fill);
-  if (!isCopied) throw new Error("the browser does not allow copying; select the text instead");
+	if (navigator.clipboard) return navigator.clipboard.writeText(text);
+	// A page from another machine has that API only with TLS.
+	const fill = (/** @type {ClipboardEvent} */ event) => {
+		event.clipboardData?.setData("text/plain", text);
+		event.preventDefault();
+	};
+	document.addEventListener("copy", fill);
+	const isCopied = document.execCommand("copy");
+	document.removeEventListener("copy", fill);
+	if (!isCopied) throw new Error("the browser does not allow copying; select the text instead");
 }
 
 /** @param {{text: string, label?: string, children?: Children}} props */
 export function CopyButton({ text, label = "Copy", children }) {
-  const onClick = () => copy(text).then(() => toast("Copied."));
-  return html`<${Button} kind=${!children && "quiet"} icon="copy" label=${children ? undefined : label} onClick=${onClick}>${children}<//>`;
+	const onClick = () => copy(text).then(() => toast("Copied."));
+	return html`<${Button} kind=${!children && "quiet"} icon="copy" label=${children ? undefined : label} onClick=${onClick}>${children}<//>`;
 }
 
 /** Lets the browser save a text as a file. @param {string} name @param {string} text */
 export function download(name, text) {
-  const href = URL.createObjectURL(new Blob([text], { type: "application/octet-stream" }));
-  Object.assign(document.createElement("a"), { href, download: name }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+	const href = URL.createObjectURL(new Blob([text], { type: "application/octet-stream" }));
+	Object.assign(document.createElement("a"), { href, download: name }).click();
+	setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }

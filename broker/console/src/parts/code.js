@@ -14,26 +14,26 @@ const PART = 30_000;
 
 /** Returns the first characters of tokens as elements, and the number of the others. @param {Token[]} tokens @param {number} limit */
 function coloured(tokens, limit) {
-  const shown = [];
-  let left = limit;
-  for (const { kind, text } of tokens) {
-    const part = left > 0 && escaped(text.slice(0, left), true);
-    if (part) shown.push(kind === "mark" ? part : html`<span class="json-${kind}">${part}</span>`);
-    left -= text.length;
-  }
-  return { shown, rest: Math.max(0, -left) };
+	const shown = [];
+	let left = limit;
+	for (const { kind, text } of tokens) {
+		const part = left > 0 && escaped(text.slice(0, left), true);
+		if (part) shown.push(kind === "mark" ? part : html`<span class="json-${kind}">${part}</span>`);
+		left -= text.length;
+	}
+	return { shown, rest: Math.max(0, -left) };
 }
 
 /** @param {{tokens: Token[], text: string}} props */
 function Block({ tokens, text }) {
-  const [limit, setLimit] = useState(PART);
-  const { shown, rest } = useMemo(() => coloured(tokens, limit), [tokens, limit]);
-  return html`
-    <div class="code">
-      <${CopyButton} text=${text} />
-      <pre dir="ltr">${shown}</pre>
-      ${rest > 0 && html`<${Button} onClick=${() => setLimit(limit * 4)}>Show more (${count(rest)} characters left)<//>`}
-    </div>`;
+	const [limit, setLimit] = useState(PART);
+	const { shown, rest } = useMemo(() => coloured(tokens, limit), [tokens, limit]);
+	return html`
+		<div class="code">
+			<${CopyButton} text=${text} />
+			<pre dir="ltr">${shown}</pre>
+			${rest > 0 && html`<${Button} onClick=${() => setLimit(limit * 4)}>Show more (${count(rest)} characters left)<//>`}
+		</div>`;
 }
 
 /** @param {string} text @returns {Token[]} */
@@ -48,8 +48,8 @@ export const Code = ({ text }) => html`<${Block} text=${text} tokens=${useMemo((
  * @param {{text: string, inline?: boolean, max?: number, cut?: boolean}} props
  */
 export function JsonView({ text, inline, max = 300, cut }) {
-  const tokens = useMemo(() => jsonTokens(text, inline, cut) ?? plain(text), [text, inline, cut]);
-  if (!inline) return html`<${Block} text=${text} tokens=${tokens} />`;
-  const { shown, rest } = coloured(tokens, max);
-  return html`<bdi class="text mono" dir="ltr">${shown}${rest > 0 && "…"}</bdi>`;
+	const tokens = useMemo(() => jsonTokens(text, inline, cut) ?? plain(text), [text, inline, cut]);
+	if (!inline) return html`<${Block} text=${text} tokens=${tokens} />`;
+	const { shown, rest } = coloured(tokens, max);
+	return html`<bdi class="text mono" dir="ltr">${shown}${rest > 0 && "…"}</bdi>`;
 }

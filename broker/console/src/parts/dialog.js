@@ -23,34 +23,34 @@ export const closeDialog = () => current.set(null);
 
 let lastPath = location.pathname;
 route.subscribe(() => {
-  if (lastPath !== location.pathname) closeDialog();
-  lastPath = location.pathname;
+	if (lastPath !== location.pathname) closeDialog();
+	lastPath = location.pathname;
 });
 
 export function Dialogs() {
-  const open = useStore(current);
-  return open && html`<div key=${open.key}>${open.content}</div>`;
+	const open = useStore(current);
+	return open && html`<div key=${open.key}>${open.content}</div>`;
 }
 
 /** `bare` leaves out the heading and the padding. @param {{title: string, wide?: boolean, bare?: boolean, children: Children}} props */
 export function Dialog({ title, wide, bare, children }) {
-  const [element, id] = [useRef(/** @type {HTMLDialogElement | null} */ (null)), useId()];
-  useLayoutEffect(() => {
-    const dialog = element.current;
-    dialog?.showModal();
-    /** @type {HTMLElement | null | undefined} */ (dialog?.querySelector("input, select, textarea"))?.focus();
-    // This gives the focus back to the button that has opened the dialog.
-    return () => dialog?.close();
-  }, []);
-  const onClick = (/** @type {Event} */ event) => bare && event.target === element.current && closeDialog();
-  return html`
-    <dialog ref=${element} class=${classes(wide && "wide", bare && "bare")} aria-labelledby=${id} onCancel=${closeDialog} onClick=${onClick}>
-      <header class=${bare ? "unseen" : undefined}>
-        <h2 id=${id} class="grow"><${Text} value=${title} /></h2>
-        ${!bare && html`<${Button} kind="quiet" icon="close" label="Close" onClick=${closeDialog} />`}
-      </header>
-      ${children}
-    </dialog>`;
+	const [element, id] = [useRef(/** @type {HTMLDialogElement | null} */ (null)), useId()];
+	useLayoutEffect(() => {
+		const dialog = element.current;
+		dialog?.showModal();
+		/** @type {HTMLElement | null | undefined} */ (dialog?.querySelector("input, select, textarea"))?.focus();
+		// This gives the focus back to the button that has opened the dialog.
+		return () => dialog?.close();
+	}, []);
+	const onClick = (/** @type {Event} */ event) => bare && event.target === element.current && closeDialog();
+	return html`
+		<dialog ref=${element} class=${classes(wide && "wide", bare && "bare")} aria-labelledby=${id} onCancel=${closeDialog} onClick=${onClick}>
+			<header class=${bare ? "unseen" : undefined}>
+				<h2 id=${id} class="grow"><${Text} value=${title} /></h2>
+				${!bare && html`<${Button} kind="quiet" icon="close" label="Close" onClick=${closeDialog} />`}
+			</header>
+			${children}
+		</dialog>`;
 }
 
 /**
@@ -58,19 +58,19 @@ export function Dialog({ title, wide, bare, children }) {
  * @param {{title: string, wide?: boolean} & Parameters<typeof Form>[0]} props
  */
 export function FormDialog({ title, wide, onSubmit, actions, ...form }) {
-  async function submit() {
-    // The user can close the dialog, or open another one, before the answer arrives.
-    const own = current.value;
-    try {
-      await onSubmit();
-    } catch (error) {
-      if (current.value === own) throw error;
-      toastError(error);
-    }
-    if (current.value === own) closeDialog();
-  }
-  const buttons = html`<${Button} onClick=${closeDialog}>Cancel<//>${actions}`;
-  return html`<${Dialog} title=${title} wide=${wide}><${Form} onSubmit=${submit} actions=${buttons} ...${form} /><//>`;
+	async function submit() {
+		// The user can close the dialog, or open another one, before the answer arrives.
+		const own = current.value;
+		try {
+			await onSubmit();
+		} catch (error) {
+			if (current.value === own) throw error;
+			toastError(error);
+		}
+		if (current.value === own) closeDialog();
+	}
+	const buttons = html`<${Button} onClick=${closeDialog}>Cancel<//>${actions}`;
+	return html`<${Dialog} title=${title} wide=${wide}><${Form} onSubmit=${submit} actions=${buttons} ...${form} /><//>`;
 }
 
 /**
@@ -86,17 +86,17 @@ export function FormDialog({ title, wide, onSubmit, actions, ...form }) {
 
 /** @param {Confirmation} props */
 function Confirm({ title, effect, preview, name, submit, danger = true, run }) {
-  const [typed, setTyped] = useState("");
-  const plan = useQuery(preview ? "preview" : null, async (signal) => preview?.(signal));
-  // Hidden characters are typed as they are shown.
-  const isNamed = name === undefined || typed === name || typed === printable(name);
-  const label = html`Type <strong><${Text} mono value=${name} /></strong> to confirm`;
-  return html`
-    <${FormDialog} title=${title} submit=${submit} danger=${danger} disabled=${!isNamed || (preview && !plan.data)} onSubmit=${run}>
-      ${typeof effect === "string" ? html`<p><${Message} value=${effect} /></p>` : effect}
-      ${preview && html`<${Loaded} query=${plan}>${(data) => html`<${PlanView} plan=${data} empty=${null} />`}<//>`}
-      ${name !== undefined && html`<${TextField} label=${label} hint="This cannot be undone." mono value=${typed} onChange=${setTyped} />`}
-    <//>`;
+	const [typed, setTyped] = useState("");
+	const plan = useQuery(preview ? "preview" : null, async (signal) => preview?.(signal));
+	// Hidden characters are typed as they are shown.
+	const isNamed = name === undefined || typed === name || typed === printable(name);
+	const label = html`Type <strong><${Text} mono value=${name} /></strong> to confirm`;
+	return html`
+		<${FormDialog} title=${title} submit=${submit} danger=${danger} disabled=${!isNamed || (preview && !plan.data)} onSubmit=${run}>
+			${typeof effect === "string" ? html`<p><${Message} value=${effect} /></p>` : effect}
+			${preview && html`<${Loaded} query=${plan}>${(data) => html`<${PlanView} plan=${data} empty=${null} />`}<//>`}
+			${name !== undefined && html`<${TextField} label=${label} hint="This cannot be undone." mono value=${typed} onChange=${setTyped} />`}
+		<//>`;
 }
 
 /** Shows the effect of a change, and makes it if the user agrees. @param {Confirmation} confirmation */

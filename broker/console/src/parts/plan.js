@@ -13,40 +13,40 @@ const TONES = { create: "good", change: "accent", remove: "bad" };
 
 /** @param {Difference} difference */
 function differenceView({ topic, action, what, before, after }) {
-  const value = (/** @type {string} */ tag, /** @type {unknown} */ it) =>
-    it !== undefined && html`<${tag}><${JsonView} inline max=${20_000} text=${stringifyJson(it)} /><//>`;
-  return html`
-    <li>
-      <div class="row">
-        <${Badge} tone=${TONES[action]}>${action}<//>
-        <strong><${Text} value=${topic} /></strong>
-        <span class="muted"><${Text} mono value=${what} /></span>
-      </div>
-      ${value("del", before)}${value("ins", after)}
-    </li>`;
+	const value = (/** @type {string} */ tag, /** @type {unknown} */ it) =>
+		it !== undefined && html`<${tag}><${JsonView} inline max=${20_000} text=${stringifyJson(it)} /><//>`;
+	return html`
+		<li>
+			<div class="row">
+				<${Badge} tone=${TONES[action]}>${action}<//>
+				<strong><${Text} value=${topic} /></strong>
+				<span class="muted"><${Text} mono value=${what} /></span>
+			</div>
+			${value("del", before)}${value("ins", after)}
+		</li>`;
 }
 
 /** @param {Impact} impact */
 function impactView({ subject, repeated, skipped, exact, reason }) {
-  const records = (/** @type {Int64 | null} */ number) =>
-    number === null ? "an unknown number of records" : `${exact || !number ? "" : "up to "}${plural(number, "record")}`;
-  const title = sentence(`${subject} repeats ${records(repeated)} and skips ${records(skipped)}`);
-  return html`<${Notice} tone=${repeated === 0 && skipped === 0 ? "good" : "warn"} title=${title}>${sentence(reason)}<//>`;
+	const records = (/** @type {Int64 | null} */ number) =>
+		number === null ? "an unknown number of records" : `${exact || !number ? "" : "up to "}${plural(number, "record")}`;
+	const title = sentence(`${subject} repeats ${records(repeated)} and skips ${records(skipped)}`);
+	return html`<${Notice} tone=${repeated === 0 && skipped === 0 ? "good" : "warn"} title=${title}>${sentence(reason)}<//>`;
 }
 
 /** Shows differences, impacts and warnings, or `empty` if there are none. @param {{plan: Plan, empty?: Children}} props */
 export function PlanView({ plan, empty = html`<${Notice} tone="good">Nothing changes.<//>` }) {
-  const { differences, impacts = [], warnings = [], starts = [] } = plan;
-  if (differences.length + impacts.length + warnings.length + starts.length === 0) return empty;
-  const startViews = starts.map(({ topic, name, offsets }) => {
-    const shown = offsets.slice(0, 20).join(", ") + (offsets.length > 20 ? ", …" : "");
-    return html`<${Notice}>${`The plugin ${name} of ${topic} begins at the offsets ${shown}.`}<//>`;
-  });
-  return html`
-    <div class="stack">
-      ${differences.length > 0 && html`<ul class="plan" aria-label="Differences">${differences.map(differenceView)}</ul>`}
-      ${impacts.map(impactView)}
-      ${warnings.map((warning) => html`<${Notice} tone="warn">${sentence(warning)}<//>`)}
-      ${startViews}
-    </div>`;
+	const { differences, impacts = [], warnings = [], starts = [] } = plan;
+	if (differences.length + impacts.length + warnings.length + starts.length === 0) return empty;
+	const startViews = starts.map(({ topic, name, offsets }) => {
+		const shown = offsets.slice(0, 20).join(", ") + (offsets.length > 20 ? ", …" : "");
+		return html`<${Notice}>${`The plugin ${name} of ${topic} begins at the offsets ${shown}.`}<//>`;
+	});
+	return html`
+		<div class="stack">
+			${differences.length > 0 && html`<ul class="plan" aria-label="Differences">${differences.map(differenceView)}</ul>`}
+			${impacts.map(impactView)}
+			${warnings.map((warning) => html`<${Notice} tone="warn">${sentence(warning)}<//>`)}
+			${startViews}
+		</div>`;
 }

@@ -25,16 +25,16 @@ import { done } from "./toast.js";
  * @param {Children} props.children
  */
 export function PreviewDialog({ url, body, effect, result, name, children, ...dialog }) {
-  const [typed, setTyped] = useState("");
-  const wanted = body && stringifyJson(body);
-  const key = useDebounced(wanted, 300) === wanted ? wanted : null;
-  const preview = useQuery(key, (signal) => send("POST", url, { ...body, dry_run: true }, { signal }));
-  const isReady = preview.data !== undefined && (name === undefined || typed === name);
-  const label = html`Type <strong><${Text} mono value=${name} /></strong> to confirm`;
-  return html`
-    <${FormDialog} disabled=${!isReady} onSubmit=${async () => done(result(await send("POST", url, body)))} ...${dialog}>
-      ${children}
-      <div class="stack" aria-live="polite">${body && html`<${Loaded} query=${preview}>${effect}<//>`}</div>
-      ${name !== undefined && html`<${TextField} label=${label} hint="This cannot be undone." mono value=${typed} onChange=${setTyped} />`}
-    <//>`;
+	const [typed, setTyped] = useState("");
+	const wanted = body && stringifyJson(body);
+	const key = useDebounced(wanted, 300) === wanted ? wanted : null;
+	const preview = useQuery(key, (signal) => send("POST", url, { ...body, dry_run: true }, { signal }));
+	const isReady = preview.data !== undefined && (name === undefined || typed === name);
+	const label = html`Type <strong><${Text} mono value=${name} /></strong> to confirm`;
+	return html`
+		<${FormDialog} disabled=${!isReady} onSubmit=${async () => done(result(await send("POST", url, body)))} ...${dialog}>
+			${children}
+			<div class="stack" aria-live="polite">${body && html`<${Loaded} query=${preview}>${effect}<//>`}</div>
+			${name !== undefined && html`<${TextField} label=${label} hint="This cannot be undone." mono value=${typed} onChange=${setTyped} />`}
+		<//>`;
 }

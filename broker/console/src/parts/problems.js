@@ -11,36 +11,36 @@ import { Message, Text } from "./text.js";
 
 /** The codes with which records stop, or a part of the cluster is lost. */
 const GRAVE =
-  /^(disk-|node-unreachable|no-controller|partition-offline|under-min-isr|right-missing|plugin-halted|task-failed|queue-stalled)/;
+	/^(disk-|node-unreachable|no-controller|partition-offline|under-min-isr|right-missing|plugin-halted|task-failed|queue-stalled)/;
 
 /** Returns the text and the target of the link for a problem. @param {Problem} problem @returns {[string, string] | undefined} */
 function placeOf({ code, subject }) {
-  const [, topic, plugin] = /^topic ([\w.-]+)(, plugin )?/.exec(subject) ?? [];
-  if (topic && (plugin || /^(plugin-halted|right-missing|field-not-found)$/.test(code)))
-    return ["Open the plugins", link`/plugins/~topic/${topic}`];
-  if (topic) return ["Open the topic", `${link`/topics/${topic}`}?tab=partitions`];
-  const [, connector] = /^connector (.+?)(, task \d+.*|, topic [\w.-]+)?$/s.exec(subject) ?? [];
-  if (connector) return ["Open the connector", link`/connectors/${connector}`];
-  const [, group] = /^(?:share )?group (.+), (?:topic )?[\w.-]+$/s.exec(subject) ?? [];
-  if (group) return ["Open the group", link`/groups/${group}`];
-  if (subject === "topics") return ["Open the topics", link`/topics`];
-  if (code === "acls-not-enforced") return ["Open the ACLs", `${link`/access`}?tab=acls`];
-  return /^(node|broker|cluster)\b/.test(subject) ? ["Open the cluster", link`/cluster`] : undefined;
+	const [, topic, plugin] = /^topic ([\w.-]+)(, plugin )?/.exec(subject) ?? [];
+	if (topic && (plugin || /^(plugin-halted|right-missing|field-not-found)$/.test(code)))
+		return ["Open the plugins", link`/plugins/~topic/${topic}`];
+	if (topic) return ["Open the topic", `${link`/topics/${topic}`}?tab=partitions`];
+	const [, connector] = /^connector (.+?)(, task \d+.*|, topic [\w.-]+)?$/s.exec(subject) ?? [];
+	if (connector) return ["Open the connector", link`/connectors/${connector}`];
+	const [, group] = /^(?:share )?group (.+), (?:topic )?[\w.-]+$/s.exec(subject) ?? [];
+	if (group) return ["Open the group", link`/groups/${group}`];
+	if (subject === "topics") return ["Open the topics", link`/topics`];
+	if (code === "acls-not-enforced") return ["Open the ACLs", `${link`/access`}?tab=acls`];
+	return /^(node|broker|cluster)\b/.test(subject) ? ["Open the cluster", link`/cluster`] : undefined;
 }
 
 /** @param {{problem: Problem}} props */
 export function ProblemNotice({ problem }) {
-  const [place, tone] = [placeOf(problem), GRAVE.test(problem.code) ? "bad" : "warn"];
-  const seen = problem.nodes?.length ? ` on node ${problem.nodes.join(", ")}` : "";
-  // An alert would be read out again whenever a figure in its cause changes.
-  return html`
-    <${Notice} tone=${tone} silent actions=${place && html`<${Button} href=${place[1]} icon="arrow">${place[0]}<//>`}>
-      <div class="row">
-        <strong><${Text} value=${problem.subject} /></strong>
-        <${Badge} tone=${tone} dot>${problem.code}<//>
-        <span class="muted">noticed ${ago(problem.since)}${seen}</span>
-      </div>
-      <p><${Message} value=${sentence(problem.cause)} /></p>
-      <p><b>Next step: </b><${Message} value=${sentence(problem.next_step)} /></p>
-    <//>`;
+	const [place, tone] = [placeOf(problem), GRAVE.test(problem.code) ? "bad" : "warn"];
+	const seen = problem.nodes?.length ? ` on node ${problem.nodes.join(", ")}` : "";
+	// An alert would be read out again whenever a figure in its cause changes.
+	return html`
+		<${Notice} tone=${tone} silent actions=${place && html`<${Button} href=${place[1]} icon="arrow">${place[0]}<//>`}>
+			<div class="row">
+				<strong><${Text} value=${problem.subject} /></strong>
+				<${Badge} tone=${tone} dot>${problem.code}<//>
+				<span class="muted">noticed ${ago(problem.since)}${seen}</span>
+			</div>
+			<p><${Message} value=${sentence(problem.cause)} /></p>
+			<p><b>Next step: </b><${Message} value=${sentence(problem.next_step)} /></p>
+		<//>`;
 }

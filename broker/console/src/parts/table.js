@@ -27,29 +27,29 @@ const PAGE_SIZE = 50;
  * @param {Children} [props.empty]
  */
 export function Table({ label, columns, rows, rowKey, detail, empty }) {
-  if (rows.length === 0 && empty) return empty;
-  const shown = columns.filter((column) => !!column);
-  const titles = shown.map(
-    ({ title, kind }) =>
-      html`<th scope="col" class=${kind}><span class=${kind === "actions" ? "unseen" : undefined}>${title}</span></th>`,
-  );
-  const body = rows.flatMap((row, at) => {
-    const [key, below] = [rowKey?.(row) ?? at, detail?.(row)];
-    const cells = shown.map(
-      ({ title, kind, cell }) => html`<td class=${kind} data-title=${title}><div>${asText(cell(row))}</div></td>`,
-    );
-    const first = html`<tr key=${`row ${key}`}>${cells}</tr>`;
-    return below
-      ? [first, html`<tr key=${`detail ${key}`} class="detail"><td colspan=${shown.length}>${below}</td></tr>`]
-      : [first];
-  });
-  return html`<div class="table"><table aria-label=${label}><thead><tr>${titles}</tr></thead><tbody>${body}</tbody></table></div>`;
+	if (rows.length === 0 && empty) return empty;
+	const shown = columns.filter((column) => !!column);
+	const titles = shown.map(
+		({ title, kind }) =>
+			html`<th scope="col" class=${kind}><span class=${kind === "actions" ? "unseen" : undefined}>${title}</span></th>`,
+	);
+	const body = rows.flatMap((row, at) => {
+		const [key, below] = [rowKey?.(row) ?? at, detail?.(row)];
+		const cells = shown.map(
+			({ title, kind, cell }) => html`<td class=${kind} data-title=${title}><div>${asText(cell(row))}</div></td>`,
+		);
+		const first = html`<tr key=${`row ${key}`}>${cells}</tr>`;
+		return below
+			? [first, html`<tr key=${`detail ${key}`} class="detail"><td colspan=${shown.length}>${below}</td></tr>`]
+			: [first];
+	});
+	return html`<div class="table"><table aria-label=${label}><thead><tr>${titles}</tr></thead><tbody>${body}</tbody></table></div>`;
 }
 
 function usePaging() {
-  const { search = "", page } = useParams();
-  const number = /^[1-9]\d{0,6}$/.test(page ?? "") ? Number(page) : 1;
-  return { search, page: number, offset: (number - 1) * PAGE_SIZE };
+	const { search = "", page } = useParams();
+	const number = /^[1-9]\d{0,6}$/.test(page ?? "") ? Number(page) : 1;
+	return { search, page: number, offset: (number - 1) * PAGE_SIZE };
 }
 
 /**
@@ -60,9 +60,9 @@ function usePaging() {
  * @returns {Query<ListPage<T>>}
  */
 export function useList(url, options) {
-  const { search, offset } = usePaging();
-  const paged = url && withQuery(url, { search, offset, limit: PAGE_SIZE });
-  return useQuery(paged, (signal) => getPage(paged ?? "", { signal }), { ...options, keep: true });
+	const { search, offset } = usePaging();
+	const paged = url && withQuery(url, { search, offset, limit: PAGE_SIZE });
+	return useQuery(paged, (signal) => getPage(paged ?? "", { signal }), { ...options, keep: true });
 }
 
 /**
@@ -73,47 +73,47 @@ export function useList(url, options) {
  * @returns {Query<ListPage<T>>}
  */
 export function useLocalList(source, textOf) {
-  const { search, offset } = usePaging();
-  const query = Array.isArray(source) ? { data: source, error: undefined, loading: false, reload() {} } : source;
-  const found = query.data?.filter((row) => textOf(row).toLowerCase().includes(search.toLowerCase()));
-  return { ...query, data: found && { rows: found.slice(offset, offset + PAGE_SIZE), total: found.length } };
+	const { search, offset } = usePaging();
+	const query = Array.isArray(source) ? { data: source, error: undefined, loading: false, reload() {} } : source;
+	const found = query.data?.filter((row) => textOf(row).toLowerCase().includes(search.toLowerCase()));
+	return { ...query, data: found && { rows: found.slice(offset, offset + PAGE_SIZE), total: found.length } };
 }
 
 /** A box for the parameter `search`. The key / leads to it. @param {{label: string}} props */
 export function Search({ label }) {
-  const { search } = usePaging();
-  const [text, setText] = useState(search);
-  const timer = useRef(0);
-  useLayoutEffect(() => setText(search), [search]);
-  useLayoutEffect(() => () => clearTimeout(timer.current), []);
-  function change(/** @type {string} */ value) {
-    setText(value);
-    clearTimeout(timer.current);
-    timer.current = setTimeout(() => setParams({ search: value, page: null }), 150);
-  }
-  return html`
-    <div class="search">
-      <${Icon} name="search" />
-      <input type="search" aria-label=${label} placeholder=${label} spellcheck=${false} value=${text}
-        onInput=${(event) => change(event.target.value)} />
-    </div>`;
+	const { search } = usePaging();
+	const [text, setText] = useState(search);
+	const timer = useRef(0);
+	useLayoutEffect(() => setText(search), [search]);
+	useLayoutEffect(() => () => clearTimeout(timer.current), []);
+	function change(/** @type {string} */ value) {
+		setText(value);
+		clearTimeout(timer.current);
+		timer.current = setTimeout(() => setParams({ search: value, page: null }), 150);
+	}
+	return html`
+		<div class="search">
+			<${Icon} name="search" />
+			<input type="search" aria-label=${label} placeholder=${label} spellcheck=${false} value=${text}
+				onInput=${(event) => change(event.target.value)} />
+		</div>`;
 }
 
 /** @param {{total: number}} props */
 function Pager({ total }) {
-  const { page, offset } = usePaging();
-  const last = Math.max(1, Math.ceil(total / PAGE_SIZE));
-  const urlOf = (/** @type {number} */ to) => withParams({ page: to > 1 ? to : null });
-  useEffect(() => {
-    if (page > last) navigate(urlOf(last), { replace: true });
-  }, [page, last]);
-  if (last === 1) return null;
-  return html`
-    <nav class="pager" aria-label="Pages">
-      <span class="grow muted">${count(offset + 1)}–${count(Math.min(total, offset + PAGE_SIZE))} of ${count(total)}</span>
-      <${Button} icon="left" label="Previous page" disabled=${page <= 1} onClick=${() => navigate(urlOf(page - 1))} />
-      <${Button} icon="right" label="Next page" disabled=${page >= last} onClick=${() => navigate(urlOf(page + 1))} />
-    </nav>`;
+	const { page, offset } = usePaging();
+	const last = Math.max(1, Math.ceil(total / PAGE_SIZE));
+	const urlOf = (/** @type {number} */ to) => withParams({ page: to > 1 ? to : null });
+	useEffect(() => {
+		if (page > last) navigate(urlOf(last), { replace: true });
+	}, [page, last]);
+	if (last === 1) return null;
+	return html`
+		<nav class="pager" aria-label="Pages">
+			<span class="grow muted">${count(offset + 1)}–${count(Math.min(total, offset + PAGE_SIZE))} of ${count(total)}</span>
+			<${Button} icon="left" label="Previous page" disabled=${page <= 1} onClick=${() => navigate(urlOf(page - 1))} />
+			<${Button} icon="right" label="Next page" disabled=${page >= last} onClick=${() => navigate(urlOf(page + 1))} />
+		</nav>`;
 }
 
 /**
@@ -127,25 +127,25 @@ function Pager({ total }) {
  * @param {boolean} [props.quiet] True if the page itself names the nodes that have not answered.
  */
 export function List({ label, list, tools, empty, quiet, ...table }) {
-  const { search } = usePaging();
-  const clear = html`<${Button} onClick=${() => setParams({ search: null, page: null })}>Clear the search<//>`;
-  const nothing = search
-    ? html`<${Empty} icon="search" title=${`No ${label} match “${search}”`} actions=${clear} />`
-    : empty;
-  const total = list.data && `${count(list.data.total)} ${search ? "found" : "in all"}`;
-  const silent = list.data?.silentNodes?.map((id) => ({ id, reason: "its part of this list is missing" }));
-  return html`
-    ${!quiet && html`<${Unanswered} nodes=${silent} />`}
-    <div class="card list" aria-busy=${list.loading}>
-      <div class="toolbar">
-        <${Search} label=${`Search ${label}`} />
-        <span class="grow muted" role="status">${total}</span>
-        ${tools}
-      </div>
-      <${Loaded} query=${list}>
-        ${(/** @type {ListPage<T>} */ { rows, total }) => html`
-          <${Table} label=${label} rows=${rows} empty=${total === 0 && nothing} ...${table} />
-          <${Pager} total=${total} />`}
-      <//>
-    </div>`;
+	const { search } = usePaging();
+	const clear = html`<${Button} onClick=${() => setParams({ search: null, page: null })}>Clear the search<//>`;
+	const nothing = search
+		? html`<${Empty} icon="search" title=${`No ${label} match “${search}”`} actions=${clear} />`
+		: empty;
+	const total = list.data && `${count(list.data.total)} ${search ? "found" : "in all"}`;
+	const silent = list.data?.silentNodes?.map((id) => ({ id, reason: "its part of this list is missing" }));
+	return html`
+		${!quiet && html`<${Unanswered} nodes=${silent} />`}
+		<div class="card list" aria-busy=${list.loading}>
+			<div class="toolbar">
+				<${Search} label=${`Search ${label}`} />
+				<span class="grow muted" role="status">${total}</span>
+				${tools}
+			</div>
+			<${Loaded} query=${list}>
+				${(/** @type {ListPage<T>} */ { rows, total }) => html`
+					<${Table} label=${label} rows=${rows} empty=${total === 0 && nothing} ...${table} />
+					<${Pager} total=${total} />`}
+			<//>
+		</div>`;
 }

@@ -10,8 +10,8 @@ const HIDDEN = /((?<![^\p{ASCII}\p{C}])[\u200c\u200d]|(?![\u200c\u200d])[\p{Cc}\
 
 /** @param {string} character */
 function escapeOf(character) {
-  const hex = (character.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, "0");
-  return { "\n": "\\n", "\r": "\\r", "\t": "\\t" }[character] ?? `\\u{${hex}}`;
+	const hex = (character.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, "0");
+	return { "\n": "\\n", "\r": "\\r", "\t": "\\t" }[character] ?? `\\u{${hex}}`;
 }
 
 /** Does what `Text` does where only a string fits: in a title, a label or an option. @param {string} text */
@@ -19,13 +19,13 @@ export const printable = (text) => text.replace(new RegExp(HIDDEN, "gu"), escape
 
 /** Returns a text with its hidden characters as marked escapes. @param {string} text @returns {Children} */
 export function escaped(text, multiline = false) {
-  const parts = text.split(HIDDEN);
-  const isLayout = (/** @type {string} */ part) => multiline && (part === "\n" || part === "\t");
-  // Binary data would make an element of every other character.
-  const mark = (/** @type {string} */ part, /** @type {number} */ at) =>
-    at < 2000 ? html`<span class="escape">${escapeOf(part)}</span>` : escapeOf(part);
-  if (parts.every((part, at) => at % 2 === 0 || isLayout(part))) return text;
-  return parts.map((part, at) => (at % 2 === 0 || isLayout(part) ? part : mark(part, at)));
+	const parts = text.split(HIDDEN);
+	const isLayout = (/** @type {string} */ part) => multiline && (part === "\n" || part === "\t");
+	// Binary data would make an element of every other character.
+	const mark = (/** @type {string} */ part, /** @type {number} */ at) =>
+		at < 2000 ? html`<span class="escape">${escapeOf(part)}</span>` : escapeOf(part);
+	if (parts.every((part, at) => at % 2 === 0 || isLayout(part))) return text;
+	return parts.map((part, at) => (at % 2 === 0 || isLayout(part) ? part : mark(part, at)));
 }
 
 /**
@@ -33,8 +33,8 @@ export function escaped(text, multiline = false) {
  * @param {{value: string, mono?: boolean, multiline?: boolean, max?: number}} props
  */
 export function Text({ value, mono, multiline, max = 10_000 }) {
-  const rest = value.length > max && html`<span class="muted">… ${count(value.length - max)} more characters</span>`;
-  return html`<bdi class=${classes("text", mono && "mono")}>${escaped(value.slice(0, max), multiline)}${rest}</bdi>`;
+	const rest = value.length > max && html`<span class="muted">… ${count(value.length - max)} more characters</span>`;
+	return html`<bdi class=${classes("text", mono && "mono")}>${escaped(value.slice(0, max), multiline)}${rest}</bdi>`;
 }
 
 /** Makes a `Text` of a string, and leaves other content as it is. @param {Children} content @returns {Children} */
@@ -42,9 +42,9 @@ export const asText = (content) => (typeof content === "string" ? html`<${Text} 
 
 /** Shows a message of the broker or a plugin, with the words between backticks as code. @param {{value: string}} props */
 export function Message({ value }) {
-  const parts = value.slice(0, 10_000).split(/`([^`\n]+)`/);
-  const shown = parts.map((part, at) => (at % 2 ? html`<code>${escaped(part)}</code>` : escaped(part, true)));
-  return html`<bdi class="text" dir="ltr">${shown}${value.length > 10_000 && "…"}</bdi>`;
+	const parts = value.slice(0, 10_000).split(/`([^`\n]+)`/);
+	const shown = parts.map((part, at) => (at % 2 ? html`<code>${escaped(part)}</code>` : escaped(part, true)));
+	return html`<bdi class="text" dir="ltr">${shown}${value.length > 10_000 && "…"}</bdi>`;
 }
 
 /** A link whose text is an untrusted name. @param {{href: string, name: string}} props */
@@ -52,6 +52,6 @@ export const NameLink = ({ href, name }) => html`<a class="name" href=${href}><$
 
 /** A time in the browser's zone, with UTC as its tooltip. @param {{value: Int64, precise?: boolean}} props */
 export function Time({ value, precise }) {
-  const utc = new Date(Number(value)).toJSON();
-  return html`<time datetime=${utc} title=${utc}>${time(value, precise)}</time>`;
+	const utc = new Date(Number(value)).toJSON();
+	return html`<time datetime=${utc} title=${utc}>${time(value, precise)}</time>`;
 }

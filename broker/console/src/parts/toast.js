@@ -15,10 +15,10 @@ const dismiss = (id) => toasts.set(toasts.value.filter((it) => it.id !== id));
 
 /** Shows a message. A warning or an error stays until the user closes it. @param {string} message @param {Toast["tone"]} tone */
 export function toast(message, tone = "good") {
-  const id = ++lastId;
-  const others = toasts.value.filter((it) => it.tone !== "good" && it.message !== message);
-  toasts.set([...others.slice(-3), { id, message, tone }]);
-  if (tone === "good") setTimeout(() => dismiss(id), 5000);
+	const id = ++lastId;
+	const others = toasts.value.filter((it) => it.tone !== "good" && it.message !== message);
+	toasts.set([...others.slice(-3), { id, message, tone }]);
+	if (tone === "good") setTimeout(() => dismiss(id), 5000);
 }
 
 export const clearToasts = () => toasts.set([]);
@@ -28,19 +28,19 @@ export const toastError = (error) => toast(sentence(ApiError.from(error).message
 
 /** Reports a change with the broker's warnings, and loads the page's data again. @param {string} message @param {string[]} [warnings] */
 export function done(message, warnings = []) {
-  if (warnings.length > 0) toast(warnings.map(sentence).join("\n"), "warn");
-  toast(message);
-  refresh();
+	if (warnings.length > 0) toast(warnings.map(sentence).join("\n"), "warn");
+	toast(message);
+	refresh();
 }
 
 export function Toasts() {
-  const show = (/** @type {Toast} */ { id, message, tone }) => html`
-    <div key=${id} class="toast ${tone}">
-      <${Icon} name=${tone} />
-      <p><${Message} value=${message} /></p>
-      <button type="button" class="button quiet square" aria-label="Dismiss" onClick=${() => dismiss(id)}>
-        <${Icon} name="close" />
-      </button>
-    </div>`;
-  return html`<section class="toasts" aria-label="Notifications" aria-live="polite">${useStore(toasts).map(show)}</section>`;
+	const show = (/** @type {Toast} */ { id, message, tone }) => html`
+		<div key=${id} class="toast ${tone}">
+			<${Icon} name=${tone} />
+			<p><${Message} value=${message} /></p>
+			<button type="button" class="button quiet square" aria-label="Dismiss" onClick=${() => dismiss(id)}>
+				<${Icon} name="close" />
+			</button>
+		</div>`;
+	return html`<section class="toasts" aria-label="Notifications" aria-live="polite">${useStore(toasts).map(show)}</section>`;
 }

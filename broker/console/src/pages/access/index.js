@@ -8,22 +8,22 @@ import { UserPage, Users } from "./users.js";
 /** @import { ListPage, Find } from "../../types.js" */
 
 function AccessPage() {
-  const may = useRights("cluster");
-  const tabs = [
-    { id: "users", title: "Users", view: () => html`<${Users} />` },
-    { id: "roles", title: "Roles", view: () => html`<${Roles} />` },
-    { id: "acls", title: "ACLs", view: () => html`<${Acls} />` },
-    may("describe-configs") && { id: "quotas", title: "Quotas", view: () => html`<${Quotas} />` },
-    { id: "check", title: "Check a right", view: () => html`<${Check} />` },
-  ];
-  return html`<${Page} title="Access" about="Who may do what, and how fast."><${Tabs} tabs=${tabs} /><//>`;
+	const may = useRights("cluster");
+	const tabs = [
+		{ id: "users", title: "Users", view: () => html`<${Users} />` },
+		{ id: "roles", title: "Roles", view: () => html`<${Roles} />` },
+		{ id: "acls", title: "ACLs", view: () => html`<${Acls} />` },
+		may("describe-configs") && { id: "quotas", title: "Quotas", view: () => html`<${Quotas} />` },
+		{ id: "check", title: "Check a right", view: () => html`<${Check} />` },
+	];
+	return html`<${Page} title="Access" about="Who may do what, and how fast."><${Tabs} tabs=${tabs} /><//>`;
 }
 
 export const routes = { "/access": AccessPage, "/access/users/:name": UserPage, "/access/roles/:name": RolePage };
 
 /** @type {Find} */
 export async function find(search, signal) {
-  /** @type {ListPage<import("./types.js").User>} */
-  const { rows } = await getPage(withQuery("/v1/users", { search, limit: 10 }), { signal });
-  return rows.map(({ name }) => ({ name, href: link`/access/users/${name}` }));
+	/** @type {ListPage<import("./types.js").User>} */
+	const { rows } = await getPage(withQuery("/v1/users", { search, limit: 10 }), { signal });
+	return rows.map(({ name }) => ({ name, href: link`/access/users/${name}` }));
 }

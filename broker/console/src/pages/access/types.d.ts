@@ -3,31 +3,31 @@
 import type { Operation, ResourceType } from "../../types.js";
 
 export interface User {
-  name: string;
-  mechanisms: string[];
-  roles: string[];
-  acls: number;
-  has_file: boolean;
+	name: string;
+	mechanisms: string[];
+	roles: string[];
+	acls: number;
+	has_file: boolean;
 }
 
 export interface Acl {
-  resource: ResourceType;
-  pattern: "literal" | "prefixed";
-  name: string;
-  rule: { principal: string; host: string; operation: Operation; permission: "allow" | "deny" };
+	resource: ResourceType;
+	pattern: "literal" | "prefixed";
+	name: string;
+	rule: { principal: string; host: string; operation: Operation; permission: "allow" | "deny" };
 }
 
 export type QuotaName = "default" | { named: string };
 
 export interface Quota {
-  entity: Partial<Record<"user" | "client-id" | "ip", QuotaName | null>>;
-  values: Record<string, number>;
+	entity: Partial<Record<"user" | "client-id" | "ip", QuotaName | null>>;
+	values: Record<string, number>;
 }
 
 export interface Decision {
-  allowed: boolean;
-  enforced: boolean;
-  reason: string;
-  acls: Acl[];
-  of_other_hosts: Acl[];
+	allowed: boolean;
+	enforced: boolean;
+	reason: string;
+	acls: Acl[];
+	of_other_hosts: Acl[];
 }

@@ -1,17 +1,17 @@
 import {
-  Badge,
-  Button,
-  Empty,
-  get,
-  html,
-  List,
-  link,
-  loadStyles,
-  NameLink,
-  Page,
-  useGet,
-  useList,
-  withQuery,
+	Badge,
+	Button,
+	Empty,
+	get,
+	html,
+	List,
+	link,
+	loadStyles,
+	NameLink,
+	Page,
+	useGet,
+	useList,
+	withQuery,
 } from "../../ui.js";
 import { ConnectorPage, State } from "./connector.js";
 import { DeployPage, EditPage } from "./form.js";
@@ -23,53 +23,53 @@ await loadStyles(import.meta.resolve("./connectors.css"));
 
 /** @type {Column<Connector>[]} */
 const COLUMNS = [
-  {
-    title: "Name",
-    cell: ({ status }) => html`<${NameLink} href=${link`/connectors/${status.name}`} name=${status.name} />`,
-  },
-  { title: "State", cell: ({ status }) => html`<${State} status=${status} />` },
-  { title: "Direction", cell: ({ status }) => html`<${Badge}>${status.type}<//>` },
-  { title: "Plugin", cell: ({ info }) => info.config["connector.class"] },
-  {
-    title: "Topics",
-    cell: ({ info: { config } }) =>
-      config.topic ?? config.topics ?? config["topics.regex"] ?? config["topic.prefix"] ?? "–",
-  },
-  {
-    title: "Running tasks",
-    kind: "number",
-    cell: ({ status: { tasks } }) => `${tasks.filter((task) => task.state === "RUNNING").length} of ${tasks.length}`,
-  },
+	{
+		title: "Name",
+		cell: ({ status }) => html`<${NameLink} href=${link`/connectors/${status.name}`} name=${status.name} />`,
+	},
+	{ title: "State", cell: ({ status }) => html`<${State} status=${status} />` },
+	{ title: "Direction", cell: ({ status }) => html`<${Badge}>${status.type}<//>` },
+	{ title: "Plugin", cell: ({ info }) => info.config["connector.class"] },
+	{
+		title: "Topics",
+		cell: ({ info: { config } }) =>
+			config.topic ?? config.topics ?? config["topics.regex"] ?? config["topic.prefix"] ?? "–",
+	},
+	{
+		title: "Running tasks",
+		kind: "number",
+		cell: ({ status: { tasks } }) => `${tasks.filter((task) => task.state === "RUNNING").length} of ${tasks.length}`,
+	},
 ];
 
 function ConnectorsPage() {
-  /** @type {Query<ListPage<Connector>>} */
-  const list = useList("/connectors?expand=info&expand=status", { every: 3000 });
-  /** @type {Query<ConnectorPlugin[]>} */
-  const plugins = useGet("/connector-plugins");
-  const deploy =
-    !!plugins.data?.length &&
-    html`<${Button} kind="primary" icon="plus" href=${link`/connectors/~new`}>Deploy a connector<//>`;
-  const empty = html`
-    <${Empty} icon="connector" title="No connectors yet" command="millrace connector plugins">
-      A connector copies records from or to PostgreSQL, files, HTTP, MQTT or another Kafka cluster. It runs inside the broker.
-    <//>`;
-  return html`
-    <${Page} title="Connectors" about="Sources write to topics, and sinks read from them." actions=${deploy}>
-      <${List} label="connectors" list=${list} columns=${COLUMNS} rowKey=${(it) => it.status.name} empty=${empty} />
-    <//>`;
+	/** @type {Query<ListPage<Connector>>} */
+	const list = useList("/connectors?expand=info&expand=status", { every: 3000 });
+	/** @type {Query<ConnectorPlugin[]>} */
+	const plugins = useGet("/connector-plugins");
+	const deploy =
+		!!plugins.data?.length &&
+		html`<${Button} kind="primary" icon="plus" href=${link`/connectors/~new`}>Deploy a connector<//>`;
+	const empty = html`
+		<${Empty} icon="connector" title="No connectors yet" command="millrace connector plugins">
+			A connector copies records from or to PostgreSQL, files, HTTP, MQTT or another Kafka cluster. It runs inside the broker.
+		<//>`;
+	return html`
+		<${Page} title="Connectors" about="Sources write to topics, and sinks read from them." actions=${deploy}>
+			<${List} label="connectors" list=${list} columns=${COLUMNS} rowKey=${(it) => it.status.name} empty=${empty} />
+		<//>`;
 }
 
 export const routes = {
-  "/connectors": ConnectorsPage,
-  "/connectors/~new": DeployPage,
-  "/connectors/:name": ConnectorPage,
-  "/connectors/:name/edit": EditPage,
+	"/connectors": ConnectorsPage,
+	"/connectors/~new": DeployPage,
+	"/connectors/:name": ConnectorPage,
+	"/connectors/:name/edit": EditPage,
 };
 
 /** @type {Find} */
 export async function find(search, signal) {
-  /** @type {string[]} */
-  const names = await get(withQuery("/connectors", { search, limit: 10 }), { signal });
-  return names.map((name) => ({ name, href: link`/connectors/${name}` }));
+	/** @type {string[]} */
+	const names = await get(withQuery("/connectors", { search, limit: 10 }), { signal });
+	return names.map((name) => ({ name, href: link`/connectors/${name}` }));
 }

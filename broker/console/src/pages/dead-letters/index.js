@@ -9,125 +9,125 @@ import { RedriveDialog } from "./redrive.js";
 const { Badge, Button, Empty, format, html, link, Notice, setParams, Text, withQuery } = ui;
 
 const KINDS = {
-  produce: "at the stage produce of",
-  follow: "at the stage follow of",
-  source: "source",
-  sink: "sink",
-  queue: "queue",
+	produce: "at the stage produce of",
+	follow: "at the stage follow of",
+	source: "source",
+	sink: "sink",
+	queue: "queue",
 };
 
 /** @param {LetterTopic} topic */
 function sourcesOf({ sources }) {
-  const lines = sources.slice(0, 5).map(({ kind, name, topic }) => {
-    const href = topic ? link`/plugins/~topic/${topic}` : link`/${kind === "queue" ? "groups" : "connectors"}/${name}`;
-    return html`<div><${ui.NameLink} href=${href} name=${name} /> <span class="muted">${KINDS[kind]} <${Text} value=${topic ?? ""} /></span></div>`;
-  });
-  return html`${lines.length > 0 ? lines : "–"}${sources.length > 5 && `and ${format.count(sources.length - 5)} more`}`;
+	const lines = sources.slice(0, 5).map(({ kind, name, topic }) => {
+		const href = topic ? link`/plugins/~topic/${topic}` : link`/${kind === "queue" ? "groups" : "connectors"}/${name}`;
+		return html`<div><${ui.NameLink} href=${href} name=${name} /> <span class="muted">${KINDS[kind]} <${Text} value=${topic ?? ""} /></span></div>`;
+	});
+	return html`${lines.length > 0 ? lines : "–"}${sources.length > 5 && `and ${format.count(sources.length - 5)} more`}`;
 }
 
 /** @param {LetterTopic} topic */
 function waitingOf({ waiting, exact, unanswered }) {
-  if (waiting === null) return unanswered ? html`<${Badge} tone="warn">Unknown<//>` : "";
-  const text = waiting > 0 ? `${exact ? "" : "up to "}${format.count(waiting)} waiting` : "None waiting";
-  return html`<${Badge} dot tone=${waiting > 0 ? "warn" : "good"}>${text}<//>`;
+	if (waiting === null) return unanswered ? html`<${Badge} tone="warn">Unknown<//>` : "";
+	const text = waiting > 0 ? `${exact ? "" : "up to "}${format.count(waiting)} waiting` : "None waiting";
+	return html`<${Badge} dot tone=${waiting > 0 ? "warn" : "good"}>${text}<//>`;
 }
 
 /** @type {Column<LetterTopic>[]} */
 const COLUMNS = [
-  { title: "Topic", cell: (it) => html`<${ui.NameLink} href=${link`/dead-letters/${it.topic}`} name=${it.topic} />` },
-  { title: "Letters", cell: waitingOf },
-  { title: "Sources", cell: sourcesOf },
+	{ title: "Topic", cell: (it) => html`<${ui.NameLink} href=${link`/dead-letters/${it.topic}`} name=${it.topic} />` },
+	{ title: "Letters", cell: waitingOf },
+	{ title: "Sources", cell: sourcesOf },
 ];
 
 /** @param {LetterTopic} topic */
 const silenceOf = ({ unanswered }) => unanswered && html`<${Notice} tone="warn">${format.sentence(unanswered)}<//>`;
 
 function TopicsPage() {
-  /** @type {Query<ListPage<LetterTopic>>} */
-  const list = ui.useList("/v1/dead-letters", { every: 5000 });
-  const empty = html`
-    <${Empty} icon="letter" title="No dead-letter topics">
-      Give a plugin on-fault = "dead-letter" to keep the records on which it fails. Connectors and queues can do the same.
-    <//>`;
-  return html`
-    <${ui.Page} title="Dead letters" about="Records on which something has failed. Mend the cause, and send them back.">
-      <${ui.List} label="topics" list=${list} columns=${COLUMNS} rowKey=${(it) => it.topic} detail=${silenceOf} empty=${empty} />
-    <//>`;
+	/** @type {Query<ListPage<LetterTopic>>} */
+	const list = ui.useList("/v1/dead-letters", { every: 5000 });
+	const empty = html`
+		<${Empty} icon="letter" title="No dead-letter topics">
+			Give a plugin on-fault = "dead-letter" to keep the records on which it fails. Connectors and queues can do the same.
+		<//>`;
+	return html`
+		<${ui.Page} title="Dead letters" about="Records on which something has failed. Mend the cause, and send them back.">
+			<${ui.List} label="topics" list=${list} columns=${COLUMNS} rowKey=${(it) => it.topic} detail=${silenceOf} empty=${empty} />
+		<//>`;
 }
 
 /** @param {StoredRecord} record */
 function causeOf({ dead_letter: letter }) {
-  if (!letter) return html`<span class="muted">This is no dead letter.</span>`;
-  const { topic, partition, offset } = letter;
-  const origin =
-    offset === null || partition === null
-      ? html`<${Text} value=${topic} />, never stored`
-      : html`<a href=${link`/topics/${topic}/records/${partition}/${offset}`}><${Text} value="${topic} ${partition}:${offset}" /></a>`;
-  return html`
-    <div style=${{ minWidth: "min(15em, 15vw)" }}><${Text} max=${200} value=${letter.reason} /> ${letter.state === "redriven" && html`<${Badge} tone="good">redriven<//>`}</div>
-    <div class="hint"><${Text} value=${letter.name} /> · ${origin}${!letter.whole && " · the letter lacks a part of the record"}</div>`;
+	if (!letter) return html`<span class="muted">This is no dead letter.</span>`;
+	const { topic, partition, offset } = letter;
+	const origin =
+		offset === null || partition === null
+			? html`<${Text} value=${topic} />, never stored`
+			: html`<a href=${link`/topics/${topic}/records/${partition}/${offset}`}><${Text} value="${topic} ${partition}:${offset}" /></a>`;
+	return html`
+		<div style=${{ minWidth: "min(15em, 15vw)" }}><${Text} max=${200} value=${letter.reason} /> ${letter.state === "redriven" && html`<${Badge} tone="good">redriven<//>`}</div>
+		<div class="hint"><${Text} value=${letter.name} /> · ${origin}${!letter.whole && " · the letter lacks a part of the record"}</div>`;
 }
 
 /** @param {{name: string, waiting?: number | null}} props */
 function LetterList({ name, waiting }) {
-  const { show = "waiting", cursor } = ui.useParams();
-  const place = cursor ? { cursor } : { order: "newest" };
-  const url = withQuery(ui.path`/v1/topics/${name}/records`, { ...place, limit: 50, waiting: show === "waiting" });
-  // The list stays as it is while the user reads a letter.
-  const [heldAt, setHeldAt] = ui.useState(/** @type {string | null} */ (null));
-  /** @type {Query<Letters>} */
-  const query = ui.useQuery(`${url} ${heldAt ?? waiting}`, (signal) => ui.get(url, { signal }), { keep: true });
-  function go(/** @type {import("../../types.js").Params} */ params) {
-    setHeldAt(null);
-    setParams({ cursor: null, ...params });
-  }
-  const empty = html`<${Empty} icon="good" title=${show === "waiting" ? "No letters wait" : "No letters"}>New ones appear here within seconds.<//>`;
-  const view = (/** @type {Letters} */ { records, next, complete, progress }) => html`
-    ${progress.unanswered.map((it) => html`<${Notice} tone="warn" title="${format.plural(it.partitions.length, "partition")} cannot be read">${it.reason}<//>`)}
-    <${RecordList} topic=${name} records=${records} columns=${[{ title: "Cause and origin", cell: causeOf }]}
-      onOpen=${() => setHeldAt(heldAt ?? String(waiting))} empty=${complete && empty} />
-    ${!complete && html`<div class="pager"><span class="grow" /><${Button} onClick=${() => go({ cursor: next })}>Older letters<//></div>`}`;
-  const isBehind = cursor || (heldAt ?? String(waiting)) !== String(waiting);
-  return html`
-    <div class="card list" aria-busy=${query.loading}>
-      <div class="toolbar">
-        <${ui.Segments} label="Letters" value=${show} options=${Object.entries({ waiting: "Waiting", all: "All" })} onChange=${(show) => go({ show })} />
-        ${isBehind && html`<${Button} icon="up" onClick=${() => go({})}>Newest letters<//>`}
-      </div>
-      <${ui.Loaded} query=${query}>${view}<//>
-    </div>`;
+	const { show = "waiting", cursor } = ui.useParams();
+	const place = cursor ? { cursor } : { order: "newest" };
+	const url = withQuery(ui.path`/v1/topics/${name}/records`, { ...place, limit: 50, waiting: show === "waiting" });
+	// The list stays as it is while the user reads a letter.
+	const [heldAt, setHeldAt] = ui.useState(/** @type {string | null} */ (null));
+	/** @type {Query<Letters>} */
+	const query = ui.useQuery(`${url} ${heldAt ?? waiting}`, (signal) => ui.get(url, { signal }), { keep: true });
+	function go(/** @type {import("../../types.js").Params} */ params) {
+		setHeldAt(null);
+		setParams({ cursor: null, ...params });
+	}
+	const empty = html`<${Empty} icon="good" title=${show === "waiting" ? "No letters wait" : "No letters"}>New ones appear here within seconds.<//>`;
+	const view = (/** @type {Letters} */ { records, next, complete, progress }) => html`
+		${progress.unanswered.map((it) => html`<${Notice} tone="warn" title="${format.plural(it.partitions.length, "partition")} cannot be read">${it.reason}<//>`)}
+		<${RecordList} topic=${name} records=${records} columns=${[{ title: "Cause and origin", cell: causeOf }]}
+			onOpen=${() => setHeldAt(heldAt ?? String(waiting))} empty=${complete && empty} />
+		${!complete && html`<div class="pager"><span class="grow" /><${Button} onClick=${() => go({ cursor: next })}>Older letters<//></div>`}`;
+	const isBehind = cursor || (heldAt ?? String(waiting)) !== String(waiting);
+	return html`
+		<div class="card list" aria-busy=${query.loading}>
+			<div class="toolbar">
+				<${ui.Segments} label="Letters" value=${show} options=${Object.entries({ waiting: "Waiting", all: "All" })} onChange=${(show) => go({ show })} />
+				${isBehind && html`<${Button} icon="up" onClick=${() => go({})}>Newest letters<//>`}
+			</div>
+			<${ui.Loaded} query=${query}>${view}<//>
+		</div>`;
 }
 
 /** @param {{name: string}} props */
 function LettersPage({ name }) {
-  const may = ui.useRights("topic", name);
-  /** @type {Query<LetterTopic[]>} */
-  const query = ui.useGet(may("describe") ? withQuery("/v1/dead-letters", { search: name }) : null, { every: 3000 });
-  // A topic whose sources are gone is not listed, but still has its letters.
-  const topic = query.data?.find((it) => it.topic === name);
-  const source = topic?.sources.find((it) => it.topic);
-  const trial = {
-    from: "letters",
-    letters: name,
-    pipeline: source?.kind === "follow" ? source.name.split("@")[0] : null,
-  };
-  const workbench = source?.topic && withQuery(link`/plugins/~topic/${source.topic}/workbench`, trial);
-  const redrive = () => ui.openDialog(html`<${RedriveDialog} topic=${name} />`);
-  const actions = html`
-    ${workbench && html`<${Button} icon="edit" href=${workbench}>Try them in the workbench<//>`}
-    ${may("write") && html`<${Button} kind="primary" icon="undo" onClick=${redrive}>Redrive<//>`}`;
-  const view = () => html`
-    ${topic && html`${silenceOf(topic)}<div>${topic.sources.length > 0 && sourcesOf(topic)}</div>`}
-    ${
-      topic?.exists === false
-        ? html`<${Empty} icon="letter" title="No letters yet">The topic does not exist yet.<//>`
-        : html`<${LetterList} name=${name} waiting=${topic?.waiting} />`
-    }`;
-  return html`
-    <${ui.Page} title=${name} trail=${[["Dead letters", link`/dead-letters`]]} badges=${topic && waitingOf(topic)}
-      actions=${may("read") && query.data && topic?.exists !== false && actions}>
-      <${ui.Allowed} may=${may} needs="read"><${ui.Loaded} query=${query}>${view}<//><//>
-    <//>`;
+	const may = ui.useRights("topic", name);
+	/** @type {Query<LetterTopic[]>} */
+	const query = ui.useGet(may("describe") ? withQuery("/v1/dead-letters", { search: name }) : null, { every: 3000 });
+	// A topic whose sources are gone is not listed, but still has its letters.
+	const topic = query.data?.find((it) => it.topic === name);
+	const source = topic?.sources.find((it) => it.topic);
+	const trial = {
+		from: "letters",
+		letters: name,
+		pipeline: source?.kind === "follow" ? source.name.split("@")[0] : null,
+	};
+	const workbench = source?.topic && withQuery(link`/plugins/~topic/${source.topic}/workbench`, trial);
+	const redrive = () => ui.openDialog(html`<${RedriveDialog} topic=${name} />`);
+	const actions = html`
+		${workbench && html`<${Button} icon="edit" href=${workbench}>Try them in the workbench<//>`}
+		${may("write") && html`<${Button} kind="primary" icon="undo" onClick=${redrive}>Redrive<//>`}`;
+	const view = () => html`
+		${topic && html`${silenceOf(topic)}<div>${topic.sources.length > 0 && sourcesOf(topic)}</div>`}
+		${
+			topic?.exists === false
+				? html`<${Empty} icon="letter" title="No letters yet">The topic does not exist yet.<//>`
+				: html`<${LetterList} name=${name} waiting=${topic?.waiting} />`
+		}`;
+	return html`
+		<${ui.Page} title=${name} trail=${[["Dead letters", link`/dead-letters`]]} badges=${topic && waitingOf(topic)}
+			actions=${may("read") && query.data && topic?.exists !== false && actions}>
+			<${ui.Allowed} may=${may} needs="read"><${ui.Loaded} query=${query}>${view}<//><//>
+		<//>`;
 }
 
 export const routes = { "/dead-letters": TopicsPage, "/dead-letters/:name": LettersPage };

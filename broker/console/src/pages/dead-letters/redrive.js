@@ -9,68 +9,68 @@ const { CheckField, format, html, Notice } = ui;
 
 /** @param {{report: Report, isDone?: boolean}} props */
 function ReportView({ report, isDone }) {
-  const rowsOf = (/** @type {string} */ result, /** @type {Record<string, number>} */ counts) =>
-    Object.entries(counts).map(([text, count]) => ({ result, text, count }));
-  const rows = [
-    ...rowsOf("Sent to", report.to),
-    ...rowsOf("Left out", report.left_out),
-    ...rowsOf("Refused again", report.refused),
-  ];
-  /** @type {import("../../types.js").Column<typeof rows[0]>[]} */
-  const columns = [
-    { title: "Result", cell: (it) => html`<span class="nowrap">${it.result}</span>` },
-    { title: "Recipient or reason", cell: (it) => html`<${ui.Message} value=${it.text} />` },
-    { title: "Letters", kind: "number", cell: (it) => format.count(it.count) },
-  ];
-  const stops = report.stops.map(
-    ({ partition, offset, remaining, reason, next }) => html`
-    <${Notice} tone="warn" title="It stops at letter ${partition}:${offset}, before ${format.plural(remaining, "letter")}">
-      ${`${format.sentence(reason)}\n${format.sentence(next ?? "a later redrive continues there")}`}
-    <//>`,
-  );
-  const repeated = report.repeated > 0 ? [`readers get ${format.plural(report.repeated, "record")} a second time`] : [];
-  const verb = !isDone ? "would be" : report.records === 1 ? "was" : "were";
-  return html`
-    <${Notice} tone=${isDone && stops.length === 0 ? "good" : "accent"} title="${format.plural(report.records, "record")} ${verb} sent back">
-      A record that fails again becomes a new letter.
-    <//>
-    ${rows.length > 0 && html`<div class="card"><${ui.Table} label="Letters" columns=${columns} rows=${rows} /></div>`}
-    ${stops}
-    ${[...repeated, ...report.notes].map((it) => html`<${Notice} tone="warn">${format.sentence(it)}<//>`)}`;
+	const rowsOf = (/** @type {string} */ result, /** @type {Record<string, number>} */ counts) =>
+		Object.entries(counts).map(([text, count]) => ({ result, text, count }));
+	const rows = [
+		...rowsOf("Sent to", report.to),
+		...rowsOf("Left out", report.left_out),
+		...rowsOf("Refused again", report.refused),
+	];
+	/** @type {import("../../types.js").Column<typeof rows[0]>[]} */
+	const columns = [
+		{ title: "Result", cell: (it) => html`<span class="nowrap">${it.result}</span>` },
+		{ title: "Recipient or reason", cell: (it) => html`<${ui.Message} value=${it.text} />` },
+		{ title: "Letters", kind: "number", cell: (it) => format.count(it.count) },
+	];
+	const stops = report.stops.map(
+		({ partition, offset, remaining, reason, next }) => html`
+		<${Notice} tone="warn" title="It stops at letter ${partition}:${offset}, before ${format.plural(remaining, "letter")}">
+			${`${format.sentence(reason)}\n${format.sentence(next ?? "a later redrive continues there")}`}
+		<//>`,
+	);
+	const repeated = report.repeated > 0 ? [`readers get ${format.plural(report.repeated, "record")} a second time`] : [];
+	const verb = !isDone ? "would be" : report.records === 1 ? "was" : "were";
+	return html`
+		<${Notice} tone=${isDone && stops.length === 0 ? "good" : "accent"} title="${format.plural(report.records, "record")} ${verb} sent back">
+			A record that fails again becomes a new letter.
+		<//>
+		${rows.length > 0 && html`<div class="card"><${ui.Table} label="Letters" columns=${columns} rows=${rows} /></div>`}
+		${stops}
+		${[...repeated, ...report.notes].map((it) => html`<${Notice} tone="warn">${format.sentence(it)}<//>`)}`;
 }
 
 /** @param {{topic: string}} props */
 export function RedriveDialog({ topic }) {
-  const url = ui.path`/v1/topics/${topic}/redrive`;
-  const [fields, bind] = ui.useFields({ to: "", reprocess: false, unverified: false, skip: false });
-  const to = ui.useDebounced(fields.to, 400);
-  const options = { ...fields, to: to.trim() || undefined };
-  /** @type {Query<Report>} */
-  const dryRun = ui.useQuery(ui.stringifyJson(options), (signal) =>
-    ui.send("POST", url, { ...options, dry_run: true }, { signal }),
-  );
-  const counted = to === fields.to ? dryRun.data : undefined;
-  async function redrive() {
-    // With the ends of the dry run, no letter is sent that the user has not seen counted.
-    const report = await ui.send("POST", url, { ...options, ends: counted?.ends });
-    ui.openDialog(html`
-      <${ui.Dialog} wide title="The redrive has ended">
-        <div class="stack">
-          <${ReportView} isDone report=${report} />
-          <div class="row end"><${ui.Button} kind="primary" onClick=${ui.closeDialog}>Done<//></div>
-        </div>
-      <//>`);
-    ui.refresh();
-  }
-  const hasWork = counted && counted.records + Object.keys(counted.left_out).length > 0;
-  return html`
-    <${ui.FormDialog} wide title="Redrive ${topic}" submit="Redrive" disabled=${!hasWork} onSubmit=${redrive}>
-      <${ui.Loaded} query=${dryRun}>${(report) => html`<${ReportView} report=${report} />`}<//>
-      <${ui.Disclosure} title="Options for letters at which it stops">
-        <${ui.TextField} label="Send to the plugin" hint="--to: the plugin at the stage follow for the letters whose own is not found." ...${bind("to")} />
-        <${CheckField} label="Reprocess: append a letter without a recipient to its topic, for all its readers" ...${bind("reprocess")} />
-        <${CheckField} label="Unverified: also send a letter whose transaction may have been aborted" ...${bind("unverified")} />
-        <${CheckField} label="Skip: pass over the letters that cannot be sent" ...${bind("skip")} />
-      <//>
-    <//>`;
+	const url = ui.path`/v1/topics/${topic}/redrive`;
+	const [fields, bind] = ui.useFields({ to: "", reprocess: false, unverified: false, skip: false });
+	const to = ui.useDebounced(fields.to, 400);
+	const options = { ...fields, to: to.trim() || undefined };
+	/** @type {Query<Report>} */
+	const dryRun = ui.useQuery(ui.stringifyJson(options), (signal) =>
+		ui.send("POST", url, { ...options, dry_run: true }, { signal }),
+	);
+	const counted = to === fields.to ? dryRun.data : undefined;
+	async function redrive() {
+		// With the ends of the dry run, no letter is sent that the user has not seen counted.
+		const report = await ui.send("POST", url, { ...options, ends: counted?.ends });
+		ui.openDialog(html`
+			<${ui.Dialog} wide title="The redrive has ended">
+				<div class="stack">
+					<${ReportView} isDone report=${report} />
+					<div class="row end"><${ui.Button} kind="primary" onClick=${ui.closeDialog}>Done<//></div>
+				</div>
+			<//>`);
+		ui.refresh();
+	}
+	const hasWork = counted && counted.records + Object.keys(counted.left_out).length > 0;
+	return html`
+		<${ui.FormDialog} wide title="Redrive ${topic}" submit="Redrive" disabled=${!hasWork} onSubmit=${redrive}>
+			<${ui.Loaded} query=${dryRun}>${(report) => html`<${ReportView} report=${report} />`}<//>
+			<${ui.Disclosure} title="Options for letters at which it stops">
+				<${ui.TextField} label="Send to the plugin" hint="--to: the plugin at the stage follow for the letters whose own is not found." ...${bind("to")} />
+				<${CheckField} label="Reprocess: append a letter without a recipient to its topic, for all its readers" ...${bind("reprocess")} />
+				<${CheckField} label="Unverified: also send a letter whose transaction may have been aborted" ...${bind("unverified")} />
+				<${CheckField} label="Skip: pass over the letters that cannot be sent" ...${bind("skip")} />
+			<//>
+		<//>`;
 }

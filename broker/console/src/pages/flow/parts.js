@@ -7,55 +7,55 @@ import { format, link, withQuery } from "../../ui.js";
 
 /** @type {Record<Part["kind"] | "letters", [title: string, icon: import("../../parts/icon.js").IconName]>} */
 const KINDS = {
-  producer: ["Producer", "upload"],
-  source: ["Source", "connector"],
-  topic: ["Topic", "topic"],
-  letters: ["Dead letters", "letter"],
-  view: ["View", "view"],
-  plugin: ["Plugin", "plugin"],
-  group: ["Group", "group"],
-  queue: ["Queue", "group"],
-  sink: ["Sink", "connector"],
+	producer: ["Producer", "upload"],
+	source: ["Source", "connector"],
+	topic: ["Topic", "topic"],
+	letters: ["Dead letters", "letter"],
+	view: ["View", "view"],
+	plugin: ["Plugin", "plugin"],
+	group: ["Group", "group"],
+	queue: ["Queue", "group"],
+	sink: ["Sink", "connector"],
 };
 
 /** @type {Record<Part["state"], {title: string, tone: Tone, icon?: "pause" | "warn" | "stop"}>} */
 export const STATES = {
-  halted: { title: "Halted", tone: "bad", icon: "stop" },
-  warning: { title: "Has a problem", tone: "warn", icon: "warn" },
-  paused: { title: "Paused", tone: "neutral", icon: "pause" },
-  ok: { title: "OK", tone: "good" },
+	halted: { title: "Halted", tone: "bad", icon: "stop" },
+	warning: { title: "Has a problem", tone: "warn", icon: "warn" },
+	paused: { title: "Paused", tone: "neutral", icon: "pause" },
+	ok: { title: "OK", tone: "good" },
 };
 
 /** @param {Part} part @param {keyof typeof KINDS} kind */
 function hrefOf({ name, topic }, kind) {
-  if (kind === "producer") return withQuery(link`/flow`, { search: name });
-  if (kind === "plugin") return link`/plugins/~topic/${topic ?? ""}`;
-  if (kind === "letters") return link`/dead-letters/${name}`;
-  if (kind === "source" || kind === "sink") return link`/connectors/${name}`;
-  return kind === "group" || kind === "queue" ? link`/groups/${name}` : link`/topics/${name}`;
+	if (kind === "producer") return withQuery(link`/flow`, { search: name });
+	if (kind === "plugin") return link`/plugins/~topic/${topic ?? ""}`;
+	if (kind === "letters") return link`/dead-letters/${name}`;
+	if (kind === "source" || kind === "sink") return link`/connectors/${name}`;
+	return kind === "group" || kind === "queue" ? link`/groups/${name}` : link`/topics/${name}`;
 }
 
 /** Returns the parts by their ids, with what is shown of each. @param {Flow} flow */
 export function describe({ parts, edges }) {
-  const letters = new Set(edges.filter((edge) => edge.kind === "dead-letters").map((edge) => edge.to));
-  const described = parts.map((part) => {
-    const kind = part.kind === "topic" && letters.has(part.id) ? "letters" : part.kind;
-    const [title, icon] = KINDS[kind];
-    const user = part.principal?.replace(/^User:(ANONYMOUS$)?/, "");
-    const note = [title, part.stage ?? part.plugin?.replace(/@.*/, "") ?? user].filter(Boolean).join(" · ");
-    const isTopic = part.kind === "topic" || part.kind === "view";
-    const focus = isTopic ? withQuery(link`/flow`, { topic: part.name }) : undefined;
-    return { ...part, name: part.name || "(no name)", look: kind, icon, note, href: hrefOf(part, kind), focus };
-  });
-  return new Map(described.map((part) => [part.id, part]));
+	const letters = new Set(edges.filter((edge) => edge.kind === "dead-letters").map((edge) => edge.to));
+	const described = parts.map((part) => {
+		const kind = part.kind === "topic" && letters.has(part.id) ? "letters" : part.kind;
+		const [title, icon] = KINDS[kind];
+		const user = part.principal?.replace(/^User:(ANONYMOUS$)?/, "");
+		const note = [title, part.stage ?? part.plugin?.replace(/@.*/, "") ?? user].filter(Boolean).join(" · ");
+		const isTopic = part.kind === "topic" || part.kind === "view";
+		const focus = isTopic ? withQuery(link`/flow`, { topic: part.name }) : undefined;
+		return { ...part, name: part.name || "(no name)", look: kind, icon, note, href: hrefOf(part, kind), focus };
+	});
+	return new Map(described.map((part) => [part.id, part]));
 }
 
 /** @typedef {NonNullable<ReturnType<ReturnType<typeof describe>["get"]>>} Described */
 
 /** The rate of an edge, or its count while nothing passes. @param {Edge} edge */
 export function trafficOf({ kind, records, records_per_second: rate }) {
-  if (kind === "table") return "table";
-  if (rate) return format.rate(rate < 10 ? Math.max(0.1, Math.round(rate * 10) / 10) : Math.round(rate));
-  if (records === null) return "";
-  return records < 100_000 ? format.count(records) : format.compact(records);
+	if (kind === "table") return "table";
+	if (rate) return format.rate(rate < 10 ? Math.max(0.1, Math.round(rate * 10) / 10) : Math.round(rate));
+	if (records === null) return "";
+	return records < 100_000 ? format.count(records) : format.compact(records);
 }

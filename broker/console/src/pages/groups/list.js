@@ -8,13 +8,13 @@ import { topicLink } from "../topics/shared.js";
 
 /** @type {Record<string, string>} */
 const KINDS = {
-  classic: "Classic",
-  consumer: "KIP-848",
-  share: "Queue",
-  streams: "Streams",
-  plugin: "Plugin",
-  connector: "Connector",
-  redrive: "Redrive",
+	classic: "Classic",
+	consumer: "KIP-848",
+	share: "Queue",
+	streams: "Streams",
+	plugin: "Plugin",
+	connector: "Connector",
+	redrive: "Redrive",
 };
 
 /** @param {GroupSummary} group */
@@ -22,32 +22,32 @@ export const isQueue = (group) => group.protocol.toLowerCase() === "share";
 
 /** @param {GroupSummary} group */
 export const kindOf = (group) =>
-  html`<${Badge} tone=${isQueue(group) ? "accent" : "neutral"}>${KINDS[group.owner?.kind ?? group.protocol.toLowerCase()] ?? group.protocol}<//>`;
+	html`<${Badge} tone=${isQueue(group) ? "accent" : "neutral"}>${KINDS[group.owner?.kind ?? group.protocol.toLowerCase()] ?? group.protocol}<//>`;
 
 /** A group with an owner never has members, so Kafka's state says nothing about it. @param {GroupSummary} group */
 export function stateOf({ state, owner }) {
-  if (owner) return html`<${Badge} dot>In the broker<//>`;
-  if (state === "Empty") return html`<${Badge} dot>No members<//>`;
-  const tone = { Stable: "good", Dead: "bad" }[state] ?? "warn";
-  return html`<${Badge} dot tone=${tone}>${state.replace(/(?<=[a-z])[A-Z]/g, (it) => ` ${it.toLowerCase()}`)}<//>`;
+	if (owner) return html`<${Badge} dot>In the broker<//>`;
+	if (state === "Empty") return html`<${Badge} dot>No members<//>`;
+	const tone = { Stable: "good", Dead: "bad" }[state] ?? "warn";
+	return html`<${Badge} dot tone=${tone}>${state.replace(/(?<=[a-z])[A-Z]/g, (it) => ` ${it.toLowerCase()}`)}<//>`;
 }
 
 /** @param {GroupSummary} group */
 const topicsOf = ({ topics: [first], topic_count }) =>
-  first
-    ? html`${topicLink(first.topic)}${topic_count > 1 && html` <span class="muted">and ${format.count(topic_count - 1)} more</span>`}`
-    : "–";
+	first
+		? html`${topicLink(first.topic)}${topic_count > 1 && html` <span class="muted">and ${format.count(topic_count - 1)} more</span>`}`
+		: "–";
 
 /** @type {Column<GroupSummary>[]} */
 const COLUMNS = [
-  { title: "Name", cell: ({ name }) => html`<${NameLink} href=${link`/groups/${name}`} name=${name} />` },
-  { title: "Kind", cell: kindOf },
-  { title: "State", cell: stateOf },
-  { title: "Topics", cell: topicsOf },
-  { title: "Members", kind: "number", cell: (it) => (it.owner ? "–" : format.count(it.members)) },
-  { title: "Lag", kind: "number", cell: (it) => format.count(it.lag) },
+	{ title: "Name", cell: ({ name }) => html`<${NameLink} href=${link`/groups/${name}`} name=${name} />` },
+	{ title: "Kind", cell: kindOf },
+	{ title: "State", cell: stateOf },
+	{ title: "Topics", cell: topicsOf },
+	{ title: "Members", kind: "number", cell: (it) => (it.owner ? "–" : format.count(it.members)) },
+	{ title: "Lag", kind: "number", cell: (it) => format.count(it.lag) },
 ];
 
 /** @param {{list: unknown, empty: unknown}} props */
 export const GroupList = (props) =>
-  html`<${List} label="groups" columns=${COLUMNS} rowKey=${(it) => it.name} ...${props} />`;
+	html`<${List} label="groups" columns=${COLUMNS} rowKey=${(it) => it.name} ...${props} />`;

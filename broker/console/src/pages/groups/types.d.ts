@@ -2,54 +2,54 @@ import type { Int64 } from "../../types.js";
 import type { Config } from "../topics/types.js";
 
 export type Owner =
-  | { kind: "plugin"; topic: string; name: string }
-  | { kind: "connector"; name: string }
-  | { kind: "redrive"; topic: string };
+	| { kind: "plugin"; topic: string; name: string }
+	| { kind: "connector"; name: string }
+	| { kind: "redrive"; topic: string };
 
 export interface GroupSummary {
-  name: string;
-  state: string;
-  protocol: string;
-  owner: Owner | null;
-  members: number;
-  lag: Int64 | null;
-  topic_count: number;
-  topics: { topic: string; lag: Int64 | null }[];
+	name: string;
+	state: string;
+	protocol: string;
+	owner: Owner | null;
+	members: number;
+	lag: Int64 | null;
+	topic_count: number;
+	topics: { topic: string; lag: Int64 | null }[];
 }
 
 export interface Member {
-  id: string;
-  client: string;
-  host: string;
-  partitions: [topic: string, partition: number][];
+	id: string;
+	client: string;
+	host: string;
+	partitions: [topic: string, partition: number][];
 }
 
 export interface GroupDetail {
-  summary: GroupSummary;
-  members: Member[];
-  settings: Config[];
-  unanswered: { id: number; reason: string }[];
+	summary: GroupSummary;
+	members: Member[];
+	settings: Config[];
+	unanswered: { id: number; reason: string }[];
 }
 
 export interface Position {
-  topic: string;
-  partition: number;
-  committed_offset: Int64 | null;
-  end_offset: Int64 | null;
-  lag: Int64 | null;
-  client: string | null;
-  queue?: { available: Int64; in_flight: Int64; waiting: Int64; dead: Int64; oldest_ms: number | null };
+	topic: string;
+	partition: number;
+	committed_offset: Int64 | null;
+	end_offset: Int64 | null;
+	lag: Int64 | null;
+	client: string | null;
+	queue?: { available: Int64; in_flight: Int64; waiting: Int64; dead: Int64; oldest_ms: number | null };
 }
 
 export interface Seek {
-  partitions: {
-    topic: string;
-    partition: number;
-    before: Int64 | null;
-    after: Int64;
-    repeated: Int64;
-    skipped: Int64;
-  }[];
-  exact: boolean;
-  warnings: string[];
+	partitions: {
+		topic: string;
+		partition: number;
+		before: Int64 | null;
+		after: Int64;
+		repeated: Int64;
+		skipped: Int64;
+	}[];
+	exact: boolean;
+	warnings: string[];
 }

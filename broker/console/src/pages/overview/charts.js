@@ -12,9 +12,9 @@ import { advance } from "../flow/steady.js";
  * @param {Figures | null | undefined} before @param {Figures | null} now @param {Counter} counter
  */
 function rateOf(before, now, counter) {
-  if (!before || !now || before[counter] === null || now.time_ms <= before.time_ms) return null;
-  const difference = Number(now[counter]) - Number(before[counter]);
-  return difference < 0 ? null : (difference * 1000) / (now.time_ms - before.time_ms);
+	if (!before || !now || before[counter] === null || now.time_ms <= before.time_ms) return null;
+	const difference = Number(now[counter]) - Number(before[counter]);
+	return difference < 0 ? null : (difference * 1000) / (now.time_ms - before.time_ms);
 }
 
 /** @param {Values} values @param {(a: number, b: number) => number} join */
@@ -22,50 +22,50 @@ const fold = (values, join) => values.reduce((a, b) => (a === null || b === null
 
 /** @param {Reading | undefined} last @param {Overview} overview @returns {Reading} */
 function read(last, overview) {
-  const [before, { nodes, groups, unanswered }] = [last?.overview, overview];
-  // Callers share a response for a while, so the same one can arrive twice.
-  const times = (/** @type {Overview} */ it) => it.nodes.map((node) => node.figures?.time_ms).join();
-  if (last && times(last.overview) === times(overview)) return { ...last, overview };
-  const earlier = (/** @type {ClusterNode} */ { id }) => before?.nodes.find((it) => it.id === id)?.figures;
-  const rates = (/** @type {Counter} */ counter) => nodes.map((node) => rateOf(earlier(node), node.figures, counter));
-  const sum = (/** @type {Values} */ values) => fold(values, (a, b) => a + b);
-  // The sum of the positions jumps when a group comes or goes.
-  const isComparable = before?.groups.count === groups.count && before.unanswered.length === unanswered.length;
-  const { steps, rate: consumed } = advance(
-    last && isComparable ? last.steps : [],
-    groups.time_ms,
-    Number(groups.records_out),
-  );
-  const bytes = [sum(rates("bytes_in")), sum(rates("bytes_out"))];
-  return { overview, steps, records: [sum(rates("records_in")), consumed], bytes, cpu: rates("cpu_seconds") };
+	const [before, { nodes, groups, unanswered }] = [last?.overview, overview];
+	// Callers share a response for a while, so the same one can arrive twice.
+	const times = (/** @type {Overview} */ it) => it.nodes.map((node) => node.figures?.time_ms).join();
+	if (last && times(last.overview) === times(overview)) return { ...last, overview };
+	const earlier = (/** @type {ClusterNode} */ { id }) => before?.nodes.find((it) => it.id === id)?.figures;
+	const rates = (/** @type {Counter} */ counter) => nodes.map((node) => rateOf(earlier(node), node.figures, counter));
+	const sum = (/** @type {Values} */ values) => fold(values, (a, b) => a + b);
+	// The sum of the positions jumps when a group comes or goes.
+	const isComparable = before?.groups.count === groups.count && before.unanswered.length === unanswered.length;
+	const { steps, rate: consumed } = advance(
+		last && isComparable ? last.steps : [],
+		groups.time_ms,
+		Number(groups.records_out),
+	);
+	const bytes = [sum(rates("bytes_in")), sum(rates("bytes_out"))];
+	return { overview, steps, records: [sum(rates("records_in")), consumed], bytes, cpu: rates("cpu_seconds") };
 }
 
 /** @param {LiveProps} props */
 function Live({ title, reading, values, ...chart }) {
-  const samples = useSamples(reading, () => values);
-  return html`<${Card} title=${title}><${Chart} label=${title} samples=${samples} height=${116} ...${chart} /><//>`;
+	const samples = useSamples(reading, () => values);
+	return html`<${Card} title=${title}><${Chart} label=${title} samples=${samples} height=${116} ...${chart} /><//>`;
 }
 
 /** @param {{overview: Overview}} props */
 export function Charts({ overview }) {
-  const last = useRef(/** @type {Reading | undefined} */ (undefined));
-  const reading = useMemo(() => read(last.current, overview), [overview]);
-  last.current = reading;
-  const { nodes, groups, plugin_lag } = overview;
-  const names = nodes.map((node) => `Node ${node.id}`);
-  const fullest = nodes.map(({ figures }) => fold(figures?.disks.map(usedShare) ?? [], Math.max));
-  /** @type {[string, string[], Values, LiveProps["format"]][]} */
-  const charts = [
-    ["Records", ["Written", "Read by groups"], reading.records, format.rate],
-    ["Throughput", ["In", "Out"], reading.bytes, format.byteRate],
-    ["Lag", ["Groups", "Plugins"], [Number(groups.lag), Number(plugin_lag)], format.compact],
-    ["Processor, of one core", names, reading.cpu, format.percent],
-    ["Memory", names, nodes.map((node) => node.figures?.memory_bytes ?? null), format.bytes],
-    ["Fullest disk", names, fullest, format.percent],
-  ];
-  const live = charts.map(
-    ([title, series, values, format]) =>
-      html`<${Live} key=${title + series} ...${{ title, series, values, format, reading }} />`,
-  );
-  return html`<div class="columns charts">${live}</div>`;
+	const last = useRef(/** @type {Reading | undefined} */ (undefined));
+	const reading = useMemo(() => read(last.current, overview), [overview]);
+	last.current = reading;
+	const { nodes, groups, plugin_lag } = overview;
+	const names = nodes.map((node) => `Node ${node.id}`);
+	const fullest = nodes.map(({ figures }) => fold(figures?.disks.map(usedShare) ?? [], Math.max));
+	/** @type {[string, string[], Values, LiveProps["format"]][]} */
+	const charts = [
+		["Records", ["Written", "Read by groups"], reading.records, format.rate],
+		["Throughput", ["In", "Out"], reading.bytes, format.byteRate],
+		["Lag", ["Groups", "Plugins"], [Number(groups.lag), Number(plugin_lag)], format.compact],
+		["Processor, of one core", names, reading.cpu, format.percent],
+		["Memory", names, nodes.map((node) => node.figures?.memory_bytes ?? null), format.bytes],
+		["Fullest disk", names, fullest, format.percent],
+	];
+	const live = charts.map(
+		([title, series, values, format]) =>
+			html`<${Live} key=${title + series} ...${{ title, series, values, format, reading }} />`,
+	);
+	return html`<div class="columns charts">${live}</div>`;
 }

@@ -6,17 +6,17 @@ export type Counter = "records_in" | "bytes_in" | "bytes_out" | "cpu_seconds";
 
 /** A response with the rates since the one before it. */
 export interface Reading {
-  overview: Overview;
-  steps: Steps;
-  records: Values;
-  bytes: Values;
-  cpu: Values;
+	overview: Overview;
+	steps: Steps;
+	records: Values;
+	bytes: Values;
+	cpu: Values;
 }
 
 export interface LiveProps {
-  title: string;
-  series: string[];
-  reading: Reading;
-  values: Values;
-  format: (value: number | null) => string;
+	title: string;
+	series: string[];
+	reading: Reading;
+	values: Values;
+	format: (value: number | null) => string;
 }

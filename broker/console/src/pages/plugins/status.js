@@ -18,62 +18,62 @@ export const idOf = (it) => `${it.topic} ${it.position} ${it.info.plugin}`;
 
 /** @param {Attachment[]} rows @param {Attachment[]} earlier @param {number} seconds The time between the two. */
 function addRates(rows, earlier, seconds) {
-  for (const it of rows) {
-    const [now, before] = [it.usage, earlier.find((other) => idOf(other) === idOf(it))?.usage];
-    // The counters begin anew when a node restarts.
-    if (now && before && now.balance.read >= before.balance.read && now.seconds >= before.seconds) {
-      const records = (now.balance.read - before.balance.read) / seconds;
-      it.rates = { records, load: (now.seconds - before.seconds) / seconds };
-    }
-  }
+	for (const it of rows) {
+		const [now, before] = [it.usage, earlier.find((other) => idOf(other) === idOf(it))?.usage];
+		// The counters begin anew when a node restarts.
+		if (now && before && now.balance.read >= before.balance.read && now.seconds >= before.seconds) {
+			const records = (now.balance.read - before.balance.read) / seconds;
+			it.rates = { records, load: (now.seconds - before.seconds) / seconds };
+		}
+	}
 }
 
 /** Polls a part of the attached plugins. @param {import("../../types.js").Params | null} params @returns {Query<Attachments>} */
 export function useAttachments(params) {
-  const url = params && ui.withQuery("/v1/attachments", params);
-  const last = ui.useRef({ time: 0, rows: /** @type {Attachment[]} */ ([]) });
-  async function load(/** @type {AbortSignal} */ signal) {
-    // The "rows" of a response that is an object are the values of its fields.
-    const page = await ui.getPage(url ?? "", { signal });
-    const [rows, unanswered] = /** @type {[Attachment[], Unanswered]} */ (page.rows);
-    const time = performance.now();
-    addRates(rows, last.current.rows, (time - last.current.time) / 1000);
-    last.current = { time, rows };
-    return { rows, total: page.total, unanswered };
-  }
-  return ui.useQuery(url, load, { every: 3000, keep: true });
+	const url = params && ui.withQuery("/v1/attachments", params);
+	const last = ui.useRef({ time: 0, rows: /** @type {Attachment[]} */ ([]) });
+	async function load(/** @type {AbortSignal} */ signal) {
+		// The "rows" of a response that is an object are the values of its fields.
+		const page = await ui.getPage(url ?? "", { signal });
+		const [rows, unanswered] = /** @type {[Attachment[], Unanswered]} */ (page.rows);
+		const time = performance.now();
+		addRates(rows, last.current.rows, (time - last.current.time) / 1000);
+		last.current = { time, rows };
+		return { rows, total: page.total, unanswered };
+	}
+	return ui.useQuery(url, load, { every: 3000, keep: true });
 }
 
 /** @param {Attachment} it */
 export function stateOf({ halted, paused, problems }) {
-  if (halted) return html`<${Badge} dot tone="bad">Halted<//>`;
-  if (paused) return html`<${Badge} dot>Paused<//>`;
-  return problems.length > 0
-    ? html`<${Badge} dot tone="warn">Warning<//>`
-    : html`<${Badge} dot tone="good">Running<//>`;
+	if (halted) return html`<${Badge} dot tone="bad">Halted<//>`;
+	if (paused) return html`<${Badge} dot>Paused<//>`;
+	return problems.length > 0
+		? html`<${Badge} dot tone="warn">Warning<//>`
+		: html`<${Badge} dot tone="good">Running<//>`;
 }
 
 /** The name of a plugin with its version, and its own name if that is another. @param {Attachment} it */
 export function titleOf({ name, info }) {
-  const version = info.plugin.startsWith(`${name}@`) ? info.plugin.slice(name.length + 1) : info.plugin;
-  return html`<${ui.Text} value=${name} /> <span class="plugin-version"><${ui.Text} value=${version} /></span>`;
+	const version = info.plugin.startsWith(`${name}@`) ? info.plugin.slice(name.length + 1) : info.plugin;
+	return html`<${ui.Text} value=${name} /> <span class="plugin-version"><${ui.Text} value=${version} /></span>`;
 }
 
 /** @type {Column<Attachment>[]} */
 export const FIGURES = [
-  { title: "Records", kind: "number", cell: (it) => format.rate(it.rates?.records) },
-  {
-    title: "Time per record",
-    kind: "number",
-    cell: ({ usage }) => format.duration(usage?.records ? (usage.seconds * 1000) / usage.records : null),
-  },
-  { title: "Of a core", kind: "number", cell: (it) => format.percent(it.rates && Number(it.rates.load.toFixed(3))) },
-  { title: "Faults", kind: "number", cell: ({ usage }) => format.count(usage && usage.refused + usage.failed) },
-  { title: "Lag", kind: "number", cell: (it) => format.count(it.usage?.lag) },
+	{ title: "Records", kind: "number", cell: (it) => format.rate(it.rates?.records) },
+	{
+		title: "Time per record",
+		kind: "number",
+		cell: ({ usage }) => format.duration(usage?.records ? (usage.seconds * 1000) / usage.records : null),
+	},
+	{ title: "Of a core", kind: "number", cell: (it) => format.percent(it.rates && Number(it.rates.load.toFixed(3))) },
+	{ title: "Faults", kind: "number", cell: ({ usage }) => format.count(usage && usage.refused + usage.failed) },
+	{ title: "Lag", kind: "number", cell: (it) => format.count(it.usage?.lag) },
 ];
 
 /** Returns the name in the parameter `of`, or else the first. @param {string[]} names */
 export function useChoice(names) {
-  const { of = "" } = ui.useParams();
-  return names.includes(of) ? of : (names[0] ?? "");
+	const { of = "" } = ui.useParams();
+	return names.includes(of) ? of : (names[0] ?? "");
 }

@@ -11,169 +11,169 @@ import { FIGURES, idOf, pageOf, stateOf, titleOf, topicOfFile, useAttachments } 
 const { Button, Card, format, html, link, path, Text } = ui;
 
 const STAGES = {
-  produce: "In this order, before a record is stored.",
-  fetch: "In this order, when a consumer reads the view.",
-  follow: "Each reads the stored records, and writes to other topics.",
+	produce: "In this order, before a record is stored.",
+	fetch: "In this order, when a consumer reads the view.",
+	follow: "Each reads the stored records, and writes to other topics.",
 };
 
 /** @type {Record<string, string>} */
 const POLICIES = {
-  reject: "The batch is rejected",
-  drop: "The record is dropped",
-  halt: "The plugin halts",
-  pass: "The record passes unchanged",
-  "dead-letter": "The record becomes a dead letter",
+	reject: "The batch is rejected",
+	drop: "The record is dropped",
+	halt: "The plugin halts",
+	pass: "The record passes unchanged",
+	"dead-letter": "The record becomes a dead letter",
 };
 
 /** @param {string} section @param {string[]} names */
 const links = (section, names) =>
-  html`<div class="row">${names.map((it) => html`<${ui.NameLink} href=${link`/${section}/${it}`} name=${it} />`)}</div>`;
+	html`<div class="row">${names.map((it) => html`<${ui.NameLink} href=${link`/${section}/${it}`} name=${it} />`)}</div>`;
 
 /** A long config is folded, so that the pipeline stays in view. @param {{config: unknown}} props */
 function Config({ config }) {
-  const text = ui.stringifyJson(config);
-  const [lines, view] = [ui.indentJson(text).split("\n").length, html`<${ui.JsonView} text=${text} />`];
-  return lines > 14 ? html`<${ui.Disclosure} title="Config, ${format.count(lines)} lines">${view}<//>` : view;
+	const text = ui.stringifyJson(config);
+	const [lines, view] = [ui.indentJson(text).split("\n").length, html`<${ui.JsonView} text=${text} />`];
+	return lines > 14 ? html`<${ui.Disclosure} title="Config, ${format.count(lines)} lines">${view}<//>` : view;
 }
 
 /** @param {{plugin: Attachment, may: May}} props */
 function Step({ plugin, may }) {
-  const { config, limits, on_fault, outputs, follow, dead_letter_topic, owner } = plugin.info;
-  const bounds = [
-    `${format.bytes(limits.memory_bytes)} of memory`,
-    `${format.duration(limits.time_ms)} for a call`,
-    limits.failures && `${format.plural(limits.failures, "failure")} in a row`,
-    follow?.state_bytes && `${format.bytes(follow.state_bytes)} of state`,
-    follow?.rate && `${format.rate(follow.rate)} for a partition`,
-  ];
-  const entries = [
-    plugin.topic !== topicOfFile(plugin.topic) && ["Reads", links("topics", [plugin.topic])],
-    !!outputs && ["Writes to", links("topics", outputs)],
-    !!follow?.table && ["Looks up in", links("topics", [follow.table.topic])],
-    ["On a fault", POLICIES[on_fault] ?? on_fault],
-    !!dead_letter_topic && ["Dead letters", links("dead-letters", [dead_letter_topic])],
-    ["Limits", bounds.filter(Boolean).join(", ")],
-    ["Owner", owner?.replace(/^User:/, "") ?? "The node"],
-  ];
-  const figures = FIGURES.filter((it) => follow || it.title !== "Lag").map(
-    (it) => html`<div><dt>${it.title}</dt><dd>${it.cell(plugin)}</dd></div>`,
-  );
-  return html`
-    <li>
-      <div class="row">
-        <h3>${titleOf(plugin)}</h3>${stateOf(plugin)}<span class="grow" />
-        ${follow && may("alter") && html`<${Commands} plugin=${plugin} />`}
-      </div>
-      <dl class="plugin-figures">${figures}</dl>
-      <div class="columns"><${ui.KeyValues} entries=${entries} /><${Config} config=${config} /></div>
-    </li>`;
+	const { config, limits, on_fault, outputs, follow, dead_letter_topic, owner } = plugin.info;
+	const bounds = [
+		`${format.bytes(limits.memory_bytes)} of memory`,
+		`${format.duration(limits.time_ms)} for a call`,
+		limits.failures && `${format.plural(limits.failures, "failure")} in a row`,
+		follow?.state_bytes && `${format.bytes(follow.state_bytes)} of state`,
+		follow?.rate && `${format.rate(follow.rate)} for a partition`,
+	];
+	const entries = [
+		plugin.topic !== topicOfFile(plugin.topic) && ["Reads", links("topics", [plugin.topic])],
+		!!outputs && ["Writes to", links("topics", outputs)],
+		!!follow?.table && ["Looks up in", links("topics", [follow.table.topic])],
+		["On a fault", POLICIES[on_fault] ?? on_fault],
+		!!dead_letter_topic && ["Dead letters", links("dead-letters", [dead_letter_topic])],
+		["Limits", bounds.filter(Boolean).join(", ")],
+		["Owner", owner?.replace(/^User:/, "") ?? "The node"],
+	];
+	const figures = FIGURES.filter((it) => follow || it.title !== "Lag").map(
+		(it) => html`<div><dt>${it.title}</dt><dd>${it.cell(plugin)}</dd></div>`,
+	);
+	return html`
+		<li>
+			<div class="row">
+				<h3>${titleOf(plugin)}</h3>${stateOf(plugin)}<span class="grow" />
+				${follow && may("alter") && html`<${Commands} plugin=${plugin} />`}
+			</div>
+			<dl class="plugin-figures">${figures}</dl>
+			<div class="columns"><${ui.KeyValues} entries=${entries} /><${Config} config=${config} /></div>
+		</li>`;
 }
 
 /** @param {{plugins: Attachment[], may: May}} props */
 function Pipeline({ plugins, may }) {
-  if (plugins.length === 0)
-    return html`<${ui.Empty} icon="plugin" title="This topic has no plugins">Add one in the workbench, and try it on the stored records.<//>`;
-  return Object.entries(STAGES).map(([stage, about]) => {
-    const steps = plugins
-      .filter((it) => it.info.stage === stage)
-      .map((it) => html`<${Step} key=${idOf(it)} plugin=${it} may=${may} />`);
-    return (
-      steps.length > 0 &&
-      html`<${Card} flush title="Stage ${stage}" about=${about}><ol class="plugin-steps">${steps}</ol><//>`
-    );
-  });
+	if (plugins.length === 0)
+		return html`<${ui.Empty} icon="plugin" title="This topic has no plugins">Add one in the workbench, and try it on the stored records.<//>`;
+	return Object.entries(STAGES).map(([stage, about]) => {
+		const steps = plugins
+			.filter((it) => it.info.stage === stage)
+			.map((it) => html`<${Step} key=${idOf(it)} plugin=${it} may=${may} />`);
+		return (
+			steps.length > 0 &&
+			html`<${Card} flush title="Stage ${stage}" about=${about}><ol class="plugin-steps">${steps}</ol><//>`
+		);
+	});
 }
 
 /** @param {{plugins: Attachment[], series: string[], samples: import("../../types.js").Sample[][]}} props */
 function Cost({ plugins, series, samples: [records, load] }) {
-  /** @type {(title: string, cell: (usage: Usage) => string) => Column<Attachment>} */
-  const column = (title, cell) => ({ title, kind: "number", cell: ({ usage }) => (usage ? cell(usage) : "–") });
-  const outcomes = /** @type {const} */ (["read", "written", "filtered", "late", "dead_letters", "dropped"]).map(
-    (key) =>
-      column(
-        key.replace("_", " ").replace(/^./, (it) => it.toUpperCase()),
-        (it) => format.count(it.balance[key]),
-      ),
-  );
-  const columns = [
-    { title: "Plugin", cell: titleOf },
-    column("Time", (it) => format.duration(it.seconds * 1000)),
-    column("Memory", (it) => format.bytes(it.memory_bytes)),
-    ...outcomes,
-  ];
-  return html`
-    <div class="columns">
-      <${Card} title="Records"><${ui.Chart} label="Records" series=${series} samples=${records} format=${format.rate} /><//>
-      <${Card} title="Share of a core"><${ui.Chart} label="Share of a core" series=${series} samples=${load} format=${format.percent} /><//>
-    </div>
-    <${Card} flush title="Totals" about="Over all nodes, since each has started the plugin.">
-      <${ui.Table} label="Totals" columns=${columns} rows=${plugins} />
-    <//>`;
+	/** @type {(title: string, cell: (usage: Usage) => string) => Column<Attachment>} */
+	const column = (title, cell) => ({ title, kind: "number", cell: ({ usage }) => (usage ? cell(usage) : "–") });
+	const outcomes = /** @type {const} */ (["read", "written", "filtered", "late", "dead_letters", "dropped"]).map(
+		(key) =>
+			column(
+				key.replace("_", " ").replace(/^./, (it) => it.toUpperCase()),
+				(it) => format.count(it.balance[key]),
+			),
+	);
+	const columns = [
+		{ title: "Plugin", cell: titleOf },
+		column("Time", (it) => format.duration(it.seconds * 1000)),
+		column("Memory", (it) => format.bytes(it.memory_bytes)),
+		...outcomes,
+	];
+	return html`
+		<div class="columns">
+			<${Card} title="Records"><${ui.Chart} label="Records" series=${series} samples=${records} format=${format.rate} /><//>
+			<${Card} title="Share of a core"><${ui.Chart} label="Share of a core" series=${series} samples=${load} format=${format.percent} /><//>
+		</div>
+		<${Card} flush title="Totals" about="Over all nodes, since each has started the plugin.">
+			<${ui.Table} label="Totals" columns=${columns} rows=${plugins} />
+		<//>`;
 }
 
 /** The plugins at the stage produce share their problem, so it is shown once. @param {Attachment[]} plugins @param {unknown} mend */
 function problemsOf(plugins, mend) {
-  const all = plugins.flatMap((plugin) => plugin.problems.map((problem) => ({ ...problem, plugin })));
-  return [...new Map(all.map((it) => [it.cause + it.plugin.info.outputs, it])).values()].map(({ plugin, ...it }) => {
-    const subject = plugin.info.follow || !plugin.halted ? plugin.name : `The stage ${plugin.info.stage}`;
-    return html`
-      <${ui.Notice} tone=${plugin.halted ? "bad" : "warn"} actions=${it.code === "plugin-halted" && mend}
-        title="${subject} ${plugin.halted ? "is halted" : "has a problem"} (since ${format.clock(it.since)})">
-        ${`${format.sentence(it.cause)}\n${format.sentence(it.next_step)}`}
-      <//>`;
-  });
+	const all = plugins.flatMap((plugin) => plugin.problems.map((problem) => ({ ...problem, plugin })));
+	return [...new Map(all.map((it) => [it.cause + it.plugin.info.outputs, it])).values()].map(({ plugin, ...it }) => {
+		const subject = plugin.info.follow || !plugin.halted ? plugin.name : `The stage ${plugin.info.stage}`;
+		return html`
+			<${ui.Notice} tone=${plugin.halted ? "bad" : "warn"} actions=${it.code === "plugin-halted" && mend}
+				title="${subject} ${plugin.halted ? "is halted" : "has a problem"} (since ${format.clock(it.since)})">
+				${`${format.sentence(it.cause)}\n${format.sentence(it.next_step)}`}
+			<//>`;
+	});
 }
 
 /** @param {{name: string, info: TopicInfo, list: import("./types.js").Attachments, may: May}} props */
 function Details({ name, info, list, may }) {
-  const plugins = list.rows.toSorted((a, b) => a.topic.length - b.topic.length || a.position - b.position);
-  const maySource = ui.useRights("topic", info.view_of ?? name);
-  const mayRead = may("read") && maySource("read") && plugins.length > 0;
-  const topics = [...new Set([name, ...plugins.map((it) => it.topic)])];
-  const aggregates = plugins.filter((it) => it.info.follow?.state_bytes);
-  const samples = [
-    ui.useSamples(list, () => plugins.map((it) => it.rates?.records ?? null)),
-    ui.useSamples(list, () => plugins.map((it) => it.rates?.load ?? null)),
-  ];
-  /** @type {(view: (topic: string) => unknown) => () => unknown} */
-  const ofTopic = (view) => () => html`<${OfTopic} topics=${topics}>${view}<//>`;
-  const cost = () => html`<${Cost} plugins=${plugins} series=${plugins.map((it) => it.name)} samples=${samples} />`;
-  const tabs = [
-    { id: "pipeline", title: "Pipeline", view: () => html`<${Pipeline} plugins=${plugins} may=${may} />` },
-    plugins.length > 0 && { id: "cost", title: "Cost", view: cost },
-    mayRead && { id: "refusals", title: "Refusals", view: ofTopic((it) => html`<${Refusals} topic=${it} />`) },
-    mayRead && {
-      id: "log",
-      title: "Log",
-      view: ofTopic((it) => html`<${ui.Logs} url=${path`/v1/topics/${it}/logs`} />`),
-    },
-    mayRead &&
-      aggregates.length > 0 && { id: "state", title: "State", view: () => html`<${State} plugins=${aggregates} />` },
-    { id: "generations", title: "Generations", view: () => html`<${Generations} info=${info} />` },
-  ];
-  const mend = may("alter-configs") && html`<${Button} href="${pageOf(name)}/workbench">Mend it in the workbench<//>`;
-  return html`<${ui.Unanswered} nodes=${list.unanswered} />${problemsOf(plugins, mend)}<${ui.Tabs} tabs=${tabs} />`;
+	const plugins = list.rows.toSorted((a, b) => a.topic.length - b.topic.length || a.position - b.position);
+	const maySource = ui.useRights("topic", info.view_of ?? name);
+	const mayRead = may("read") && maySource("read") && plugins.length > 0;
+	const topics = [...new Set([name, ...plugins.map((it) => it.topic)])];
+	const aggregates = plugins.filter((it) => it.info.follow?.state_bytes);
+	const samples = [
+		ui.useSamples(list, () => plugins.map((it) => it.rates?.records ?? null)),
+		ui.useSamples(list, () => plugins.map((it) => it.rates?.load ?? null)),
+	];
+	/** @type {(view: (topic: string) => unknown) => () => unknown} */
+	const ofTopic = (view) => () => html`<${OfTopic} topics=${topics}>${view}<//>`;
+	const cost = () => html`<${Cost} plugins=${plugins} series=${plugins.map((it) => it.name)} samples=${samples} />`;
+	const tabs = [
+		{ id: "pipeline", title: "Pipeline", view: () => html`<${Pipeline} plugins=${plugins} may=${may} />` },
+		plugins.length > 0 && { id: "cost", title: "Cost", view: cost },
+		mayRead && { id: "refusals", title: "Refusals", view: ofTopic((it) => html`<${Refusals} topic=${it} />`) },
+		mayRead && {
+			id: "log",
+			title: "Log",
+			view: ofTopic((it) => html`<${ui.Logs} url=${path`/v1/topics/${it}/logs`} />`),
+		},
+		mayRead &&
+			aggregates.length > 0 && { id: "state", title: "State", view: () => html`<${State} plugins=${aggregates} />` },
+		{ id: "generations", title: "Generations", view: () => html`<${Generations} info=${info} />` },
+	];
+	const mend = may("alter-configs") && html`<${Button} href="${pageOf(name)}/workbench">Mend it in the workbench<//>`;
+	return html`<${ui.Unanswered} nodes=${list.unanswered} />${problemsOf(plugins, mend)}<${ui.Tabs} tabs=${tabs} />`;
 }
 
 /** @param {{topic: string}} props */
 export function TopicPage({ topic }) {
-  const name = topicOfFile(topic);
-  const may = ui.useRights("topic", name);
-  const list = useAttachments(may("describe-configs") ? { topic: name } : null);
-  // The description of a topic is costly, so it is loaded again only when the plugins change.
-  const settings = list.data ? ui.stringifyJson(list.data.rows.map((it) => it.info)) : null;
-  /** @type {Query<{info: TopicInfo}>} */
-  const detail = ui.useQuery(settings, (signal) => ui.get(path`/v1/topics/${name}`, { signal }), { keep: true });
-  const info = detail.data?.info;
-  const actions = html`
-    <${Button} icon="topic" href=${link`/topics/${name}`}>Topic<//>
-    ${may("alter-configs") && !!info?.previous_plugins && html`<${Button} icon="undo" onClick=${() => rollBack(name)}>Roll back<//>`}
-    <${Button} kind="primary" icon="edit" href="${pageOf(name)}/workbench">Workbench<//>`;
-  const details = (/** @type {unknown} */ data) =>
-    html`<${ui.Loaded} query=${detail}>${() => html`<${Details} name=${name} info=${info} list=${data} may=${may} />`}<//>`;
-  return html`
-    <${ui.Page} title=${name} trail=${[["Plugins", link`/plugins`]]} actions=${info && actions}
-      badges=${info?.view_of && html`<${ui.Badge} tone="accent">View of <${Text} value=${info.view_of} /><//>`}>
-      <${ui.Allowed} may=${may} needs="describe-configs"><${ui.Loaded} query=${list}>${details}<//><//>
-    <//>`;
+	const name = topicOfFile(topic);
+	const may = ui.useRights("topic", name);
+	const list = useAttachments(may("describe-configs") ? { topic: name } : null);
+	// The description of a topic is costly, so it is loaded again only when the plugins change.
+	const settings = list.data ? ui.stringifyJson(list.data.rows.map((it) => it.info)) : null;
+	/** @type {Query<{info: TopicInfo}>} */
+	const detail = ui.useQuery(settings, (signal) => ui.get(path`/v1/topics/${name}`, { signal }), { keep: true });
+	const info = detail.data?.info;
+	const actions = html`
+		<${Button} icon="topic" href=${link`/topics/${name}`}>Topic<//>
+		${may("alter-configs") && !!info?.previous_plugins && html`<${Button} icon="undo" onClick=${() => rollBack(name)}>Roll back<//>`}
+		<${Button} kind="primary" icon="edit" href="${pageOf(name)}/workbench">Workbench<//>`;
+	const details = (/** @type {unknown} */ data) =>
+		html`<${ui.Loaded} query=${detail}>${() => html`<${Details} name=${name} info=${info} list=${data} may=${may} />`}<//>`;
+	return html`
+		<${ui.Page} title=${name} trail=${[["Plugins", link`/plugins`]]} actions=${info && actions}
+			badges=${info?.view_of && html`<${ui.Badge} tone="accent">View of <${Text} value=${info.view_of} /><//>`}>
+			<${ui.Allowed} may=${may} needs="describe-configs"><${ui.Loaded} query=${list}>${details}<//><//>
+		<//>`;
 }

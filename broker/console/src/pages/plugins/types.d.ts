@@ -5,122 +5,122 @@ export type May = ReturnType<typeof import("../../ui.js").useRights>;
 export type Unanswered = { id: number; reason: string }[];
 
 export interface Settings {
-  plugin: string;
-  stage: "produce" | "fetch" | "follow";
-  on_fault: string;
-  config: unknown;
-  limits: { memory_bytes: number; time_ms: number; failures?: number };
-  outputs?: string[];
-  follow?: { state_bytes?: number; rate?: number; table?: { topic: string } };
-  dead_letter_topic?: string;
-  owner?: string;
+	plugin: string;
+	stage: "produce" | "fetch" | "follow";
+	on_fault: string;
+	config: unknown;
+	limits: { memory_bytes: number; time_ms: number; failures?: number };
+	outputs?: string[];
+	follow?: { state_bytes?: number; rate?: number; table?: { topic: string } };
+	dead_letter_topic?: string;
+	owner?: string;
 }
 
 export interface Usage {
-  balance: Record<"read" | "written" | "filtered" | "late" | "dead_letters" | "dropped", number>;
-  seconds: number;
-  records: number;
-  refused: number;
-  failed: number;
-  memory_bytes: number;
-  lag: Int64 | null;
+	balance: Record<"read" | "written" | "filtered" | "late" | "dead_letters" | "dropped", number>;
+	seconds: number;
+	records: number;
+	refused: number;
+	failed: number;
+	memory_bytes: number;
+	lag: Int64 | null;
 }
 
 export interface Attachment {
-  topic: string;
-  position: number;
-  name: string;
-  info: Settings;
-  paused: boolean;
-  halted: boolean;
-  problems: { code: string; since: number; cause: string; next_step: string }[];
-  usage: Usage | null;
-  /** Records and seconds for each second, which the console computes from two responses. */
-  rates?: { records: number; load: number };
+	topic: string;
+	position: number;
+	name: string;
+	info: Settings;
+	paused: boolean;
+	halted: boolean;
+	problems: { code: string; since: number; cause: string; next_step: string }[];
+	usage: Usage | null;
+	/** Records and seconds for each second, which the console computes from two responses. */
+	rates?: { records: number; load: number };
 }
 
 export type Attachments = ListPage<Attachment> & { unanswered: Unanswered };
 
 export interface TopicInfo {
-  view_of?: string;
-  generation: number;
-  plugins: Settings[];
-  previous_plugins?: Settings[];
-  generations?: { partition: number; generation: number; first_offset: Int64; plugins: string[] }[];
+	view_of?: string;
+	generation: number;
+	plugins: Settings[];
+	previous_plugins?: Settings[];
+	generations?: { partition: number; generation: number; first_offset: Int64; plugins: string[] }[];
 }
 
 export interface Version {
-  name: string;
-  version: string;
-  hash: string;
-  size: number;
-  topics: string[];
-  built_in: boolean;
+	name: string;
+	version: string;
+	hash: string;
+	size: number;
+	topics: string[];
+	built_in: boolean;
 }
 
 export interface Refusal {
-  time_ms: number;
-  plugin: string;
-  partition: number;
-  offset?: Int64;
-  effect: string;
-  reason: string;
+	time_ms: number;
+	plugin: string;
+	partition: number;
+	offset?: Int64;
+	effect: string;
+	reason: string;
 }
 
 export type Bytes = string | { hex: string } | null;
 
 export interface StateEntry {
-  partition: number;
-  key: Bytes;
-  value: Bytes;
-  expires: Int64 | null;
+	partition: number;
+	key: Bytes;
+	value: Bytes;
+	expires: Int64 | null;
 }
 
 export interface Bundle {
-  files: { file: string; text: string }[];
+	files: { file: string; text: string }[];
 }
 
 export type Content = Pick<StoredRecord, "key" | "value" | "headers" | "timestamp">;
 
 export interface TrialResult {
-  outcome: "kept" | "changed" | "dropped" | "refused" | "not-run";
-  records: (Content & { to: string[] })[];
-  record_count: number;
-  refusals: { plugin: string | null; on_fault: string | null; reason: string }[];
+	outcome: "kept" | "changed" | "dropped" | "refused" | "not-run";
+	records: (Content & { to: string[] })[];
+	record_count: number;
+	refusals: { plugin: string | null; on_fault: string | null; reason: string }[];
 }
 
 export interface Trial {
-  pipelines: { stage: string; name: string | null; plugins: string[] }[];
-  records: { stored: StoredRecord; results: TrialResult[] }[];
-  again: string | null;
-  notes: string[];
+	pipelines: { stage: string; name: string | null; plugins: string[] }[];
+	records: { stored: StoredRecord; results: TrialResult[] }[];
+	again: string | null;
+	notes: string[];
 }
 
 export interface Draft {
-  text: string;
-  /** The file in force when the draft began. */
-  base: string;
-  /** The topics that are created with it. */
-  creates?: string[];
+	text: string;
+	/** The file in force when the draft began. */
+	base: string;
+	/** The topics that are created with it. */
+	creates?: string[];
 }
 
 export interface PlanProps {
-  title: string;
-  effect: string;
-  submit: string;
-  plan: (signal?: AbortSignal) => Promise<Plan>;
-  run: () => Promise<void>;
+	title: string;
+	effect: string;
+	submit: string;
+	plan: (signal?: AbortSignal) => Promise<Plan>;
+	run: () => Promise<void>;
 }
 
 export interface Line {
-  text: string;
-  isChanged: boolean;
-  isShown: boolean;
+	text: string;
+	isChanged: boolean;
+	isShown: boolean;
 }
 
 export interface AddProps {
-  isView: boolean;
-  /** The values of stored records. */
-  values: string[];
-  onAdd: (snippet: string, pipeline: string) => void;
+	isView: boolean;
+	/** The values of stored records. */
+	values: string[];
+	onAdd: (snippet: string, pipeline: string) => void;
 }

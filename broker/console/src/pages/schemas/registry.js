@@ -15,13 +15,13 @@ export const versionLink = (subject, version) => withQuery(link`/schemas/${subje
 
 /** @param {string} subject @param {number} number @param {AbortSignal} signal @returns {Promise<Version>} */
 export const versionOf = (subject, number, signal) =>
-  get(`/subjects/${segment(subject)}/versions/${number}?deleted=true`, { signal });
+	get(`/subjects/${segment(subject)}/versions/${number}?deleted=true`, { signal });
 
 /** Returns the latest version, unless there is none that the user may read. @param {string} subject @param {AbortSignal} [signal] */
 export async function latestOf(subject, signal) {
-  /** @type {Version[]} */
-  const found = await get(withQuery("/schemas", { subjectPrefix: subject, latestOnly: true, limit: 1 }), { signal });
-  return found.find((version) => version.subject === subject);
+	/** @type {Version[]} */
+	const found = await get(withQuery("/schemas", { subjectPrefix: subject, latestOnly: true, limit: 1 }), { signal });
+	return found.find((version) => version.subject === subject);
 }
 
 /** The registry stores Avro and JSON Schema on one line. @param {Version} version */

@@ -3,26 +3,26 @@
 export type SchemaType = "AVRO" | "PROTOBUF" | "JSON";
 
 export interface Reference {
-  name: string;
-  subject: string;
-  version: number;
+	name: string;
+	subject: string;
+	version: number;
 }
 
 export interface Version {
-  subject: string;
-  version: number;
-  id: number;
-  guid: string;
-  schemaType: SchemaType;
-  schema: string;
-  references?: Reference[];
-  metadata?: unknown;
-  ruleSet?: unknown;
-  ts: number;
-  deleted: boolean;
+	subject: string;
+	version: number;
+	id: number;
+	guid: string;
+	schemaType: SchemaType;
+	schema: string;
+	references?: Reference[];
+	metadata?: unknown;
+	ruleSet?: unknown;
+	ts: number;
+	deleted: boolean;
 }
 
 export interface Verdict {
-  is_compatible: boolean;
-  messages: string[];
+	is_compatible: boolean;
+	messages: string[];
 }

@@ -6,42 +6,42 @@ import { Badge, Button, format, html, List, loadStyles, Message, Text, useLocalL
 await loadStyles(import.meta.resolve("./topics.css"));
 
 const SOURCES = {
-  own: "Set here",
-  broker: "Of the broker",
-  cluster: "Of the cluster",
-  "node-file": "Of the node file",
+	own: "Set here",
+	broker: "Of the broker",
+	cluster: "Of the cluster",
+	"node-file": "Of the node file",
 };
 
 /** Shows a value, and a large time or size also in its unit. @param {string} name @param {string | null} value */
 function valueView(name, value) {
-  const unit = /\.ms$/.test(name) ? format.duration : /\.bytes$/.test(name) && format.bytes;
-  const plain = unit && /^\d{4,15}$/.test(value ?? "") && `(${unit(Number(value))})`;
-  return html`<div class=${plain ? "nowrap" : undefined}><${Text} mono value=${value || "–"} /> <span class="muted">${plain}</span></div>`;
+	const unit = /\.ms$/.test(name) ? format.duration : /\.bytes$/.test(name) && format.bytes;
+	const plain = unit && /^\d{4,15}$/.test(value ?? "") && `(${unit(Number(value))})`;
+	return html`<div class=${plain ? "nowrap" : undefined}><${Text} mono value=${value || "–"} /> <span class="muted">${plain}</span></div>`;
 }
 
 /** The configs of a topic or a queue, its own first. @param {{label: string, configs: Config[], edit?: (config: Config) => void}} props */
 export function Configs({ label, configs, edit }) {
-  const sorted = configs.toSorted((a, b) => Number(b.source === "own") - Number(a.source === "own"));
-  /** @type {(Column<Config> | false)[]} */
-  const columns = [
-    {
-      title: "Name",
-      cell: (it) => html`
-        <div class="config-name">
-          <div class="row">
-            <strong><${Text} value=${it.name} /></strong>
-            ${it.source !== "default" && html`<${Badge} tone=${it.source === "own" ? "accent" : "neutral"}>${SOURCES[it.source]}<//>`}
-          </div>
-          <p class="muted"><${Message} value=${it.description} /></p>
-        </div>`,
-    },
-    { title: "Value", cell: (it) => valueView(it.name, it.value) },
-    { title: "Default", cell: (it) => html`<div class="muted">${valueView(it.name, it.default)}</div>` },
-    !!edit && {
-      title: "Actions",
-      kind: "actions",
-      cell: (it) => html`<${Button} kind="quiet" icon="edit" label="Edit ${it.name}" onClick=${() => edit(it)} />`,
-    },
-  ];
-  return html`<${List} label=${label} list=${useLocalList(sorted, (it) => it.name)} columns=${columns} rowKey=${(it) => it.name} />`;
+	const sorted = configs.toSorted((a, b) => Number(b.source === "own") - Number(a.source === "own"));
+	/** @type {(Column<Config> | false)[]} */
+	const columns = [
+		{
+			title: "Name",
+			cell: (it) => html`
+				<div class="config-name">
+					<div class="row">
+						<strong><${Text} value=${it.name} /></strong>
+						${it.source !== "default" && html`<${Badge} tone=${it.source === "own" ? "accent" : "neutral"}>${SOURCES[it.source]}<//>`}
+					</div>
+					<p class="muted"><${Message} value=${it.description} /></p>
+				</div>`,
+		},
+		{ title: "Value", cell: (it) => valueView(it.name, it.value) },
+		{ title: "Default", cell: (it) => html`<div class="muted">${valueView(it.name, it.default)}</div>` },
+		!!edit && {
+			title: "Actions",
+			kind: "actions",
+			cell: (it) => html`<${Button} kind="quiet" icon="edit" label="Edit ${it.name}" onClick=${() => edit(it)} />`,
+		},
+	];
+	return html`<${List} label=${label} list=${useLocalList(sorted, (it) => it.name)} columns=${columns} rowKey=${(it) => it.name} />`;
 }

@@ -7,10 +7,10 @@ import { Badge, Card, format, html, link, NameLink, Notice, Table, TextField } f
 
 /** @type {Record<Health, [Tone, string]>} */
 const HEALTH = {
-  healthy: ["good", "Healthy"],
-  "under-replicated": ["warn", "Under-replicated"],
-  "under-min-isr": ["bad", "Too few in sync"],
-  offline: ["bad", "Offline"],
+	healthy: ["good", "Healthy"],
+	"under-replicated": ["warn", "Under-replicated"],
+	"under-min-isr": ["bad", "Too few in sync"],
+	offline: ["bad", "Offline"],
 };
 
 /** @param {{health: Health}} it */
@@ -18,7 +18,7 @@ export const healthOf = ({ health }) => html`<${Badge} dot tone=${HEALTH[health]
 
 /** @param {TopicSummary} topic */
 export const kindOf = ({ kind }) =>
-  kind !== "topic" && html`<${Badge} tone=${kind === "internal" ? "neutral" : "accent"}>${kind}<//>`;
+	kind !== "topic" && html`<${Badge} tone=${kind === "internal" ? "neutral" : "accent"}>${kind}<//>`;
 
 /** The broker counts offsets, and a record that a plugin drops has one, too. @param {TopicSummary} topic */
 export const atMost = ({ records, plugins }) => (records && plugins.length > 0 ? "up to " : "");
@@ -34,18 +34,18 @@ export const milliseconds = (text) => (Number.isNaN(Date.parse(text)) ? null : D
 
 /** Reads "0, 2". Returns undefined for an empty text, which means all, and null for a wrong one. @param {string} text */
 export function partitionsOf(text) {
-  const words = text.split(/[\s,]+/).filter(Boolean);
-  if (words.length === 0) return undefined;
-  return words.every((it) => /^\d{1,9}$/.test(it)) ? words.map(Number) : null;
+	const words = text.split(/[\s,]+/).filter(Boolean);
+	if (words.length === 0) return undefined;
+	return words.every((it) => /^\d{1,9}$/.test(it)) ? words.map(Number) : null;
 }
 
 /** @param {{value: string}} props */
 export const PartitionsField = (props) => html`
-  <${TextField} label="Partitions" placeholder="All" error=${partitionsOf(props.value) === null && "write numbers, such as 0, 2"} ...${props} />`;
+	<${TextField} label="Partitions" placeholder="All" error=${partitionsOf(props.value) === null && "write numbers, such as 0, 2"} ...${props} />`;
 
 /** @param {{value: string}} props */
 export const IntegerField = (props) =>
-  html`<${TextField} mono error=${props.value.length > +props.value.startsWith("-") && integer(props.value) === null && "write a whole number"} ...${props} />`;
+	html`<${TextField} mono error=${props.value.length > +props.value.startsWith("-") && integer(props.value) === null && "write a whole number"} ...${props} />`;
 
 /** @param {object} props */
 export const TimeField = (props) => html`<${TextField} label="Time" type="datetime-local" step="1" ...${props} />`;
@@ -55,11 +55,11 @@ export const sum = (rows, of) => rows.reduce((total, row) => total + BigInt(of(r
 
 /** @param {{warnings: string[]}} answer */
 export const warningsOf = ({ warnings }) =>
-  warnings.map((it) => html`<${Notice} tone="warn">${format.sentence(it)}<//>`);
+	warnings.map((it) => html`<${Notice} tone="warn">${format.sentence(it)}<//>`);
 
 /** The first rows of an effect. @param {{rows: unknown[], columns: unknown[]}} props */
 export const EffectTable = ({ rows, columns }) => html`
-  <${Card} flush>
-    <${Table} label="The effect on each partition" columns=${columns} rows=${rows.slice(0, 200)} />
-    ${rows.length > 200 && html`<p class="padded muted">These are the first 200 of ${format.count(rows.length)} partitions.</p>`}
-  <//>`;
+	<${Card} flush>
+		<${Table} label="The effect on each partition" columns=${columns} rows=${rows.slice(0, 200)} />
+		${rows.length > 200 && html`<p class="padded muted">These are the first 200 of ${format.count(rows.length)} partitions.</p>`}
+	<//>`;

@@ -1,34 +1,34 @@
 // One topic, view or mirror.
 
 import {
-  Allowed,
-  Badge,
-  Button,
-  Card,
-  Code,
-  download,
-  Empty,
-  format,
-  html,
-  JsonView,
-  List,
-  Loaded,
-  link,
-  NameLink,
-  Notice,
-  openDialog,
-  Page,
-  path,
-  stringifyJson,
-  Table,
-  Tabs,
-  Text,
-  Unanswered,
-  useGet,
-  useList,
-  useLocalList,
-  useRights,
-  withQuery,
+	Allowed,
+	Badge,
+	Button,
+	Card,
+	Code,
+	download,
+	Empty,
+	format,
+	html,
+	JsonView,
+	List,
+	Loaded,
+	link,
+	NameLink,
+	Notice,
+	openDialog,
+	Page,
+	path,
+	stringifyJson,
+	Table,
+	Tabs,
+	Text,
+	Unanswered,
+	useGet,
+	useList,
+	useLocalList,
+	useRights,
+	withQuery,
 } from "../../ui.js";
 import { GroupList } from "../groups/list.js";
 import { AddPartitions, deleteTopic, EditConfig, TrimTopic } from "./changes.js";
@@ -43,134 +43,134 @@ import { atMost, healthOf, kindOf, topicLink } from "./shared.js";
 
 /** @param {Partition} partition */
 function replicasOf({ replicas, leader, in_sync_replicas }) {
-  const badge = (/** @type {number} */ id) =>
-    in_sync_replicas.includes(id)
-      ? html`<${Badge} tone=${id === leader ? "accent" : "neutral"}>${`Node ${id}${id === leader ? ", leader" : ""}`}<//>`
-      : html`<${Badge} tone="warn">${`Node ${id}, not in sync`}<//>`;
-  return html`<div class="row">${replicas.map(badge)}</div>`;
+	const badge = (/** @type {number} */ id) =>
+		in_sync_replicas.includes(id)
+			? html`<${Badge} tone=${id === leader ? "accent" : "neutral"}>${`Node ${id}${id === leader ? ", leader" : ""}`}<//>`
+			: html`<${Badge} tone="warn">${`Node ${id}, not in sync`}<//>`;
+	return html`<div class="row">${replicas.map(badge)}</div>`;
 }
 
 /** @param {{name: string}} props */
 function Partitions({ name }) {
-  const list = useList(path`/v1/topics/${name}/partitions`, { every: 5000 });
-  const href = (/** @type {Partition} */ { partition }) => withQuery(link`/topics/${name}`, { partition });
-  /** @type {Column<Partition>[]} */
-  const columns = [
-    { title: "Partition", cell: (it) => html`<${NameLink} href=${href(it)} name="Partition ${it.partition}" />` },
-    { title: "Health", cell: healthOf },
-    { title: "Replicas", cell: replicasOf },
-    { title: "First offset", kind: "number", cell: (it) => String(it.first_offset ?? "–") },
-    { title: "End offset", kind: "number", cell: (it) => String(it.end_offset ?? "–") },
-    { title: "Size", kind: "number", cell: (it) => format.bytes(it.bytes) },
-  ];
-  return html`<${List} label="partitions" quiet list=${list} columns=${columns} rowKey=${(it) => it.partition} />`;
+	const list = useList(path`/v1/topics/${name}/partitions`, { every: 5000 });
+	const href = (/** @type {Partition} */ { partition }) => withQuery(link`/topics/${name}`, { partition });
+	/** @type {Column<Partition>[]} */
+	const columns = [
+		{ title: "Partition", cell: (it) => html`<${NameLink} href=${href(it)} name="Partition ${it.partition}" />` },
+		{ title: "Health", cell: healthOf },
+		{ title: "Replicas", cell: replicasOf },
+		{ title: "First offset", kind: "number", cell: (it) => String(it.first_offset ?? "–") },
+		{ title: "End offset", kind: "number", cell: (it) => String(it.end_offset ?? "–") },
+		{ title: "Size", kind: "number", cell: (it) => format.bytes(it.bytes) },
+	];
+	return html`<${List} label="partitions" quiet list=${list} columns=${columns} rowKey=${(it) => it.partition} />`;
 }
 
 /** @param {{detail: TopicDetail}} props */
 function Groups({ detail: { summary, groups } }) {
-  const empty = html`<${Empty} icon="group" title="No group reads this topic">A group is listed when it has committed a position in ${summary.name}.<//>`;
-  return html`<${GroupList} list=${useLocalList(groups, (it) => it.name)} empty=${empty} />`;
+	const empty = html`<${Empty} icon="group" title="No group reads this topic">A group is listed when it has committed a position in ${summary.name}.<//>`;
+	return html`<${GroupList} list=${useLocalList(groups, (it) => it.name)} empty=${empty} />`;
 }
 
 /** @type {Column<Attachment>[]} */
 const PLUGIN_COLUMNS = [
-  { title: "Plugin", cell: (it) => html`<strong class="nowrap"><${Text} value=${it.plugin} /></strong>` },
-  { title: "Stage", cell: (it) => html`<${Badge}>${it.stage}<//>` },
-  { title: "On a fault", cell: (it) => html`<${Badge}>${it.on_fault}<//>` },
-  { title: "Config", cell: (it) => html`<${JsonView} inline text=${stringifyJson(it.config)} />` },
+	{ title: "Plugin", cell: (it) => html`<strong class="nowrap"><${Text} value=${it.plugin} /></strong>` },
+	{ title: "Stage", cell: (it) => html`<${Badge}>${it.stage}<//>` },
+	{ title: "On a fault", cell: (it) => html`<${Badge}>${it.on_fault}<//>` },
+	{ title: "Config", cell: (it) => html`<${JsonView} inline text=${stringifyJson(it.config)} />` },
 ];
 
 /** @param {{name: string, plugins: Attachment[]}} props */
 function Plugins({ name, plugins }) {
-  const open = html`<${Button} icon="plugin" href=${link`/plugins/~topic/${name}`}>Open its plugins<//>`;
-  const empty = html`<${Empty} icon="plugin" title="No plugins yet">A plugin checks, changes or routes records inside the broker. Open its plugins to try one.<//>`;
-  return html`
-    <${Card} title="Plugins" about="In the order in which they run." actions=${open} flush>
-      <${Table} label="Plugins" columns=${PLUGIN_COLUMNS} rows=${plugins} empty=${empty} />
-    <//>`;
+	const open = html`<${Button} icon="plugin" href=${link`/plugins/~topic/${name}`}>Open its plugins<//>`;
+	const empty = html`<${Empty} icon="plugin" title="No plugins yet">A plugin checks, changes or routes records inside the broker. Open its plugins to try one.<//>`;
+	return html`
+		<${Card} title="Plugins" about="In the order in which they run." actions=${open} flush>
+			<${Table} label="Plugins" columns=${PLUGIN_COLUMNS} rows=${plugins} empty=${empty} />
+		<//>`;
 }
 
 /** @param {{name: string}} props */
 function Files({ name }) {
-  const view = (/** @type {Export} */ { bundle, notes }) => [
-    notes.map((note) => html`<${Notice}>${format.sentence(note.text)}<//>`),
-    bundle.files.map(
-      ({ file, text }) => html`
-      <${Card} title=${file} about="The command millrace apply makes this topic from it." flush
-        actions=${html`<${Button} icon="download" onClick=${() => download(file, text)}>Download<//>`}><${Code} text=${text} /><//>`,
-    ),
-  ];
-  return html`<${Loaded} query=${useGet(path`/v1/topics/${name}/file`)}>${view}<//>`;
+	const view = (/** @type {Export} */ { bundle, notes }) => [
+		notes.map((note) => html`<${Notice}>${format.sentence(note.text)}<//>`),
+		bundle.files.map(
+			({ file, text }) => html`
+			<${Card} title=${file} about="The command millrace apply makes this topic from it." flush
+				actions=${html`<${Button} icon="download" onClick=${() => download(file, text)}>Download<//>`}><${Code} text=${text} /><//>`,
+		),
+	];
+	return html`<${Loaded} query=${useGet(path`/v1/topics/${name}/file`)}>${view}<//>`;
 }
 
 /** @param {{topic: TopicSummary, may: May}} props */
 function Actions({ topic, may }) {
-  const { name, kind } = topic;
-  const opens = (/** @type {object} */ dialog) => () => openDialog(html`<${dialog} name=${name} topic=${topic} />`);
-  const isPlain = kind === "topic";
-  return html`
-    <${Button} icon="flow" href=${withQuery(link`/flow`, { topic: name })}>Show in the flow<//>
-    ${isPlain && may("alter") && html`<${Button} icon="plus" onClick=${opens(AddPartitions)}>Add partitions<//>`}
-    ${isPlain && may("delete") && html`<${Button} icon="filter" onClick=${opens(TrimTopic)}>Trim<//>`}
-    ${kind !== "internal" && may("delete") && html`<${Button} icon="trash" onClick=${() => deleteTopic(topic)}>Delete<//>`}
-    ${isPlain && may("write") && html`<${Button} kind="primary" icon="upload" onClick=${opens(Produce)}>Produce a record<//>`}`;
+	const { name, kind } = topic;
+	const opens = (/** @type {object} */ dialog) => () => openDialog(html`<${dialog} name=${name} topic=${topic} />`);
+	const isPlain = kind === "topic";
+	return html`
+		<${Button} icon="flow" href=${withQuery(link`/flow`, { topic: name })}>Show in the flow<//>
+		${isPlain && may("alter") && html`<${Button} icon="plus" onClick=${opens(AddPartitions)}>Add partitions<//>`}
+		${isPlain && may("delete") && html`<${Button} icon="filter" onClick=${opens(TrimTopic)}>Trim<//>`}
+		${kind !== "internal" && may("delete") && html`<${Button} icon="trash" onClick=${() => deleteTopic(topic)}>Delete<//>`}
+		${isPlain && may("write") && html`<${Button} kind="primary" icon="upload" onClick=${opens(Produce)}>Produce a record<//>`}`;
 }
 
 /** @param {{detail: TopicDetail, may: May}} props */
 function Details({ detail, may }) {
-  const { summary, info, configs, groups } = detail;
-  const [{ name, partitions }, seesConfigs] = [summary, may("describe-configs")];
-  const edit = (/** @type {Config} */ config) => openDialog(html`<${EditConfig} topic=${name} config=${config} />`);
-  const tabs = [
-    {
-      id: "records",
-      title: "Records",
-      view: () => html`<${Allowed} may=${may} needs="read"><${Records} topic=${summary} /><//>`,
-    },
-    { id: "partitions", title: "Partitions", count: partitions, view: () => html`<${Partitions} name=${name} />` },
-    seesConfigs && {
-      id: "configs",
-      title: "Configs",
-      view: () => html`<${Configs} label="configs" configs=${configs} edit=${may("alter-configs") && edit} />`,
-    },
-    { id: "groups", title: "Groups", count: groups.length, view: () => html`<${Groups} detail=${detail} />` },
-    seesConfigs && {
-      id: "plugins",
-      title: "Plugins",
-      count: info.plugins.length,
-      view: () => html`<${Plugins} name=${name} plugins=${info.plugins} />`,
-    },
-    seesConfigs &&
-      summary.kind !== "internal" && { id: "file", title: "File", view: () => html`<${Files} name=${name} />` },
-  ];
-  return html`<${Unanswered} nodes=${detail.unanswered} /><${Tabs} tabs=${tabs} />`;
+	const { summary, info, configs, groups } = detail;
+	const [{ name, partitions }, seesConfigs] = [summary, may("describe-configs")];
+	const edit = (/** @type {Config} */ config) => openDialog(html`<${EditConfig} topic=${name} config=${config} />`);
+	const tabs = [
+		{
+			id: "records",
+			title: "Records",
+			view: () => html`<${Allowed} may=${may} needs="read"><${Records} topic=${summary} /><//>`,
+		},
+		{ id: "partitions", title: "Partitions", count: partitions, view: () => html`<${Partitions} name=${name} />` },
+		seesConfigs && {
+			id: "configs",
+			title: "Configs",
+			view: () => html`<${Configs} label="configs" configs=${configs} edit=${may("alter-configs") && edit} />`,
+		},
+		{ id: "groups", title: "Groups", count: groups.length, view: () => html`<${Groups} detail=${detail} />` },
+		seesConfigs && {
+			id: "plugins",
+			title: "Plugins",
+			count: info.plugins.length,
+			view: () => html`<${Plugins} name=${name} plugins=${info.plugins} />`,
+		},
+		seesConfigs &&
+			summary.kind !== "internal" && { id: "file", title: "File", view: () => html`<${Files} name=${name} />` },
+	];
+	return html`<${Unanswered} nodes=${detail.unanswered} /><${Tabs} tabs=${tabs} />`;
 }
 
 /** @param {TopicDetail} detail */
 function about({ summary, info: { view_of, mirror_of } }) {
-  const { records, bytes, replication_factor, largest_lag } = summary;
-  if (view_of) return html`The records of ${topicLink(view_of)}, after the plugins of this view.`;
-  const facts = [
-    mirror_of && `A mirror of ${mirror_of.topic} in the cluster ${mirror_of.cluster}`,
-    records !== null && atMost(summary) + format.plural(records, "record"),
-    bytes !== null && format.bytes(bytes),
-    format.plural(replication_factor, "replica"),
-    largest_lag !== null && `largest lag ${format.count(largest_lag)}`,
-  ];
-  return facts.filter(Boolean).join(" · ");
+	const { records, bytes, replication_factor, largest_lag } = summary;
+	if (view_of) return html`The records of ${topicLink(view_of)}, after the plugins of this view.`;
+	const facts = [
+		mirror_of && `A mirror of ${mirror_of.topic} in the cluster ${mirror_of.cluster}`,
+		records !== null && atMost(summary) + format.plural(records, "record"),
+		bytes !== null && format.bytes(bytes),
+		format.plural(replication_factor, "replica"),
+		largest_lag !== null && `largest lag ${format.count(largest_lag)}`,
+	];
+	return facts.filter(Boolean).join(" · ");
 }
 
 /** @param {{name: string}} props */
 export function TopicPage({ name }) {
-  const may = useRights("topic", name);
-  /** @type {Query<TopicDetail>} */
-  const query = useGet(may("describe") ? path`/v1/topics/${name}` : null, { every: 5000 });
-  const topic = query.data?.summary;
-  return html`
-    <${Page} title=${name} trail=${[["Topics", link`/topics`]]} badges=${topic && [kindOf(topic), healthOf(topic)]}
-      about=${query.data && about(query.data)} actions=${topic && html`<${Actions} topic=${topic} may=${may} />`}>
-      <${Allowed} may=${may} needs="describe">
-        <${Loaded} query=${query}>${(detail) => html`<${Details} detail=${detail} may=${may} />`}<//>
-      <//>
-    <//>`;
+	const may = useRights("topic", name);
+	/** @type {Query<TopicDetail>} */
+	const query = useGet(may("describe") ? path`/v1/topics/${name}` : null, { every: 5000 });
+	const topic = query.data?.summary;
+	return html`
+		<${Page} title=${name} trail=${[["Topics", link`/topics`]]} badges=${topic && [kindOf(topic), healthOf(topic)]}
+			about=${query.data && about(query.data)} actions=${topic && html`<${Actions} topic=${topic} may=${may} />`}>
+			<${Allowed} may=${may} needs="describe">
+				<${Loaded} query=${query}>${(detail) => html`<${Details} detail=${detail} may=${may} />`}<//>
+			<//>
+		<//>`;
 }

@@ -4,109 +4,109 @@ import type { GroupSummary } from "../groups/types.js";
 export type Health = "healthy" | "under-replicated" | "under-min-isr" | "offline";
 
 export interface TopicSummary {
-  name: string;
-  kind: "topic" | "view" | "mirror" | "internal";
-  partitions: number;
-  replication_factor: number;
-  health: Health;
-  plugins: string[];
-  bytes: Int64 | null;
-  records: Int64 | null;
-  largest_lag: Int64 | null;
+	name: string;
+	kind: "topic" | "view" | "mirror" | "internal";
+	partitions: number;
+	replication_factor: number;
+	health: Health;
+	plugins: string[];
+	bytes: Int64 | null;
+	records: Int64 | null;
+	largest_lag: Int64 | null;
 }
 
 export interface Attachment {
-  plugin: string;
-  stage: string;
-  on_fault: string;
-  config: unknown;
+	plugin: string;
+	stage: string;
+	on_fault: string;
+	config: unknown;
 }
 
 export interface TopicDetail {
-  summary: TopicSummary;
-  info: { view_of?: string; mirror_of?: { cluster: string; topic: string }; plugins: Attachment[] };
-  configs: Config[];
-  groups: GroupSummary[];
-  unanswered: { id: number; reason: string }[];
+	summary: TopicSummary;
+	info: { view_of?: string; mirror_of?: { cluster: string; topic: string }; plugins: Attachment[] };
+	configs: Config[];
+	groups: GroupSummary[];
+	unanswered: { id: number; reason: string }[];
 }
 
 export interface Config {
-  name: string;
-  value: string | null;
-  source: "own" | "broker" | "cluster" | "node-file" | "default";
-  default: string | null;
-  description: string;
+	name: string;
+	value: string | null;
+	source: "own" | "broker" | "cluster" | "node-file" | "default";
+	default: string | null;
+	description: string;
 }
 
 export interface Partition {
-  partition: number;
-  leader: number | null;
-  replicas: number[];
-  in_sync_replicas: number[];
-  health: Health;
-  first_offset: Int64 | null;
-  end_offset: Int64 | null;
-  bytes: Int64 | null;
+	partition: number;
+	leader: number | null;
+	replicas: number[];
+	in_sync_replicas: number[];
+	health: Health;
+	first_offset: Int64 | null;
+	end_offset: Int64 | null;
+	bytes: Int64 | null;
 }
 
 export interface Trim {
-  partitions: { partition: number; before: Int64; after: Int64; records: Int64 }[];
-  exact: boolean;
-  warnings: string[];
+	partitions: { partition: number; before: Int64; after: Int64; records: Int64 }[];
+	exact: boolean;
+	warnings: string[];
 }
 
 export interface Export {
-  bundle: { files: { file: string; text: string }[] };
-  notes: { text: string }[];
+	bundle: { files: { file: string; text: string }[] };
+	notes: { text: string }[];
 }
 
 export interface Payload {
-  encoding: "null" | "json" | "text" | "binary" | "avro" | "protobuf" | "json-schema";
-  text: string;
-  size: number;
-  truncated: boolean;
-  schema_id: number | null;
-  problem: string | null;
+	encoding: "null" | "json" | "text" | "binary" | "avro" | "protobuf" | "json-schema";
+	text: string;
+	size: number;
+	truncated: boolean;
+	schema_id: number | null;
+	problem: string | null;
 }
 
 export interface Letter {
-  kind: string;
-  name: string;
-  reason: string;
-  topic: string;
-  partition: number | null;
-  offset: Int64 | null;
-  timestamp: Int64;
-  whole: boolean;
-  state: "waiting" | "redriven" | "unknown";
+	kind: string;
+	name: string;
+	reason: string;
+	topic: string;
+	partition: number | null;
+	offset: Int64 | null;
+	timestamp: Int64;
+	whole: boolean;
+	state: "waiting" | "redriven" | "unknown";
 }
 
 export interface StoredRecord {
-  partition: number;
-  offset: Int64;
-  timestamp: Int64;
-  key: Payload;
-  value: Payload;
-  headers: { name: string; value: Payload }[];
-  header_count: number;
-  size: number;
-  dead_letter: Letter | null;
+	partition: number;
+	offset: Int64;
+	timestamp: Int64;
+	key: Payload;
+	value: Payload;
+	headers: { name: string; value: Payload }[];
+	header_count: number;
+	size: number;
+	dead_letter: Letter | null;
 }
 
 export interface ReadProgress {
-  scanned: Int64;
-  total: Int64;
-  scanned_bytes: number;
-  skipped: number;
-  skipped_records: { partition: number; offset: Int64; reason: string }[];
-  unanswered: { partitions: number[]; reason: string }[];
-  throttled_ms: number;
+	scanned: Int64;
+	total: Int64;
+	scanned_bytes: number;
+	skipped: number;
+	skipped_records: { partition: number; offset: Int64; reason: string }[];
+	unanswered: { partitions: number[]; reason: string }[];
+	throttled_ms: number;
 }
 
 export interface RecordsAnswer {
-  records: StoredRecord[];
-  next: string;
-  newer: string | null;
-  complete: boolean;
-  progress: ReadProgress;
+	records: StoredRecord[];
+	next: string;
+	newer: string | null;
+	complete: boolean;
+	progress: ReadProgress;
 }
