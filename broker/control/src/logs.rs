@@ -3,16 +3,19 @@
 use crate::{Control, ControlError, Operation};
 use millrace_access::{Caller, rights};
 use millrace_api::{LogsAnswer, LogsQuery};
-use millrace_client::OffsetSpec;
+use millrace_client::{OffsetSpec, Retry};
 use millrace_metadata::PLUGIN_LOGS;
 use millrace_model::{Offset, PartitionId};
 use millrace_writers::letter::OwnedRecord;
 use millrace_writers::logs::connector_subject;
 use millrace_writers::{TopicError, TopicIo};
 use std::collections::VecDeque;
+use std::time::Duration;
 
 /// The most lines of a response.
 const MOST: usize = 10_000;
+/// The first line creates the topic of the logs, whose leader then needs a moment to open it.
+const WHILE_OPENING: Retry<TopicError> = Retry::within(Duration::from_secs(3));
 
 impl Control {
     /// Returns the last lines that the plugins of a topic have logged.
@@ -26,7 +29,7 @@ impl Control {
         query: LogsQuery,
     ) -> Result<LogsAnswer, ControlError> {
         self.authorize_records(caller, topic)?;
-        read(&self.services()?.io, &self.topic(topic)?.name, query).await.map_err(ControlError::unavailable)
+        self.read_log(&self.topic(topic)?.name, query).await
     }
 
     /// Returns the last lines that a connector and its transforms have logged.
@@ -40,7 +43,12 @@ impl Control {
         query: LogsQuery,
     ) -> Result<LogsAnswer, ControlError> {
         self.require(caller, &rights::to_see_connector(&*self.read_connector(caller, Operation::Read, name)?))?;
-        read(&self.services()?.io, &connector_subject(name), query).await.map_err(ControlError::unavailable)
+        self.read_log(&connector_subject(name), query).await
+    }
+
+    async fn read_log(&self, subject: &str, query: LogsQuery) -> Result<LogsAnswer, ControlError> {
+        let io = &self.services()?.io;
+        WHILE_OPENING.run(|| read(io, subject, query)).await.map_err(ControlError::unavailable)
     }
 }
 

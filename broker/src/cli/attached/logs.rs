@@ -95,8 +95,23 @@ fn tail_over_http(subject: &str, options: &TailOptions, output: &mut Output) -> 
         if !output.write(text.as_bytes()) || !options.follow {
             return Ok(());
         }
+        answer = next_lines(&client, &format!("{path}?from={}", answer.next), output)?;
+    }
+}
+
+/// Asks after a pause, and goes on asking while the topic of the logs has no leader.
+fn next_lines(client: &Client, path: &str, output: &mut Output) -> Result<LogsAnswer, CliError> {
+    let mut is_waiting = false;
+    loop {
         std::thread::sleep(PAUSE);
-        answer = client.get(&format!("{path}?from={}", answer.next))?;
+        match client.get(path) {
+            Err(error) if error.kind == Some(ErrorKind::Unavailable) => {
+                if !std::mem::replace(&mut is_waiting, true) {
+                    output.note("waiting, because the log cannot be read now");
+                }
+            }
+            answer => return answer,
+        }
     }
 }
 
