@@ -262,7 +262,7 @@ fn the_secure_quickstart_shows_two_users_different_fields_also_when_it_runs_agai
         }
         terminal.spawn(1, "quickstart --secure --data-dir secure");
         let shown = terminal.wait_for(1, "Ctrl-C");
-        assert!(shown.contains("  https://localhost:") && shown.contains("/ui\n"), "{shown}");
+        assert!(shown.contains("  https://127.0.0.1:") && shown.contains("/ui\n"), "{shown}");
         let (billing, support) = shown.split_once("billing reads").unwrap().1.split_once("support reads").unwrap();
         assert_eq!(billing.matches("4111111111111111").count(), 1, "{shown}");
         assert!(support.contains("1111\"") && !support.contains("41111") && !support.contains("one@"), "{shown}");
