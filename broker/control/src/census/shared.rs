@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 /// The least time for which a result is shared.
 const LEAST: Duration = Duration::from_secs(1);
-/// The further time for each of its entries. One takes about a microsecond to make, so that needs a hundredth of a core.
-const FOR_EACH_ENTRY: Duration = Duration::from_micros(100);
+/// The further time for each of its entries. One takes about five microseconds to make, so that needs a hundredth of a core.
+const FOR_EACH_ENTRY: Duration = Duration::from_micros(500);
 /// The longest time.
 const LONGEST: Duration = Duration::from_secs(30);
 
@@ -54,7 +54,7 @@ mod tests {
         let get = |entries| shared.get(move |last| async move { (last.map_or(1, |it| *it + 1), entries) });
         assert_eq!([*get(0).await, *get(0).await], [1, 1]);
         tokio::time::advance(LEAST).await;
-        assert_eq!(*get(100_000).await, 2);
+        assert_eq!(*get(20_000).await, 2);
         tokio::time::advance(10 * LEAST).await;
         assert_eq!(*get(0).await, 2);
         shared.expire().await;
