@@ -1,12 +1,13 @@
 // Measures the console on the node of tests/api/scale.rs. It is not in the gate.
 //
-// For each page, it takes the time until the page is usable with an empty cache, and then the CPU time of the process
-// `PID` while the page stays open for `STAY` seconds.
+// It takes the time until each page is usable with an empty cache. It then takes the CPU time of the process `PID` while
+// a page stays open. The pages take turns, because the idle work of such a node varies by more than a page costs.
 
 import { readFileSync } from "node:fs";
 import { run } from "./harness.js";
 
-const { PID, STAY = "15" } = process.env;
+const { PID } = process.env;
+const [ROUNDS, SECONDS] = [5, 10];
 const TOPIC = "/topics/topic-00000";
 const DETAILS = [
 	"/topics?page=100",
@@ -17,6 +18,8 @@ const DETAILS = [
 	"/flow?topic=topic-00000",
 	"/plugins/~topic/topic-00000",
 ];
+/** The pages whose requests grow with the cluster. */
+const COSTLY = ["/", "/flow", "/topics", "/groups", "/cluster"];
 /** A row, a figure, a text, a part of the flow, or the statement that there is none. */
 const USABLE = "main :is(tbody tr, .figure, pre, .empty, .graph .part)";
 
@@ -36,35 +39,39 @@ async function load(tab, path) {
 	return Math.round(await (await tab.page.waitForFunction(() => window.usableAfter)).jsonValue());
 }
 
-/** Returns the share of a core that the node takes while the tab stays as it is, in percent. */
-async function cost(tab) {
+/** Returns the share of a core that the node takes while a page is open, or none, in percent. */
+async function cost(tab, path) {
 	// The user time and the system time, in hundredths of a second.
 	const ticks = () => {
 		const fields = readFileSync(`/proc/${PID}/stat`, "utf8").split(") ").at(-1).split(" ");
 		return Number(fields[11]) + Number(fields[12]);
 	};
+	await (path ? load(tab, path) : tab.page.goto("about:blank"));
 	const before = ticks();
-	await tab.page.waitForTimeout(1000 * Number(STAY));
-	return ((ticks() - before) / Number(STAY)).toFixed(1);
+	await tab.page.waitForTimeout(1000 * SECONDS);
+	return (ticks() - before) / SECONDS;
 }
 
-async function withoutPage(tab) {
-	await tab.page.goto("about:blank");
-	console.log(`| no page | | | ${await cost(tab)} % |`);
-}
+const sorted = (numbers) => [...numbers].sort((a, b) => a - b);
 
 await run({
-	async "the pages are usable"(tab) {
+	async "the time until a page is usable"(tab) {
 		await tab.page.addInitScript(watch, USABLE);
 		await load(tab, "/topics");
 		const links = await tab.page.locator("nav[aria-label=Sections] a").all();
 		const sections = await Promise.all(links.map(async (it) => (await it.getAttribute("href")).slice("/ui".length)));
-		console.log("| page | usable after, median of 3 | slowest | CPU of the node |\n|---|--:|--:|--:|");
-		await withoutPage(tab);
+		console.log("| page | usable after, median of 3 | slowest |\n|---|--:|--:|");
 		for (const path of [...sections, ...DETAILS]) {
-			const times = [await load(tab, path), await load(tab, path), await load(tab, path)].sort((a, b) => a - b);
-			console.log(`| \`/ui${path}\` | ${times[1]} ms | ${times[2]} ms | ${await cost(tab)} % |`);
+			const times = sorted([await load(tab, path), await load(tab, path), await load(tab, path)]);
+			console.log(`| \`/ui${path}\` | ${times[1]} ms | ${times[2]} ms |`);
 		}
-		await withoutPage(tab);
+	},
+
+	async "the cost of an open page"(tab) {
+		const costs = new Map(["", ...COSTLY].map((path) => [path, []]));
+		for (let round = 0; round < ROUNDS; round++) for (const [path, all] of costs) all.push(await cost(tab, path));
+		console.log("| page | CPU of the node, median | all rounds |\n|---|--:|--:|");
+		for (const [path, all] of costs)
+			console.log(`| ${path ? `\`/ui${path}\`` : "none"} | ${sorted(all)[ROUNDS >> 1]} % | ${all.join(", ")} |`);
 	},
 });
