@@ -45,6 +45,7 @@ pub use error::FollowError;
 pub use history::VersionHistory;
 pub use positions::Positions;
 pub use state_file::StateFiles;
+pub use upstream::SURVEY_DELAY;
 
 use changelog::StateCopy;
 use claim::PositionKey;

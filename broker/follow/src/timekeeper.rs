@@ -12,7 +12,7 @@ use crate::progress::{Progress, timestamps};
 use crate::task::Task;
 use crate::upstream::{Survey, Surveys, Watcher};
 use crate::watermark::Watermark;
-use millrace_model::{Batch, Offset, lock};
+use millrace_model::{Batch, Clock, Offset, Timestamp, lock};
 use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::{KeyedStore, Processed};
 use millrace_problems::{Code, Slot};
@@ -79,7 +79,9 @@ pub(crate) struct Timekeeper {
     watermark: Watermark,
     /// The progress, including the open transaction.
     progress: Progress,
-    last_read: Instant,
+    /// When it last had records, by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
+    last_read: Timestamp,
+    clock: Arc<dyn Clock>,
     /// The time up to which `idle-timeout` closes windows.
     timed_out: i64,
     last_record: Option<LastRecord>,
@@ -99,7 +101,8 @@ impl Timekeeper {
             first_survey_by: Instant::now(),
             watermark: Watermark::default(),
             progress: Progress::default(),
-            last_read: Instant::now(),
+            last_read: task.io.clock.monotonic(),
+            clock: Arc::clone(&task.io.clock),
             timed_out: 0,
             last_record: None,
             late: task.io.cluster.problems().slot(Code::RecordsLate, task.subject()),
@@ -209,7 +212,8 @@ impl Timekeeper {
     /// Returns the time up to which `idle-timeout` closes windows now.
     fn time_out(&self, task: &Task, partition: &PartitionHandle, position: Offset) -> Option<i64> {
         let timeout = Duration::from_millis(task.attached.follow.time.idle_timeout_ms?);
-        if self.last_read.elapsed() < timeout || position < partition.log_end() {
+        let idle = Duration::from_millis(self.clock.monotonic().since(self.last_read).unsigned_abs());
+        if idle < timeout || position < partition.log_end() {
             return None;
         }
         let upstream = if self.lineage.feeders.is_empty() { None } else { self.survey.as_ref()?.slowest(timeout).0 };
@@ -268,7 +272,7 @@ impl Timekeeper {
 
     /// Notes records that the plugin has got in the open transaction.
     pub fn note_records(&mut self, records: &Batch, processed: &Processed) -> Result<(), FollowError> {
-        (self.last_read, self.timed_out) = (Instant::now(), 0);
+        (self.last_read, self.timed_out) = (self.clock.monotonic(), 0);
         self.progress.note(records, processed.deferred, processed.batch.as_ref())
     }
 

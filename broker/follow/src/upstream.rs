@@ -9,7 +9,7 @@ use crate::task::Task;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_metadata::{Follow, Image};
-use millrace_model::{LeaderEpoch, PartitionId, TopicId};
+use millrace_model::{LeaderEpoch, PartitionId, Timestamp, TopicId};
 use millrace_problems::{Code, Slot};
 use millrace_writers::TopicIo;
 use std::collections::BTreeMap;
@@ -22,6 +22,8 @@ use tokio::time::{Instant, sleep};
 
 /// The pause after a survey that has found a change, and after one that has found none.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(250));
+/// The time within which a survey usually shows a change.
+pub const SURVEY_DELAY: Duration = PAUSE.1.saturating_mul(2);
 /// How long a partition holds the time before that is a problem, if its plugin stands still, and otherwise.
 const HELD: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 
@@ -47,6 +49,8 @@ pub(crate) struct UpstreamPartition {
     position: (Option<i64>, LeaderEpoch),
     /// Since when it has had this activity and this position.
     pub unchanged_since: Instant,
+    /// The same by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
+    unchanged_ms: Timestamp,
     /// Since when it has had this time.
     time_since: Instant,
 }
@@ -57,6 +61,8 @@ pub(crate) struct Survey {
     /// The [`Lineage::since`] for which it was taken.
     pub lineage: u64,
     pub began: Instant,
+    /// The same by the monotonic clock.
+    began_ms: Timestamp,
     /// The partitions, by their topic, the name of the attachment, and their number.
     pub partitions: BTreeMap<(Arc<str>, Arc<str>, PartitionId), UpstreamPartition>,
 }
@@ -65,7 +71,8 @@ impl Survey {
     /// Returns the time of the slowest partition that has not been caught up for `idle`, and that of the slowest one that has.
     pub fn slowest(&self, idle: Duration) -> (Option<i64>, Option<i64>) {
         let is_idle = |it: &UpstreamPartition| {
-            it.activity == Activity::CaughtUp && self.began.saturating_duration_since(it.unchanged_since) >= idle
+            let unchanged = Duration::from_millis(self.began_ms.since(it.unchanged_ms).max(0).unsigned_abs());
+            it.activity == Activity::CaughtUp && unchanged >= idle
         };
         let of = |wanted| self.partitions.values().filter(|it| is_idle(it) == wanted).map(|it| it.progress.time).min();
         (of(false), of(true))
@@ -160,7 +167,8 @@ async fn run(
         if last.as_ref().is_some_and(|last| last.lineage != lineage.since) {
             read.store(0, Ordering::Relaxed);
         }
-        let mut survey = Survey { lineage: lineage.since, began, partitions: BTreeMap::new() };
+        let began_ms = io.clock.monotonic();
+        let mut survey = Survey { lineage: lineage.since, began, began_ms, partitions: BTreeMap::new() };
         let mut taken = Ok(());
         for feeder in &lineage.feeders {
             taken = taken.and(add(io, &image, feeder, last.as_deref(), &mut survey).await);
@@ -208,7 +216,7 @@ async fn add(
     // The ends are read after the positions, so a partition that has caught up had no records left during the survey.
     let led: Vec<_> = topic.numbered().filter(|(_, it)| it.leader.get() >= 0).map(|(index, _)| index).collect();
     let ends = io.client.offsets(topic, &led, OffsetSpec::HighWatermark).await.unwrap_or_default();
-    let now = Instant::now();
+    let (now, now_ms) = (Instant::now(), io.clock.monotonic());
     for (index, partition) in topic.numbered() {
         let found = positions.get(&index);
         let progress = feeder.progress(found.map_or("", |it| &it.metadata));
@@ -223,9 +231,11 @@ async fn add(
         let before = last.filter(|last| last.lineage == survey.lineage).and_then(|last| last.partitions.get(&key));
         let position = (found.map(|it| it.offset), partition.leader_epoch);
         let unchanged = before.filter(|it| (it.position, it.activity) == (position, activity));
-        let unchanged_since = unchanged.map_or(now, |it| it.unchanged_since);
+        let (unchanged_since, unchanged_ms) =
+            unchanged.map_or((now, now_ms), |it| (it.unchanged_since, it.unchanged_ms));
         let time_since = before.filter(|it| it.progress.time == progress.time).map_or(now, |it| it.time_since);
-        survey.partitions.insert(key, UpstreamPartition { progress, activity, position, unchanged_since, time_since });
+        let found = UpstreamPartition { progress, activity, position, unchanged_since, unchanged_ms, time_since };
+        survey.partitions.insert(key, found);
     }
     Ok(())
 }
@@ -245,11 +255,17 @@ pub(crate) mod tests {
                 activity: *activity,
                 position,
                 unchanged_since: since,
+                unchanged_ms: Timestamp::new(-1000 * seconds.cast_signed()),
                 time_since: since,
             };
             (("in".into(), "p".into(), PartitionId::new(index)), partition)
         };
-        Survey { lineage: 1, began, partitions: (0..).zip(partitions).map(partition).collect() }
+        Survey {
+            lineage: 1,
+            began,
+            began_ms: Timestamp::new(0),
+            partitions: (0..).zip(partitions).map(partition).collect(),
+        }
     }
 
     #[test]
