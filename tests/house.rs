@@ -56,6 +56,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "src/cli/plugin/shadow.rs",
             "src/cli/plugin/trial.rs",
             "src/cli/runtime.rs",
+            "src/cli/sandbox/node.rs",
             "node/src/watchdog.rs",
         ],
     ),

@@ -457,6 +457,7 @@ impl Start {
             compiler: Compiler::InProcess,
             compiled_plugins: Some(compiled_plugins()),
             progress: StartProgress::default(),
+            sandbox: None,
         };
         let listen = |port| network.listen(SocketAddr::new(machine, port));
         let listeners = Listeners {

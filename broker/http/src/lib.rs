@@ -39,6 +39,7 @@ mod probes;
 mod records;
 mod routes;
 mod rule;
+mod sandbox;
 mod schemas;
 mod session;
 mod table;
@@ -56,6 +57,7 @@ pub use credentials::Credentials;
 pub use guard::{Admission, CLOSED};
 pub use kafka::KafkaGate;
 pub use log_targets::log_filter;
+pub use sandbox::{ControlRequest, serve_control};
 
 use futures::future::BoxFuture;
 use millrace_api::{Scope, UsageAnswer};

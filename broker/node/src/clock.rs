@@ -9,6 +9,7 @@
 //! - A node that starts during a probation takes the believed time of the others, and not their wall clocks.
 //! - The believed time never stands still, so retention continues during a probation.
 
+use super::Seams;
 use arc_swap::ArcSwap;
 use millrace_cluster::ClusterHandle;
 use millrace_model::{Clock, Timestamp};
@@ -76,7 +77,7 @@ impl GuardedClock {
     }
 
     /// Creates it for a node that has joined its cluster, and so has already read the clocks of the others.
-    pub(super) fn of_node(wall: Arc<dyn Clock>, cluster: &ClusterHandle) -> Self {
+    fn of_node(wall: Arc<dyn Clock>, cluster: &ClusterHandle) -> Self {
         let clock = Self::new(wall, has_others(cluster));
         clock.compare_in(cluster);
         clock
@@ -160,6 +161,15 @@ impl Clock for GuardedClock {
     fn monotonic_ns(&self) -> u64 {
         self.wall.monotonic_ns()
     }
+}
+
+/// Returns the seams with a guarded clock, and that clock. The clock of a sandbox stays as it is.
+pub(super) fn guard(seams: Seams, cluster: &ClusterHandle) -> (Seams, Option<Arc<GuardedClock>>) {
+    if seams.sandbox.is_some() {
+        return (seams, None);
+    }
+    let clock = Arc::new(GuardedClock::of_node(Arc::clone(&seams.clock), cluster));
+    (Seams { clock: Arc::<GuardedClock>::clone(&clock), ..seams }, Some(clock))
 }
 
 /// Compares the clocks, and lists that of this node if it is wrong. Runs until it is dropped.

@@ -17,6 +17,7 @@ mod plugin_store;
 mod problems;
 mod reports;
 mod running;
+mod sandbox;
 mod scrape;
 mod seams;
 mod shared_configs;
@@ -28,6 +29,7 @@ mod watchdog;
 
 pub use adopt::{is_kafka_record, kafka_credentials};
 pub use error::StartError;
+pub use millrace_server::faults;
 pub use running::Running;
 pub use seams::{Seams, new_runtime};
 
@@ -154,8 +156,7 @@ impl Node {
         let (sockets, advertised): (Vec<_>, Vec<_>) = listeners.clients.into_iter().unzip();
         let cluster = joining::join(&mut dirs, options, &seams, advertised, requests).await?;
         // The nodes compare their wall clocks as they are. All else uses the guarded one.
-        let clock = Arc::new(clock::GuardedClock::of_node(Arc::clone(&seams.clock), &cluster));
-        let seams = Seams { clock: Arc::<clock::GuardedClock>::clone(&clock), ..seams };
+        let (seams, guarded) = clock::guard(seams, &cluster);
         // Only a registration shows that the node has the newest metadata.
         if options.cluster.is_some() && options.roles().broker {
             dirs.prepare(&|dir| directories::remove_moved(dir, &cluster.image(), options, &seams))?;
@@ -189,7 +190,8 @@ impl Node {
         let limits = limits(&options.settings).await.map_err(|error| StartError::Config(error.to_string()))?;
         let limits = Arc::new(limits);
         let mut tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
-        tasks.push(keep_running("clocks", (clock, cluster.clone()), |(clock, cluster)| clock::watch(clock, cluster)));
+        let clocks = guarded.map(|clock| (clock, cluster.clone()));
+        tasks.extend(clocks.map(|it| keep_running("clocks", it, |(clock, cluster)| clock::watch(clock, cluster))));
         tasks.push(keep_running("outside schema registries", Arc::clone(&outside), OutsideRegistries::watch));
 
         let node_context = NodeContext {
@@ -262,7 +264,14 @@ impl Node {
             Arc::new(Entrance { gate: gates.of_listener(name), name: Some(name.clone()), login: logins.of(port) })
         };
         let clients = sockets.into_iter().zip(options.ports.clients.iter().map(entrance)).collect();
-        let server = tokio::spawn(millrace_server::serve(clients, service, server_options(options, limits), stopped));
+        let for_clients = server_options(options, limits);
+        let server = match seams.sandbox.clone() {
+            None => tokio::spawn(millrace_server::serve(clients, service, for_clients, stopped)),
+            Some(faults) => {
+                let service = Arc::new(faults::FaultyApi::new(service, faults));
+                tokio::spawn(millrace_server::serve(clients, service, for_clients, stopped))
+            }
+        };
         if options.cluster.is_some() {
             seams.progress.set("starting the plugins of its topics");
             warm(&plugins, &cluster.image()).await;

@@ -1,4 +1,4 @@
-//! A node with real sockets, its HTTP port and its topic files, for the commands `serve` and `quickstart`.
+//! A node with real sockets, its HTTP port and its topic files, for the commands `serve`, `quickstart` and `sandbox`.
 
 use super::problems::report_exposure;
 use super::tasks::{keep_running, once};
@@ -48,6 +48,18 @@ impl Running {
     /// # Errors
     /// Returns the reason if the node cannot start.
     pub fn start(options: &NodeOptions, files: ConsoleFiles) -> LocalBoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(async move { Self::start_with(options, files, Seams::of_this_machine(options.plugins.threads)).await })
+    }
+
+    /// Does the same as [`Running::start`] in another environment.
+    ///
+    /// # Errors
+    /// Returns the reason if the node cannot start.
+    pub fn start_with(
+        options: &NodeOptions,
+        files: ConsoleFiles,
+        seams: Seams,
+    ) -> LocalBoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async move {
             descriptors::raise_limit();
             allocator::limit_free_memory();
@@ -88,7 +100,6 @@ impl Running {
             let clients =
                 sockets.into_iter().map(|(socket, address)| (gated(socket, opened.clone()), address)).collect();
             let listeners = Listeners { clients, nodes: nodes.transpose()? };
-            let seams = Seams::of_this_machine(options.plugins.threads);
             let offload = Arc::clone(&seams.offload);
             let (stop, stopped) = watch::channel(false);
             // The HTTP port answers before the node has started, because the start may wait for other nodes.

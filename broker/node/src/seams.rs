@@ -5,6 +5,7 @@ use millrace_model::{Clock, Offload, Random, SystemClock, SystemRandom};
 use millrace_peer::{Dial, TcpDial};
 use millrace_plugin_host::allocator::trim_heap_if_due;
 use millrace_plugin_host::{Compiler, GuestThreads, Interruption, OsThreads, RuntimeOptions};
+use millrace_server::faults::Faults;
 use millrace_storage::io::{Disk, OsDisk};
 use std::io;
 use std::path::PathBuf;
@@ -38,6 +39,8 @@ pub struct Seams {
     pub compiled_plugins: Option<PathBuf>,
     /// The reason why the start of the node waits, for `/health`.
     pub progress: StartProgress,
+    /// The faults of the sandbox, if the node is part of one. Its clock is then moved on purpose, so it is never doubted.
+    pub sandbox: Option<Arc<Faults>>,
 }
 
 impl Seams {
@@ -55,6 +58,7 @@ impl Seams {
             compiler: Compiler::of_this_binary(),
             compiled_plugins: None,
             progress: StartProgress::default(),
+            sandbox: None,
         }
     }
 }

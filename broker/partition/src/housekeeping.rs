@@ -93,7 +93,8 @@ impl Partitions {
 }
 
 impl PartitionHandle {
-    pub(super) async fn apply_retention(&self) {
+    /// Deletes what `retention.ms` and `retention.bytes` no longer keep.
+    pub async fn apply_retention(&self) {
         let partition = Arc::clone(self.inner());
         let files = partition.flusher.files().await;
         let job = move || {

@@ -16,6 +16,7 @@ mod connection;
 pub mod context;
 mod encrypted;
 mod entrance;
+pub mod faults;
 mod fetch_session;
 mod handshakes;
 mod input;

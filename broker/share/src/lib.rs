@@ -99,6 +99,12 @@ impl Queues {
         }
     }
 
+    /// Ends the locks, backoffs and delays that are over after a step of the clock. Otherwise that takes up to a second.
+    pub fn notice_time(&self) {
+        let queues = Vec::from_iter(lock(&self.0.queues).values().cloned());
+        queues.iter().for_each(|queue| queue.update_state(|_, _| ()));
+    }
+
     /// Ends all queues.
     pub async fn shutdown(&self) {
         let tasks = lock(&self.0.tasks).take();

@@ -1,4 +1,4 @@
-//! The command line. `serve` and `quickstart` run a broker; all other commands are clients of a running one.
+//! The command line. `serve`, `quickstart` and `sandbox` run a broker; all other commands are clients of a running one.
 //!
 //! Results are written to stdout; progress, notes and errors to stderr. With `--json`, errors are JSON on stdout. Exit
 //! codes: 0 success, 1 failure, 2 invalid arguments, 3 what `plan --exit-code`, `cluster status --exit-code` or `connector status` found.
@@ -29,6 +29,7 @@ pub mod quickstart;
 mod remote;
 mod run;
 mod runtime;
+mod sandbox;
 pub mod schema;
 mod security;
 mod target;
@@ -104,6 +105,15 @@ Examples:
   millrace serve --config node.toml
   millrace serve --listen 0.0.0.0:9092 --advertised broker.example:9092 --data-dir /var/lib/millrace --topics topics")]
     Serve(NodeArguments),
+    /// Run a temporary broker for the tests of an application, until the process that has started it ends.
+    #[command(after_help = "\
+When it is ready, it prints one line of JSON with its addresses. Over the address `control`, a test injects errors and
+delays, cuts connections, moves leaders, kills nodes and moves the clock.
+
+Examples:
+  millrace sandbox
+  millrace sandbox --nodes 3 --topics topics --config num.partitions=6")]
+    Sandbox(sandbox::SandboxArguments),
     /// Show what applying topic files, schemas, connector files and access files would change.
     #[command(after_help = "\
 Examples:
@@ -274,6 +284,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
     match command {
         Command::Quickstart(options) => run::quickstart(&options, output),
         Command::Serve(options) => return run::serve(&options, output),
+        Command::Sandbox(options) => sandbox::run(&options, output),
         Command::Plan(options) => return remote::plan(&options, output),
         Command::Apply(options) => remote::apply(&options, output),
         Command::Export(options) => export::run(&options, output),

@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The files of the console, which `build.rs` lists.
-static CONSOLE: millrace_http::ConsoleFiles = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+pub(super) static CONSOLE: millrace_http::ConsoleFiles = include!(concat!(env!("OUT_DIR"), "/console.rs"));
 /// The default log filter, which `RUST_LOG` replaces. openraft logs every attempt to reach a node that is down, so it
 /// is off; `cluster` logs the relevant events.
 const LOG: &str = "info,openraft=off";
@@ -334,21 +334,21 @@ fn kafka_of(running: &Running) -> Result<SocketAddr, CliError> {
 
 /// The signals that stop the broker. SIGHUP is one of them, because closing a terminal sends it, unless the broker was
 /// started with `nohup`.
-struct Stop {
+pub(super) struct Stop {
     terminate: Signal,
     interrupt: Signal,
     hangup: Option<Signal>,
 }
 
 impl Stop {
-    fn new() -> Result<Self, CliError> {
+    pub(super) fn new() -> Result<Self, CliError> {
         let listen = |kind| signal(kind).map_err(|error| CliError::new(format!("signals cannot be received: {error}")));
         let hangup = (!ignores_hangup()).then(|| listen(SignalKind::hangup())).transpose()?;
         Ok(Self { terminate: listen(SignalKind::terminate())?, interrupt: listen(SignalKind::interrupt())?, hangup })
     }
 
     /// Returns the result of `work`, or `None` if a signal arrives first.
-    async fn or<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn or<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.asked() => None,

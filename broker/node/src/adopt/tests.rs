@@ -188,6 +188,7 @@ fn start(disk: &SimDisk, commands: Vec<Command>) -> Result<Started, StartError> 
         compiler: Compiler::InProcess,
         compiled_plugins: None,
         progress: StartProgress::default(),
+        sandbox: None,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {

@@ -265,7 +265,7 @@ where
     Answer::Later(Box::pin(async move { encode::<R>(out, version, correlation, &response.await) }))
 }
 
-fn encode<R: Served>(mut out: BytesMut, version: i16, correlation: i32, response: &R::Response) -> Outcome {
+pub(super) fn encode<R: Served>(mut out: BytesMut, version: i16, correlation: i32, response: &R::Response) -> Outcome {
     match R::respond(&mut out, version, correlation, response) {
         Ok(()) => Outcome::Reply(out.into()),
         Err(error) => {

@@ -1,0 +1,42 @@
+//! What a node does when the clock of its sandbox is moved.
+
+use super::Node;
+use millrace_client::{OffsetSpec, PendingOffsets};
+use millrace_metadata::{Follow, Topic};
+use millrace_model::PartitionId;
+use std::sync::Arc;
+
+impl Node {
+    /// Does at once what has become due after a step of the clock, and would otherwise wait for a timer.
+    pub async fn notice_time(&self) {
+        self.queues.notice_time();
+        for partition in self.partitions.all() {
+            partition.apply_retention().await;
+        }
+    }
+
+    /// Returns the plugins at the stage follow that have not processed all records of their topics, on any node, as `NAME on TOPIC`. Those that are
+    /// paused do not count.
+    pub async fn plugins_behind(&self) -> Vec<String> {
+        let (image, mut behind) = (self.cluster.image(), Vec::new());
+        for topic in image.topics() {
+            for (_, follow) in topic.followers().filter(|(_, follow)| !topic.control(&follow.name).paused) {
+                if self.has_caught_up(topic, follow).await != Some(true) {
+                    behind.push(format!("{} on {}", follow.name, topic.name));
+                }
+            }
+        }
+        behind
+    }
+
+    /// Returns `None` if a leader or a coordinator does not answer.
+    async fn has_caught_up(&self, topic: &Topic, follow: &Follow) -> Option<bool> {
+        let indexes: Vec<_> = topic.numbered().map(|(index, _)| index).collect();
+        let wanted: Vec<_> = indexes.iter().map(|index| (Arc::<str>::from(topic.name.as_str()), index.get())).collect();
+        let (client, group) = (&self.io.client, follow.group(&topic.name));
+        let positions = client.group_offsets(&group, Some(&wanted), PendingOffsets::Ignore).await.ok()?;
+        let ends = client.offsets(topic, &indexes, OffsetSpec::HighWatermark).await.ok()?;
+        let position = |index: PartitionId| positions.iter().find(|it| it.partition == index.get()).map(|it| it.offset);
+        Some(ends.iter().all(|(index, end)| position(*index).unwrap_or(0) >= end.get()))
+    }
+}
