@@ -13,6 +13,7 @@ mod browser;
 mod commands;
 mod commands_formats;
 mod commands_relay;
+mod environment;
 mod export;
 mod flow;
 mod groups;

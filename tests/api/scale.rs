@@ -1,4 +1,4 @@
-//! Measures the console on a node with 10,000 topics of 10 partitions. `MILLRACE_TOPICS` sets another number.
+//! Measures the console on a node with 10,000 topics of 10 partitions. `MILLRACE_TOPIC_COUNT` sets another number.
 
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::{CreateTopicsRequest, TopicName};
@@ -42,7 +42,7 @@ fn fill(broker: &Broker, topics: usize) {
 fn the_cost_of_the_pages_of_the_console() {
     let Some(mut script) = browser::command("scale.js") else { return };
     let mut broker = broker(&[]);
-    fill(&broker, std::env::var("MILLRACE_TOPICS").map_or(10_000, |text| text.parse().expect("a number")));
+    fill(&broker, std::env::var("MILLRACE_TOPIC_COUNT").map_or(10_000, |text| text.parse().expect("a number")));
     script.arg(format!("http://127.0.0.1:{}", broker.http()));
     assert!(script.env("PID", broker.pid().expect("a single node").to_string()).status().unwrap().success());
 }

@@ -4,6 +4,7 @@
 //! other key as unknown. Problems are collected in the [`Document`], so one run reports all problems of a file. The
 //! getters return `None` for a missing and for an invalid value.
 
+use super::environment::Variable;
 use super::problem::{Place, Problem};
 use super::suggest::nearest;
 use std::cell::RefCell;
@@ -35,13 +36,19 @@ pub struct Located<T> {
 pub struct Document<'a> {
     file: &'a str,
     text: &'a str,
+    variables: &'a [Variable],
     problems: RefCell<Vec<Problem>>,
 }
 
 impl<'a> Document<'a> {
     /// Creates a document without parsing its text.
     pub fn new(file: &'a str, text: &'a str) -> Self {
-        Self { file, text, problems: RefCell::new(Vec::new()) }
+        Self { file, text, variables: &[], problems: RefCell::new(Vec::new()) }
+    }
+
+    /// Lets environment variables replace keys of the text. The problems of these keys name the variables.
+    pub(crate) fn with(self, variables: &'a [Variable]) -> Self {
+        Self { variables, ..self }
     }
 
     /// Parses the text. A syntax error is added to the problems, and the result is `None`.
@@ -71,7 +78,13 @@ impl<'a> Document<'a> {
 
     /// Parses the text and reads its top level. Keys that `read` does not ask for are problems.
     pub fn read<T>(&self, read: impl FnOnce(&Section<'_, 'a>) -> T) -> Option<T> {
-        let table = self.parse()?;
+        let mut table = self.parse()?;
+        for variable in self.variables {
+            if variable.is_garbled() {
+                self.add(Place::variable(&variable.name).problem("the value is not UTF-8"));
+            }
+            variable.set(&mut table);
+        }
         let root = Section { document: self, table: &table, path: String::new(), line: 1, seen: RefCell::default() };
         let value = read(&root);
         root.finish();
@@ -94,7 +107,11 @@ impl<'a> Document<'a> {
     }
 
     fn place(&self, line: usize, key: String) -> Place {
-        Place { file: self.file.to_owned(), line, key }
+        match self.variables.iter().find(|it| join(it.table, &it.key) == key) {
+            Some(variable) => Place::variable(&variable.name),
+            None if self.text.is_empty() && !self.variables.is_empty() => Place::variable(&key),
+            None => Place { file: self.file.to_owned(), line, key },
+        }
     }
 
     fn line(&self, at: usize) -> usize {
@@ -328,10 +345,15 @@ impl<'s, 'a> Section<'s, 'a> {
     }
 
     fn join(&self, key: &str) -> String {
-        let bare = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
-        let key = if bare { key.to_owned() } else { format!("{key:?}") };
-        if self.path.is_empty() { key } else { format!("{}.{key}", self.path) }
+        join(&self.path, key)
     }
+}
+
+/// Returns the path of a key in a table.
+fn join(table: &str, key: &str) -> String {
+    let bare = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    let key = if bare { key.to_owned() } else { format!("{key:?}") };
+    if table.is_empty() { key } else { format!("{table}.{key}") }
 }
 
 /// Returns the position at which the text is nested deeper than [`MAX_DEPTH`]. Each dot and each bracket is a level.

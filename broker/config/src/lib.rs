@@ -10,6 +10,7 @@ pub mod connector;
 pub mod console;
 pub mod directory;
 mod document;
+mod environment;
 pub mod export;
 pub mod follow;
 pub mod http_port;
@@ -38,6 +39,7 @@ mod golden;
 
 pub use cluster::{ClusterTable, Roles};
 pub use document::Located;
+pub use environment::Environment;
 pub use node::{HostPort, NodeOptions, Overrides};
 pub use problem::{Place, Problem, Problems};
 pub use repartition::REPARTITION_PREFIX;

@@ -1,4 +1,4 @@
-//! The options of a node, from its file and its command line.
+//! The options of a node, from its file, its environment and its command line.
 //!
 //! ```toml
 //! node-id = 1
@@ -24,12 +24,13 @@
 //! "log.retention.hours" = 24
 //! ```
 //!
-//! Options of the command line take precedence over the file.
+//! The command line takes precedence over the environment, and that over the file.
 
 use super::cluster::{ClusterTable, Roles};
 use super::connector::ConnectorPolicy;
 use super::console::{ConsoleSettings, ConsoleTable};
 use super::document::{Document, Located, Section};
+use super::environment::Environment;
 use super::follow::StateLimits;
 use super::kafka_keys::{self, BrokerKeys, BrokerSettings, KeyError};
 use super::listeners::{Listener, Ports};
@@ -119,7 +120,7 @@ impl FromStr for HostPort {
     }
 }
 
-/// The options of the command line. They take precedence over the node file.
+/// The options of the command line and the environment. They take precedence over the node file.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
     /// `--node-id`
@@ -136,6 +137,8 @@ pub struct Overrides {
     pub data_dir: Option<PathBuf>,
     /// `--topics`
     pub topics: Option<PathBuf>,
+    /// The variables, over which the options above take precedence.
+    pub environment: Environment,
 }
 
 /// The validated options of a node.
@@ -210,7 +213,7 @@ impl NodeOptions {
 
     fn read(file: Option<(&str, &str, &Path)>, overrides: &Overrides) -> Result<(Self, Paths), Problems> {
         let (name, text, base) = file.unwrap_or(("", "", Path::new("")));
-        let document = Document::new(name, text);
+        let document = Document::new(name, text).with(&overrides.environment.variables);
         let Some(raw) = document.read(|root| Raw::read(root, base)) else {
             Problems::check(document.into_problems())?;
             return Err(Place::file(name).problem("the file cannot be read").into());

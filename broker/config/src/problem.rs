@@ -26,6 +26,11 @@ impl Place {
         Self { file: "command line".to_owned(), line: 0, key: option.to_owned() }
     }
 
+    /// Returns the place of an environment variable.
+    pub fn variable(name: &str) -> Self {
+        Self { file: "environment".to_owned(), line: 0, key: name.to_owned() }
+    }
+
     /// Creates a problem at this place.
     pub fn problem(&self, reason: impl Into<String>) -> Problem {
         Problem { place: self.clone(), reason: reason.into() }

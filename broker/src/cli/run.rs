@@ -10,7 +10,7 @@ use millrace_cluster::ClusterError;
 use millrace_config::directory::near_misses;
 use millrace_config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use millrace_config::topic::read_files;
-use millrace_config::{NodeOptions, Overrides};
+use millrace_config::{Environment, NodeOptions, Overrides};
 use millrace_control::AtStart;
 use millrace_control::bundle::Bundle;
 use millrace_node::{Running, StartError};
@@ -113,6 +113,7 @@ impl NodeArguments {
             http_token_file: self.http_token_file.clone(),
             data_dir: self.data_dir.clone(),
             topics: self.topics.clone(),
+            environment: Environment::default(),
         }
     }
 }
@@ -124,8 +125,12 @@ fn end_for_good(error: &ClusterError) -> ExitCode {
 
 /// Runs a broker until SIGTERM or SIGINT.
 pub(super) fn serve(arguments: &NodeArguments, output: &mut Output) -> Result<ExitCode, CliError> {
-    let options = NodeOptions::load(arguments.config.as_deref(), &arguments.overrides())?;
+    let overrides = Overrides { environment: Environment::of_the_process(), ..arguments.overrides() };
+    let options = NodeOptions::load(arguments.config.as_deref(), &overrides)?;
     start_log(LOG);
+    for (variable, similar) in overrides.environment.misspelled() {
+        tracing::warn!(variable, similar, "this environment variable is unknown and has no effect");
+    }
     for key in options.keys.without_effect() {
         tracing::warn!(key, "this config has no effect in Millrace");
     }

@@ -4,7 +4,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::{MOST_LISTED, Output, Paint, joined};
 use clap::Args;
 use millrace_cluster::{Recovery, recover};
-use millrace_config::{NodeOptions, Overrides};
+use millrace_config::{Environment, NodeOptions, Overrides};
 use millrace_model::NodeId;
 use millrace_node::CLUSTER_DIR;
 use millrace_storage::data_dir::DataDir;
@@ -33,7 +33,8 @@ pub struct RecoverOptions {
 }
 
 pub(super) fn run(options: &RecoverOptions, output: &mut Output) -> Result<(), CliError> {
-    let overrides = Overrides { data_dir: options.data_dir.clone(), ..Overrides::default() };
+    let environment = Environment::of_the_process();
+    let overrides = Overrides { data_dir: options.data_dir.clone(), environment, ..Overrides::default() };
     let node = NodeOptions::load(Some(&options.config), &overrides)?;
     let _lock = DataDir::lock(&OsDisk, &node.data_dir)
         .map_err(|error| CliError::new(error).next("stop all nodes, and run this command as the user of this node"))?;

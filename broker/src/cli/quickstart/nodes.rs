@@ -1,7 +1,7 @@
 //! Three nodes on this machine, each in its own process, so that one can be killed.
 
 use crate::cli::error::CliError;
-use millrace_config::{NodeOptions, Overrides};
+use millrace_config::{Environment, NodeOptions, Overrides};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::net::TcpListener;
@@ -137,6 +137,10 @@ impl Node {
             let log = File::options().create(true).append(true).open(&self.log)?;
             let mut command = Command::new(std::env::current_exe()?);
             command.arg("serve").arg("--config").arg(&self.file);
+            // These variables are meant for another node.
+            for name in Environment::of_the_process().names() {
+                command.env_remove(name);
+            }
             command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()
         };
         let started = start().map_err(|error| CliError::new(format!("node {} does not start: {error}", self.id)))?;

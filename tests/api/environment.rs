@@ -1,0 +1,96 @@
+//! The settings of a node in environment variables, and what a build without the optional plugins says about them.
+
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::Stdio;
+
+use millrace_config::{Environment, NodeOptions, Overrides};
+use millrace_tests::leash::Leashed;
+use millrace_tests::{paths, patience, ports};
+
+use crate::commands::Shell;
+
+fn environment(variables: &str) -> Environment {
+    let pairs = variables.split_whitespace().map(|it| it.split_once('=').unwrap());
+    Environment::new(pairs.map(|(name, value)| (format!("MILLRACE_{name}"), value.to_owned())))
+}
+
+fn options(file: &str, variables: &str) -> Result<NodeOptions, String> {
+    let overrides = Overrides { environment: environment(variables), ..Overrides::default() };
+    let file = (!file.is_empty()).then_some(("node.toml", file, Path::new("")));
+    NodeOptions::from_text(file, &overrides).map_err(|problems| problems.to_string())
+}
+
+#[test]
+fn variables_give_the_same_options_as_a_file() {
+    let file = "node-id = 2\ndata-dir = ['a', 'b']\ncluster = { seeds = ['a:1', 'b:1'], rack = '7' }\n\
+                plugins = { clock = false, threads = 3 }\nconnectors.read = []\nconfig.'log.retention.hours' = 24";
+    let variables = "NODE_ID=2 DATA_DIR=a,b CLUSTER_SEEDS=a:1,b:1 CLUSTER_RACK=7 PLUGINS_CLOCK=false PLUGINS_THREADS=3 \
+                     CONNECTORS_READ=, CONFIG_LOG_RETENTION_HOURS=24 LISTEN= CONFIG_DIR=profiles BROKER=a:1";
+    assert_eq!(options("", variables).unwrap(), options(file, "").unwrap());
+}
+
+#[test]
+fn a_variable_replaces_its_key_and_keeps_the_rest_of_the_table() {
+    let plugins = options("[plugins]\nthreads = 1\nmemory = '32MiB'", "PLUGINS_THREADS=5").unwrap().plugins;
+    assert_eq!((plugins.threads, plugins.memory), (Some(5), 32 << 20));
+}
+
+#[test]
+fn an_error_names_its_variable() {
+    for (variables, error) in [
+        ("NODE_ID=one", "environment: MILLRACE_NODE_ID: expected an integer, found the string \"one\""),
+        ("LISTEN=9092", "environment: MILLRACE_LISTEN: \"9092\" is not an address"),
+        ("CONFIG_LOG_RETENTION_HOUR=1", "environment: MILLRACE_CONFIG_LOG_RETENTION_HOUR: "),
+        ("NODE_ID=1 CLUSTER_RACK=a", "environment: cluster.seeds: is missing"),
+        ("DATA_DIR=\u{fffd}", "environment: MILLRACE_DATA_DIR: the value is not UTF-8"),
+    ] {
+        let found = options("", variables).unwrap_err();
+        assert!(found.starts_with(error), "{variables}: {found}");
+    }
+    let misspelled = [("MILLRACE_LISTNE".to_owned(), "MILLRACE_LISTEN".to_owned())];
+    assert_eq!(environment("LISTNE=a:1 SERVICE_HOST=a TOKEN_FILE=a").misspelled(), misspelled);
+}
+
+/// Another test holds the manual's tables of keys against the parser.
+#[test]
+fn every_key_in_the_reference_has_a_variable() {
+    let page = std::fs::read_to_string(paths::root().join("broker/docs/reference/node-file.md")).unwrap();
+    let mut names = Vec::new();
+    for section in page.split("\n## ") {
+        let table = match section.lines().next().unwrap() {
+            "Top level" => String::new(),
+            "`[[schema-registry]]`" | "`[config]`" => continue,
+            title if title.starts_with("`[") => format!("{}_", title.trim_matches(['`', '[', ']'])),
+            _ => continue,
+        };
+        for row in section.lines().filter(|line| line.starts_with("| `") && !line.contains("| the table")) {
+            let keys = row.split('|').nth(1).unwrap().split('`').skip(1).step_by(2);
+            names.extend(keys.map(|key| format!("{table}{key}").replace(['.', '-'], "_").to_uppercase()));
+        }
+    }
+    assert!(names.len() > 40, "{names:?}");
+    names.retain(|name| environment(&format!("{name}=1")).names().count() == 0);
+    assert!(names.is_empty(), "{names:?}");
+}
+
+#[test]
+fn serve_reads_variables_below_its_options() {
+    let shell = Shell::new(ports::free());
+    let mut command = shell.command("serve --json --node-id 7");
+    command.env("MILLRACE_NODE_ID", "3").env("MILLRACE_LISTEN", "127.0.0.1:0").env("MILLRACE_DATA_DIR", "here");
+    command.env("MILLRACE_HTTP", format!("127.0.0.1:{}", shell.http));
+    let mut node = Leashed::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+    let mut lines = BufReader::new(node.child().stdout.take().unwrap()).lines();
+    let ready = patience::during(&"the start", || lines.next().unwrap().unwrap());
+    assert!(ready.contains("\"id\":7") && shell.dir.path().join("here").is_dir(), "{ready}");
+    shell.done("status");
+}
+
+#[test]
+fn a_registry_without_an_optional_plugin_says_how_to_add_it() {
+    for name in millrace_builtins::OPTIONAL {
+        let error = millrace_config::component::newest(&millrace_metadata::Image::default(), name, None).unwrap_err();
+        assert!(error.ends_with(&format!("plugins/optional/add {name}")), "{error}");
+    }
+}
