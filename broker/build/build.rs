@@ -1,10 +1,15 @@
 //! Compiles the first-party plugins and connectors, and lists the sources from which `millrace plugin new` makes a project.
 
 mod components;
+mod optional;
 
+use optional::OPTIONAL;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
+
+/// The variable with the directory of the optional plugins that the binary is to contain.
+const BUNDLE: &str = "MILLRACE_BUNDLE_PLUGINS";
 
 fn main() {
     if let Err(error) = build() {
@@ -23,10 +28,31 @@ fn build() -> Result<(), String> {
     println!("cargo::rustc-env=PLUGINS_VERSION={}", version(&workspace)?);
     let out = directory("OUT_DIR")?;
     list_sources(root, &out.join("sources.rs")).map_err(|error| format!("the sources cannot be listed: {error}"))?;
+    list_optional(&workspace.join("optional"), &out)?;
     // OUT_DIR is <target>/<profile>/build/<package>/out. All profiles share one build of the plugins.
     let target = out.ancestors().nth(4).unwrap_or(&out);
     let built = components::build(&workspace, target, &[])?;
     copy_components(&built, &out).map_err(|error| format!("{}: {error}", built.display()))
+}
+
+/// Writes an array with the optional plugins. It is empty unless a variable names the directory of their components.
+fn list_optional(workspace: &Path, out: &Path) -> Result<(), String> {
+    println!("cargo::rerun-if-env-changed={BUNDLE}");
+    let mut entries = String::new();
+    if let Some(built) = env::var_os(BUNDLE).map(PathBuf::from) {
+        let version = version(workspace)?;
+        for name in OPTIONAL {
+            let file = built.join(name.replace('-', "_")).with_extension("wasm");
+            if !file.is_absolute() || !file.is_file() {
+                let next = "set it to the absolute path that plugins/optional/build prints";
+                return Err(format!("{BUNDLE}: there is no component {}; {next}", file.display()));
+            }
+            println!("cargo::rerun-if-changed={}", file.display());
+            copy_component(&file, out).map_err(|error| format!("{}: {error}", file.display()))?;
+            entries.push_str(&format!("builtin!({name:?}, {version:?}),\n"));
+        }
+    }
+    fs::write(out.join("optional.rs"), format!("&[\n{entries}]\n")).map_err(|error| error.to_string())
 }
 
 /// Copies the components, so that the crate finds them after the target directory was moved, and writes their hashes.
@@ -34,13 +60,17 @@ fn copy_components(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "wasm") {
-            let component = fs::read(&path)?;
-            let copy = to.join(path.file_name().unwrap_or_default().to_string_lossy().replace('_', "-"));
-            fs::write(copy.with_extension("sha256"), Sha256::digest(&component))?;
-            fs::write(copy, component)?;
+            copy_component(&path, to)?;
         }
     }
     Ok(())
+}
+
+fn copy_component(path: &Path, to: &Path) -> io::Result<()> {
+    let component = fs::read(path)?;
+    let copy = to.join(path.file_name().unwrap_or_default().to_string_lossy().replace('_', "-"));
+    fs::write(copy.with_extension("sha256"), Sha256::digest(&component))?;
+    fs::write(copy, component)
 }
 
 /// Writes an array with the path and the text of each file of the templates, the SDKs and the plugin interface.

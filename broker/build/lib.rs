@@ -1,7 +1,12 @@
 //! The first-party plugins as WebAssembly components, and the sources of new plugin projects. This package's build script compiles
 //! and lists them.
 
+mod optional;
+
 use millrace_model::ContentHash;
+use std::sync::LazyLock;
+
+pub use optional::OPTIONAL;
 
 /// A first-party plugin.
 #[derive(Clone, Copy)]
@@ -24,16 +29,19 @@ impl std::fmt::Debug for Builtin {
 
 macro_rules! builtin {
     ($name:literal) => {
+        builtin!($name, env!("PLUGINS_VERSION"))
+    };
+    ($name:literal, $version:expr) => {
         Builtin {
             name: $name,
-            version: env!("PLUGINS_VERSION"),
+            version: $version,
             hash: ContentHash::new(*include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".sha256"))),
             component: include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".wasm")),
         }
     };
 }
 
-/// Returns all first-party plugins.
+/// Returns the first-party plugins that this binary contains.
 pub fn builtins() -> &'static [Builtin] {
     static BUILTINS: &[Builtin] = &[
         builtin!("add-headers"),
@@ -68,7 +76,9 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("unwrap-debezium"),
         builtin!("validate-json"),
     ];
-    BUILTINS
+    static BUNDLED: &[Builtin] = include!(concat!(env!("OUT_DIR"), "/optional.rs"));
+    static ALL: LazyLock<Vec<Builtin>> = LazyLock::new(|| [BUILTINS, BUNDLED].concat());
+    &ALL
 }
 
 /// Returns the files in `examples/plugin/`, `plugin-sdk/` and `wit/`: their paths from the root of the repository, and their texts.

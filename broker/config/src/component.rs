@@ -30,6 +30,9 @@ pub fn read_component(path: &Path) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
+/// The plugins in `plugins/optional/`. This crate does not depend on `millrace-builtins`, which changes with every plugin.
+const OPTIONAL: [&str; 5] = ["convert-schema", "jq", "object-sink", "object-source", "validate-schema"];
+
 /// Returns the newest version of a plugin that begins with the wanted version.
 ///
 /// # Errors
@@ -45,6 +48,10 @@ pub fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
     found.map(|plugin| &**plugin).ok_or_else(|| {
         let versions: Vec<&str> = named().map(|plugin| plugin.version.as_str()).collect();
         match (versions.is_empty(), wanted) {
+            (true, _) if OPTIONAL.contains(&name) => format!(
+                "the registry has no plugin {name}, which the packages of Millrace contain and this build from source does \
+                 not; add it with this command in Millrace's repository: plugins/optional/add {name}"
+            ),
             (true, _) => {
                 let names: BTreeSet<&str> = image.plugins().map(|plugin| plugin.name.as_str()).collect();
                 let hint = match nearest(name, names.iter().copied()) {

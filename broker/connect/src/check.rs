@@ -194,13 +194,8 @@ impl Connectors {
             let Some(class) = stored.get(&step.key) else { continue };
             let checked = async {
                 let plugin = match step.converter_stage() {
-                    Some(_) => find_plugin(image, SCHEMA_PLUGIN).map_err(|_| {
-                        format!(
-                            "this converter needs the plugin {SCHEMA_PLUGIN}, which is not built in; in plugins/optional of Millrace's \
-                             repository, run `cargo build --release --target wasm32-wasip2 -p {SCHEMA_PLUGIN}`, and then `millrace plugin push \
-                             ../../target/optional-plugins/wasm32-wasip2/release/convert_schema.wasm --version 1.0.0`"
-                        )
-                    })?,
+                    Some(_) => find_plugin(image, SCHEMA_PLUGIN)
+                        .map_err(|reason| format!("this converter needs the plugin {SCHEMA_PLUGIN}: {reason}"))?,
                     None => find_plugin(image, class)?,
                 };
                 let compiled = self.plugins.components().plugin(plugin.hash).await;

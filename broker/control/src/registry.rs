@@ -4,7 +4,7 @@ use crate::{Control, ControlError, Operation, Resource};
 use bytes::Bytes;
 use millrace_access::{Caller, Denied};
 use millrace_api::{Page, PageQuery, PluginInfo};
-use millrace_builtins::builtins;
+use millrace_builtins::{OPTIONAL, builtins};
 use millrace_config::topic::{check_plugin_name, check_plugin_version};
 use millrace_metadata::{Command, ContentHash, Plugin};
 
@@ -35,8 +35,10 @@ impl Control {
         if version.split('.').count() != 3 {
             return Err(ControlError::PluginName(format!("{version:?} is not a complete version: write 1.2.3")));
         }
-        // Topic files that name a first-party plugin without a version must continue to get that plugin.
-        if name == millrace_metadata::MIRROR || builtins().iter().any(|builtin| builtin.name == name) {
+        // Topic files that name a first-party plugin without a version must continue to get that plugin. An optional
+        // one can be pushed to every build, whether that contains it or not.
+        let is_reserved = !OPTIONAL.contains(&name) && builtins().iter().any(|builtin| builtin.name == name);
+        if name == millrace_metadata::MIRROR || is_reserved {
             return Err(ControlError::ReservedName(name.to_owned()));
         }
         let hash = ContentHash::of(&component);
