@@ -1,0 +1,45 @@
+"""The packages of the SDKs for plugins.
+
+Their manifests are written here, because `millrace plugin new` copies every file of an SDK's folder into a project.
+"""
+
+import json
+import shutil
+
+from archives import ROOT, below, licence, read, run, write_tar, write_wheel
+from release import Release
+
+SDK = ROOT / "plugin-sdk"
+# The domain is reserved for examples, so Go can find this module only through `replace`.
+GO_MODULE = "millrace.example/sdk"
+
+
+def python(release: Release) -> None:
+    metadata = {"Name": "millrace-sdk", "Version": release.version, "Summary": "Write plugins for Millrace in Python"}
+    write_wheel(release.out, metadata, ["any"], read(SDK / "python"), release.level)
+
+
+def javascript(release: Release) -> None:
+    manifest = {
+        "name": "millrace-sdk",
+        "version": release.version,
+        "description": "Write plugins for Millrace in JavaScript",
+        "license": "Apache-2.0",
+        "type": "module",
+        "exports": {".": "./millrace.js", "./*.js": "./*.js", "./*": "./*.js"},
+    }
+    files = read(SDK / "javascript") | licence() | {"package.json": json.dumps(manifest, indent=2).encode()}
+    write_tar(release.out / f"millrace-sdk-{release.version}.tgz", below("package", files), release.level)
+
+
+def go(release: Release) -> None:
+    files = read(SDK / "go") | licence() | {"go.mod": f"module {GO_MODULE}\n\ngo 1.24\n".encode()}
+    write_tar(release.out / f"millrace-sdk-go-{release.version}.tar.gz", below("millrace-sdk", files), release.level)
+
+
+def rust(release: Release) -> None:
+    target = release.work / "crates"
+    options = ["--quiet", "--workspace", "--locked", "--allow-dirty", "--no-verify"]
+    run("cargo", "package", *options, "--manifest-path", SDK / "Cargo.toml", "--target-dir", target)
+    for crate in target.glob("package/*.crate"):
+        shutil.copy(crate, release.out)

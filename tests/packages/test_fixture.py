@@ -1,0 +1,58 @@
+"""What the example does not show of the wheel's fixture. .ci/check-packages runs it."""
+
+import socket
+import subprocess
+import sys
+import time
+
+import pytest
+from confluent_kafka import Producer
+from millrace_sandbox import Sandbox, SandboxError
+
+
+def listens(address):
+    host, port = address.split(":")
+    with socket.socket() as probe:
+        return probe.connect_ex((host, int(port))) == 0
+
+
+def test_a_failed_start_says_why():
+    with pytest.raises(SandboxError, match="no.such.key"):
+        Sandbox(config={"no.such.key": True})
+
+
+def test_a_refused_fault_says_why(millrace):
+    with pytest.raises(SandboxError, match="NO_SUCH_ERROR"):
+        millrace.fail("Produce", "NO_SUCH_ERROR")
+
+
+@pytest.mark.millrace(nodes=3, config={"default.replication.factor": 3})
+def test_the_sandbox_accepts_every_control(millrace):
+    producer = Producer(millrace.client_config)
+    producer.produce("orders", b"first")
+    assert producer.flush(60) == 0
+    millrace.move_leader("orders", 0, 2)
+    millrace.delay("Fetch", 10, topic="orders")
+    millrace.disconnect("Fetch", count=2)
+    millrace.clear_faults()
+    millrace.cut_connections()
+    millrace.advance_clock(1000)
+    millrace.kill_node(3)
+    millrace.start_node(3)
+    assert listens(millrace.nodes[2]["kafka"])
+
+
+def test_a_killed_test_leaves_no_process():
+    script = "from millrace_sandbox import *; s = Sandbox(); print(s._process.pid, flush=True); input()"
+    with subprocess.Popen([sys.executable, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as test:
+        pid = int(test.stdout.readline())
+        test.kill()
+    for _ in range(1200):
+        try:
+            with open(f"/proc/{pid}/stat") as stat:
+                if stat.read().rpartition(") ")[2].startswith("Z"):
+                    return
+        except (FileNotFoundError, ProcessLookupError):
+            return
+        time.sleep(0.1)
+    pytest.fail("the sandbox still runs")
