@@ -5,7 +5,7 @@ A plugin can also write to the broker's log:
     from wit_world.imports import logging
     logging.log(logging.Level.INFO, "a text")
 
-The component contains only the modules that are imported when it is built. So import all of them at the top of a file, not in a function.
+List libraries in requirements.txt or pyproject.toml. The build runs the top level of the plugin, so slow preparations belong there.
 """
 
 import json
@@ -15,7 +15,7 @@ from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator, Optional, Union
 
 from componentize_py_types import Err
-from wit_world.imports import packed
+from wit_world.imports import logging, packed
 from wit_world.imports.types import Batch, Rejection
 
 # The numbers of types.wit, transform.wit and route.wit.
@@ -41,6 +41,8 @@ _topics: list[str] = []
 _uses_caller: bool = False
 #: The caller, if it is a client.
 _client: Optional["Identity"] = None
+#: True on the author's machine, where the text of an exception may be shown.
+_shows_exceptions: bool = False
 
 
 class Reject(Exception):
@@ -456,15 +458,18 @@ def caller_export() -> type:
 def _lifecycle(configure: Configure) -> type:
     class Lifecycle:
         def configure(self, setup: Any) -> None:
-            global _config, _topics
+            global _config, _topics, _shows_exceptions
             packed.declare()
             if _uses_caller and "caller" not in dict(setup.context):
                 raise Err("the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface")
             _topics = dict(setup.context).get("outputs", "").replace(",", " ").split()
+            _shows_exceptions = "exceptions" in dict(setup.context)
             try:
                 _config = configure(json.loads(setup.config))
             except Exception as error:
-                raise Err(str(error) if isinstance(error, (Reject, ValueError)) else f"{type(error).__name__}: {error}")
+                if isinstance(error, (Reject, ValueError)):
+                    raise Err(str(error))
+                raise Err(_describe(error) if _shows_exceptions else f"{type(error).__name__}: {error}")
 
     return Lifecycle
 
@@ -480,7 +485,31 @@ def _rejection(record: Record, error: Exception) -> Rejection:
         while frame := frame.tb_next:
             line = frame.tb_lineno if frame.tb_frame.f_code.co_filename == file else line
         reason += f" at {file.rpartition('/')[2]}:{line}"
+    if _shows_exceptions and not isinstance(error, Reject):
+        logging.log(logging.Level.TRACE, f"exception {record._at} {_describe(error)}")
     return Rejection(record._at, reason)
+
+
+def _describe(error: BaseException, causes: int = 3) -> str:
+    """Returns the text and the stack of an exception, with the innermost call first, and those of its first causes."""
+    try:
+        text = f"{type(error).__name__}: {error}"[:2000]
+    except Exception:
+        text = type(error).__name__
+    calls: list[str] = []
+    frame = error.__traceback__
+    while frame:
+        code = frame.tb_frame.f_code
+        # The first part of a path is the directory in which the build has mounted the file.
+        if frame.tb_frame.f_globals is not globals() and not code.co_filename.startswith(("<frozen", "/2/")):
+            calls.insert(0, f"    at {code.co_name} ({code.co_filename.split('/', 2)[-1]}:{frame.tb_lineno})")
+        frame = frame.tb_next
+    if len(calls) > 20:
+        calls[10:-10] = [f"    ... {len(calls) - 20} more"]
+    cause = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
+    rest = [f"caused by {_describe(cause, causes - 1)}"] if cause and causes else []
+    # The bindings trap on a lone surrogate.
+    return "\n".join([text, *calls, *rest]).encode(errors="replace").decode()
 
 
 def _read_headers(data: bytes) -> Iterator[tuple[str, Optional[bytes]]]:

@@ -71,6 +71,7 @@ mod poison;
 mod preconditions;
 mod probe;
 mod problems;
+mod python_libraries;
 mod queues;
 mod racks;
 mod recovery;

@@ -1,5 +1,7 @@
 //! `millrace plugin build`: runs the tools of the plugin's language.
 
+mod python;
+
 use super::language::Language;
 use super::local::cache;
 use super::project::{ProjectOptions, Sources};
@@ -17,12 +19,9 @@ use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::Resolve;
 
 const COMPONENTIZE_QJS: &str = "componentize-qjs@0.4.5";
-const COMPONENTIZE_PY: &str = "componentize-py==0.25.1";
 const INSTALL_NODE: &str = "install Node.js 18 or later with npm: https://nodejs.org";
 const INSTALL_C: &str = "run `apt install clang lld wasi-libc libclang-rt-dev-wasm32`, or set WASI_SDK_PATH to the directory of \
                          https://github.com/WebAssembly/wasi-sdk";
-const INSTALL_PYTHON: &str =
-    "install Python 3.10 or later with venv: https://www.python.org, or `apt install python3-venv`";
 
 /// `millrace plugin build`
 pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliError> {
@@ -31,7 +30,7 @@ pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliErr
     match sources.language()? {
         Language::Rust => rust(&sources),
         Language::Js => javascript(&sources),
-        Language::Python => python(&sources),
+        Language::Python => python::build(&sources, output),
         Language::Go => go(&sources),
         Language::C => c(&sources),
     }?;
@@ -82,13 +81,6 @@ fn javascript(sources: &Sources) -> Result<(), CliError> {
         &sources.component,
     ]);
     run(npx.stdout(io::stderr()), INSTALL_NODE).map(drop)
-}
-
-fn python(sources: &Sources) -> Result<(), CliError> {
-    let tool = componentize_py()?;
-    let mut command = sources.command(tool);
-    command.args(["--wit-path", "wit", "componentize", "plugin", "--output", &sources.component]);
-    run(command.stdout(io::stderr()), INSTALL_PYTHON).map(drop)
 }
 
 fn go(sources: &Sources) -> Result<(), CliError> {
@@ -148,26 +140,6 @@ fn componentize(sources: &Sources, module: &Path) -> Result<(), CliError> {
         CliError::new(format!("the compiled module cannot become a component: {error:#}"))
             .next("wit/world.wit must name the kind of the plugin, and all interfaces that it imports")
     })?)
-}
-
-/// Returns the path of componentize-py. The first call installs it in a virtual environment, which all projects share.
-fn componentize_py() -> Result<PathBuf, CliError> {
-    let dir = cache()?.join(COMPONENTIZE_PY.replace("==", "-"));
-    let tool = dir.join("bin/componentize-py");
-    if !tool.exists() {
-        check_version(Command::new("python3").arg("--version"), [3, 10], INSTALL_PYTHON)?;
-        // Without -I, Python would prefer modules in the current directory, such as a venv.py of the project.
-        let mut modules = Command::new("python3");
-        if !modules.args(["-I", "-c", "import ensurepip, venv"]).output().is_ok_and(|output| output.status.success()) {
-            return Err(CliError::new("python3 lacks the module venv or ensurepip").next(INSTALL_PYTHON));
-        }
-        let mut venv = Command::new("python3");
-        run(venv.args(["-I", "-m", "venv", "--clear"]).arg(&dir).stdout(io::stderr()), INSTALL_PYTHON)?;
-        let mut pip = Command::new(dir.join("bin/pip"));
-        pip.args(["install", "--quiet", "--disable-pip-version-check", COMPONENTIZE_PY]);
-        run(pip.stdout(io::stderr()), INSTALL_PYTHON)?;
-    }
-    Ok(tool)
 }
 
 impl Sources {

@@ -198,7 +198,9 @@ fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
         }
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             files.append(&mut sources(&path));
-        } else if name.to_lowercase().rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension)) {
+        } else if name == "requirements.txt"
+            || name.to_lowercase().rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension))
+        {
             let modified = path.metadata().and_then(|file| file.modified()).ok();
             files.insert(path, modified);
         }

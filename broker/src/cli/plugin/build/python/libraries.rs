@@ -1,0 +1,103 @@
+//! Installs the libraries that `requirements.txt` and `pyproject.toml` list.
+
+use super::{INSTALL, absolute, run};
+use crate::cli::error::CliError;
+use crate::cli::output::Output;
+use crate::cli::plugin::project::Sources;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const REQUIREMENTS: &str = "requirements.txt";
+
+/// The installed libraries of a project.
+pub(super) struct Libraries {
+    /// The directory with their pack and the reports of the scripts.
+    pub(super) work: PathBuf,
+    /// The directory to which pip has installed them.
+    pub(super) packages: PathBuf,
+    /// True if the project lists at least one.
+    pub(super) are_listed: bool,
+}
+
+impl Libraries {
+    /// Installs the libraries below `target/`, unless the last build had the same list and the same `shared` directory.
+    pub(super) fn install(
+        sources: &Sources,
+        venv: &Path,
+        shared: &Path,
+        output: &mut Output,
+    ) -> Result<Self, CliError> {
+        let (requirements, dependencies) = (requirements(sources)?, dependencies(sources, venv)?);
+        let listed: Vec<_> = requirements.lines().chain(dependencies.lines()).map(str::trim).collect();
+        let listed: Vec<_> = listed.into_iter().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        let work = absolute(&sources.path("target/millrace-python"))?;
+        let libraries = Self { packages: work.join("packages"), work, are_listed: !listed.is_empty() };
+        let (stamp, wanted) =
+            (libraries.work.join("installed.txt"), format!("{}\n{}", shared.display(), listed.join("\n")));
+        if fs::read_to_string(&stamp).is_ok_and(|text| text == wanted) && !listed.iter().any(|line| names_a_file(line))
+        {
+            return Ok(libraries);
+        }
+        let failed = |error| CliError::of_path(&libraries.work, error);
+        if libraries.work.exists() {
+            fs::remove_dir_all(&libraries.work).map_err(failed)?;
+        }
+        fs::create_dir_all(&libraries.packages).map_err(failed)?;
+        if libraries.are_listed {
+            output.note("installing the libraries");
+            let mut pip = pip(venv);
+            pip.current_dir(&sources.dir).args(["--no-compile", "--target"]).arg(&libraries.packages);
+            pip.args(["-r", REQUIREMENTS].iter().filter(|_| !requirements.is_empty())).args(dependencies.lines());
+            run(&mut pip, INSTALL).map_err(|_| {
+                CliError::new("pip cannot install the libraries, for the reason above")
+                    .next("check the names and versions in requirements.txt and pyproject.toml")
+            })?;
+        }
+        fs::write(stamp, wanted).map_err(failed)?;
+        Ok(libraries)
+    }
+
+    /// Returns true if they have their pack, or if there are none.
+    pub(super) fn is_packed(&self) -> bool {
+        self.work.join("libraries.pack").exists()
+            || fs::read_dir(&self.packages).is_ok_and(|mut it| it.next().is_none())
+    }
+}
+
+/// Returns the command `pip install` of a virtual environment.
+pub(super) fn pip(venv: &Path) -> Command {
+    let mut pip = Command::new(venv.join("bin/pip"));
+    pip.args(["install", "--quiet", "--disable-pip-version-check"]).stdout(io::stderr());
+    pip
+}
+
+/// Returns the text of `requirements.txt`, which is empty if there is none.
+fn requirements(sources: &Sources) -> Result<String, CliError> {
+    let path = sources.path(REQUIREMENTS);
+    match fs::read(&path) {
+        // pip reads the file itself, also in UTF-16.
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(CliError::of_path(&path, error)),
+    }
+}
+
+/// Returns the dependencies in `pyproject.toml`, one in each line.
+fn dependencies(sources: &Sources, venv: &Path) -> Result<String, CliError> {
+    if !sources.path("pyproject.toml").exists() {
+        return Ok(String::new());
+    }
+    let mut python = sources.command(venv.join("bin/python"));
+    let read = run(python.args(["-I", "-c", include_str!("dependencies.py")]), INSTALL);
+    read.map_err(|_| CliError::new("the dependencies in pyproject.toml cannot be read, for the reason above"))
+}
+
+/// Returns true if a requirement refers to a file or a directory, which may have changed since the last build.
+fn names_a_file(line: &str) -> bool {
+    let options = ["-r", "-c", "-e", "--requirement", "--constraint", "--editable"];
+    let first = line.split_whitespace().next().unwrap_or_default();
+    let is_path = first.starts_with('.') || ((first.contains('/') || first.contains(".whl")) && !first.contains("://"));
+    is_path || line.contains("file:") || options.iter().any(|option| first.starts_with(option))
+}
