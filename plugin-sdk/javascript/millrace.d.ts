@@ -5,7 +5,7 @@ export type Content = Uint8Array | string | null;
 
 /**
  * Rejects a record with this reason. The producer gets it, and it is logged, so it should not contain the value. Any other exception rejects the
- * record, too, but its reason is only its type and its line, because its message may quote the record.
+ * record, too, but its reason is only its type and its line, because its message may quote the record. `millrace plugin test` shows it.
  */
 export class Reject extends Error {}
 

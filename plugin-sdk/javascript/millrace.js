@@ -1,12 +1,8 @@
 // The SDK for Millrace plugins in JavaScript. It translates between records and the interface in wit/. millrace.d.ts documents it.
 //
-// A plugin can also write to the broker's log:
-//
-//     import logging from "millrace:plugin/logging@0.1.0";
-//     logging.log("info", "a text");
-//
 // A call or a new object takes QuickJS 50 to 300 ns, so the code for each record avoids both.
 
+import logging from "millrace:plugin/logging@0.1.0";
 import packed from "millrace:plugin/packed@0.1.0";
 import random from "millrace:plugin/random@0.1.0";
 
@@ -30,6 +26,8 @@ const TWICE = "the list has the record twice; use record.copy() for each result"
 let topics = [];
 /** @type {import("./millrace.js").Identity | null | undefined} The caller. It is undefined until the broker has named it. */
 let client;
+/** True on the author's machine, where the text of an exception may be shown. */
+let showsExceptions = false;
 
 // The batch of the current call, and the position in its index of the record that the plugin is processing.
 let buffer, start, index, at;
@@ -55,10 +53,12 @@ export function plugin({ configure = (config) => config, usesCaller = false, fil
         packed.declare();
         nextRandom = () => (random.next() / 2 ** 64) % 1;
         topics = new Map(setup.context).get("outputs")?.split(",") ?? [];
+        showsExceptions = new Map(setup.context).has("exceptions");
         try {
           config = configure(JSON.parse(setup.config));
         } catch (error) {
-          throw error instanceof Reject || error?.name === "Error" ? String(error.message) : String(error);
+          if (error instanceof Reject || error?.name === "Error") throw String(error.message);
+          throw showsExceptions ? describe(error) : String(error);
         }
         if (config instanceof Promise) throw "configure must not be async";
         if (usesCaller && !new Map(setup.context).has("caller")) {
@@ -356,15 +356,45 @@ class Writer {
 /** The reason is logged, and the message of any exception but a Reject may quote the record. So it only says where that was thrown. */
 function rejection(index, error) {
   if (error instanceof Reject) return { index, reason: error.message };
+  if (showsExceptions) logging.log("trace", `exception ${index} ${describe(error)}`);
   if (!(error instanceof Error)) return { index, reason: "an exception that is not an Error" };
-  const places = String(error.stack).match(/[\w.-]+\.m?js:\d+/g) ?? [];
-  const place = places.find((place) => !/^(millrace|state)\.js/.test(place));
+  const places = frames(error).filter((frame) => PLACE.test(frame));
+  const place = (places.find((frame) => !frame.includes("node_modules/")) ?? places[0])?.match(PLACE)[1];
   return { index, reason: place ? `${error.name} at ${place}` : error.name };
+}
+
+const PLACE = /([\w.-]+\.[cm]?[jt]s:\d+)[:\d]*\)?$/;
+
+/**
+ * Returns the frames of an exception's stack, without those of the SDK.
+ * @param {{ stack?: string }} error
+ * @returns {string[]}
+ */
+function frames(error) {
+  const lines = String(error.stack).split("\n");
+  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|state)\.js:/.test(line));
+}
+
+/**
+ * Returns the text and the stack of an exception, and those of its first causes.
+ * @param {unknown} error
+ * @returns {string}
+ */
+function describe(error, causes = 3) {
+  try {
+    if (!(error instanceof Error)) return `thrown: ${JSON.stringify(error) ?? String(error)}`.toWellFormed();
+    // The host cuts a long report, and the stack is at its end.
+    const lines = [`${error.name}: ${error.message}`.slice(0, 2000), ...frames(error)];
+    if (error.cause !== undefined && causes > 0) lines.push(`caused by ${describe(error.cause, causes - 1)}`);
+    return lines.join("\n").toWellFormed();
+  } catch {
+    return "an exception that cannot be converted to a text";
+  }
 }
 
 const NOT_ASCII = /[^\0-\x7f]/;
 
-// QuickJS has neither TextEncoder nor TextDecoder, and a loop over the bytes is slow. Its conversions from and to Base64 are native, so these two
+// QuickJS has no native TextEncoder or TextDecoder, and a loop over the bytes is slow. Its conversions from and to Base64 are native, so these two
 // functions go through Base64 and a string with one character for each byte. For ASCII, that string is the text.
 function bytes(content) {
   if (content === null || content instanceof Uint8Array) return content;

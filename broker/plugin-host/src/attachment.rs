@@ -17,6 +17,7 @@ use crate::records::{NULL, Records, WORDS};
 use crate::sightings::Sightings;
 use crate::threads::let_others_run;
 use crate::ticker::RunningGuard;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,6 +121,12 @@ impl Attachment {
     /// Returns which of the fields that it hides the plugin has found in records.
     pub fn sightings(&self) -> &Sightings {
         &self.shared_log.sightings
+    }
+
+    /// Returns the texts and stacks of the exceptions since the last use of this function, by the position of their record in its call.
+    /// There are none without [`crate::RuntimeOptions::shows_exceptions`].
+    pub fn take_exceptions(&self) -> BTreeMap<usize, String> {
+        self.shared_log.exceptions.take()
     }
 
     /// Discards all lines that the plugin logs or prints from now on.

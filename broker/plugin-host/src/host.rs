@@ -24,6 +24,7 @@ pub(crate) struct Host {
     pub budget: Arc<Budget>,
     pub interrupt: Interruption,
     pub start_time: Duration,
+    pub shows_exceptions: bool,
     /// The name and version of the host, which guests get with their config.
     pub host: String,
     pub component_bytes: usize,

@@ -210,6 +210,7 @@ fn start<T: Mode>(
     }
     let exports_caller = instance.get_export_index(&mut store, None, caller::INTERFACE).is_some();
     context.extend(exports_caller.then_some(("caller", "true")));
+    context.extend(runtime.shows_exceptions.then_some(("exceptions", "true")));
     arm(&mut store, interrupt);
     let configured = T::call(configure, &mut store, (Setup { config: &options.config, context: &context },));
     let state = store.data_mut().as_mut();

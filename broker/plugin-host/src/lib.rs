@@ -32,6 +32,7 @@ mod compiler;
 pub mod connector;
 mod error;
 mod event_time;
+mod exceptions;
 mod host;
 mod idle;
 mod imports;

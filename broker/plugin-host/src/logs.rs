@@ -1,5 +1,6 @@
 //! The lines that plugins have logged, until the broker stores them.
 
+use crate::exceptions::Exceptions;
 use crate::sightings::Sightings;
 use millrace_model::{Timestamp, lock};
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ pub(crate) struct SharedLog {
     lines: Mutex<(i64, u32)>,
     is_muted: AtomicBool,
     pub(crate) sightings: Sightings,
+    pub(crate) exceptions: Exceptions,
 }
 
 impl SharedLog {

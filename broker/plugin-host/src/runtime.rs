@@ -61,6 +61,8 @@ pub struct RuntimeOptions {
     pub component_bytes: usize,
     /// The CPU time that an instance may use to start and to read its config.
     pub start_time: Duration,
+    /// Whether plugins are asked for the texts and stacks of their exceptions. These may quote records, so a broker never asks.
+    pub shows_exceptions: bool,
 }
 
 impl RuntimeOptions {
@@ -80,6 +82,7 @@ impl Default for RuntimeOptions {
             certificates: None,
             component_bytes: 64 << 20,
             start_time: Duration::from_secs(2),
+            shows_exceptions: false,
         }
     }
 }
@@ -119,6 +122,7 @@ impl Runtime {
             budget: Arc::new(Budget::new(options.memory)),
             interrupt: options.interruption,
             start_time: options.start_time,
+            shows_exceptions: options.shows_exceptions,
             host: concat!("millrace ", env!("CARGO_PKG_VERSION")).to_owned(),
             component_bytes: options.component_bytes,
             cache,

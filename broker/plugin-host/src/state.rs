@@ -56,6 +56,7 @@ pub(crate) struct State {
     pub(crate) waiting: Option<[String; 2]>,
     /// Texts that must not be shown.
     pub(crate) secrets: Vec<String>,
+    shows_exceptions: bool,
     logs: Arc<WaitingLines>,
     pub(crate) shared_log: Arc<SharedLog>,
     /// The incomplete last lines that the guest wrote to its standard output and standard error.
@@ -163,6 +164,7 @@ impl State {
             is_packed: false,
             can_wake: false,
             can_close_windows: false,
+            shows_exceptions: host.shows_exceptions,
             logs: Arc::clone(&host.logs),
             shared_log: Arc::default(),
             written: Default::default(),
@@ -189,6 +191,9 @@ impl State {
     /// Writes a line of the plugin to the broker's log.
     pub(crate) fn log(&mut self, level: Level, line: String) {
         let mut line = self.without_secrets(line);
+        if self.shows_exceptions && level == Level::Trace && self.shared_log.exceptions.note(&line) {
+            return;
+        }
         cut(&mut line, LINE);
         let line = line.replace(char::is_control, " ");
         if level == Level::Trace && self.shared_log.sightings.note(&line) {

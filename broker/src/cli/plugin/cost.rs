@@ -2,12 +2,12 @@
 //!
 //! The switch to a guest thread and back is not included, and neither is compression.
 
-use super::local::{attach, encode, stores};
+use super::local::{attach_with, encode, stores};
 use super::project::Project;
 use super::records::JsonRecord;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use millrace_plugin_host::{Answer, Applied, CancelToken, Fault, KeyedStore, OnRejection, Records};
+use millrace_plugin_host::{Answer, Applied, CancelToken, Fault, KeyedStore, OnRejection, Records, RuntimeOptions};
 use rustix::time::{ClockId, clock_gettime};
 use std::ops::Range;
 use std::time::Duration;
@@ -29,7 +29,9 @@ pub(super) fn measure(
     if input.is_empty() {
         return Err(CliError::new("test/input.jsonl has no records"));
     }
-    let (attached, stores, cancel) = (attach(project)?, stores(project)?, CancelToken::default());
+    // As in a broker, the plugin spends no time on the texts of exceptions.
+    let attached = attach_with(project, RuntimeOptions::default())?;
+    let (stores, cancel) = (stores(project)?, CancelToken::default());
     let call = |records: &Records, range: Range<usize>| {
         let answer = attached.call_with(&stores, attached.options().limits.time, &cancel, records, range);
         stores.state.iter().for_each(KeyedStore::accept);

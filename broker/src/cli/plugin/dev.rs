@@ -4,6 +4,7 @@
 
 use super::build::build;
 use super::caller::CallerOptions;
+use super::exceptions;
 use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
 use super::records::JsonRecord;
@@ -179,9 +180,11 @@ fn show(records: &[JsonRecord], plugin: Option<&(Attachment, Stores)>, output: &
         }
         return Ok(());
     };
-    for (record, result) in records.iter().zip(run(plugin, stores, records)?.0) {
+    for (record, mut result) in records.iter().zip(run(plugin, stores, records)?.0) {
+        let thrown = exceptions::take(std::slice::from_mut(&mut result));
         output.line(output.paint(Paint::Dim, line("before", &json!(record))));
         output.line(line("after", &result));
+        thrown.iter().for_each(|(_, text)| output.note(text));
         output.event(&json!({"before": record, "after": result}));
     }
     Ok(())
@@ -189,7 +192,8 @@ fn show(records: &[JsonRecord], plugin: Option<&(Attachment, Stores)>, output: &
 
 /// Returns the files below a directory with the times of their last changes, except for those that builds, editors and brokers write.
 fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
-    const EXTENSIONS: [&str; 12] = ["rs", "js", "mjs", "py", "go", "mod", "c", "h", "wit", "toml", "json", "jsonl"];
+    const EXTENSIONS: [&str; 16] =
+        ["rs", "js", "mjs", "cjs", "ts", "mts", "cts", "py", "go", "mod", "c", "h", "wit", "toml", "json", "jsonl"];
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());

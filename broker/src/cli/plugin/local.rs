@@ -1,6 +1,7 @@
 //! Compiles a plugin and calls it in this process, with the runtime of the broker.
 
 use super::caller::JsonCaller;
+use super::exceptions;
 use super::project::Project;
 use super::records::JsonRecord;
 use crate::cli::error::CliError;
@@ -33,11 +34,12 @@ pub(super) fn cache() -> Result<PathBuf, CliError> {
 
 /// Compiles a component as a broker does, with the same limits. The compiled code is kept until another component is compiled.
 pub(super) fn load(component: &[u8]) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
-    let options = RuntimeOptions {
-        cache: Some(cache()?.join("compiled")),
-        compiler: Compiler::of_this_binary(),
-        ..RuntimeOptions::default()
-    };
+    load_with(component, RuntimeOptions::default())
+}
+
+fn load_with(component: &[u8], options: RuntimeOptions) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
+    let options =
+        RuntimeOptions { cache: Some(cache()?.join("compiled")), compiler: Compiler::of_this_binary(), ..options };
     let runtime = Runtime::new(options, Arc::new(SystemClock::default()), Arc::new(SystemRandom));
     let runtime = runtime.map_err(CliError::new)?;
     let working = progress("compiling the plugin".to_owned());
@@ -48,13 +50,18 @@ pub(super) fn load(component: &[u8]) -> Result<(Runtime, Result<Plugin, LoadErro
     Ok((runtime, plugin))
 }
 
-/// Starts the plugin with the config and the limits of the topic file.
+/// Starts the plugin with the config and the limits of the topic file. Its results carry [`exceptions`], which the caller must take.
 pub(super) fn attach(project: &Project) -> Result<Attachment, CliError> {
+    attach_with(project, RuntimeOptions { shows_exceptions: true, ..RuntimeOptions::default() })
+}
+
+/// Like [`attach`], in a runtime with these options.
+pub(super) fn attach_with(project: &Project, runtime: RuntimeOptions) -> Result<Attachment, CliError> {
     let (path, use_of) = (project.sources.component_path(), &project.plugin);
     let bytes = read_component(&path)
         .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
     let refused = |reason: String| CliError::from(Problems::from(use_of.config.place.problem(reason)));
-    let (runtime, plugin) = load(&bytes)?;
+    let (runtime, plugin) = load_with(&bytes, runtime)?;
     let plugin = plugin.map_err(|error| refused(format!("{}: {error}", path.display())))?;
     let mut options = AttachmentOptions {
         name: project.sources.component.as_str().into(),
@@ -155,6 +162,7 @@ pub(super) fn run_in_calls(
             range.clone(),
         );
         time += began.elapsed();
+        let mut thrown = attached.take_exceptions();
         let called = called.and_then(|answer| {
             records.apply(range.clone(), &answer, OnRejection::Drop, &mut applied)?;
             stores.state.iter().for_each(KeyedStore::accept);
@@ -163,7 +171,8 @@ pub(super) fn run_in_calls(
         match called {
             Ok(answer) => {
                 for rejection in answer.rejected() {
-                    set(range.start + rejection.index as usize, json!({"rejected": rejection.reason}));
+                    let (at, result) = (rejection.index as usize, json!({"rejected": rejection.reason}));
+                    set(range.start + at, exceptions::add(result, thrown.remove(&at)));
                 }
                 let mut emitted = BTreeMap::<usize, Vec<Value>>::new();
                 for (position, record) in RecordViews::new(applied.section(), applied.count).flatten().enumerate() {
@@ -181,7 +190,9 @@ pub(super) fn run_in_calls(
                     }
                 }
             }
-            Err(fault) if range.len() == 1 => set(range.start, json!({"fault": fault.to_string()})),
+            Err(fault) if range.len() == 1 => {
+                set(range.start, exceptions::add(json!({"fault": fault.to_string()}), thrown.remove(&0)))
+            }
             Err(_) => ranges.extend(range.rev().map(|at| at..at + 1)),
         }
     }

@@ -4,6 +4,7 @@ mod build;
 mod caller;
 mod cost;
 mod dev;
+mod exceptions;
 mod inspect;
 mod language;
 mod local;

@@ -2,6 +2,7 @@
 //!
 //! A broker replaces instances and divides batches as it needs. So the results of a plugin must depend on neither.
 
+use super::exceptions;
 use super::local::{attach, run_in_calls, stores};
 use super::project::Project;
 use super::records::JsonRecord;
@@ -26,6 +27,7 @@ const WIDTH: usize = 500;
 /// The results of a new instance for the records of all partitions.
 struct Pass {
     results: Vec<Value>,
+    thrown: Vec<(usize, String)>,
     time: Duration,
     memory: u64,
 }
@@ -51,7 +53,8 @@ pub(super) fn check(
     if places.is_empty() {
         return Err(CliError::new(format!("{topic} has no records")));
     }
-    let Pass { results, time, memory } = pass((project, types.as_ref()), &partitions, None)?;
+    let Pass { results, thrown, time, memory } = pass((project, types.as_ref()), &partitions, None)?;
+    exceptions::show(&thrown, |at| places.get(at).cloned().unwrap_or_default(), output);
     let [dropped, rejected] =
         ["dropped", "rejected"].map(|name| results.iter().filter(|result| result.get(name).is_some()).count());
     let (count, seconds) = (places.len(), time.as_secs_f64());
@@ -86,7 +89,8 @@ fn pass(
     call_bytes: Option<usize>,
 ) -> Result<Pass, CliError> {
     let attached = attach(project)?;
-    let mut pass = Pass { results: Vec::new(), time: Duration::ZERO, memory: attached.idle_memory() };
+    let mut pass =
+        Pass { results: Vec::new(), thrown: Vec::new(), time: Duration::ZERO, memory: attached.idle_memory() };
     for records in partitions {
         let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
         let call_bytes = call_bytes.unwrap_or_else(|| attached.call_bytes());
@@ -97,6 +101,7 @@ fn pass(
         })?);
         pass.memory = pass.memory.max(attached.idle_memory());
     }
+    pass.thrown = exceptions::take(&mut pass.results);
     Ok(pass)
 }
 

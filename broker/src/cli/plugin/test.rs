@@ -12,7 +12,7 @@ use super::project::{Project, ProjectOptions};
 use super::properties::{self, SHOWN, TEST_FAILED};
 use super::records::JsonRecord;
 use super::typed::Types;
-use super::{cost, pitfalls, schema_files};
+use super::{cost, exceptions, pitfalls, schema_files};
 use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
@@ -74,7 +74,7 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     }
     let attached = attach(&project)?;
     let mut time = Duration::ZERO;
-    let results = Types::run(types.as_ref(), &records, |records| {
+    let mut results = Types::run(types.as_ref(), &records, |records| {
         let results;
         (results, time) = run(&attached, &stores(&project)?, records)?;
         for warning in pitfalls::warnings(&project, attached.kind(), records, &results) {
@@ -82,6 +82,7 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
         }
         Ok(results)
     })?;
+    exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
     if attached.uses_caller() && options.caller.identity().is_none() && records.iter().all(|it| it.caller.is_none()) {
         output.note("note: the plugin uses the caller and gets none; name one with --caller, or with \"caller\" in test/input.jsonl");
     }
