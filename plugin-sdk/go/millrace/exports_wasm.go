@@ -44,10 +44,12 @@ var current Record
 
 //go:wasmexport millrace:plugin/lifecycle@0.1.0#configure
 func configure(config, configLength, context, contextLength uint32) unsafe.Pointer {
+	defer explainPanic(false)
 	begin()
 	getsCaller := false
 	for _, entry := range lift[[2]list](list{context, contextLength}) {
 		getsCaller = getsCaller || string(lift[byte](entry[0])) == "caller"
+		showsExceptions = showsExceptions || string(lift[byte](entry[0])) == "exceptions"
 		if string(lift[byte](entry[0])) == "outputs" {
 			Outputs = strings.Split(string(lift[byte](entry[1])), ",")
 		}
@@ -85,6 +87,7 @@ func introduce(isClient bool, principal, principalLength, name, nameLength, grou
 
 //go:wasmexport millrace:plugin/filter@0.1.0#filter
 func filter(data, dataLength, index, indexLength uint32) unsafe.Pointer {
+	defer explainPanic(true)
 	batch, records := open(plugin.filter != nil, list{data, dataLength}, list{index, indexLength})
 	answer.verdicts = append(answer.verdicts, make([]byte, (len(records)+7)/8)...)
 	for i := range records {
@@ -100,6 +103,7 @@ func filter(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 
 //go:wasmexport millrace:plugin/transform@0.1.0#transform
 func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
+	defer explainPanic(true)
 	batch, records := open(plugin.transform != nil, list{data, dataLength}, list{index, indexLength})
 	for i := range records {
 		record, verdict := read(batch, &records[i]), byte(verdictKeep)
@@ -130,6 +134,7 @@ func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 
 //go:wasmexport millrace:plugin/route@0.1.0#route
 func route(data, dataLength, index, indexLength uint32) unsafe.Pointer {
+	defer explainPanic(true)
 	batch, records := open(plugin.route != nil, list{data, dataLength}, list{index, indexLength})
 	for i := range records {
 		outputs, err := plugin.route(read(batch, &records[i]))
@@ -150,6 +155,7 @@ func route(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 
 //go:wasmexport millrace:plugin/aggregate@0.1.0#aggregate
 func aggregate(data, dataLength, index, indexLength uint32) unsafe.Pointer {
+	defer explainPanic(true)
 	used := arguments.used
 	batch, records := open(plugin.aggregate != nil, list{data, dataLength}, list{index, indexLength})
 	// What the state returns must not overwrite the batch.
