@@ -65,6 +65,7 @@ mod operate;
 mod plugin_build;
 mod plugin_cost;
 mod plugin_dev;
+mod plugin_javascript;
 mod plugin_properties;
 mod plugin_times;
 mod poison;

@@ -45,7 +45,7 @@ fn a_build_names_the_tool_that_is_missing_or_too_old() {
         ("go", "go", "echo 'go version go1.9.8 linux/amd64'", "go 1.9 is too old", "Go 1.24 or later"),
         ("c", "clang", "exit 1", "clang cannot link for WebAssembly", "wasi-libc"),
         ("js", "node", "echo v16.20.2", "node 16.20 is too old", "Node.js 18 or later"),
-        ("js", "node", "echo v18.0.0", "npx is missing", "with npm"),
+        ("js", "node", "echo v18.0.0", "npm is missing", "with npm"),
         ("python", "python3", "echo Python 3.9.2", "python3 3.9 is too old", "Python 3.10 or later"),
         ("python", "python3", "test $1 = --version && echo Python 3.11.2", "lacks the module venv", "python3-venv"),
     ] {
@@ -80,4 +80,19 @@ fn the_first_build_in_python_runs_no_file_of_the_project() {
     // The environment cannot be created below a file, so nothing is installed.
     let said = refused(dir.path(), "XDG_CACHE_HOME", &dir.path().join("p/README.md"));
     assert!(said.contains("python3 failed") && !dir.path().join("p/ran").exists(), "{said}");
+}
+
+#[test]
+fn a_test_shows_the_text_and_the_stack_of_a_panic_in_go_and_the_fault_has_only_its_place() {
+    let Some(author) = crate::new_plugin::Author::new().filter(|_| crate::new_plugin::has_tools("go")) else { return };
+    let project = author.creates("panics", "go", "filter");
+    let source = "package main\nimport \"example.com/panics/millrace\"\n\
+        func keep(record *millrace.Record, _ *struct{ Contains string }) (bool, error) { panic(string(record.Value())) }\n\
+        func init() { millrace.Filter(keep) }\nfunc main() {}\n";
+    fs::write(project.join("plugin.go"), source).expect("a file");
+    fs::write(project.join("test/input.jsonl"), "{\"value\":\"a\"}\n{\"value\":\"private\"}\n").expect("a file");
+    let said = author.types("millrace plugin build && millrace plugin test --update 2>&1", &project);
+    assert!(said.contains("test/input.jsonl:2: panic: private\n    at main.keep (plugin.go:3)\n"), "{said}");
+    let results = fs::read_to_string(project.join("test/expected.jsonl")).expect("the results");
+    assert_eq!(results, "{\"fault\":\"the plugin trapped: panic at plugin.go:3\"}\n".repeat(2));
 }

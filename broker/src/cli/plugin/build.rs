@@ -1,5 +1,6 @@
 //! `millrace plugin build`: runs the tools of the plugin's language.
 
+mod javascript;
 mod python;
 
 use super::language::Language;
@@ -18,8 +19,6 @@ use wasi_preview1_component_adapter_provider::{
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::Resolve;
 
-const COMPONENTIZE_QJS: &str = "componentize-qjs@0.4.5";
-const INSTALL_NODE: &str = "install Node.js 18 or later with npm: https://nodejs.org";
 const INSTALL_C: &str = "run `apt install clang lld wasi-libc libclang-rt-dev-wasm32`, or set WASI_SDK_PATH to the directory of \
                          https://github.com/WebAssembly/wasi-sdk";
 
@@ -29,7 +28,7 @@ pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliErr
     sources.check_component_path()?;
     match sources.language()? {
         Language::Rust => rust(&sources),
-        Language::Js => javascript(&sources),
+        Language::Js => javascript::build(&sources),
         Language::Python => python::build(&sources, output),
         Language::Go => go(&sources),
         Language::C => c(&sources),
@@ -63,24 +62,6 @@ fn rust(sources: &Sources) -> Result<(), CliError> {
     })?;
     // `fs::copy` would empty the file if the topic file names cargo's own.
     sources.write_component(&std::fs::read(built).map_err(|error| CliError::new(format!("{built}: {error}")))?)
-}
-
-fn javascript(sources: &Sources) -> Result<(), CliError> {
-    check_version(sources.command("node").arg("--version"), [18, 0], INSTALL_NODE)?;
-    let mut npx = sources.command("npx");
-    // The broker calls plugins synchronously.
-    npx.args([
-        "--yes",
-        COMPONENTIZE_QJS,
-        "--sync",
-        "--wit",
-        "wit",
-        "--js",
-        "plugin.js",
-        "--output",
-        &sources.component,
-    ]);
-    run(npx.stdout(io::stderr()), INSTALL_NODE).map(drop)
 }
 
 fn go(sources: &Sources) -> Result<(), CliError> {

@@ -1,6 +1,7 @@
 //! The languages of plugins, and where their projects keep what.
 
 use clap::ValueEnum;
+use std::path::Path;
 
 /// The languages in which a plugin can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -30,6 +31,12 @@ impl Language {
             Self::Go => "plugin.go",
             Self::C => "plugin.c",
         }
+    }
+
+    /// Returns the source file that the project in a directory has. In JavaScript, that may be TypeScript.
+    pub fn source_in(self, dir: &Path) -> Option<&'static str> {
+        let typescript = (self == Self::Js).then_some("plugin.ts");
+        [self.source()].into_iter().chain(typescript).find(|source| dir.join(source).exists())
     }
 
     /// Returns the file of a project that documents the SDK.

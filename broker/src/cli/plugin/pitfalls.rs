@@ -73,7 +73,7 @@ fn mixed_emit(project: &Project, cases: &[Case<'_>]) -> Option<String> {
             ("millrace_emit(", "millrace_drop(", "call millrace_drop() first, so that no result means no record")
         }
     };
-    let sources = sources(&project.sources.path(language.source()));
+    let sources = sources(&project.sources.path(language.source_in(&project.sources.dir)?));
     let place = first_call(&sources, emit)?;
     let is_unchanged = |case: &&Case<'_>| matches!(case.stored.as_deref(), Some([only]) if only.value.is_some() && only.value == case.record.value);
     let example = cases.iter().find(is_unchanged).map(|case| format!(" (line {} keeps its value)", case.line));

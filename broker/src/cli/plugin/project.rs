@@ -143,7 +143,7 @@ impl Sources {
     /// # Errors
     /// Fails if there is no source of a plugin.
     pub fn language(&self) -> Result<Language, CliError> {
-        let language = Language::ALL.into_iter().find(|language| self.dir.join(language.source()).exists());
+        let language = Language::ALL.into_iter().find(|language| language.source_in(&self.dir).is_some());
         language.ok_or_else(|| {
             let sources = Language::ALL.map(Language::source).join(", ");
             CliError::new(format!("{} has no source of a plugin: {sources}", self.dir.display()))

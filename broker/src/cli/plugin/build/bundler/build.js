@@ -1,0 +1,141 @@
+// `node build.js SOURCE COMPONENT`, in the directory of a plugin: bundles the source with its packages, and makes the
+// component of the bundle.
+//
+// QuickJS has only the language itself. The files in guest/ add globals of the web, each only if the bundle names one.
+
+import { existsSync, writeFileSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+import { componentize } from "componentize-qjs";
+import * as esbuild from "esbuild";
+import { withPlaces } from "./places.js";
+import { explain } from "./problems.js";
+
+/** The files in guest/, each with the names for which a bundle needs it. whatwg-url uses text.js. */
+const GLOBALS = Object.entries({
+	"console.js": /\bconsole\b/,
+	"crypto.js": /\bcrypto\b/,
+	"text.js": /\b(TextEncoder|TextDecoder|URL|URLSearchParams)\b/,
+	"url.js": /\b(URL|URLSearchParams)\b/,
+	"clone.js": /\bstructuredClone\b/,
+});
+
+/** The name that the source map gives to the generated entry. */
+const ENTRY = "<entry>";
+const THROWN = "the top level of the plugin, which runs in the build, throws ";
+
+/** @type {esbuild.Plugin} Leaves the imports of WIT interfaces, such as `millrace:plugin/state@0.1.0`, to the component. */
+const interfaces = {
+	name: "interfaces",
+	setup(build) {
+		const filter = /^[a-z][a-z0-9-]*:[a-z][a-z0-9-]*\//;
+		build.onResolve({ filter }, ({ path }) => (path.startsWith("node:") ? undefined : { path, external: true }));
+	},
+};
+
+/** @type {(name: string) => string} */
+const guest = (name) => fileURLToPath(new URL(`guest/${name}`, import.meta.url));
+
+/** @type {esbuild.Plugin} Bundles text.js apart, because its package's variant for browsers needs a native TextEncoder. */
+const encodings = {
+	name: "encodings",
+	setup(build) {
+		build.onLoad({ filter: /guest.text\.js$/ }, async ({ path }) => {
+			if (path !== guest("text.js")) return undefined;
+			const built = await esbuild.build({ entryPoints: [path], bundle: true, platform: "neutral", write: false });
+			return { contents: built.outputFiles[0]?.text };
+		});
+	},
+};
+
+/**
+ * Bundles a module with everything that it imports.
+ * @param {string} contents
+ */
+async function bundle(contents) {
+	const { outputFiles, metafile, warnings } = await esbuild.build({
+		stdin: { contents, resolveDir: process.cwd(), sourcefile: ENTRY },
+		outfile: "bundle.js",
+		write: false,
+		bundle: true,
+		format: "esm",
+		// Packages then choose their variants without the modules of Node.js.
+		platform: "browser",
+		target: "es2024",
+		define: { "process.env.NODE_ENV": '"production"', global: "globalThis" },
+		keepNames: true,
+		legalComments: "eof",
+		sourcemap: "external",
+		sourcesContent: false,
+		metafile: true,
+		logLevel: "silent",
+		plugins: [interfaces, encodings],
+	});
+	/** @type {(extension: string) => string} */
+	const text = (extension) => outputFiles.find(({ path }) => path.endsWith(extension))?.text ?? "";
+	return { code: text(".js"), map: text(".map"), inputs: metafile.inputs, warnings };
+}
+
+/**
+ * Returns the component of a module. That runs the module's top level.
+ * @param {string} contents
+ * @returns {Promise<Uint8Array>}
+ */
+async function compile(contents) {
+	const { code, map } = await bundle(contents);
+	const jsSource = withPlaces(code, map, [ENTRY, fileURLToPath(new URL(".", import.meta.url))]);
+	// The broker calls plugins synchronously.
+	return (await componentize({ witPath: "wit", jsSource, sync: true })).component;
+}
+
+/**
+ * Returns the component that runs these files and then the plugin.
+ * @param {string[]} files
+ * @param {string} source
+ * @returns {Promise<Uint8Array>}
+ */
+async function compilePlugin(files, source) {
+	const imports = files.map((file) => `import ${JSON.stringify(file)};`).join("\n");
+	try {
+		return await compile(`${imports}
+			import { start } from ${JSON.stringify(guest("start.js"))};
+			import { lifecycle as own } from "./${source}";
+			export * from "./${source}";
+			export const lifecycle = { configure: (setup) => (start(), own.configure(setup)) };`);
+	} catch (error) {
+		if (!String(error).includes("Failed to finish JavaScript module evaluation")) throw error;
+		// componentize-qjs reports only the message of an exception. A second run puts the stack into it.
+		const second = compile(`${imports}
+			await import("./${source}").catch((error) => {
+				throw new Error(\`${THROWN}\${error}\\n\${error?.stack ?? ""}\`);
+			});`);
+		const report = await second.then(() => "", String);
+		throw report.includes(THROWN) ? new Error(report.slice(report.indexOf(THROWN))) : error;
+	}
+}
+
+/**
+ * @param {string} source
+ * @param {string} component
+ * @returns {Promise<void>}
+ */
+async function build(source, component) {
+	if (source === "plugin.js" && existsSync("plugin.ts")) {
+		console.error("warning: plugin.js is built, and plugin.ts is not; remove plugin.js to build plugin.ts");
+	}
+	const plain = await bundle(`export * from "./${source}";`);
+	process.stderr.write(await explain(plain.warnings, "warning"));
+	const globals = GLOBALS.filter(([, names]) => names.test(plain.code)).map(([file]) => file);
+	const files = ["stack.js", "global.js", ...globals].map(guest);
+	// The SDK replaces Math.random, of which a package may keep a reference.
+	if ("millrace.js" in plain.inputs) files.push("./millrace.js");
+	writeFileSync(component, await compilePlugin(files, source));
+}
+
+const [source = "", component = ""] = process.argv.slice(2);
+try {
+	await build(source, component);
+} catch (error) {
+	const { errors, message } = /** @type {Partial<esbuild.BuildFailure>} */ (error);
+	process.stderr.write(errors ? await explain(errors, "error") : `error: ${message?.replace(/^: /, "").trim()}\n`);
+	process.exitCode = 1;
+}

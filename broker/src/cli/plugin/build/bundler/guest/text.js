@@ -1,0 +1,5 @@
+// TextEncoder and TextDecoder.
+
+import { TextDecoder, TextEncoder } from "@exodus/bytes/encoding-lite.js";
+
+Object.assign(globalThis, { TextDecoder, TextEncoder });

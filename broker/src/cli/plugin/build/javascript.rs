@@ -1,0 +1,80 @@
+//! Builds a plugin in JavaScript or TypeScript with the program in `bundler/`, which the binary contains.
+
+use super::{check_version, run};
+use crate::cli::error::CliError;
+use crate::cli::plugin::language::Language;
+use crate::cli::plugin::local::cache;
+use crate::cli::plugin::project::Sources;
+use millrace_model::ContentHash;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{fs, io};
+
+const INSTALL_NODE: &str = "install Node.js 18 or later with npm: https://nodejs.org";
+
+macro_rules! files {
+    ($($name:literal),*) => { &[$(($name, include_str!(concat!("bundler/", $name)))),*] };
+}
+
+/// The names and texts of the bundler's files.
+const BUNDLER: &[(&str, &str)] = files![
+    "package.json",
+    "package-lock.json",
+    "build.js",
+    "places.js",
+    "problems.js",
+    "guest/clone.js",
+    "guest/console.js",
+    "guest/crypto.js",
+    "guest/global.js",
+    "guest/stack.js",
+    "guest/start.js",
+    "guest/text.js",
+    "guest/url.js"
+];
+
+pub(super) fn build(sources: &Sources) -> Result<(), CliError> {
+    check_version(sources.command("node").arg("--version"), [18, 0], INSTALL_NODE)?;
+    let source = Language::Js.source_in(&sources.dir).unwrap_or(Language::Js.source());
+    let mut node = sources.command("node");
+    node.arg(bundler()?.join("build.js")).args([source, &sources.component]);
+    run(node.stdout(io::stderr()), INSTALL_NODE).map(drop)
+}
+
+/// Returns the directory of the bundler, which all projects share. The first call installs it.
+fn bundler() -> Result<PathBuf, CliError> {
+    let texts: String = BUNDLER.iter().map(|(_, text)| *text).collect();
+    let hash = ContentHash::of(texts.as_bytes()).to_string();
+    let dir = cache()?.join(format!("bundler-{hash:.16}"));
+    let dir = std::path::absolute(&dir).map_err(|error| CliError::of_path(&dir, error))?;
+    if dir.exists() {
+        return Ok(dir);
+    }
+    // The directory appears only when it is complete. If another build was faster, the rename fails and its directory is used.
+    let partial = dir.with_extension(std::process::id().to_string());
+    let installed = install(&partial).and_then(|()| match fs::rename(&partial, &dir) {
+        Err(error) if !dir.exists() => Err(CliError::of_path(&dir, error)),
+        _ => Ok(()),
+    });
+    drop(fs::remove_dir_all(&partial));
+    installed.map(|()| dir)
+}
+
+fn install(dir: &Path) -> Result<(), CliError> {
+    for (name, text) in BUNDLER {
+        let path = dir.join(name);
+        let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, text));
+        written.map_err(|error| CliError::of_path(&path, error))?;
+    }
+    let mut npm = Command::new("npm");
+    npm.args([
+        "ci",
+        "--omit=dev",
+        "--include=optional",
+        "--ignore-scripts",
+        "--no-audit",
+        "--no-fund",
+        "--loglevel=error",
+    ]);
+    run(npm.current_dir(dir), INSTALL_NODE).map(drop)
+}
