@@ -49,6 +49,7 @@ class Reject(Exception):
     """Rejects a record with this reason. The producer gets it, and it is logged, so it should not contain the value.
 
     Any other exception rejects the record, too, but its reason is only its type and its line, because its text may quote the record.
+    `millrace plugin test` shows the text and the stack.
     """
 
 

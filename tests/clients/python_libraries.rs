@@ -153,6 +153,10 @@ fn a_running_plugin_imports_the_standard_library_and_the_libraries_of_its_projec
     }
     let reason = results[cases.len()]["rejected"].as_str().expect("a rejection");
     assert!(reason.starts_with("JSONDecodeError at plugin.py:"), "{reason}");
+    assert!(
+        said.contains("JSONDecodeError: Expecting property name") && said.contains("at evaluate (plugin.py:"),
+        "{said}"
+    );
 }
 
 #[test]
