@@ -11,8 +11,8 @@ use millrace_protocol::messages::MetadataRequest;
 use millrace_tests::broker::millrace;
 use millrace_tests::leash::Leashed;
 use millrace_tests::librdkafka::{config, next_message};
-use millrace_tests::patience::{Closing, during};
-use millrace_tests::wire;
+use millrace_tests::patience::{Closing, during, until};
+use millrace_tests::{tools, wire};
 use rdkafka::Message as _;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
@@ -187,4 +187,44 @@ fn fifty_at_once_do_not_collide() {
         assert!(process.end(Signal::TERM, "a sandbox").success());
     }
     assert_eq!(entries(dir.path()), 0);
+}
+
+#[test]
+fn a_secure_sandbox_has_its_topics_and_serves_only_clients_with_its_credentials() {
+    let sandbox =
+        Sandbox::with_topics(&["[topic]\nname = \"orders\"\npartitions = 1\n"], &["--secure", "--nodes", "3"]);
+    assert!(!wire::answers_metadata(sandbox.kafka(1)));
+    let credentials = ["--command-config", sandbox.ready["command_config"].as_str().unwrap()];
+    tools::stdout(Command::new(millrace()).args(["produce", "orders", "secret"]).args(credentials));
+    let Some(kcat) = tools::kcat() else { return };
+    let mut kcat = Command::new(kcat);
+    // Otherwise it would load the librdkafka of the tests, which has no TLS.
+    kcat.env_remove("LD_LIBRARY_PATH");
+    for (key, value) in sandbox.ready["client_config"].as_object().unwrap() {
+        kcat.arg("-X").arg(format!("{key}={}", value.as_str().unwrap()));
+    }
+    kcat.args(["-b", sandbox.bootstrap(), "-t", "orders", "-C", "-e"]);
+    until(|| tools::stdout(&mut kcat), |read| read.trim() == "secret");
+}
+
+#[test]
+fn wrong_options_are_named_and_leave_no_directory() {
+    let (dir, topics) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let file =
+        "[topic]\nname = \"orders\"\npartitions = 1\n[[plugin]]\nuse = \"no-such-plugin\"\nstage = \"produce\"\n";
+    fs::write(topics.path().join("orders.toml"), file).unwrap();
+    for (arguments, expected) in [
+        (["--nodes", "0"], "0 is not in 1..=9"),
+        (["--config", "num.partitions"], "KEY=VALUE"),
+        (["--config", "num.partition=3"], "did you mean num.partitions?"),
+        (["--config", "num.partitions=many"], "command line: --config num.partitions: "),
+        (["--config", "log.dirs=/data"], "a sandbox chooses log.dirs itself"),
+        (["--topics", "/no/such/directory"], "--topics"),
+        (["--topics", topics.path().to_str().unwrap()], "no-such-plugin"),
+    ] {
+        let ended = Command::new(millrace()).arg("sandbox").args(arguments).env("TMPDIR", dir.path()).output().unwrap();
+        let said = String::from_utf8_lossy(&ended.stderr);
+        assert!(!ended.status.success() && ended.stdout.is_empty() && said.contains(expected), "{arguments:?}: {said}");
+        assert_eq!(entries(dir.path()), 0);
+    }
 }

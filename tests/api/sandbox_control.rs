@@ -67,8 +67,9 @@ fn killed_nodes_are_replaced_and_come_back_with_their_records() {
 }
 
 #[test]
-fn the_clock_moves_retention_and_delayed_records_also_after_a_restart() {
-    let sandbox = Sandbox::start(&[]);
+fn the_clock_moves_retention_delayed_records_and_locks_also_after_a_restart() {
+    let locks = ["group.share.record.lock.duration.ms=3600000", "group.share.max.record.lock.duration.ms=3600000"];
+    let sandbox = Sandbox::start(&["--config", locks[0], "--config", locks[1]]);
     let mut client = Librdkafka::new(sandbox.bootstrap());
     client.create("events", 1, json!({"retention.ms": (3 * HOUR).to_string()}));
     client.create("jobs", 1, json!({}));
@@ -95,6 +96,8 @@ fn the_clock_moves_retention_and_delayed_records_also_after_a_restart() {
     assert!(events().contains("old"));
     sandbox.post("/clock", json!({"advance_ms": 2 * HOUR}));
     assert!(!events().contains("old"));
+    let again = worker.take(1).remove(0);
+    assert_eq!((again.value.as_str(), again.count), ("later", 2));
 }
 
 #[test]

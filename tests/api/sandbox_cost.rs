@@ -31,10 +31,14 @@ fn report(what: &str, rounds: usize, measure: impl Fn() -> [Duration; 2]) {
 #[ignore = "a benchmark"]
 fn the_start_of_a_sandbox_beside_that_of_kafka() {
     let rounds = std::env::var("MILLRACE_ROUNDS").map_or(3, |rounds| rounds.parse().unwrap());
+    let bootstrap = |sandbox: &Sandbox| sandbox.bootstrap().to_owned();
     for nodes in ["1", "3"] {
-        let measure = || times(|| Sandbox::start(&["--nodes", nodes]), |it| it.bootstrap().to_owned());
+        let measure = || times(|| Sandbox::start(&["--nodes", nodes]), bootstrap);
         report(&format!("sandbox --nodes {nodes}"), 7 * rounds, measure);
     }
+    // A producer that makes the broker create its topic asks again after a backoff.
+    let start = || Sandbox::with_topics(&["[topic]\nname = \"greetings\"\npartitions = 1\n"], &[]);
+    report("sandbox --topics", 7 * rounds, || times(start, bootstrap));
     // Kafka gets the same configs for groups. Its time includes the formatting of its directory.
     let config = [("group.initial.rebalance.delay.ms", "0"), ("offsets.topic.num.partitions", "1")];
     let options =

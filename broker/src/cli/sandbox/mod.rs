@@ -39,6 +39,9 @@ use tokio::sync::mpsc;
 
 /// The default log filter. A test kills nodes on purpose, so the warnings about that would only hide its own output.
 const LOG: &str = "error,openraft=off";
+/// The configs that `--config` cannot set.
+const OWN_KEYS: [&str; 7] =
+    ["listeners", "advertised.listeners", "log.dir", "log.dirs", "node.id", "broker.id", "process.roles"];
 /// How often the sandbox checks that its parent runs.
 const PARENT_CHECK: Duration = Duration::from_millis(50);
 
@@ -61,6 +64,9 @@ pub struct SandboxArguments {
 
 fn key_and_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write it as KEY=VALUE, such as num.partitions=3")?;
+    if OWN_KEYS.contains(&key) {
+        return Err(format!("a sandbox chooses {key} itself; for a broker with your own, use `millrace serve`"));
+    }
     Ok((key.to_owned(), value.to_owned()))
 }
 

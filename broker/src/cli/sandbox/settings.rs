@@ -176,8 +176,9 @@ fn quoted(text: &str) -> String {
 /// The user has not seen the node file, whose only variable part is from `--config`.
 fn of_command_line(problems: Problems) -> CliError {
     let mut error = CliError::from(problems);
-    for Problem { place, .. } in error.problems.iter_mut().filter(|problem| problem.place.file.is_empty()) {
-        *place = Place::option(format!("--config {}", place.key.trim_start_matches("config.")).trim_end());
+    for Problem { place, .. } in &mut error.problems {
+        let key = place.key.trim_start_matches("config.").trim_matches('"');
+        *place = Place::option(format!("--config {key}").trim_end());
     }
     error
 }
