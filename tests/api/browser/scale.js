@@ -1,13 +1,15 @@
 // Measures the console on the node of tests/api/scale.rs. It is not in the gate.
 //
 // It takes the time until each page is usable with an empty cache. It then takes the CPU time of the process `PID` while
-// a page stays open. The pages take turns, because the idle work of such a node varies by more than a page costs.
+// one of `PAGES` is open. The pages take turns, because the idle work of such a node varies by more than a page costs.
 
 import { readFileSync } from "node:fs";
 import { run } from "./harness.js";
 
-const { PID } = process.env;
-const [ROUNDS, SECONDS] = [5, 10];
+const { PID, PAGES = "/,/flow,/topics,/groups,/cluster", MILLRACE_ROUNDS = "3" } = process.env;
+const ROUNDS = Number(MILLRACE_ROUNDS);
+/** A node has work that recurs every minute. A shorter time would charge it to one of the pages. */
+const SECONDS = 60;
 const TOPIC = "/topics/topic-00000";
 const DETAILS = [
 	"/topics?page=100",
@@ -18,8 +20,6 @@ const DETAILS = [
 	"/flow?topic=topic-00000",
 	"/plugins/~topic/topic-00000",
 ];
-/** The pages whose requests grow with the cluster. */
-const COSTLY = ["/", "/flow", "/topics", "/groups", "/cluster"];
 /** A row, a figure, a text, a part of the flow, or the statement that there is none. */
 const USABLE = "main :is(tbody tr, .figure, pre, .empty, .graph .part)";
 
@@ -49,7 +49,7 @@ async function cost(tab, path) {
 	await (path ? load(tab, path) : tab.page.goto("about:blank"));
 	const before = ticks();
 	await tab.page.waitForTimeout(1000 * SECONDS);
-	return (ticks() - before) / SECONDS;
+	return Math.round((10 * (ticks() - before)) / SECONDS) / 10;
 }
 
 const sorted = (numbers) => [...numbers].sort((a, b) => a - b);
@@ -68,7 +68,7 @@ await run({
 	},
 
 	async "the cost of an open page"(tab) {
-		const costs = new Map(["", ...COSTLY].map((path) => [path, []]));
+		const costs = new Map(["", ...PAGES.split(",")].map((path) => [path, []]));
 		for (let round = 0; round < ROUNDS; round++) for (const [path, all] of costs) all.push(await cost(tab, path));
 		console.log("| page | CPU of the node, median | all rounds |\n|---|--:|--:|");
 		for (const [path, all] of costs)
