@@ -44,12 +44,38 @@ fn an_error_names_its_variable() {
         ("CONFIG_LOG_RETENTION_HOUR=1", "environment: MILLRACE_CONFIG_LOG_RETENTION_HOUR: "),
         ("NODE_ID=1 CLUSTER_RACK=a", "environment: cluster.seeds: is missing"),
         ("DATA_DIR=\u{fffd}", "environment: MILLRACE_DATA_DIR: the value is not UTF-8"),
+        ("DATA_DIR=\"/data\"", "environment: MILLRACE_DATA_DIR: the quotes around the value"),
+        ("DATA_DIR=[\"a\",\"b\"]", "environment: MILLRACE_DATA_DIR: a list in a variable has no brackets"),
+        ("CONNECTORS_READ=[]", "environment: MILLRACE_CONNECTORS_READ: a list in a variable has no brackets"),
     ] {
         let found = options("", variables).unwrap_err();
         assert!(found.starts_with(error), "{variables}: {found}");
     }
     let misspelled = [("MILLRACE_LISTNE".to_owned(), "MILLRACE_LISTEN".to_owned())];
     assert_eq!(environment("LISTNE=a:1 SERVICE_HOST=a TOKEN_FILE=a").misspelled(), misspelled);
+}
+
+#[test]
+fn a_kafka_config_under_another_prefix_is_pointed_out_and_a_variable_of_kubernetes_is_not() {
+    let similar = |name: &str| {
+        let environment = Environment::new([(name.to_owned(), "3".to_owned())]);
+        assert_eq!(environment.names().count(), 0);
+        environment.misspelled().first().map(|(_, similar)| similar.clone())
+    };
+    for name in ["KAFKA_NUM_PARTITIONS", "KAFKA_CFG_NUM_PARTITIONS", "MILLRACE_NUM_PARTITIONS"] {
+        assert_eq!(similar(name).as_deref(), Some("MILLRACE_CONFIG_NUM_PARTITIONS"));
+    }
+    for name in ["KAFKA_PORT", "KAFKA_HOME", "MILLRACE_PORT", "MILLRACE_HTTP_PORT", "MILLRACE_PORT_9092_TCP"] {
+        assert_eq!(similar(name), None);
+    }
+}
+
+#[test]
+fn a_final_line_break_is_no_part_of_a_value_and_an_address_of_ipv6_is_no_list() {
+    let variables = [("NODE_ID", "1"), ("CLUSTER_SEEDS", "[::1]:1,[::1]:2"), ("CLUSTER_RACK", "a\r\n")];
+    let environment = Environment::new(variables.map(|(name, text)| (format!("MILLRACE_{name}"), text.to_owned())));
+    let found = NodeOptions::from_text(None, &Overrides { environment, ..Overrides::default() }).unwrap();
+    assert_eq!(found, options("node-id = 1\ncluster = { seeds = ['[::1]:1', '[::1]:2'], rack = 'a' }", "").unwrap());
 }
 
 /// Another test holds the manual's tables of keys against the parser.

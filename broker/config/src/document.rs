@@ -80,8 +80,8 @@ impl<'a> Document<'a> {
     pub fn read<T>(&self, read: impl FnOnce(&Section<'_, 'a>) -> T) -> Option<T> {
         let mut table = self.parse()?;
         for variable in self.variables {
-            if variable.is_garbled() {
-                self.add(Place::variable(&variable.name).problem("the value is not UTF-8"));
+            if let Some(mistake) = variable.mistake() {
+                self.add(Place::variable(&variable.name).problem(mistake));
             }
             variable.set(&mut table);
         }

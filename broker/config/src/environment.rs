@@ -3,6 +3,7 @@
 //! `MILLRACE_CLUSTER_SEEDS` is `seeds` in `[cluster]`, and `MILLRACE_CONFIG_LOG_RETENTION_HOURS` is `"log.retention.hours"` in
 //! `[config]`. A variable replaces its key in the parsed file, so both pass the same checks.
 
+use crate::kafka_keys::broker_key;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -10,6 +11,8 @@ const PREFIX: &str = "MILLRACE_";
 const KAFKA_PREFIX: &str = "MILLRACE_CONFIG_";
 /// The directory of the profiles of the commands. It is no Kafka config.
 const PROFILES: &str = "MILLRACE_CONFIG_DIR";
+/// The prefixes of the variables that are looked at. People who come from Kafka's images write its configs after each of them.
+const WATCHED_PREFIXES: [&str; 3] = [PREFIX, "KAFKA_", "KAFKA_CFG_"];
 
 /// How the text of a variable becomes a value.
 #[derive(Clone, Copy, Debug)]
@@ -70,21 +73,48 @@ fn known() -> impl Iterator<Item = Variable> {
     })
 }
 
+/// Returns the Kafka config for a name without its prefix, by the rule of Kafka's own image.
+fn kafka_key(name: &str) -> String {
+    let parts: Vec<_> = name.replace("___", "-").split("__").map(|part| part.replace('_', ".")).collect();
+    parts.join("_").to_lowercase()
+}
+
+/// Returns the variable that an unknown one probably means.
+fn similar(name: &str) -> Option<String> {
+    let near = known().find(|it| name.starts_with(PREFIX) && strsim::osa_distance(name, &it.name) <= 2);
+    near.map(|it| it.name).or_else(|| {
+        let mut rests = WATCHED_PREFIXES.iter().filter_map(|prefix| name.strip_prefix(prefix));
+        rests.find(|rest| broker_key(&kafka_key(rest)).is_some()).map(|rest| format!("{KAFKA_PREFIX}{rest}"))
+    })
+}
+
+/// Returns true for a list as TOML or JSON has it. An address of IPv6 also begins with a bracket.
+fn is_in_brackets(text: &str) -> bool {
+    let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    inner.is_some_and(|inner| inner.contains(['"', '\'']) || inner.matches(':').count() < 2)
+}
+
 impl Variable {
     fn new(name: &str, text: &str) -> Option<Self> {
         let text = text.to_owned();
         let Some(rest) = name.strip_prefix(KAFKA_PREFIX).filter(|_| name != PROFILES) else {
             return known().find(|it| it.name == name).map(|it| Self { text, ..it });
         };
-        // The rule of Kafka's own image.
-        let parts: Vec<_> = rest.replace("___", "-").split("__").map(|part| part.replace('_', ".")).collect();
-        let key = parts.join("_").to_lowercase();
-        Some(Self { name: name.to_owned(), table: "config", key, syntax: Syntax::Text, text })
+        Some(Self { name: name.to_owned(), table: "config", key: kafka_key(rest), syntax: Syntax::Text, text })
     }
 
-    /// Returns true if the text had bytes that are not UTF-8.
-    pub(crate) fn is_garbled(&self) -> bool {
-        self.text.contains(char::REPLACEMENT_CHARACTER)
+    /// Returns what is wrong with the text in a way that its key may not notice: any text is a valid path or name.
+    pub(crate) fn mistake(&self) -> Option<&'static str> {
+        let text = self.text.trim();
+        if text.contains(char::REPLACEMENT_CHARACTER) {
+            Some("the value is not UTF-8")
+        } else if ['"', '\''].into_iter().any(|quote| text.starts_with(quote) && text.ends_with(quote)) {
+            Some("the quotes around the value are a part of it, because no shell has read them; remove them")
+        } else if matches!(self.syntax, Syntax::List) && is_in_brackets(text) {
+            Some("a list in a variable has no brackets or quotes; write it as a,b, or an empty one as a single comma")
+        } else {
+            None
+        }
     }
 
     /// Sets the key. Does nothing if the file has another value in the place of the table, which its reader reports.
@@ -134,11 +164,16 @@ impl Environment {
     /// Selects the variables that set keys. An empty one counts as absent, because Compose passes those that are not set in this way.
     pub fn new(all: impl IntoIterator<Item = (String, String)>) -> Self {
         let mut environment = Self::default();
-        for (name, text) in all.into_iter().filter(|(name, text)| name.starts_with(PREFIX) && !text.is_empty()) {
-            if let Some(variable) = Variable::new(&name, &text) {
+        for (name, text) in all {
+            // A secret of Kubernetes that was made with `echo` ends with a line break.
+            let text = text.trim_end_matches(['\r', '\n']);
+            if text.is_empty() || !WATCHED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+                continue;
+            }
+            if let Some(variable) = Variable::new(&name, text) {
                 environment.variables.push(variable);
-            } else if let Some(near) = known().find(|it| strsim::osa_distance(&name, &it.name) <= 2) {
-                environment.misspelled.push((name, near.name));
+            } else if let Some(similar) = similar(&name) {
+                environment.misspelled.push((name, similar));
             }
         }
         environment
