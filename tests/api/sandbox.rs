@@ -164,6 +164,14 @@ fn a_sandbox_removes_the_directory_of_a_killed_one_but_not_of_one_that_runs() {
 }
 
 #[test]
+fn an_empty_tmpdir_does_not_put_the_data_into_the_working_directory() {
+    let project = tempfile::tempdir().unwrap();
+    let (process, _stdout, _) = launch(Command::new(millrace()).arg("sandbox").current_dir(&project), Path::new(""));
+    assert_eq!(entries(project.path()), 0);
+    assert!(process.end(Signal::TERM, "the sandbox").success());
+}
+
+#[test]
 fn fifty_at_once_do_not_collide() {
     let dir = tempfile::tempdir().unwrap();
     let start = |number: usize| {
@@ -219,6 +227,7 @@ fn wrong_options_are_named_and_leave_no_directory() {
         (["--config", "num.partition=3"], "did you mean num.partitions?"),
         (["--config", "num.partitions=many"], "command line: --config num.partitions: "),
         (["--config", "log.dirs=/data"], "a sandbox chooses log.dirs itself"),
+        (["--config", "default.replication.factor=3"], "needs 3 nodes, but the sandbox has 1"),
         (["--topics", "/no/such/directory"], "--topics"),
         (["--topics", topics.path().to_str().unwrap()], "no-such-plugin"),
     ] {

@@ -24,7 +24,7 @@ impl Directory {
     /// Creates a directory that only this user can read.
     pub(super) fn create() -> Result<Self, CliError> {
         let create = || -> io::Result<Self> {
-            let path = std::path::absolute(std::env::temp_dir().join(format!("{PREFIX}{:016x}", SystemRandom.u64())))?;
+            let path = std::path::absolute(temporary().join(format!("{PREFIX}{:016x}", SystemRandom.u64())))?;
             DirBuilder::new().mode(0o700).create(&path)?;
             let (draft, name) = (path.join("new.lock"), path.join(LOCK));
             let lock = File::create(&draft).inspect_err(|_| drop(fs::remove_dir(&path)))?;
@@ -34,7 +34,7 @@ impl Directory {
             Ok(directory)
         };
         let next = "set TMPDIR to a directory that this user can write to";
-        create().map_err(|error| CliError::of_path(&std::env::temp_dir(), error).next(next))
+        create().map_err(|error| CliError::of_path(&temporary(), error).next(next))
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -54,7 +54,7 @@ impl Directory {
     /// Removes the directories of this user's sandboxes that were killed. Another sandbox may do the same, so errors are ignored.
     pub(super) fn remove_abandoned() {
         let user = rustix::process::geteuid().as_raw();
-        for entry in fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(temporary()).into_iter().flatten().flatten() {
             // The metadata of an entry does not follow a link.
             let is_own = entry.file_name().to_string_lossy().starts_with(PREFIX)
                 && entry.metadata().is_ok_and(|it| it.is_dir() && it.uid() == user);
@@ -70,4 +70,9 @@ impl Drop for Directory {
         // What remains is not locked any more, so the next sandbox tries again.
         drop(fs::remove_dir_all(&self.path));
     }
+}
+
+/// Returns the directory for temporary files. An empty `TMPDIR` would put the data into the project under test.
+fn temporary() -> PathBuf {
+    Some(std::env::temp_dir()).filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| "/tmp".into())
 }

@@ -37,6 +37,7 @@ const DEFAULTS: [(&str, &str); 13] = [
 ];
 /// The prefixes of the configs of the internal topics.
 const INTERNAL_TOPICS: [&str; 3] = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
+const REPLICAS: &str = "default.replication.factor";
 const ADMIN: &str = "admin";
 /// The days for which the certificates are valid.
 const DAYS: u32 = 365;
@@ -83,6 +84,7 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn new(arguments: &SandboxArguments, dir: &Path) -> Result<Self, CliError> {
+        check_replicas(arguments)?;
         let topics = arguments.topics.clone().map(|value| Located { value, place: Place::option("--topics") });
         let scheme = if arguments.secure { "https" } else { "http" };
         let addresses = (0..arguments.nodes).map(|_| Addresses::reserve(scheme)).collect::<io::Result<_>>();
@@ -156,11 +158,26 @@ impl Settings {
     }
 }
 
+/// With more replicas than nodes, no topic is created on first use, and a producer only times out.
+fn check_replicas(arguments: &SandboxArguments) -> Result<(), CliError> {
+    let given = arguments.config.iter().rfind(|(key, _)| key == REPLICAS);
+    match given.and_then(|(_, value)| value.trim().parse::<u32>().ok()) {
+        Some(replicas) if replicas > u32::from(arguments.nodes) => {
+            let error = format!(
+                "--config {REPLICAS}={replicas} needs {replicas} nodes, but the sandbox has {}",
+                arguments.nodes
+            );
+            Err(CliError::new(error).next("raise --nodes, or leave out this config"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Returns the `[config]` table: the defaults, and what the command line sets instead.
 fn config_table(arguments: &SandboxArguments) -> String {
     let replicas = arguments.nodes.min(3);
     let mut keys = BTreeMap::from(DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    keys.insert("default.replication.factor".to_owned(), replicas.to_string());
+    keys.insert(REPLICAS.to_owned(), replicas.to_string());
     keys.insert("min.insync.replicas".to_owned(), replicas.div_ceil(2).to_string());
     keys.extend(INTERNAL_TOPICS.map(|topic| (format!("{topic}.num.partitions"), arguments.nodes.to_string())));
     keys.extend(arguments.config.iter().cloned());
