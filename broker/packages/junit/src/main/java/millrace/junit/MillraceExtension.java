@@ -9,7 +9,7 @@ import org.junit.jupiter.api.extension.ParameterContext;
 import org.junit.jupiter.api.extension.ParameterResolver;
 import org.junit.platform.commons.support.AnnotationSupport;
 
-/** Resolves parameters of the type {@link Sandbox}. If a {@code @BeforeAll} method takes one, the tests of its class share it. */
+/** Resolves parameters of the type {@link Sandbox}. If the constructor or a {@code @BeforeAll} method takes one, the tests of its class share it. */
 public final class MillraceExtension implements ParameterResolver, AfterEachCallback, AfterAllCallback {
     private static final ExtensionContext.Namespace NAMESPACE = ExtensionContext.Namespace.create(MillraceExtension.class);
 

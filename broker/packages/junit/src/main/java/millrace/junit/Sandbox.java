@@ -1,7 +1,9 @@
 package millrace.junit;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
+import com.grack.nanojson.JsonObject;
+import com.grack.nanojson.JsonParser;
+import com.grack.nanojson.JsonParserException;
+import com.grack.nanojson.JsonWriter;
 import java.io.IOException;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -21,13 +23,12 @@ import java.util.concurrent.TimeoutException;
 /** A running {@code millrace sandbox}. It ends with {@link #close}, or with this process. Its log goes to {@code System.err}. */
 public final class Sandbox implements AutoCloseable {
     private static final Duration TIMEOUT = Duration.ofMinutes(2);
-    private static final ObjectMapper JSON = new ObjectMapper();
 
     private final Process process;
-    private final JsonNode ready;
+    private final JsonObject ready;
     private HttpClient client;
 
-    private Sandbox(Process process, JsonNode ready) {
+    private Sandbox(Process process, JsonObject ready) {
         this.process = process;
         this.ready = ready;
     }
@@ -49,8 +50,8 @@ public final class Sandbox implements AutoCloseable {
             if (line == null) {
                 throw new IllegalStateException("millrace sandbox has ended:\n" + log.get(TIMEOUT.toSeconds(), TimeUnit.SECONDS));
             }
-            return new Sandbox(process, JSON.readTree(line));
-        } catch (IOException | ExecutionException | TimeoutException | InterruptedException error) {
+            return new Sandbox(process, JsonParser.object().from(line));
+        } catch (JsonParserException | ExecutionException | TimeoutException | InterruptedException error) {
             process.destroy();
             throw failure("millrace sandbox is not ready", error);
         }
@@ -84,30 +85,30 @@ public final class Sandbox implements AutoCloseable {
 
     /** Returns the value for {@code bootstrap.servers}. */
     public String bootstrap() {
-        return ready.get("bootstrap").asText();
+        return ready.getString("bootstrap");
     }
 
     /** Returns the URL of the HTTP API. */
     public String http() {
-        return ready.get("http").asText();
+        return ready.getString("http");
     }
 
     /** Returns the value for {@code schema.registry.url}. */
     public String schemaRegistry() {
-        return ready.get("schema_registry").asText();
+        return ready.getString("schema_registry");
     }
 
     /** Returns a new map with all that Kafka's Java clients need to connect. */
     public Map<String, Object> clientConfig() {
         Map<String, Object> config = new HashMap<>(Map.of("bootstrap.servers", bootstrap()));
-        JsonNode given = ready.get("client_config");
+        JsonObject given = ready.getObject("client_config");
         if (given.has("security.protocol")) {
-            config.put("security.protocol", given.get("security.protocol").asText().toUpperCase(Locale.ROOT));
-            config.put("sasl.mechanism", given.get("sasl.mechanism").asText());
-            String login = "org.apache.kafka.common.security.scram.ScramLoginModule required username=%s password=%s;";
-            config.put("sasl.jaas.config", login.formatted(given.get("sasl.username"), given.get("sasl.password")));
+            config.put("security.protocol", given.getString("security.protocol").toUpperCase(Locale.ROOT));
+            config.put("sasl.mechanism", given.getString("sasl.mechanism"));
+            String login = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"%s\" password=\"%s\";";
+            config.put("sasl.jaas.config", login.formatted(given.getString("sasl.username"), given.getString("sasl.password")));
             config.put("ssl.truststore.type", "PEM");
-            config.put("ssl.truststore.location", given.get("ssl.ca.location").asText());
+            config.put("ssl.truststore.location", given.getString("ssl.ca.location"));
         }
         return config;
     }
@@ -166,8 +167,8 @@ public final class Sandbox implements AutoCloseable {
 
     private void send(String method, String path, Map<String, ?> fields) {
         try {
-            HttpRequest request = HttpRequest.newBuilder(URI.create(ready.get("control").asText() + path))
-                    .method(method, HttpRequest.BodyPublishers.ofString(JSON.writeValueAsString(fields)))
+            HttpRequest request = HttpRequest.newBuilder(URI.create(ready.getString("control") + path))
+                    .method(method, HttpRequest.BodyPublishers.ofString(JsonWriter.string(fields)))
                     .header("Content-Type", "application/json")
                     .timeout(TIMEOUT)
                     .build();
