@@ -1,10 +1,14 @@
 """What the example does not show of the wheel's fixture. .ci/check-packages runs it."""
 
+import os
+import shutil
 import socket
 import subprocess
 import sys
 import time
+from pathlib import Path
 
+import millrace_sandbox
 import pytest
 from confluent_kafka import Producer
 from millrace_sandbox import Sandbox, SandboxError
@@ -40,6 +44,34 @@ def test_the_sandbox_accepts_every_control(millrace):
     millrace.kill_node(3)
     millrace.start_node(3)
     assert listens(millrace.nodes[2]["kafka"])
+
+
+def test_a_control_of_a_sandbox_that_has_ended_says_so(millrace):
+    millrace.stop()
+    with pytest.raises(SandboxError, match="POST /clock: millrace sandbox has ended"):
+        millrace.advance_clock(1)
+
+
+def test_the_sandbox_serves_the_teardown_after_ctrl_c():
+    script = """
+import os, signal, time, millrace_sandbox
+signal.signal(signal.SIGINT, lambda *_: None)
+with millrace_sandbox.Sandbox() as sandbox:
+    os.killpg(os.getpid(), signal.SIGINT)
+    time.sleep(0.3)
+    sandbox.clear_faults()
+"""
+    subprocess.run([sys.executable, "-c", script], start_new_session=True, check=True)
+
+
+def test_the_binary_is_found_where_pip_install_target_puts_it(tmp_path):
+    shutil.copytree(Path(millrace_sandbox.__file__).parent, tmp_path / "millrace_sandbox")
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/millrace").touch()
+    # -S hides the installed wheel.
+    command = [sys.executable, "-S", "-c", "import millrace_sandbox; print(millrace_sandbox.binary())"]
+    found = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(tmp_path)}, text=True)
+    assert found.strip() == str(tmp_path / "bin/millrace")
 
 
 def test_a_killed_test_leaves_no_process():

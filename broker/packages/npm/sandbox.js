@@ -1,10 +1,19 @@
 // Runs `millrace sandbox`, a real broker with defaults for tests, and injects faults into it. sandbox.d.ts documents it.
 
+import { Buffer } from "node:buffer";
 import { spawn } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { closeSync, fstatSync, openSync, readSync, unlinkSync } from "node:fs";
+import { Agent, request as httpRequest } from "node:http";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
+import { text } from "node:stream/consumers";
 import { fileURLToPath } from "node:url";
 
+/** @import { IncomingMessage } from "node:http" */
+/** @import { Readable } from "node:stream" */
 /** @import { Options, Sandbox, TestContext } from "./sandbox.js" */
 
 const LOG_LENGTH = 1 << 16;
@@ -45,18 +54,40 @@ export async function startSandbox({ nodes = 1, topics, secure, config = {}, tim
 }
 
 /**
+ * Opens a file without a name. A pipe would fill up and stop the broker while the test waits in `execSync`.
+ * @type {() => { fd: number, read(): string, close(): void }}
+ */
+function openLog() {
+	const path = join(tmpdir(), `millrace-log-${randomUUID()}`);
+	const fd = openSync(path, "ax+", 0o600);
+	unlinkSync(path);
+	/** @type {string | undefined} */
+	let final;
+	const read = () => {
+		if (final !== undefined) return final;
+		const end = Buffer.alloc(LOG_LENGTH);
+		return end.toString("utf8", 0, readSync(fd, end, 0, LOG_LENGTH, Math.max(0, fstatSync(fd).size - LOG_LENGTH)));
+	};
+	const close = () => {
+		final = read();
+		closeSync(fd);
+	};
+	return { fd, read, close };
+}
+
+/**
  * Starts the process, and waits for its first line.
  * @type {(flags: string[], timeout: number) => Promise<{ line: string } & Pick<Sandbox, "log" | "stop">>}
  */
 async function launch(flags, timeout) {
 	const binary = process.env.MILLRACE_BIN || fileURLToPath(import.meta.url.replace(/[^/]*$/, "bin/millrace"));
-	const child = spawn(binary, ["sandbox", ...flags]);
-	let log = "";
-	child.stderr.setEncoding("utf8").on("data", (text) => {
-		log = (log + text).slice(-LOG_LENGTH);
-	});
-	const closed = new Promise((resolve) => child.on("close", resolve));
+	const { fd, read: log, close } = openLog();
+	// In its own session it gets no Ctrl-C, so clients can still leave their groups.
+	const child = spawn(binary, ["sandbox", ...flags], { stdio: ["ignore", "pipe", fd], detached: true });
+	const stdout = /** @type {Readable} */ (child.stdout);
+	const closed = new Promise((resolve) => child.on("close", resolve)).finally(close);
 	const stop = async () => {
+		child.ref();
 		child.kill();
 		const late = setTimeout(() => child.kill("SIGKILL"), timeout);
 		await closed;
@@ -66,12 +97,17 @@ async function launch(flags, timeout) {
 	let late;
 	try {
 		const line = await new Promise((resolve, reject) => {
+			/** @type {(what: string) => void} */
+			const fail = (what) => reject(new Error(`millrace sandbox ${what}:\n${log()}`));
 			child.on("error", reject);
-			createInterface(child.stdout).once("line", resolve);
-			closed.then((code) => reject(new Error(`millrace sandbox has ended with code ${code}:\n${log}`)));
-			late = setTimeout(() => reject(new Error(`millrace sandbox is not ready after ${timeout} ms:\n${log}`)), timeout);
+			createInterface(stdout).once("line", resolve);
+			closed.then((code) => fail(`has ended with code ${code}`));
+			late = setTimeout(() => fail(`is not ready after ${timeout} ms`), timeout);
 		});
-		return { line, log: () => log, stop };
+		// A sandbox that nobody stops must not keep this process alive.
+		stdout.destroy();
+		child.unref();
+		return { line, log, stop };
 	} catch (error) {
 		await stop();
 		throw error;
@@ -88,11 +124,18 @@ async function launch(flags, timeout) {
 function controls(url, timeout) {
 	/** @type {(path: string, fields?: object, method?: string) => Promise<void>} */
 	const send = async (path, fields = {}, method = "POST") => {
-		const headers = { "Content-Type": "application/json" };
-		const signal = AbortSignal.timeout(timeout);
-		const response = await fetch(url + path, { method, headers, body: JSON.stringify(fields), signal });
-		const text = await response.text();
-		if (!response.ok) throw new Error(`${method} ${path}: ${text}`);
+		const body = JSON.stringify(fields);
+		const headers = { "Content-Type": "application/json", "Content-Length": Buffer.byteLength(body) };
+		// Tests and their DOM environments replace `fetch`, and the global agent may use a proxy.
+		const call = httpRequest(url + path, { method, headers, timeout, agent: new Agent() });
+		call.on("timeout", () => call.destroy(new Error(`no response after ${timeout} ms`)));
+		/** @type {IncomingMessage} */
+		const response = await new Promise((resolve, reject) => {
+			call.on("error", (cause) => reject(new Error(`${method} ${path}: ${cause.message}`, { cause })));
+			call.on("response", resolve).end(body);
+		});
+		const answer = await text(response);
+		if (Number(response.statusCode) >= 300) throw new Error(`${method} ${path}: ${answer}`);
 	};
 	return {
 		fail: (request, error, scope) => send("/faults", { request, error, count: 1, ...scope }),

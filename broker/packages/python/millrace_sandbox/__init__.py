@@ -29,9 +29,13 @@ def binary() -> str:
     """Returns the path in the variable MILLRACE_BIN, or else that of the wheel's binary."""
     if path := os.environ.get("MILLRACE_BIN"):
         return path
-    for file in metadata.files("millrace") or []:
-        if file.name == "millrace" and os.path.isfile(str(file.locate())):
-            return os.path.normpath(str(file.locate()))
+    files = [file for wheel in metadata.distributions(name="millrace") for file in wheel.files or []]
+    recorded = [str(file.locate()) for file in files if file.name == "millrace"]
+    # `pip install --target` moves the binary there, and does not record that.
+    moved = os.path.join(os.path.dirname(os.path.dirname(__file__)), "bin", "millrace")
+    for path in [moved, *recorded]:
+        if os.path.isfile(path):
+            return os.path.normpath(path)
     raise SandboxError("the binary of the wheel is missing; install the wheel again, or set MILLRACE_BIN")
 
 
@@ -64,7 +68,10 @@ class Sandbox:
         self._timeout = timeout
         # Nobody reads the log while a test runs, so a pipe would fill up.
         self._log = tempfile.TemporaryFile("a+b")  # noqa: SIM115 - stop() closes it
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log)
+        # In its own session it gets no Ctrl-C. A consumer whose broker has gone takes 45 seconds to close.
+        self._process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log, start_new_session=True
+        )
         try:
             ready = self._wait_until_ready()
         except BaseException:
@@ -130,6 +137,9 @@ class Sandbox:
         except urllib.error.HTTPError as error:
             with error:
                 raise SandboxError(f"{method} {path}: {error.read().decode()}") from None
+        except OSError as error:
+            state = "does not answer" if self._process.poll() is None else "has ended"
+            raise SandboxError(f"{method} {path}: millrace sandbox {state}:\n{self.log()}") from error
 
     def stop(self) -> None:
         """Ends the sandbox, which removes its data. Further calls do nothing."""
