@@ -5,7 +5,7 @@ use crate::answer::Fault;
 use crate::error::LoadError;
 use crate::keyed::{Entries, KeyedStore};
 use crate::state::{Level, State};
-use crate::wasi;
+use crate::{wasi, windows};
 use std::sync::MutexGuard;
 use wasmtime::component::{Component, ComponentNamedList, Lift, Linker, LinkerInstance, Lower};
 use wasmtime::{Engine, Result, StoreContextMut};
@@ -39,7 +39,7 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 12] = [
+pub(crate) const OURS: [&str; 13] = [
     "types",
     "connector-types",
     "logging",
@@ -49,6 +49,7 @@ pub(crate) const OURS: [&str; 12] = [
     "packed",
     "state",
     "event-time",
+    "windows",
     "table",
     "waiting",
     // Its functions trap, except in the engine of the connectors.
@@ -78,6 +79,7 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         }),
         "state" => define_state(instance),
         "event-time" => define_event_time(instance),
+        "windows" => windows::define(instance),
         "table" => define_function(instance, "get", |host, (key,): (Vec<u8>,)| {
             Ok((granted(host.stores.table.as_ref(), "table")?.get(&key)?,))
         }),
@@ -131,7 +133,7 @@ fn define_event_time<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_
     define_function(instance, "kept", |host, (key,): (Vec<u8>,)| Ok((state(host)?.kept(&key)?,)))
 }
 
-fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
+pub(crate) fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
     granted(host.stores.state.as_ref(), "state")
 }
 

@@ -11,6 +11,7 @@
 
 use crate::answer::Fault;
 use crate::values::{InMemory, StoredValue, Values};
+use crate::windows::Addition;
 use millrace_model::lock;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The bytes that are counted for an entry in addition to its key and value: an estimate of allocations and tree nodes. Changelogs have the
 /// size of their state, so this must not change.
-const OVERHEAD: u64 = 160;
+pub(crate) const OVERHEAD: u64 = 160;
 /// The most bytes of a key and its value. A record of the changelog must hold them.
 const LARGEST_ENTRY: usize = 512 << 10;
 /// A scan ends after the entry with which it has this many bytes.
@@ -193,6 +194,10 @@ pub(crate) struct EventTime {
     pub scans: Option<bool>,
     /// The late records of the current call, with their distance from the stream time.
     pub late: BTreeMap<u32, i64>,
+    /// The addition to windows that the guest has begun for the current record.
+    pub addition: Option<Addition>,
+    /// The weight of the windows that the current call has closed, less that of those that it has changed since.
+    pub closed: usize,
 }
 
 fn is_live(value: &StoredValue, time: i64) -> bool {
@@ -208,7 +213,7 @@ type Scanned = Vec<(Vec<u8>, Vec<u8>)>;
 impl Entries {
     pub(crate) fn begin_record(&mut self, timestamp: i64) -> i64 {
         self.before_record = (self.undo.len(), self.time);
-        self.event_time.timestamp = timestamp;
+        (self.event_time.timestamp, self.event_time.addition) = (timestamp, None);
         if !self.event_time.is_held {
             self.time = self.record_time();
         }
@@ -230,6 +235,7 @@ impl Entries {
             self.replace(&key, before);
         }
         (self.time, self.event_time.timestamp) = (self.before_record.1, 0);
+        self.event_time.addition = None;
     }
 
     /// Undoes all changes that were not accepted.
@@ -237,6 +243,7 @@ impl Entries {
         self.before_record = (0, self.time_before_call);
         self.undo_record();
         self.event_time.late.clear();
+        self.event_time.closed = 0;
     }
 
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {

@@ -55,6 +55,7 @@ mod ticker;
 mod values;
 mod varint;
 mod wasi;
+mod windows;
 
 pub use answer::{Answer, Fault, Rejection};
 pub use apply::{Applied, OnRejection, Route, RoutePartition};

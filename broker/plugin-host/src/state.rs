@@ -9,6 +9,7 @@ use crate::layout::is_out_of_address_space;
 use crate::limits::{AttachmentOptions, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::logs::{LogLine, SharedLog, WaitingLines};
 use crate::threads::{ThreadTime, computing};
+use crate::windows::Windows;
 use millrace_model::{Clock, Random};
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
@@ -50,6 +51,8 @@ pub(crate) struct State {
     pub(crate) can_wake: bool,
     /// Whether the guest gets a stream time that is behind its record. Others have no use for that, and get the time of the record.
     pub(crate) can_close_windows: bool,
+    /// The windows that the guest has declared.
+    pub(crate) windows: Option<Windows>,
     /// Whether a call may wait, so that its duration says nothing about its work.
     pub(crate) waits: bool,
     /// The cause and the next step, if a source has reported input that waits.
@@ -121,7 +124,7 @@ pub(crate) enum Output {
 /// The linear memory of an instance, with the limits of the instance and of the host.
 pub(crate) struct Memory {
     pub(crate) used: u64,
-    limit: u64,
+    pub(crate) limit: u64,
     budget: Arc<Budget>,
     pub(crate) refused: Option<Fault>,
 }
@@ -164,6 +167,7 @@ impl State {
             is_packed: false,
             can_wake: false,
             can_close_windows: false,
+            windows: None,
             shows_exceptions: host.shows_exceptions,
             logs: Arc::clone(&host.logs),
             shared_log: Arc::default(),

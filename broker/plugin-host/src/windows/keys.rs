@@ -1,0 +1,73 @@
+//! The entries of a state in which windows are stored. They are those of the Rust SDK, and changelogs have them, so they must not change.
+//!
+//! | key | value |
+//! |---|---|
+//! | `window/END/START/KEY` | the value of a window |
+//! | `sessions/KEY` | start and end of the key's open sessions, as JSON |
+//! | `times/LENGTH/KEY/TIME` | for sliding windows, the value of the key's records with this timestamp |
+//!
+//! A guest can also write these keys itself, so each time that is read from them is checked.
+
+use super::WindowError;
+
+/// The largest timestamp, which is also more than any period.
+pub(super) const LARGEST: i64 = i64::MAX / 8;
+/// The keys of all windows are from the first of these on, and before the second.
+pub(super) const WINDOWS: [&[u8]; 2] = [b"window/", b"window0"];
+/// The digits of a time in a key.
+const DIGITS: usize = 19;
+
+/// The start and the end of a window.
+pub(super) type Bounds = (i64, i64);
+
+pub(super) fn window(key: &[u8], (start, end): Bounds) -> Vec<u8> {
+    [format!("window/{end:0DIGITS$}/{start:0DIGITS$}/").as_bytes(), key].concat()
+}
+
+/// Returns a key that is after those of the windows that end up to this time, and before all others.
+pub(super) fn after_windows(end: i64) -> Vec<u8> {
+    format!("window/{:0DIGITS$}", end.saturating_add(1).max(0)).into_bytes()
+}
+
+pub(super) fn sessions(key: &[u8]) -> Vec<u8> {
+    [b"sessions/", key].concat()
+}
+
+pub(super) fn time(key: &[u8], time: i64) -> Vec<u8> {
+    [format!("times/{}/", key.len()).as_bytes(), key, format!("/{time:0DIGITS$}").as_bytes()].concat()
+}
+
+/// Returns the key and the bounds in a result of [`window`].
+pub(super) fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), WindowError> {
+    let mut parts = name.splitn(4, |byte| *byte == b'/').skip(1);
+    let (end, start) = (read_digits(parts.next())?, read_digits(parts.next())?);
+    Ok((parts.next().unwrap_or_default(), (start, end)))
+}
+
+/// Returns the time in a result of [`time`].
+pub(super) fn read_time(name: &[u8]) -> Result<i64, WindowError> {
+    read_digits(name.rsplit(|byte| *byte == b'/').next())
+}
+
+pub(super) fn read_sessions(list: &[u8]) -> Result<Vec<Bounds>, WindowError> {
+    let is_valid = |list: &Vec<Bounds>| list.iter().all(|(start, end)| is_time(start) && is_time(end));
+    serde_json::from_slice(list).ok().filter(is_valid).ok_or_else(foreign)
+}
+
+pub(super) fn write_sessions(sessions: &[Bounds]) -> Vec<u8> {
+    let pairs = Vec::from_iter(sessions.iter().map(|(start, end)| format!("[{start},{end}]")));
+    format!("[{}]", pairs.join(",")).into_bytes()
+}
+
+fn read_digits(digits: Option<&[u8]>) -> Result<i64, WindowError> {
+    digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).filter(is_time).ok_or_else(foreign)
+}
+
+/// Returns true if a window can begin or end at this time. Adding a few periods to it does not overflow.
+fn is_time(time: &i64) -> bool {
+    (0..=2 * LARGEST).contains(time)
+}
+
+fn foreign() -> WindowError {
+    WindowError::Rejected("the state has an entry that is not of these windows; the plugin must begin anew".to_owned())
+}
