@@ -212,12 +212,20 @@ EXPORT("route", "route") list *millrace_route(char *batch, size_t length, uint32
     return end(batch, index, 1);
 }
 
+// For millrace_windows.c, which sets the function.
+void (*millrace_close_windows)(void);
+uint32_t millrace_record_index(void) { return current.index; }
+
 EXPORT("aggregate", "aggregate") list *millrace_aggregate(char *batch, size_t length, uint32_t *index, size_t count) {
+    // A call without records closes windows. Its record has no key, no value and no headers.
+    static const uint32_t empty[WORDS] = {0, NULL_LENGTH, 0, NULL_LENGTH};
     begin();
-    for (uint32_t i = 0; i < count / WORDS; i++) {
+    for (uint32_t i = 0; i < (count ? count / WORDS : 1); i++) {
         begin_changes();
         current.undo = NULL;
-        plugin_aggregate(read_record(batch, index, i));
+        const millrace_record *record = read_record(batch, count ? index : empty, i);
+        if (count) plugin_aggregate(record);
+        if (millrace_close_windows && !current.is_rejected) millrace_close_windows();
         if (current.is_rejected && current.undo) current.undo();
         for (size_t at = 0; at < current.emitted.length && !current.is_rejected; at += sizeof current.spans) {
             append(&words, &i, sizeof i);

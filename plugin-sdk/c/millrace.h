@@ -96,6 +96,31 @@ void millrace_delete(millrace_bytes key);
 // Calls `visit` with the keys from `start` on and before `end`, which may be null, until it returns false.
 void millrace_scan(millrace_bytes start, millrace_bytes end, bool (*visit)(millrace_bytes key, millrace_bytes value, void *context), void *context);
 
+// For aggregates: windows by record time. wit/world.wit needs `import millrace:plugin/windows@0.1.0;`. They are stored in the state, with keys
+// that begin with "window/", "sessions/" and "times/".
+
+// A window of one key. Its bytes are valid until the function that gets it returns.
+typedef struct {
+    millrace_bytes key;
+    // Its first millisecond, and the one after its last.
+    int64_t start, end;
+    // The merged values of its records.
+    millrace_bytes value;
+} millrace_window;
+
+// Combines two values, whose order must not matter. The SDK copies the result at once, so it can be in a static buffer.
+typedef millrace_bytes millrace_merge(millrace_bytes stored, millrace_bytes value);
+// Gets a window. For each result, it changes the record and calls millrace_emit.
+typedef void millrace_visit_window(const millrace_window *window);
+
+// For plugin_configure, which passes its config and returns the result. The table `window` of the config says how records are grouped.
+// `close`, which may be NULL, gets each window that closes, after plugin_aggregate. If the time has advanced without a record, the record has
+// no key, no value and no headers, and the stream time as its timestamp.
+const char *millrace_use_windows(const char *config, millrace_merge *merge, millrace_visit_window *close);
+// Adds a value to the open windows of a key at this time, and calls `changed`, which may be NULL, with each of them. A null key is the empty
+// one. It rejects the record if the time is negative, if the key has more than 500 KiB, or if the record is late and `late` is "reject".
+void millrace_add_to_windows(millrace_bytes key, int64_t time, millrace_bytes value, millrace_visit_window *changed);
+
 // For routers: the partition that Kafka's producers choose for the key, and the one with the number of the record's source.
 #define MILLRACE_BY_KEY UINT32_MAX
 #define MILLRACE_SAME_PARTITION (UINT32_MAX - 1)

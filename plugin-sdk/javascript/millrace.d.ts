@@ -91,6 +91,15 @@ export interface Functions<Config> {
   aggregate?(record: Record, config: Config): Results | void | Record;
 }
 
+/** For the other files of the SDK. A plugin must not use it. */
+export const internal: {
+  bytes(content: Uint8Array | string): Uint8Array;
+  text(content: Uint8Array): string | null;
+  collect(results: Results | void | Record): void;
+  position(): number;
+  close?: (record: Record, isWoken: boolean) => void;
+};
+
 /** Makes the exports of a plugin from its functions. A plugin exports `lifecycle`, and the one that wit/world.wit demands. */
 export function plugin<Config = any>(
   functions: Functions<Config>,

@@ -34,8 +34,8 @@ let buffer, start, index, at;
 // What the plugin has done with that record: its changed parts, the last thing that it has assigned, and the parts of each copy.
 let changes, assigned, emitted, isDropped;
 
-/** For state.js, which only aggregates can import. It replaces `process`. */
-export const internal = { bytes, text, process: (record, call) => call(record) };
+/** For state.js and windows.js, which only aggregates can import. The first replaces `process`, and the second sets `close`. */
+export const internal = { bytes, text, collect, position: () => at / WORDS, process: (record, call) => call(record), close: undefined };
 
 export class Reject extends Error {
   name = "Reject";
@@ -268,8 +268,14 @@ function routeBatch(count, route, config) {
 
 function aggregateBatch(count, aggregate, config) {
   const [changed, spans, rejected] = [new Writer(), [], []];
-  const call = (record) => collect(aggregate(record, config));
-  for (let i = 0; i < count; i++) {
+  // A call without records closes windows. Its record has no key, no value and no headers, and gets the stream time.
+  const isWoken = count === 0;
+  if (isWoken) index = Int32Array.of(0, -1, 0, -1, 0, 0, 0, 0);
+  const call = (record) => {
+    if (!isWoken) collect(aggregate(record, config));
+    internal.close?.(record, isWoken);
+  };
+  for (let i = 0; i < index.length / WORDS; i++) {
     at = i * WORDS;
     changes = assigned = emitted = undefined;
     try {
@@ -372,7 +378,7 @@ const PLACE = /([\w.-]+\.[cm]?[jt]s:\d+)[:\d]*\)?$/;
  */
 function frames(error) {
   const lines = String(error.stack).split("\n");
-  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|state)\.js:/.test(line));
+  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|state|windows)\.js:/.test(line));
 }
 
 /**

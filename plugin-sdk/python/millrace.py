@@ -43,6 +43,10 @@ _uses_caller: bool = False
 _client: Optional["Identity"] = None
 #: True on the author's machine, where the text of an exception may be shown.
 _shows_exceptions: bool = False
+#: The `Windows` of millrace_windows.py, if the plugin has them.
+_windows: Any = None
+#: The position in its batch of the record that an aggregate is processing.
+_position: int = 0
 
 
 class Reject(Exception):
@@ -419,14 +423,24 @@ def aggregate_plugin(
 
     class Aggregate:
         def aggregate(self, batch: Batch) -> Emitted:
+            global _position
             data, state, rejected = bytearray(), State(host), []
             spans: list[int] = []
+            # A call without records closes windows. Its record has no key, no value and no headers, and the stream time.
+            is_woken = len(batch.data) == batch.index[0]
+            if is_woken:
+                batch = Batch(Struct("<IiIi8xq").pack(0, -1, 0, -1, host.begin_record(0)), [0])
             for record in _records(batch):
                 key, value, state.time = record.key, record.value, host.begin_record(record.timestamp)
+                _position = record._at
                 try:
-                    result = add(record, state, _config)
+                    result = None if is_woken else add(record, state, _config)
                     if result is not None and result is not record:
                         record._collect(result)
+                    for window in _windows._take_closed() if _windows else ():
+                        result = _windows._close(window, record)
+                        if result is not None and result is not record:
+                            record._collect(result)
                     index, copies = record._at, record._change().emitted
                     spans += [word for it in copies for word in (index, *_words(it, key, value, data))]
                 except Exception as error:

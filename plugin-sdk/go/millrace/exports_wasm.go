@@ -42,6 +42,9 @@ var configureResult struct {
 
 var current Record
 
+// position is that of the current record of an aggregate in its batch.
+var position int
+
 //go:wasmexport millrace:plugin/lifecycle@0.1.0#configure
 func configure(config, configLength, context, contextLength uint32) unsafe.Pointer {
 	defer explainPanic(false)
@@ -161,9 +164,15 @@ func aggregate(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	// What the state returns must not overwrite the batch.
 	arguments.used = used
 	defer release(0)
+	process := plugin.aggregate
+	if len(records) == 0 {
+		// A call without records closes windows. Its record has no key, no value and no headers.
+		process, records = plugin.wake, [][words]uint32{{0, null, 0, null}}
+	}
 	for i := range records {
 		record := read(batch, &records[i])
-		if err := plugin.aggregate(record); err != nil {
+		position = i
+		if err := process(record); err != nil {
 			reject(i, err)
 			continue
 		}

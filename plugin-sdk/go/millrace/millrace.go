@@ -25,6 +25,10 @@ var plugin struct {
 	transform func(*Record) error
 	route     func(*Record) ([]Output, error)
 	aggregate func(*Record) error
+	// wake answers a call without records.
+	wake func(*Record) error
+	// closeWindows is nil unless the plugin has windows.
+	closeWindows func(*Record) error
 }
 
 // Filter registers a function that returns true if a record is kept.

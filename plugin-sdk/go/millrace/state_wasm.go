@@ -35,12 +35,21 @@ var returned struct {
 type hostState int64
 
 func registerAggregate(add func(*Record, State) error) {
-	plugin.aggregate = func(record *Record) error {
-		err := add(record, hostState(hostBegin(record.timestamp)))
+	finish := func(record *Record, err error) error {
+		if err == nil && plugin.closeWindows != nil {
+			err = plugin.closeWindows(record)
+		}
 		if err != nil {
 			hostUndo()
 		}
 		return err
+	}
+	plugin.aggregate = func(record *Record) error {
+		return finish(record, add(record, hostState(hostBegin(record.timestamp))))
+	}
+	plugin.wake = func(record *Record) error {
+		record.timestamp = hostBegin(0)
+		return finish(record, nil)
 	}
 }
 

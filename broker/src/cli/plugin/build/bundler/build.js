@@ -102,6 +102,8 @@ async function compilePlugin(files, source) {
 			export * from "./${source}";
 			export const lifecycle = { configure: (setup) => (start(), own.configure(setup)) };`);
 	} catch (error) {
+		const missing = String(error).match(/Error resolving module '([a-z][a-z0-9-]*:[^']+)'/)?.[1];
+		if (missing) throw new Error(`the plugin imports an interface that needs \`import ${missing};\` in wit/world.wit`);
 		if (!String(error).includes("Failed to finish JavaScript module evaluation")) throw error;
 		// componentize-qjs reports only the message of an exception. A second run puts the stack into it.
 		const second = compile(`${imports}

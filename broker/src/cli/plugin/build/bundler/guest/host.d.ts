@@ -11,3 +11,14 @@ declare module "millrace:plugin/random@0.1.0" {
 }
 
 declare const MILLRACE_PLACES: { files: (string | null)[]; rows: Uint8Array };
+
+// For windows.js of the SDK, which is checked together with these files.
+declare module "millrace:plugin/windows@0.1.0" {
+	const windows: {
+		declare(config: string): void;
+		beginAdd(key: Uint8Array, time: number, index: number): { bounds: [number, number] | null; stored: Uint8Array[] }[];
+		finishAdd(values: Uint8Array[]): void;
+		takeClosed(): { key: Uint8Array; start: number; end: number; value: Uint8Array }[];
+	};
+	export default windows;
+}

@@ -1,0 +1,105 @@
+// Windows by record time, for aggregates. windows.d.ts documents them.
+
+import host from "millrace:plugin/windows@0.1.0";
+import { internal, Reject } from "./millrace.js";
+import { state } from "./state.js";
+
+/** @import { Content, Record } from "./millrace.js" */
+/** @import { Window, WindowFunctions, WindowTable } from "./windows.js" */
+
+/** @template T */
+export class Windows {
+  #functions;
+
+  /**
+   * @param {WindowTable} table
+   * @param {WindowFunctions<T>} functions
+   */
+  constructor(table, functions) {
+    if (typeof functions?.merge !== "function") throw new Error("the windows need a function `merge`");
+    call(() => host.declare(JSON.stringify({ window: table })));
+    this.#functions = functions;
+    internal.close = (record, isWoken) => this.#close(record, isWoken);
+  }
+
+  /**
+   * @param {Content} key
+   * @param {number} time
+   * @param {T} value
+   * @returns {Window<T>[]}
+   */
+  add(key, time, value) {
+    if (!Number.isSafeInteger(time)) throw new Reject("the time of a window must be an integer below 2 ** 53");
+    const [bytes, added] = [internal.bytes(key ?? ""), encode(value)];
+    const [changed, values] = [/** @type {Window<T>[]} */ ([]), /** @type {Uint8Array[]} */ ([])];
+    for (const { bounds, stored } of call(() => host.beginAdd(bytes, time, internal.position()))) {
+      // Each merge gets a value of its own, because it may change its arguments.
+      let merged = JSON.parse(added);
+      for (const other of stored) merged = this.#functions.merge(decode(other), merged);
+      values.push(internal.bytes(encode(merged)));
+      if (bounds) changed.push({ key: bytes, start: bounds[0], end: bounds[1], value: merged });
+    }
+    host.finishAdd(values);
+    return changed;
+  }
+
+  /**
+   * @param {Record} record
+   * @param {boolean} isWoken
+   */
+  #close(record, isWoken) {
+    if (isWoken) record.timestamp = state.time;
+    const closed = call(host.takeClosed);
+    if (!this.#functions.close) return;
+    for (const { key, start, end, value } of closed) {
+      internal.collect(this.#functions.close({ key, start, end, value: decode(value) }, record));
+    }
+  }
+}
+
+/**
+ * Calls a function of the broker, whose error is the reason for a rejection.
+ * @template R
+ * @param {() => R} hostFunction
+ * @returns {R}
+ */
+function call(hostFunction) {
+  try {
+    return hostFunction();
+  } catch (error) {
+    const reason = /** @type {{ payload?: unknown }} */ (error)?.payload;
+    throw typeof reason === "string" ? new Reject(reason) : error;
+  }
+}
+
+/** @type {(value: unknown) => string} */
+function encode(value) {
+  if (Number.isFinite(value)) return String(value);
+  return JSON.stringify(value, (name, part) => {
+    const lost = lostInJson(part, name === "");
+    if (lost) throw new Reject(`the value of a window cannot be stored: JSON has no ${lost}`);
+    return part;
+  });
+}
+
+/**
+ * Returns the name of a part that JSON.stringify would refuse, or replace without a word.
+ * @type {(part: unknown, isWhole: boolean) => string | undefined}
+ */
+function lostInJson(part, isWhole) {
+  if (typeof part === "number") return Number.isFinite(part) ? undefined : String(part);
+  if (part instanceof Map || part instanceof Set || part instanceof Promise || ArrayBuffer.isView(part)) {
+    return part.constructor.name;
+  }
+  const isLost = ["bigint", "function", "symbol"].includes(typeof part) || (part === undefined && isWhole);
+  return isLost ? typeof part : undefined;
+}
+
+/** @type {(stored: Uint8Array) => any} */
+function decode(stored) {
+  try {
+    return JSON.parse(internal.text(stored) ?? "");
+  } catch {
+    throw new Reject("the state has an entry that is not of these windows; the plugin must begin anew");
+  }
+}
