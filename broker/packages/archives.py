@@ -66,15 +66,18 @@ def write_tar(path: Path, files: Files, level: int) -> None:
             tar.addfile(entry, io.BytesIO(content))
 
 
-def write_wheel(out: Path, metadata: dict[str, str], platforms: list[str], files: Files, level: int) -> None:
+def write_wheel(
+    out: Path, metadata: dict[str, str], platforms: list[str], files: Files, licences: Files, level: int
+) -> None:
     """Writes a wheel for every Python 3, as the Python Packaging User Guide specifies it."""
     name = f"{metadata['Name'].replace('-', '_')}-{metadata['Version']}"
-    fields = {"Metadata-Version": "2.4", **metadata, "License-Expression": "Apache-2.0", "License-File": "LICENSE"}
+    common = {"Requires-Python": ">=3.10", "License-Expression": "Apache-2.0", "Description-Content-Type": "text/plain"}
+    fields = [("Metadata-Version", "2.4"), *(metadata | common).items(), *(("License-File", it) for it in licences)]
     wheel = f"Wheel-Version: 1.0\nGenerator: millrace\nRoot-Is-Purelib: {str(platforms == ['any']).lower()}\n"
     info = {
-        "METADATA": "".join(f"{key}: {value}\n" for key, value in fields.items()).encode(),
+        "METADATA": ("".join(f"{key}: {value}\n" for key, value in fields) + f"\n{metadata['Summary']}.\n").encode(),
         "WHEEL": (wheel + "".join(f"Tag: py3-none-{platform}\n" for platform in platforms)).encode(),
-        **below("licenses", licence()),
+        **below("licenses", licences),
     }
     files = dict(sorted(files.items())) | below(f"{name}.dist-info", info)
     record = io.StringIO()

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from archives import ROOT, Files, PackageError, run
+import licences
+from archives import ROOT, Files, PackageError, licence, run
 
 # The machine in an ELF header, with its names for Linux, Debian and Node.
 MACHINES = {62: ("x86_64", "amd64", "x64"), 183: ("aarch64", "arm64", "arm64")}
@@ -67,6 +68,11 @@ class Release:
                 f"{self.binary} lacks the plugins {', '.join(missing)}; leave out --binary, or build it with "
                 "MILLRACE_BUNDLE_PLUGINS=$(plugins/optional/build) cargo build --release"
             )
+
+    @cached_property
+    def licences(self) -> Files:
+        """Returns the files that must accompany the binary."""
+        return licence() | {licences.NAME: licences.third_party(self.machine)}
 
     @cached_property
     def shared(self) -> Files:

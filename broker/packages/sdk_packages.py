@@ -6,7 +6,7 @@ Their manifests are written here, because `millrace plugin new` copies every fil
 import json
 import shutil
 
-from archives import ROOT, below, licence, read, run, write_tar, write_wheel
+from archives import ROOT, below, licence, read, run, write_tar, write_tree, write_wheel
 from release import Release
 
 SDK = ROOT / "plugin-sdk"
@@ -16,7 +16,11 @@ GO_MODULE = "millrace.example/sdk"
 
 def python(release: Release) -> None:
     metadata = {"Name": "millrace-sdk", "Version": release.version, "Summary": "Write plugins for Millrace in Python"}
-    write_wheel(release.out, metadata, ["any"], read(SDK / "python"), release.level)
+    files = read(SDK / "python")
+    # Type checkers read the hints of an installed module only if it is a package with this marker (PEP 561).
+    files |= {"millrace/__init__.py": files["millrace.py"], "millrace/py.typed": b""}
+    del files["millrace.py"]
+    write_wheel(release.out, metadata, ["any"], files, licence(), release.level)
 
 
 def javascript(release: Release) -> None:
@@ -40,6 +44,10 @@ def go(release: Release) -> None:
 def rust(release: Release) -> None:
     target = release.work / "crates"
     options = ["--quiet", "--workspace", "--locked", "--allow-dirty", "--no-verify"]
-    run("cargo", "package", *options, "--manifest-path", SDK / "Cargo.toml", "--target-dir", target)
+    # A crate takes only files from its own folder, so the licence is added to a copy.
+    files = read(SDK) | licence() | below("macros", licence())
+    files["Cargo.toml"] = files["Cargo.toml"].replace(b"include = [", b'include = ["/LICENSE", ')
+    write_tree(release.work / "sdk", files)
+    run("cargo", "package", *options, "--manifest-path", release.work / "sdk/Cargo.toml", "--target-dir", target)
     for crate in target.glob("package/*.crate"):
         shutil.copy(crate, release.out)
