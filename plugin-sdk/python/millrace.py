@@ -199,7 +199,7 @@ class Record:
         for result in results:
             if result is not self and type(result) is not Copy:
                 raise Reject("each result must be the record or a record.copy()")
-            changes.emitted.append((self.copy() if result is self else result)._parts)
+            changes.emitted.append((result if type(result) is Copy else self.copy())._parts)
 
     def _change(self) -> "_Changes":
         self._changes = self._changes or _Changes()
