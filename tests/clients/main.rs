@@ -100,3 +100,4 @@ mod upgrade;
 mod verifiable;
 mod views;
 mod watermarks;
+mod windows;

@@ -27,7 +27,7 @@ pub const LANGUAGES: [(&str, &[&str]); 5] = [
 ];
 
 /// Checks the type hints of a project. Only componentize-py has the modules of the bindings.
-const MYPY: &str = r#"venv=$XDG_CACHE_HOME/mypy
+pub const MYPY: &str = r#"venv=$XDG_CACHE_HOME/mypy
     test -e "$venv/bin/mypy" || { python3 -m venv "$venv" && "$venv/bin/pip" install -q mypy==2.4.1; } &&
     "$venv/bin/mypy" --cache-dir "$venv/cache" --ignore-missing-imports --disallow-untyped-defs plugin.py"#;
 
