@@ -13,8 +13,8 @@ use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::{SystemClock, SystemRandom};
 use millrace_plugin_host::connector::Grants;
 use millrace_plugin_host::{
-    Applied, AttachError, Attachment, AttachmentOptions, CancelOnDrop, CancelToken, CompileLimit, Fault, Interruption,
-    Kind, Limits, LoadError, OnRejection, Plugin, Records, Runtime, RuntimeOptions,
+    Applied, AttachError, Attachment, AttachmentOptions, CancelOnDrop, CancelToken, CompileLimit, Compiler, Fault,
+    Interruption, Kind, Limits, LoadError, OnRejection, Plugin, Precompiled, Records, Runtime, RuntimeOptions,
 };
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -526,6 +526,38 @@ fn a_compiled_plugin_is_kept_on_disk_and_a_broken_file_is_compiled_anew() {
     println!("mapped in {:?}", started.elapsed());
     std::fs::write(&files[0], b"not code").unwrap();
     assert_eq!(load().hash(), plugin.hash());
+}
+
+#[test]
+fn precompiled_code_is_used_if_it_suits_the_engine() {
+    let (component, other) = (guest("dynamic-filter"), guest("bench-filter"));
+    let precompiled = Precompiled::new(Precompiled::compile([&other[..], &component]).unwrap().leak());
+    let load = |options: RuntimeOptions| {
+        let dir = tempfile::tempdir().unwrap();
+        start(RuntimeOptions { cache: Some(dir.path().to_owned()), ..options }).load(&component).map(|it| it.hash())
+    };
+    // The binary of these tests is no compiler, so a child cannot compile.
+    let unable = || RuntimeOptions { compiler: Compiler::ChildProcesses, ..options() };
+    assert!(load(unable()).is_err());
+    let hash = load(RuntimeOptions { precompiled, ..unable() }).unwrap();
+    let interruption = Interruption::Fuel { per_millisecond: 1000 };
+    assert!(load(RuntimeOptions { precompiled, interruption, ..unable() }).is_err());
+    assert_eq!(load(RuntimeOptions { precompiled, interruption, ..options() }), Ok(hash));
+}
+
+#[test]
+fn a_shared_cache_keeps_the_newest_files_whoever_uses_them() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, age) in [("older.cwasm", 200), ("old.cwasm", 100)] {
+        let file = std::fs::File::create(dir.path().join(name)).unwrap();
+        file.set_len(40 << 20).unwrap();
+        file.set_modified(std::time::SystemTime::now() - Duration::from_secs(age)).unwrap();
+    }
+    let runtime = start(RuntimeOptions { cache: Some(dir.path().into()), shared_cache: Some(64 << 20), ..options() });
+    runtime.load(&guest("dynamic-filter")).unwrap();
+    runtime.retain_compiled(|_| false).unwrap();
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
+    assert!(dir.path().join("old.cwasm").exists());
 }
 
 #[test]

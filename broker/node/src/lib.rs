@@ -637,6 +637,7 @@ async fn open_plugins(
     let dir = options.data_dir.join(PLUGINS_DIR);
     let runtime_options = RuntimeOptions {
         cache: Some(seams.compiled_plugins.clone().unwrap_or_else(|| dir.join("compiled"))),
+        shared_cache: seams.compiled_plugins.as_ref().map(|_| 1 << 30),
         compiler: seams.compiler,
         interruption: seams.interruption,
         memory: options.plugins.memory,

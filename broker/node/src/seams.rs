@@ -35,7 +35,7 @@ pub struct Seams {
     pub interruption: Interruption,
     /// The process that compiles plugins.
     pub compiler: Compiler,
-    /// The directory of compiled plugins, if it is not in the data directory. It is always on a real disk, because the files are mapped.
+    /// The directory of compiled plugins, if it is shared and not in the data directory. It is always on a real disk, because the files are mapped.
     pub compiled_plugins: Option<PathBuf>,
     /// The reason why the start of the node waits, for `/health`.
     pub progress: StartProgress,

@@ -19,16 +19,18 @@ pub(crate) struct Cache {
     dir: PathBuf,
     /// A hash of the engine's version, its configuration and the machine.
     engine: String,
+    /// The most bytes, if other processes use the directory too.
+    shared: Option<u64>,
 }
 
 impl Cache {
-    pub(crate) fn open(dir: &Path, engine: &Engine) -> std::io::Result<Self> {
+    pub(crate) fn open(dir: &Path, engine: &Engine, shared: Option<u64>) -> std::io::Result<Self> {
         fs::create_dir_all(dir)?;
         let mut hasher = Sha(Sha256::new());
         engine.precompile_compatibility_hash().hash(&mut hasher);
         let digest = hasher.0.finalize();
         let engine = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-        Ok(Self { dir: dir.to_owned(), engine })
+        Ok(Self { dir: dir.to_owned(), engine, shared })
     }
 
     fn path(&self, hash: ContentHash) -> PathBuf {
@@ -56,8 +58,11 @@ impl Cache {
         }
     }
 
-    /// Removes the files of components for which `is_used` is false, and the files of other engines.
+    /// Removes the files of components for which `is_used` is false, and the files of other engines, unless the directory is shared.
     pub(crate) fn retain(&self, is_used: impl Fn(ContentHash) -> bool) -> std::io::Result<()> {
+        if self.shared.is_some() {
+            return Ok(());
+        }
         for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name();
             let Some(stem) = name.to_str().and_then(|name| name.strip_suffix(".cwasm")) else { continue };
@@ -91,7 +96,28 @@ impl Cache {
     pub(crate) fn keep(&self, new: &NewFile, hash: ContentHash) -> std::io::Result<()> {
         new.file.sync_all()?;
         fs::rename(&new.path, self.path(hash))?;
+        if let Some(most) = self.shared {
+            self.remove_oldest(most)?;
+        }
         File::open(&self.dir)?.sync_all()
+    }
+
+    /// Keeps the newest files that together have at most this size. Other processes may do the same, so a missing file is no error.
+    fn remove_oldest(&self, most: u64) -> std::io::Result<()> {
+        let describe = |entry: fs::DirEntry| {
+            let metadata = entry.metadata().ok()?;
+            Some((metadata.modified().ok()?, metadata.len(), entry.path()))
+        };
+        let mut files: Vec<_> = fs::read_dir(&self.dir)?.flatten().filter_map(describe).collect();
+        files.sort();
+        let mut size = 0;
+        for (_, length, path) in files.iter().rev() {
+            size += length;
+            if size > most {
+                drop(fs::remove_file(path));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -7,6 +7,7 @@ use crate::connector::host::ConnectorHost;
 use crate::connector::tls::Certificates;
 use crate::layout::Layout;
 use crate::logs::WaitingLines;
+use crate::precompiled::Precompiled;
 use crate::runtime::Interruption;
 use crate::shortage::RunningCalls;
 use crate::ticker::{RunningGuard, Ticker};
@@ -30,6 +31,7 @@ pub(crate) struct Host {
     pub component_bytes: usize,
     pub cache: Option<Cache>,
     pub compiler: Compiler,
+    pub precompiled: Precompiled,
     pub calls: RunningCalls,
     pub logs: Arc<WaitingLines>,
     pub ticker: Option<Ticker>,

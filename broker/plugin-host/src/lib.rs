@@ -15,7 +15,7 @@
 //! - CPU time, memory and the size of the answer are limited for every call. An instance that has trapped is never used again.
 //! - Guest memory is not durable: an instance may be replaced between any two batches. What must last is in a [`KeyedStore`].
 //! - An instance that knows its caller gets the batches of no other.
-//! - Precompiled code is loaded only from the cache directory, to which only the host writes.
+//! - Precompiled code is loaded only from the cache directory, to which only the host writes: what it has compiled, or what its binary contains.
 //! - A broker compiles in child processes with limits, so no component can exhaust its memory.
 //!
 //! This crate does not know batch headers, codecs, topic files or fault policies.
@@ -44,6 +44,7 @@ mod limits;
 mod logs;
 mod needs;
 mod plugin;
+mod precompiled;
 mod priority;
 mod records;
 mod runtime;
@@ -71,6 +72,7 @@ pub use limits::{AttachmentOptions, LimitError, Limits};
 pub use logs::{LogLine, LogLines};
 pub use needs::Need;
 pub use plugin::{Direction, Kind, Plugin};
+pub use precompiled::Precompiled;
 pub use records::{Records, RecordsError};
 pub use runtime::{Interruption, Runtime, RuntimeOptions};
 pub use sightings::Sightings;

@@ -15,6 +15,7 @@ use crate::interfaces::Interfaces;
 use crate::layout::Layout;
 use crate::limits::{AttachmentOptions, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::plugin::{Linked, Plugin, check_bytes, check_nesting};
+use crate::precompiled::Precompiled;
 use crate::shortage::RunningCalls;
 use crate::threads::will_take_long;
 use crate::ticker::Ticker;
@@ -44,8 +45,12 @@ pub enum Interruption {
 pub struct RuntimeOptions {
     /// The directory for compiled components. They are not kept if it is `None`.
     pub cache: Option<PathBuf>,
+    /// If other processes use that directory too, its most bytes. Files are then removed by their age, and not when this process stops using them.
+    pub shared_cache: Option<u64>,
     /// Where components are compiled.
     pub compiler: Compiler,
+    /// The code of components that need not be compiled. It is used only with a cache.
+    pub precompiled: Precompiled,
     /// How guests are stopped.
     pub interruption: Interruption,
     /// The most instances of all plugins. Each reserves 4 GiB of address space, not of memory. If the process cannot have that much, only
@@ -74,7 +79,9 @@ impl Default for RuntimeOptions {
     fn default() -> Self {
         Self {
             cache: None,
+            shared_cache: None,
             compiler: Compiler::InProcess,
+            precompiled: Precompiled::installed(),
             interruption: Interruption::Epochs { tick: Duration::from_millis(1) },
             instances: 1000,
             memory: 1 << 30,
@@ -104,7 +111,7 @@ impl Runtime {
         let cache = match &options.cache {
             None => None,
             Some(dir) => {
-                let opened = Cache::open(dir, &engine);
+                let opened = Cache::open(dir, &engine, options.shared_cache);
                 Some(opened.map_err(|error| RuntimeError::Cache { dir: dir.clone(), error })?)
             }
         };
@@ -127,6 +134,7 @@ impl Runtime {
             component_bytes: options.component_bytes,
             cache,
             compiler: options.compiler,
+            precompiled: options.precompiled,
             calls: RunningCalls::default(),
             logs: Arc::default(),
             ticker,
@@ -160,7 +168,8 @@ impl Runtime {
         let connectors = Interfaces::of(bytes).direction().map(|_| self.0.connectors());
         let connectors = connectors.transpose().map_err(LoadError::Compiler)?;
         let engine = connectors.as_ref().map_or(engine, |host| &host.engine);
-        if let Some(component) = cache.as_ref().and_then(|cache| cache.get(engine, hash)) {
+        let ready = |cache: &Cache| cache.get(engine, hash).or_else(|| self.0.precompiled.unpack(engine, cache, hash));
+        if let Some(component) = cache.as_ref().and_then(ready) {
             return Plugin::inspect(&component, hash);
         }
         check_nesting(bytes)?;

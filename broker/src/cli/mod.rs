@@ -49,7 +49,7 @@ use connector::ConnectorCommand;
 use consume::ConsumeOptions;
 use error::CliError;
 use groups::GroupCommand;
-use millrace_plugin_host::run_as_compiler;
+use millrace_plugin_host::{Precompiled, run_as_compiler};
 use output::{Output, printable};
 use plugin::PluginCommand;
 use produce::ProduceOptions;
@@ -58,6 +58,7 @@ use remote::{ApplyOptions, PlanOptions, PushOptions};
 use run::{NodeArguments, QuickstartArguments};
 use security::SecurityCommand;
 use serde_json::json;
+use std::io::Write as _;
 use std::process::ExitCode;
 use topics::TopicCommand;
 
@@ -245,7 +246,17 @@ pub fn main() -> ExitCode {
         Ok(arguments) => run(&arguments, &mut Output::of_the_process()),
         Err(error) => refuse(&error),
     };
-    run_as_compiler().unwrap_or_else(run_command)
+    run_as_compiler().or_else(precompile).unwrap_or_else(run_command)
+}
+
+/// Writes the compiled code of the built-in plugins to stdout, if the build of a release asks for it.
+fn precompile() -> Option<ExitCode> {
+    std::env::args_os().nth(1).filter(|argument| argument == "precompile-plugins")?;
+    let entries = Precompiled::compile(millrace_builtins::builtins().iter().map(|builtin| builtin.component));
+    let written = entries.and_then(|entries| std::io::stdout().write_all(&entries).map_err(|error| error.to_string()));
+    // If this fails too, the exit code remains.
+    let failed = |reason| drop(writeln!(std::io::stderr(), "the built-in plugins cannot be compiled: {reason}"));
+    Some(written.map_err(failed).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))
 }
 
 /// Prints the help, the version or the mistake in the arguments. With `--json`, a mistake is JSON like other errors.

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Returns the directory for the tools of languages and for compiled plugins.
-pub(super) fn cache() -> Result<PathBuf, CliError> {
+pub(in crate::cli) fn cache() -> Result<PathBuf, CliError> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")));
     cache.map(|cache| cache.join("millrace")).ok_or_else(|| {

@@ -7,7 +7,7 @@ mod dev;
 mod exceptions;
 mod inspect;
 mod language;
-mod local;
+pub(super) mod local;
 mod new;
 mod pitfalls;
 mod project;

@@ -4,6 +4,7 @@
 //! that was killed.
 
 use crate::cli::error::CliError;
+use crate::cli::plugin::local::cache;
 use millrace_model::{Random, SystemRandom};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -12,6 +13,15 @@ use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "millrace-sandbox-";
 const LOCK: &str = "sandbox.lock";
+
+/// Returns the directory in which this user's sandboxes share their compiled plugins, if there is one that only this user can write to.
+pub(super) fn compiled_plugins() -> Option<PathBuf> {
+    let path = std::path::absolute(cache().ok()?.join("sandbox")).ok()?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&path).ok()?;
+    rustix::fs::access(&path, rustix::fs::Access::WRITE_OK).ok()?;
+    let is_own = |it: fs::Metadata| it.uid() == rustix::process::geteuid().as_raw() && it.mode() & 0o022 == 0;
+    fs::metadata(&path).is_ok_and(is_own).then_some(path)
+}
 
 /// The directory. It is removed when this is dropped.
 #[derive(Debug)]

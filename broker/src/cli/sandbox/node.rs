@@ -4,6 +4,7 @@
 //! SIGKILL. The node hands over no partition, and its next start recovers the logs.
 
 use super::clock::MovableClock;
+use super::directory::compiled_plugins;
 use super::disk::UnsyncedDisk;
 use crate::cli::error::CliError;
 use crate::cli::run::CONSOLE;
@@ -101,7 +102,7 @@ async fn serve(
     slot: &mut Option<Rc<Running>>,
 ) -> Result<(), CliError> {
     let (disk, machine) = (Arc::new(UnsyncedDisk), Seams::of_this_machine(options.plugins.threads));
-    let seams = Seams { clock, disk, sandbox: Some(faults), ..machine };
+    let seams = Seams { clock, disk, sandbox: Some(faults), compiled_plugins: compiled_plugins(), ..machine };
     let running = &*slot.insert(Rc::new(Running::start_with(options, CONSOLE, seams).await?));
     tokio::select! {
         biased;
