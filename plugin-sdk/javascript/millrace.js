@@ -405,7 +405,7 @@ const NOT_ASCII = /[^\0-\x7f]/;
 function bytes(content) {
   if (content === null || content instanceof Uint8Array) return content;
   if (typeof content !== "string") throw new Reject("expected a Uint8Array, a text or null");
-  return Uint8Array.fromBase64(btoa(NOT_ASCII.test(content) ? unescape(encodeURIComponent(content)) : content));
+  return Uint8Array.fromBase64(btoa(NOT_ASCII.test(content) ? unescape(encodeURIComponent(content.toWellFormed())) : content));
 }
 
 function text(content) {

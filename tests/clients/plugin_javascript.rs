@@ -158,6 +158,11 @@ fn a_build_names_the_place_of_a_mistake_in_javascript_and_the_next_step() {
         ("import 'node:fs';", "plugin.js:1:", "no modules of Node.js"),
         ("export const filter = {};", "does not export `lifecycle`", "Export it as in"),
         ("export const lifecycle = {};\n\ncrypto.randomUUID();", "plugin.js:3", "get them in configure"),
+        (
+            "export const lifecycle = {};\nnew Date(0).toLocaleDateString('de-DE', { timeZone: 'Asia/Tokyo' });",
+            "plugin.js:2",
+            "takes no locale",
+        ),
     ] {
         fs::write(project.join("plugin.js"), source).expect("a file");
         let (passes, said) = tries(&author, "millrace plugin build", &project);

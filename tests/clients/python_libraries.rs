@@ -8,7 +8,8 @@ use millrace_tests::{paths, tools};
 use serde_json::{Value, json};
 
 /// Expressions that need a module or a file which the plugin has not imported, with their results.
-const LATE: [(&str, &str); 13] = [
+const LATE: [(&str, &str); 14] = [
+    ("module('uuid').uuid1().version", "1"),
     ("module('datetime').datetime.strptime('3 Feb 2024', '%d %b %Y')", "2024-02-03 00:00:00"),
     (
         "module('datetime').datetime(2024, 7, 1, tzinfo=module('zoneinfo').ZoneInfo('Europe/Berlin')).utcoffset()",

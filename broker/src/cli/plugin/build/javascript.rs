@@ -27,6 +27,7 @@ const BUNDLER: &[(&str, &str)] = files![
     "guest/console.js",
     "guest/crypto.js",
     "guest/global.js",
+    "guest/locale.js",
     "guest/stack.js",
     "guest/start.js",
     "guest/text.js",

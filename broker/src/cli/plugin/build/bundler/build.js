@@ -17,6 +17,7 @@ const GLOBALS = Object.entries({
 	"text.js": /\b(TextEncoder|TextDecoder|URL|URLSearchParams)\b/,
 	"url.js": /\b(URL|URLSearchParams)\b/,
 	"clone.js": /\bstructuredClone\b/,
+	"locale.js": /\b(toLocale|localeCompare)/,
 });
 
 /** The name that the source map gives to the generated entry. */

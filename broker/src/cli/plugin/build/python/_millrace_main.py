@@ -9,10 +9,12 @@ import _millrace_files as files
 files.mount()
 
 import ast
+import errno
 import os
 import sys
 from collections.abc import Iterator
 from types import ModuleType
+from typing import NoReturn
 
 #: The most frames and characters of an error that are shown.
 _FRAMES, _TEXT = 6, 2000
@@ -140,7 +142,21 @@ def _not_by_the_author() -> set[str]:
     return paths
 
 
+def _refuse_sockets() -> None:
+    """Makes the network raise an error that libraries can handle, as `uuid.uuid1` does. A broker would end the call instead."""
+
+    def refuse(*_arguments: object, **_keywords: object) -> NoReturn:
+        raise OSError(errno.ENETDOWN, "a plugin has no network")
+
+    native = __import__("_socket")
+    for name in ("getaddrinfo", "getnameinfo", "gethostbyname", "gethostbyname_ex", "gethostbyaddr"):
+        if hasattr(native, name):
+            setattr(native, name, refuse)
+    vars(native)["socket"] = type("socket", (native.socket,), {"__slots__": (), "__init__": refuse})
+
+
 def _load() -> ModuleType:
+    _refuse_sockets()
     # Its top level tries `poll`, which traps in a broker. socket, asyncio and subprocess import it.
     __import__("selectors")
     plugin, done = __import__("plugin"), _not_by_the_author()
