@@ -43,7 +43,7 @@ const WEB: [&str; 15] = [
     "[/^[0-9a-f-]{14}4[0-9a-f-]{4}[89ab][0-9a-f-]{16}$/.test(crypto.randomUUID()), crypto.randomUUID() === crypto.randomUUID()]",
     "new Set(crypto.getRandomValues(new Uint8Array(9999))).size",
     r#"atob(btoa("é"))"#,
-    r#"console.log("an order", { id: 7, tags: new Set(["a"]) })"#,
+    r#"console.log("an order", { id: 7, tags: new Set(["a"]) }, new URL("http://a.example/b"))"#,
 ];
 
 /// The packages of the manual's table, each with its import and an expression.
@@ -130,6 +130,7 @@ fn typescript_has_packages_and_web_globals_and_only_its_author_sees_exceptions()
     let (passes, said) = compare_with_node(&author, &project);
     assert!(passes && said.contains("15 results are as expected"), "{said}");
     assert!(said.contains("the top level has 15 cases") && said.contains("an order { id: 7, tags: Set"), "{said}");
+    assert!(said.contains("} http://a.example/b"), "{said}");
 
     fs::write(project.join("test/input.jsonl"), "{\"value\":\"0\"}\n{\"value\":\"private\"}\n").expect("a file");
     let (_, said) = tries(&author, "millrace plugin test --update", &project);

@@ -7,12 +7,14 @@ import { atStart, isStarted } from "./start.js";
 /** @type {(value: unknown) => string} */
 function show(value) {
 	if (typeof value === "string") return value;
+	// These keep their content where `inspect` does not look.
+	if (/^\[object URL(SearchParams)?\]$/.test(Object.prototype.toString.call(value))) return String(value);
 	return value instanceof Error ? `${value}\n${value.stack ?? ""}`.trimEnd() : inspect(value);
 }
 
 /** @type {Record<string, (value: unknown) => unknown>} */
 const SPECIFIERS = {
-	"%s": show,
+	"%s": (value) => ([undefined, Object.prototype.toString].includes(Object(value).toString) ? show(value) : String(value)),
 	"%d": (value) => Number.parseInt(String(value), 10),
 	"%i": (value) => Number.parseInt(String(value), 10),
 	"%f": (value) => Number.parseFloat(String(value)),
@@ -72,7 +74,7 @@ const console = {
 	table: (value) => info(inspect(value)),
 	trace: (...values) => info(...values, `\n${new Error().stack}`.trimEnd()),
 	assert(condition, ...values) {
-		if (!condition) error("assertion failed", ...values);
+		if (!condition) error(values.length > 0 ? `assertion failed: ${format(values)}` : "assertion failed");
 	},
 	count(label = "default") {
 		counts.set(label, (counts.get(label) ?? 0) + 1);
