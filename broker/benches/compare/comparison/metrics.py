@@ -1,0 +1,43 @@
+"""The quantities that are measured."""
+
+from typing import NamedTuple
+
+MB, GB, MILLION = 10**6, 10**9, 10**6
+
+
+class Metric(NamedTuple):
+    label: str
+    unit: str
+    more_is_better: bool
+    # A smaller factor between two brokers counts as noise. These factors come from runs of two copies of Kafka against
+    # each other (--twin) on two shared cores.
+    noise: float
+
+
+METRICS = {
+    "mb_s": Metric("throughput", "MB/s", True, 1.35),
+    "krec_s": Metric("records", "k/s", True, 1.35),
+    "cpu_gb": Metric("server CPU", "s/GB", False, 1.15),
+    "cpu_mrec": Metric("server CPU", "s/M rec", False, 1.15),
+    "p50_ms": Metric("latency p50", "ms", False, 1.35),
+    "p99_ms": Metric("latency p99", "ms", False, 2),
+    "p999_ms": Metric("latency p99.9", "ms", False, 2),
+    "disk": Metric("on disk", "B/B", False, 1.05),
+    "create_s": Metric("create topic", "s", False, 1.6),
+    "first_s": Metric("first writes", "s", False, 1.6),
+    "start_s": Metric("until Metadata", "s", False, 1.35),
+    "cpu_s": Metric("server CPU", "s", False, 1.15),
+    "rss_mb": Metric("RSS", "MB", False, 1.05),
+    "peak_mb": Metric("RSS peak", "MB", False, 1.05),
+    "kb_conn": Metric("RSS growth", "KB/conn", False, 2),
+    "idle_cores": Metric("idle CPU", "cores", False, 2),
+    # These have the factor of the most similar metric above.
+    "acked_s": Metric("until Produce", "s", False, 1.35),
+    "fetched_s": Metric("until Fetch", "s", False, 1.35),
+    "wall_s": Metric("wall time", "s", False, 1.35),
+    "write_ms": Metric("longest write", "ms", False, 2),
+}
+
+
+def number(value: float) -> str:
+    return f"{value:.0f}" if abs(value) >= 999.5 else f"{value:.3g}"

@@ -1,0 +1,76 @@
+"""How each kind of broker is configured and started.
+
+Node N, counted from 0, has the port P + N for clients, and those 1,000 and 2,000 above it for other purposes.
+"""
+
+import json
+import shlex
+import subprocess
+from pathlib import Path
+
+from .broker import Broker
+from .programs import KAFKA, Failure
+
+
+def from_command(name: str, port: int, directory: Path, command: str) -> Broker:
+    """Returns the broker that a command with `{port}` and `{dir}` starts."""
+    words = [word.replace("{port}", str(port)).replace("{dir}", str(directory)) for word in shlex.split(command)]
+    # A relative path must be resolved before the working directory changes.
+    program = Path(words[0]).resolve() if "/" in words[0] else words[0]
+    return Broker(name, [port], directory, [[program, *words[1:]]])
+
+
+class Kafka(Broker):
+    def __init__(self, name: str, port: int, directory: Path, nodes: int) -> None:
+        ports = [port + above + node for above in (0, 1000) for node in range(nodes)]
+        commands = [[KAFKA, "run", node + 1, "--scratch", directory] for node in range(nodes)]
+        super().__init__(name, ports, directory, commands)
+
+    def format(self) -> None:
+        super().format()
+        command = [KAFKA, "format", len(self.commands), "--port", self.ports[0], "--scratch", self.dir]
+        subprocess.run(list(map(str, command)), check=True, stdout=subprocess.DEVNULL)
+
+
+class Millrace(Broker):
+    def __init__(self, name: str, port: int, directory: Path, nodes: int, binary: Path) -> None:
+        ports = [port + above + node for above in (0, 1000, 2000) for node in range(nodes)]
+        commands = [[binary, "serve", "--config", directory / f"node-{node}.toml"] for node in range(nodes)]
+        super().__init__(name, ports, directory, commands)
+        self.binary = binary
+
+    def format(self) -> None:
+        super().format()
+        for node in range(len(self.commands)):
+            (self.dir / f"node-{node}.toml").write_text(self.node_file(node))
+
+    def address(self, above: int) -> str:
+        return f"127.0.0.1:{self.ports[0] + above}"
+
+    def node_file(self, node: int) -> str:
+        text = f'node-id = {node + 1}\ndata-dir = "data-{node}"\n'
+        text += f'listen = "{self.address(node)}"\nhttp = "{self.address(1000 + node)}"\n'
+        if len(self.commands) > 1:
+            seeds = [self.address(2000 + seed) for seed in range(len(self.commands))]
+            text += f'[cluster]\nlisten = "{seeds[node]}"\nseeds = {json.dumps(seeds)}\n'
+        # As for Kafka, deleted topics leave the disk after a second, so that no workload pays for the one before it.
+        return text + '[config]\n"log.segment.delete.delay.ms" = 1000\n'
+
+    def write_topic_file(self, text: str) -> Path:
+        file = self.dir / "topics/topic.toml"
+        file.parent.mkdir(exist_ok=True)
+        file.write_text(text)
+        return file
+
+    def start_with(self, topic_file: str) -> None:
+        """Lets the first start apply a topic file."""
+        self.write_topic_file(topic_file)
+        (self.dir / "node-0.toml").write_text('topics = "topics"\n' + self.node_file(0))
+
+    def apply(self, topic_file: str) -> None:
+        """Applies a topic file, and waits until its plugins are compiled."""
+        command = [str(self.binary), "apply", str(self.write_topic_file(topic_file)), "--broker", self.address(1000)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+        if done.returncode != 0:
+            raise Failure(f"millrace apply: {done.stderr.strip()[-300:]}")
+        self.settle()

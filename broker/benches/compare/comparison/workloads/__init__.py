@@ -1,0 +1,63 @@
+"""The workloads, and the order in which a run takes them."""
+
+from functools import partial
+
+from ..broker import Broker
+from ..products import Millrace
+from ..programs import note
+from ..run import Run
+from . import capacity, growth, latency, plugins, replication, starts, streams
+
+ON_WARM_BROKERS = ["produce", "consume", "fanout", "latency", "latency-load", "partitions", "connections"]
+ANY_BROKER = ["startup", "restart", *ON_WARM_BROKERS]
+MILLRACE_ONLY = ["headers", "view", "replication", "large-start", "first-start", "growth"]
+GOALS = ["headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
+
+
+def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
+    """Runs the chosen workloads on single nodes, and `replication` on the clusters."""
+    if run.wanted("startup", "restart"):
+        for _ in run.rounds("start and restart"):
+            run.each(singles, "startup", partial(starts.start_and_restart, run))
+    if run.wanted(*ON_WARM_BROKERS):
+        on_warm_brokers(run, singles)
+    millraces = [broker for broker in singles if isinstance(broker, Millrace)]
+    for name, step in [("headers", plugins.headers), ("view", plugins.view), ("first-start", starts.first_start)]:
+        if run.wanted(name):
+            for _ in run.rounds(name):
+                run.each(millraces, name, partial(step, run))
+    if run.wanted("replication"):
+        replication.measure(run, clusters)
+    if run.wanted("growth"):
+        growth.measure(run, millraces)
+    # This comes last, because the kernel is still busy with its many files afterwards.
+    if run.wanted("large-start"):
+        starts.large_start(run, millraces)
+
+
+def on_warm_brokers(run: Run, brokers: list[Broker]) -> None:
+    def prepare(broker: Broker) -> None:
+        broker.format()
+        broker.start()
+        streams.warm(run, broker)
+        latency.warm(run, broker)
+
+    note("starting and warming up")
+    run.each(brokers, "warm-up", prepare)
+    running = [broker for broker in brokers if broker.is_running()]
+    for _ in run.rounds("loads"):
+        if run.wanted("produce", "consume", "fanout"):
+            for stream in streams.STREAMS:
+                streams.measure(run, running, stream)
+        if run.wanted("latency"):
+            run.each(running, "latency", partial(latency.alone, run))
+        if run.wanted("latency-load"):
+            run.each(running, latency.LOADED, partial(latency.beside_load, run))
+            latency.control(run)
+        if run.wanted("connections"):
+            run.each(running, "connections-2000", partial(capacity.connections, run))
+        if run.wanted("partitions"):
+            run.each(running, "partitions-1000", partial(capacity.partitions, run))
+        run.each(running, "after-round", partial(capacity.memory, run))
+    for broker in brokers:
+        broker.discard()
