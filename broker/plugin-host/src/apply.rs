@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, AnswerContent, Changes, Emitted, Fault, MOST_RESULTS, Routes, Selection};
 use crate::records::{NULL, Place, Records, WORDS, skip_headers};
+use crate::spot;
 use crate::threads::let_others_run;
 use crate::varint::Cursor;
 use millrace_model::batch::HEADER_LEN;
@@ -387,7 +388,7 @@ impl Records {
     }
 
     fn largest_result(&self) -> usize {
-        LARGEST_RESULT.max(self.data.len().saturating_mul(2))
+        if spot::is_here() { spot::BYTES } else { LARGEST_RESULT.max(self.data.len().saturating_mul(2)) }
     }
 
     /// Returns the bytes of the keys, values and headers of the records that an answer creates. Returns `None` if its spans are malformed.

@@ -15,6 +15,7 @@ use crate::logs::SharedLog;
 use crate::plugin::{Kind, Plugin};
 use crate::records::{NULL, Records, WORDS};
 use crate::sightings::Sightings;
+use crate::spot;
 use crate::threads::let_others_run;
 use crate::ticker::RunningGuard;
 use std::collections::BTreeMap;
@@ -108,6 +109,11 @@ impl Attachment {
         self.granted.is_some()
     }
 
+    /// Returns true if a call [on the spot](spot) would find an instance now.
+    pub fn suits_the_spot(&self) -> bool {
+        !self.can_wait() && !self.uses_caller && self.idle.has_small(spot::MEMORY)
+    }
+
     /// Returns true if the plugin accepts calls without records. See [`Self::wake`].
     pub const fn can_wake(&self) -> bool {
         self.can_wake
@@ -176,6 +182,7 @@ impl Attachment {
             let instance = self.check_out(caller, wants_new, cancel, &mut waited)?;
             let may_repeat = range.len() == 1 && instance.instance.is_used && !wants_new;
             match self.try_call(instance, stores, time, cancel, records, range.clone()) {
+                Err(fault) if spot::leave() => return Err(fault),
                 Err(Fault::HostMemory(_)) if self.runtime.calls.wait(&mut waited, cancel) => {}
                 // What earlier records have left in the memory, and the time to collect it, is not the fault of this one.
                 Err(Fault::Memory(_) | Fault::Time(_)) if may_repeat => wants_new = true,
@@ -192,6 +199,9 @@ impl Attachment {
         cancel: &CancelToken,
         waited: &mut Duration,
     ) -> Result<IdleInstance, Fault> {
+        if spot::is_here() {
+            return self.idle.pop_small(spot::MEMORY).ok_or(Fault::Cancelled);
+        }
         if !wants_new && let Some(idle) = self.idle.pop(caller) {
             return Ok(idle);
         }

@@ -32,6 +32,15 @@ impl IdleInstances {
         self.take(|instances| instances.iter().rposition(|idle| idle.instance.caller.as_ref() == caller))
     }
 
+    /// Takes an instance with at most this much memory.
+    pub(crate) fn pop_small(&self, most: u64) -> Option<IdleInstance> {
+        self.take(|instances| instances.iter().rposition(|idle| idle.instance.memory() <= most))
+    }
+
+    pub(crate) fn has_small(&self, most: u64) -> bool {
+        lock(&self.instances).iter().any(|idle| idle.instance.memory() <= most)
+    }
+
     fn take(&self, choose: impl FnOnce(&[IdleInstance]) -> Option<usize>) -> Option<IdleInstance> {
         let mut instances = lock(&self.instances);
         let position = choose(&instances)?;

@@ -11,7 +11,8 @@
 //! Sources and sinks are [`connector`]s, which have an engine of their own.
 //!
 //! Invariants:
-//! - Guest code runs on [`GuestThreads`], never on a thread that serves sockets. Lanes that used less CPU time are served first.
+//! - Guest code runs on [`GuestThreads`], and lanes that used less CPU time are served first. A thread that serves sockets
+//!   only makes short attempts with small batches ([`spot`]).
 //! - CPU time, memory and the size of the answer are limited for every call. An instance that has trapped is never used again.
 //! - Guest memory is not durable: an instance may be replaced between any two batches. What must last is in a [`KeyedStore`].
 //! - An instance that knows its caller gets the batches of no other.
@@ -50,6 +51,7 @@ mod records;
 mod runtime;
 mod shortage;
 mod sightings;
+pub mod spot;
 mod state;
 mod threads;
 mod ticker;

@@ -8,6 +8,7 @@ use crate::keyed::Stores;
 use crate::layout::is_out_of_address_space;
 use crate::limits::{AttachmentOptions, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::logs::{LogLine, SharedLog, WaitingLines};
+use crate::spot;
 use crate::threads::{ThreadTime, computing};
 use crate::windows::Windows;
 use millrace_model::{Clock, Random};
@@ -278,7 +279,8 @@ impl State {
         let now = ThreadTime { cpu: nanoseconds(ClockId::ThreadCPUTime), wall: nanoseconds(ClockId::Monotonic) };
         computing(now);
         let used = now.since(*self.began.get_or_insert(now));
-        if self.cancel.is_cancelled() { Err(Fault::Cancelled) } else { check_time(used, self.time, self.waits) }
+        let is_over = self.cancel.is_cancelled() || used.cpu >= spot::LEAVE_NS && spot::leave();
+        if is_over { Err(Fault::Cancelled) } else { check_time(used, self.time, self.waits) }
     }
 }
 
@@ -320,7 +322,11 @@ impl Memory {
 
 impl ResourceLimiter for Memory {
     fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> Result<bool> {
-        let taken = self.take(desired.saturating_sub(current) as u64);
+        let more = desired.saturating_sub(current) as u64;
+        if self.used.saturating_add(more) > spot::MEMORY && spot::leave() {
+            return Err(Fault::Cancelled.into());
+        }
+        let taken = self.take(more);
         Ok(taken.map_err(|fault| self.refused = Some(fault)).is_ok())
     }
 

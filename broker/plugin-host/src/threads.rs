@@ -66,6 +66,11 @@ pub trait GuestThreads: Send + Sync + fmt::Debug {
 
     /// Lets the job of the calling thread continue without a slot and with a lower priority, because no client waits for it.
     fn step_back(&self) {}
+
+    /// Returns true if quick jobs may run [on the spot](crate::spot) instead.
+    fn allows_the_spot(&self) -> bool {
+        false
+    }
 }
 
 /// Runs each job immediately on the caller's thread. For simulations, in which fuel limits the guests.
@@ -187,6 +192,10 @@ impl GuestThreads for OsThreads {
 
     fn step_back(&self) {
         will_take_long();
+    }
+
+    fn allows_the_spot(&self) -> bool {
+        true
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs a batch through the attachments of a topic, in their order. This happens on a guest thread.
+//! Runs a batch through the attachments of a topic, in their order. This happens on a guest thread, or [on the spot](spot).
 //!
 //! The fault policy of an attachment applies to records that the plugin *refuses* and to those on which it *fails*: `reject` refuses the
 //! batch and names the records, `drop` leaves them out, `dead-letter` also returns them to the caller, and `pass` stores them unchanged (a field
@@ -25,7 +25,9 @@ use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, LogLimiter, Offset, lock, record, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
-use millrace_plugin_host::{Applied, Attachment as Attached, CallerIdentity, CancelToken, Records, Route, Stores};
+use millrace_plugin_host::{
+    Applied, Attachment as Attached, CallerIdentity, CancelToken, Records, Route, Stores, spot,
+};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -41,6 +43,7 @@ pub(super) struct Pipeline {
     retracts: bool,
     pub(super) attachments: Vec<(Attached, Arc<AttachmentState>)>,
     buffers: Mutex<Vec<Records>>,
+    pub(super) reputation: spot::Reputation,
     /// Its results are only compared. So it reports no refusals, compresses nothing, and added records keep the offset delta of their source.
     pub(super) is_shadow: bool,
 }
@@ -293,7 +296,8 @@ impl Pipeline {
             started.push((plugins.attach(Arc::clone(topic), attachment).await?, state));
         }
         let retracts = attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.retracts);
-        Ok(Self { plugins, stage, retracts, attachments: started, buffers: Mutex::default(), is_shadow: false })
+        let (buffers, reputation) = Default::default();
+        Ok(Self { plugins, stage, retracts, attachments: started, buffers, reputation, is_shadow: false })
     }
 
     /// Makes it leave no trace of its records in logs and refusals.
@@ -305,6 +309,24 @@ impl Pipeline {
     /// Returns true if one of the plugins uses the caller.
     pub(super) fn uses_caller(&self) -> bool {
         self.attachments.iter().any(|(attached, _)| attached.uses_caller())
+    }
+
+    /// Returns true if a batch is of the kind that may run on the spot.
+    pub(super) fn is_small(&self, batch: &Batch, types: &BatchTypes) -> bool {
+        self.stage == Stage::Produce && batch.bytes().len() <= spot::BYTES / 2 && types.session.is_none()
+    }
+
+    /// Runs a small batch on this thread. Returns `None` if it needs a guest thread.
+    pub(super) fn run_on_the_spot(
+        &self,
+        work: (&Batch, &StageContext),
+        types: &mut BatchTypes,
+    ) -> Option<Result<Processed, StageOutcome>> {
+        let is_suited = self.is_small(work.0, types)
+            && self.plugins.threads.allows_the_spot()
+            && self.attachments.iter().all(|(attached, _)| attached.suits_the_spot());
+        let run = || self.run(work, types, &Stores::default(), &CancelToken::default());
+        is_suited.then(|| self.reputation.attempt(run))?
     }
 
     fn has_state(&self) -> bool {
@@ -391,6 +413,7 @@ impl BatchRun<'_> {
         let (is_produced, is_view) = (stage == Stage::Produce, stage == Stage::Fetch && !is_shadow);
         let Part { section, count, next } = match is_view {
             true => Part::of_stored(batch, self.context.offsets.first_wanted(), limit)?,
+            false if spot::is_here() => Part::whole(batch, codec, spot::BYTES).inspect_err(|_| _ = spot::leave())?,
             false => Part::whole(batch, codec, limit)?,
         };
         records.parse(section, count, self.base).map_err(malformed)?;

@@ -21,7 +21,7 @@ use millrace_metadata::Stage;
 use millrace_metrics::RecordBalance;
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{
-    Answer, Applied, Attachment as Attached, CancelToken, Fault, LateRecord, OnRejection, Records, Stores,
+    Answer, Applied, Attachment as Attached, CancelToken, Fault, LateRecord, OnRejection, Records, Stores, spot,
 };
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -266,6 +266,10 @@ impl<'a> AttachmentRun<'a> {
     fn handle(&mut self, records: usize) {
         let range = self.handled..self.handled + records;
         let Err(error) = self.call(range.clone()) else { return };
+        if spot::leave() {
+            self.stop = Some(Stop::Unavailable(String::new()));
+            return;
+        }
         let is_of_one_record = match &error {
             CallError::Fault(fault) if fault.is_of_host() => fault.needs_operator() && self.state.can_defer,
             _ => true,

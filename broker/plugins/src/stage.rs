@@ -194,6 +194,18 @@ impl TopicStage {
         Ok(letters.transpose()?.is_some_and(|letters| !letters.is_empty()))
     }
 
+    /// Runs a batch on this thread. Returns `None` if it needs a guest thread.
+    fn run_on_the_spot(
+        &self,
+        pipeline: &Pipeline,
+        batch: &Batch,
+        context: &StageContext,
+    ) -> Option<Result<Processed, StageOutcome>> {
+        let outcome = pipeline.run_on_the_spot((batch, context), &mut self.batch_types().ok()?)?;
+        self.absent_fields.update(pipeline);
+        Some(outcome)
+    }
+
     /// Runs a batch on a guest thread.
     fn submit(
         &self,
@@ -211,7 +223,9 @@ impl TopicStage {
             job::run_within(token.clone(), &*plugins.threads, &lane, move |cancel| {
                 let (pipeline, batch, context, stores, metrics, absent_fields) = &*work;
                 metrics.waited.inc_by(pipeline.plugins.clock.monotonic_ns().saturating_sub(submitted));
-                let outcome = pipeline.run((batch, context), &mut types, stores, cancel);
+                let is_small = pipeline.is_small(batch, &types);
+                let mut run = || pipeline.run((batch, context), &mut types, stores, cancel);
+                let outcome = if is_small { pipeline.reputation.observe(run) } else { run() };
                 absent_fields.upgrade().inspect(|it| it.update(pipeline));
                 (outcome, types)
             })
@@ -428,9 +442,14 @@ impl BatchStage for TopicStage {
         let (stage, started) = (self.weak.clone(), self.started());
         // If the pipeline runs, the job is queued before the future is polled.
         let processed = match started.peek() {
-            Some(Ok(pipeline)) => {
-                self.submit(Arc::clone(pipeline), batch.clone(), context.clone(), Stores::default()).left_future()
-            }
+            Some(Ok(pipeline)) => match self.run_on_the_spot(pipeline, &batch, &context) {
+                Some(outcome) => ready(outcome).left_future(),
+                None => {
+                    let submitted =
+                        self.submit(Arc::clone(pipeline), batch.clone(), context.clone(), Stores::default());
+                    submitted.boxed().right_future()
+                }
+            },
             _ => Self::submit_when(stage.clone(), started, batch.clone(), context.clone()).boxed().right_future(),
         };
         self.taps.offer(&batch, &context);

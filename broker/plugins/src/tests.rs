@@ -8,6 +8,7 @@ mod guests;
 mod host_grants;
 mod large_results;
 mod shadows;
+mod spot;
 mod whole_batches;
 
 use super::*;
