@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Invariants:
-//! - A batch keeps its offsets. If all of its records are left out, its header remains, so that consumers advance.
+//! - A record keeps its offset. If all records of a batch are left out, its header remains, so that consumers advance.
+//! - The small batches of a backlog are merged before the plugins get them (`merge`).
 //! - A result may end before its batch does: before a record at which the view halts, or when it has taken much time or memory. Nothing follows it
 //!   in the response, and the consumer's next request begins a run for the rest.
 //! - Plugins get neither control batches nor batches without records.
@@ -15,6 +16,7 @@
 //! This module does not know requests.
 
 mod cache;
+mod merge;
 mod reading;
 mod stored;
 #[cfg(test)]
@@ -92,7 +94,7 @@ impl Views {
             self.outcome(reading, (partition, from), batch)
                 .map_ok(move |shown| (shown.header().next_offset() >= end, shown))
         };
-        let mut outcomes = stream::iter(batches).map(outcome).buffered(AHEAD);
+        let mut outcomes = stream::iter(merge::merged(batches)).map(outcome).buffered(AHEAD);
         let first = timeout_at(until, outcomes.next()).await.map_err(|_| ViewError::Late)?;
         let (mut is_whole, first) = first.ok_or(ViewError::Unavailable)??;
         let (mut bytes, mut shown) = (first.bytes().len(), vec![first]);

@@ -1,12 +1,14 @@
 //! The batches of the source of a view. Of a large one, only the header is read at first, because its result may be in the cache.
 
+use crate::merge::SMALL;
 use bytes::Bytes;
-use millrace_model::batch::HEADER_LEN;
 use millrace_model::{Batch, BatchHeader};
 use millrace_storage::FileSlice;
 
 /// The bytes that are read with a header, so that small batches share a system call.
 const WINDOW: u32 = 4 << 10;
+/// The same after a batch that can be merged.
+const WINDOW_OF_SMALL: u32 = 64 << 10;
 
 /// A batch of the source.
 #[derive(Clone, Debug)]
@@ -21,12 +23,14 @@ impl StoredBatch {
     /// Returns the batches of a slice that a partition has read. They end early if the log has been truncated, or if
     /// the disk fails.
     pub fn all(slice: FileSlice) -> impl Iterator<Item = Self> {
-        let (mut at, mut window) = (0, Bytes::new());
+        let (mut at, mut window, mut size) = (0, Bytes::new(), WINDOW);
         std::iter::from_fn(move || {
-            if window.len() < HEADER_LEN {
-                window = read(&slice.part(at, WINDOW))?;
+            // So a small batch is always in the window as a whole.
+            if window.len() < SMALL && (at as usize + window.len()) < slice.len() as usize || window.is_empty() {
+                window = read(&slice.part(at, size))?;
             }
             let header = BatchHeader::parse(&window).ok()?;
+            size = if header.total_len() <= SMALL { WINDOW_OF_SMALL } else { WINDOW };
             let len = u32::try_from(header.total_len()).ok()?;
             let part = Some(slice.part(at, len)).filter(|part| part.len() == len)?;
             at += len;
