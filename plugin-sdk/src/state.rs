@@ -31,13 +31,13 @@ pub struct State {
     wakes_at: i64,
     /// The number of windows that were closed in this call.
     pub(crate) closed_windows: usize,
-    /// The stream time at which this call last found no closed window.
-    pub(crate) none_closed_at: Option<i64>,
+    /// This call knows that no window ends before this time.
+    pub(crate) first_end: i64,
 }
 
 impl State {
     pub(crate) const fn new() -> Self {
-        Self { time: 0, timestamp: 0, index: None, wakes_at: i64::MAX, closed_windows: 0, none_closed_at: None }
+        Self { time: 0, timestamp: 0, index: None, wakes_at: i64::MAX, closed_windows: 0, first_end: i64::MIN }
     }
 
     pub(crate) fn begin_record(&mut self, timestamp: i64) {
@@ -45,6 +45,8 @@ impl State {
     }
 
     pub(crate) fn undo_record(&mut self) {
+        // Windows that the record has closed are back.
+        self.first_end = i64::MIN;
         host::undo_record();
     }
 

@@ -206,13 +206,12 @@ impl Windows {
     /// # Errors
     /// Fails if the state has values of another type.
     pub fn take_closed<T: DeserializeOwned>(&self, state: &mut State) -> Result<Vec<Window<T>>, String> {
-        if state.none_closed_at == Some(state.time()) {
+        if state.time() - self.grace < state.first_end {
             return Ok(Vec::new());
         }
         let open = format!("window/{:0DIGITS$}", (state.time() - self.grace).saturating_add(1).max(0));
         let entries = state.scan(b"window/", Some(open.as_bytes()));
         let entries: Vec<_> = entries.take(MOST_CLOSED - state.closed_windows).collect();
-        state.none_closed_at = entries.is_empty().then(|| state.time());
         state.closed_windows += entries.len();
         let take = |(name, value): (Vec<u8>, Vec<u8>)| {
             state.delete(&name);
@@ -221,11 +220,12 @@ impl Windows {
             Ok(Window { key: parts.next().unwrap_or_default().to_vec(), start, end, value: decode(&value)? })
         };
         let closed = entries.into_iter().map(take).collect();
+        let next = state.first_key(b"window/", b"window0");
+        let next = next.map(|name| read_time(name.split(|byte| *byte == b'/').nth(1))).transpose()?;
+        state.first_end = next.unwrap_or(i64::MAX);
         // The broker has forgotten the earlier requests before a call without records.
-        if state.index.is_none()
-            && let Some(next) = state.first_key(b"window/", b"window0")
-        {
-            state.wake_at(read_time(next.split(|byte| *byte == b'/').nth(1))? + self.grace);
+        if let Some(end) = next.filter(|_| state.index.is_none()) {
+            state.wake_at(end + self.grace);
         }
         closed
     }
@@ -303,7 +303,8 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
         if end <= self.closed {
             return Ok(());
         }
-        self.store(start, end, self.merged(&self.name(start, end), self.value.clone())?)
+        let name = self.name(start, end);
+        self.store_as(&name, start, end, self.merged(&name, self.value.clone())?)
     }
 
     /// Merges a value with the stored one, if there is one.
@@ -315,14 +316,29 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
     }
 
     fn store(&mut self, start: i64, end: i64, value: T) -> Result<(), String> {
-        self.state.put(self.name(start, end), encode(&value)?);
+        self.store_as(&self.name(start, end), start, end, value)
+    }
+
+    fn store_as(&mut self, name: &[u8], start: i64, end: i64, value: T) -> Result<(), String> {
+        self.state.put(name, encode(&value)?);
+        self.state.first_end = self.state.first_end.min(end);
         self.changed.push(Window { key: self.key.to_vec(), start, end, value });
         Ok(())
     }
 
     fn name(&self, start: i64, end: i64) -> Vec<u8> {
-        [format!("window/{end:0DIGITS$}/{start:0DIGITS$}/").as_bytes(), self.key].concat()
+        [&b"window/"[..], &digits(end), b"/", &digits(start), b"/", self.key].concat()
     }
+}
+
+/// Returns a time that is not negative as it stands in a key. `format!` would take longer than all else for a record.
+fn digits(mut time: i64) -> [u8; DIGITS] {
+    let mut digits = [b'0'; DIGITS];
+    for digit in digits.iter_mut().rev() {
+        *digit += (time % 10) as u8;
+        time /= 10;
+    }
+    digits
 }
 
 const FOREIGN: &str = "the state has an entry that is not of these windows; the plugin must begin anew";
