@@ -294,7 +294,11 @@ pub(crate) fn data_dir(data: &[u8]) {
             let partition = PartitionId::new(partition);
             let context = dir.context("t", partition);
             let points = [context.recovery_point, context.log_start];
-            (points, dir.high_watermark("t", partition), dir.cleaned("t", partition))
+            (
+                points,
+                dir.stored(Checkpoint::HighWatermark, "t", partition),
+                dir.stored(Checkpoint::Cleaned, "t", partition),
+            )
         };
         [of(0), of(1)]
     };
@@ -302,8 +306,8 @@ pub(crate) fn data_dir(data: &[u8]) {
     // After they are written again, the files must have the same content.
     for partition in [0, 1] {
         assert!(found.iter().flat_map(|it| it.0).flatten().all(|offset| offset >= Offset::ZERO));
-        if let Some(offset) = dir.high_watermark("t", PartitionId::new(partition)) {
-            let other = dir.high_watermark("t", PartitionId::new(1 - partition));
+        if let Some(offset) = dir.stored(Checkpoint::HighWatermark, "t", PartitionId::new(partition)) {
+            let other = dir.stored(Checkpoint::HighWatermark, "t", PartitionId::new(1 - partition));
             let all = [(partition, Some(offset)), (1 - partition, other)];
             let all = all.into_iter().filter_map(|(n, offset)| Some(("t", PartitionId::new(n), offset?)));
             dir.checkpoint_writer().write(Checkpoint::HighWatermark, || all).expect("the disk has room");

@@ -93,6 +93,8 @@ pub(super) fn mark_recovered(dirs: &DataDirs, partitions: &Partitions) -> Result
 
 /// Closes all logs, and marks the shutdown as clean in all directories but the first.
 pub(super) async fn close(dirs: &DataDirs, partitions: &Partitions) -> Result<(), StorageError> {
+    // Only a log that was open counts as closed cleanly.
+    partitions.deferred_opened().await;
     partitions.cancel_moves().await;
     for (index, dir) in Vec::from_iter(dirs.iter().skip(1)) {
         if let Err(error) = partitions.close(index).await.and_then(|()| dir.mark_clean()) {

@@ -4,7 +4,7 @@ use super::{CLUSTER_DIR, PLUGINS_DIR};
 use millrace_config::NodeOptions;
 use millrace_metadata::{CONSUMER_OFFSETS, Command, MetadataVersion, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::NodeId;
-use millrace_partition::{Directory, Partitions};
+use millrace_partition::{Directory, PartitionHandle, Partitions};
 use millrace_problems::{Code, Problems, Slot};
 use millrace_storage::data_dir::Condition;
 use millrace_storage::io::{Disk, Priority, ReservingDisk};
@@ -90,11 +90,13 @@ pub(super) async fn watch(node: NodeId, partitions: Partitions, problems: Proble
 
 /// Returns the code, the cause and the next step.
 fn problem(directory: &Directory, partitions: &Partitions) -> Option<(Code, String, &'static str)> {
-    let here = || partitions.all().into_iter().filter(|it| Some(it.location().dir) == directory.index);
+    let is_here = |it: &PartitionHandle| Some(it.location().dir) == directory.index;
     match &directory.condition {
         Condition::Full => {
             let mut sizes = BTreeMap::<_, u64>::new();
-            here().for_each(|it| *sizes.entry(Arc::clone(it.topic())).or_default() += it.log_size());
+            for it in partitions.select(is_here) {
+                *sizes.entry(Arc::clone(it.topic())).or_default() += it.log_size();
+            }
             let largest = sizes.into_iter().max_by_key(|(_, bytes)| *bytes);
             let largest = largest.map(|(topic, bytes)| format!("; its largest topic is {topic} with {bytes} bytes"));
             let cause = format!("the disk is full, so it takes no records{}", largest.unwrap_or_default());
@@ -106,7 +108,7 @@ fn problem(directory: &Directory, partitions: &Partitions) -> Option<(Code, Stri
             "look for the error in the kernel's log; mount, repair or replace the disk, and restart the node",
         )),
         Condition::Writable => {
-            let failed = here().find(|it| it.is_failed())?;
+            let failed = partitions.select(|it| it.is_failed() && is_here(it)).into_iter().next()?;
             let cause = format!("a write or a sync of the log {}-{} has failed", failed.topic(), failed.index());
             Some((Code::DiskFailed, cause, "look for the error in the kernel's log, and restart the node"))
         }

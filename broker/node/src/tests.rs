@@ -1,5 +1,6 @@
 //! A change of topics waits for the partitions and plugins of a node, as the node connects them.
 
+mod deferred;
 mod following;
 mod warming;
 

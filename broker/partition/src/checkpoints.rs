@@ -35,7 +35,17 @@ impl Partitions {
             Some((handle.topic().clone(), handle.index(), offset))
         };
         let dir = self.options().dirs.get(dir);
-        let written = dir.checkpoint_writer().write(checkpoint, || self.all().into_iter().filter_map(line));
+        let lines = || {
+            // In this order, a log that is opened meanwhile is in at least one of them.
+            let (mut deferred, open) = (self.deferred(), self.all());
+            open.iter().for_each(|handle| drop(deferred.remove(&handle.id())));
+            let kept = deferred.into_iter().filter_map(|(at, topic)| {
+                let offset = dir.stored(checkpoint, &topic, at.partition)?;
+                Some((topic, at.partition, offset))
+            });
+            open.into_iter().filter_map(line).chain(kept)
+        };
+        let written = dir.checkpoint_writer().write(checkpoint, lines);
         written.inspect_err(|_| dir.report_failed_write())
     }
 

@@ -52,11 +52,7 @@ impl Partitions {
             if self.clean_one(&current).await {
                 continue;
             }
-            let also_deleted = |partition: &PartitionHandle| {
-                let settings = partition.settings();
-                settings.compact && settings.delete
-            };
-            for partition in self.all().into_iter().filter(also_deleted) {
+            for partition in self.with_settings(|it| it.compact && it.delete) {
                 partition.apply_retention().await;
             }
             tokio::select! {
@@ -93,13 +89,12 @@ impl Partitions {
     async fn dirtiest(&self) -> Option<(PartitionHandle, Cleanable)> {
         let now = self.options().clock.now();
         // A log that has failed stays dirty, and would be chosen again and again.
-        let compacted = |partition: &PartitionHandle| {
-            partition.settings().compact
-                && partition.inner().cleaning.is_free(now)
+        let is_free = |partition: &PartitionHandle| {
+            partition.inner().cleaning.is_free(now)
                 && !partition.reader().is_failed()
                 && partition.location().future.is_none()
         };
-        let partitions: Vec<_> = self.all().into_iter().filter(compacted).collect();
+        let partitions: Vec<_> = self.with_settings(|it| it.compact).into_iter().filter(is_free).collect();
         if partitions.is_empty() {
             return None;
         }

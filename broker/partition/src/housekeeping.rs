@@ -43,8 +43,7 @@ impl Partitions {
             since_closing += TICK;
             since_watermarks += TICK;
             let retention_due = since_retention >= intervals.retention_check;
-            for partition in self.all().into_iter().filter(|it| retention_due || it.settings().flush_interval.is_some())
-            {
+            for partition in self.with_settings(|it| retention_due || it.flush_interval.is_some()) {
                 let dir = partition.location().dir;
                 let work = async move {
                     if retention_due {
@@ -84,8 +83,8 @@ impl Partitions {
     /// Writes the high watermarks if those of replicated partitions differ from `written`. After a restart, a leader without enough followers
     /// shows only the records below them.
     async fn keep_high_watermarks(&self, written: &mut Vec<Offset>) {
-        let replicated = self.all().into_iter().filter(|partition| !partition.inner().assignment().others.is_empty());
-        let current: Vec<_> = replicated.map(|partition| partition.high_watermark()).collect();
+        let replicated = self.select(|partition| !partition.inner().assignment().others.is_empty());
+        let current: Vec<_> = replicated.iter().map(PartitionHandle::high_watermark).collect();
         if current != *written && self.keep_everywhere(&[Checkpoint::HighWatermark]).await.is_empty() {
             *written = current;
         }

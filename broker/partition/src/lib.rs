@@ -18,6 +18,7 @@ mod housekeeping;
 mod leadership;
 mod mirror;
 mod opening;
+mod opening_queue;
 mod options;
 mod parallel;
 mod read;

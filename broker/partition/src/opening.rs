@@ -9,19 +9,23 @@
 //!
 //! A topic can be deleted while its log is being opened, and created again. The directory of the new partition has the same name. Therefore it is
 //! opened only when the old one is removed.
+//!
+//! A node with many logs *defers* those that its start does not need: it serves before they are open, and opens them first when a client asks for
+//! them. Until then the checkpoints keep their entries.
 
 use super::Options;
 use super::handle::PartitionHandle;
+use super::opening_queue::{OpeningQueue, places_of};
 use super::parallel::in_parallel;
 use super::registry::{JOBS, Partitions};
 use super::state::Start;
 use futures::future::join;
 use millrace_metadata::{Assignment, Image};
-use millrace_model::{PartitionId, TopicPartition};
-use millrace_storage::data_dir::DirIndex;
+use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
+use millrace_storage::data_dir::{Checkpoint, DirIndex};
 use millrace_storage::{Log, OpenContext};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{mpsc, watch};
 
 /// A topic's name and a partition. They determine the name of the directory.
@@ -30,12 +34,23 @@ pub(super) type Place = (Arc<str>, PartitionId);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Opening,
+    /// It is being opened, and the checkpoints have its entries, which belong to the topic with this id.
+    Deferred(TopicId),
     Failed,
 }
 
+/// A start defers logs only if it can defer more than this number. Fewer are open within a few tenths of a second.
+const FEWEST_DEFERRED: usize = 2_000;
+
+type Queue = Mutex<OpeningQueue<(Start, Option<DirIndex>)>>;
+
 /// The partitions that are being opened, and those that could not be opened.
 #[derive(Debug, Default)]
-pub(super) struct Openings(watch::Sender<BTreeMap<Place, State>>);
+pub(super) struct Openings {
+    states: watch::Sender<BTreeMap<Place, State>>,
+    /// The queue of the deferred logs.
+    deferred: Mutex<Weak<Queue>>,
+}
 
 impl Partitions {
     /// Applies an image as [`Self::apply`] does, tries again to open the partitions that could not be opened, and waits for all of them. Returns true
@@ -43,9 +58,68 @@ impl Partitions {
     pub async fn follow(&self, image: &Arc<Image>) -> bool {
         self.apply(image).await;
         self.open_failed();
-        let openings = &self.registry().openings.0;
-        let _ = openings.subscribe().wait_for(|places| places.values().all(|state| *state == State::Failed)).await;
-        openings.borrow().is_empty()
+        self.until_none(|state| state != State::Failed).await;
+        self.registry().openings.states.borrow().is_empty()
+    }
+
+    /// Applies the first image, and waits for the logs that are not deferred.
+    pub async fn start(&self, image: &Arc<Image>) {
+        let deferred = self.deferrable(image);
+        if deferred.len() <= FEWEST_DEFERRED {
+            self.follow(image).await;
+            return;
+        }
+        tracing::info!(logs = deferred.len(), "logs are opened in the background, first those that clients ask for");
+        let (places, states) = (deferred.keys().cloned().collect(), &self.registry().openings.states);
+        states.send_replace(deferred);
+        self.apply(image).await;
+        self.until_none(|state| state == State::Opening).await;
+        tokio::spawn(OpeningBatch { partitions: self.clone(), places, is_deferred: true }.open());
+    }
+
+    /// Returns the logs that a node need not open before it serves. A replica must first be compared with what it has promised to the others, plugins and
+    /// coordinators start at once, and the recovery from a power loss must end before the boot is recorded.
+    fn deferrable(&self, image: &Image) -> BTreeMap<Place, State> {
+        let (dirs, node) = (&self.options().dirs, self.registry().node);
+        let are_trusted = dirs.iter().all(|(_, dir)| !dir.is_foreign() && (dir.same_boot() || dir.was_clean()));
+        let mut deferred = BTreeMap::new();
+        for topic in image.topics().filter(|topic| are_trusted && !topic.internal && topic.attachments.is_empty()) {
+            let name = Arc::<str>::from(topic.name.as_str());
+            let is_known = |at| dirs.iter().any(|(_, dir)| dir.stored(Checkpoint::RecoveryPoint, &name, at).is_some());
+            let alone = topic.numbered().filter(|(index, partition)| partition.replicas == [node] && is_known(*index));
+            deferred.extend(alone.map(|(index, _)| ((Arc::clone(&name), index), State::Deferred(topic.id))));
+        }
+        deferred
+    }
+
+    /// Waits until the deferred logs are open, except for those that could not be opened.
+    pub async fn deferred_opened(&self) {
+        self.until_none(|state| matches!(state, State::Deferred(_))).await;
+    }
+
+    async fn until_none(&self, is_awaited: impl Fn(State) -> bool) {
+        let mut states = self.registry().openings.states.subscribe();
+        // The sender lives as long as the registry.
+        let _ = states.wait_for(|places| !places.values().any(|state| is_awaited(*state))).await;
+    }
+
+    /// Returns the deferred logs of existing topics that are not open yet.
+    pub(super) fn deferred(&self) -> BTreeMap<TopicPartition, Arc<str>> {
+        let image = self.registry().image();
+        let entry = |((name, partition), state): (&Place, &State)| match *state {
+            State::Deferred(topic) if image.topic_by_id(topic).is_some() => {
+                Some((TopicPartition { topic, partition: *partition }, Arc::clone(name)))
+            }
+            _ => None,
+        };
+        self.registry().openings.states.borrow().iter().filter_map(entry).collect()
+    }
+
+    /// Lets the log of a partition be opened next if it is deferred, and then the others of its topic.
+    pub fn hurry(&self, topic: &str, partition: PartitionId) {
+        if let Some(queue) = lock(&self.registry().openings.deferred).upgrade() {
+            lock(&queue).hurry(topic, partition);
+        }
     }
 
     /// Waits until the metadata up to this index has been applied and the partitions of these topics are open, except for those that could not be
@@ -53,16 +127,17 @@ impl Partitions {
     pub async fn opened(&self, index: u64, topics: &[&str]) {
         self.in_line_with(index).await;
         for topic in topics {
-            let range = (Arc::from(*topic), PartitionId::new(0))..=(Arc::from(*topic), PartitionId::new(i32::MAX));
+            self.hurry(topic, PartitionId::new(0));
+            let range = places_of(topic);
             let is_opened =
                 |places: &BTreeMap<Place, State>| places.range(range.clone()).all(|(_, state)| *state == State::Failed);
-            let _ = self.registry().openings.0.subscribe().wait_for(is_opened).await;
+            let _ = self.registry().openings.states.subscribe().wait_for(is_opened).await;
         }
     }
 
     /// Returns true if the partition could not be opened.
     pub fn has_failed(&self, topic: &str, partition: PartitionId) -> bool {
-        self.registry().openings.0.borrow().get(&(Arc::from(topic), partition)) == Some(&State::Failed)
+        self.registry().openings.states.borrow().get(&(Arc::from(topic), partition)) == Some(&State::Failed)
     }
 
     /// Tries again to open the partitions that could not be opened.
@@ -78,7 +153,7 @@ impl Partitions {
 
     fn failed_places(&self) -> Vec<Place> {
         let failed = |(place, state): (&Place, &State)| (*state == State::Failed).then(|| place.clone());
-        self.registry().openings.0.borrow().iter().filter_map(failed).collect()
+        self.registry().openings.states.borrow().iter().filter_map(failed).collect()
     }
 
     /// Begins to open partitions, except for those that are being opened.
@@ -86,10 +161,11 @@ impl Partitions {
         if places.is_empty() {
             return;
         }
-        self.registry().openings.0.send_modify(|openings| {
-            places.retain(|place| openings.insert(place.clone(), State::Opening) != Some(State::Opening));
+        self.registry().openings.states.send_modify(|openings| {
+            places.retain(|place| openings.get(place).is_none_or(|state| *state == State::Failed));
+            openings.extend(places.iter().map(|place| (place.clone(), State::Opening)));
         });
-        let batch = OpeningBatch { partitions: self.clone(), places: places.into_iter().collect() };
+        let batch = OpeningBatch { partitions: self.clone(), places: places.into_iter().collect(), is_deferred: false };
         tokio::spawn(batch.open());
     }
 }
@@ -98,6 +174,7 @@ impl Partitions {
 struct OpeningBatch {
     partitions: Partitions,
     places: BTreeSet<Place>,
+    is_deferred: bool,
 }
 
 impl OpeningBatch {
@@ -112,12 +189,18 @@ impl OpeningBatch {
                 (Arc::clone(&options.dirs), Vec::from_iter(next.iter().map(|it| (Arc::clone(&it.topic), it.id))));
             let cordon = self.partitions.cordon();
             let Some(placed) = offload.call(move || dirs.place(&replicas, |dir| cordon.has(dir))).await else { return };
-            let work =
-                in_parallel(&*offload, JOBS, next.drain(..).zip(placed).collect(), move |(start, dir): (Start, _)| {
-                    let (topic, id) = (Arc::clone(&start.topic), start.id);
-                    // The receiver is dropped only with the node.
-                    let _ = results.send((topic, id, open(&options, start, dir)));
-                });
+            let (count, place) = (placed.len(), |start: &Start| (Arc::clone(&start.topic), start.id.partition));
+            let jobs = next.drain(..).zip(placed).map(|job| (place(&job.0), job));
+            let queue = Arc::new(Mutex::new(OpeningQueue::new(jobs)));
+            if self.is_deferred {
+                *lock(&self.partitions.registry().openings.deferred) = Arc::downgrade(&queue);
+            }
+            let work = in_parallel(&*offload, JOBS, vec![(); count], move |()| {
+                let Some((start, dir)) = lock(&queue).next() else { return };
+                let (topic, id) = (Arc::clone(&start.topic), start.id);
+                // The receiver is dropped only with the node.
+                let _ = results.send((topic, id, open(&options, start, dir)));
+            });
             let settle = async {
                 while let Some((topic, id, handle)) = opened.recv().await {
                     next.extend(self.settle(topic, id, handle).await);
@@ -170,7 +253,7 @@ impl OpeningBatch {
     /// Removes a partition from the batch. `None` means that it is open or not needed any more.
     fn finish(&mut self, place: Place, state: Option<State>) {
         self.places.remove(&place);
-        self.partitions.registry().openings.0.send_modify(|openings| {
+        self.partitions.registry().openings.states.send_modify(|openings| {
             match state {
                 Some(state) => openings.insert(place, state),
                 None => openings.remove(&place),
@@ -182,7 +265,7 @@ impl OpeningBatch {
 impl Drop for OpeningBatch {
     fn drop(&mut self) {
         let failed = std::mem::take(&mut self.places).into_iter().map(|place| (place, State::Failed));
-        self.partitions.registry().openings.0.send_modify(|openings| openings.extend(failed));
+        self.partitions.registry().openings.states.send_modify(|openings| openings.extend(failed));
     }
 }
 
@@ -197,10 +280,10 @@ fn open(options: &Arc<Options>, mut start: Start, dir: Option<DirIndex>) -> Opti
     let opened =
         data_dir.create_partition(&start.topic, start.id.partition, start.id.topic).and_then(|(dir, context)| {
             // The checkpoints may have entries of an earlier topic with this name.
-            let (topic, partition) = (&start.topic, start.id.partition);
+            let stored = |checkpoint| data_dir.stored(checkpoint, &start.topic, start.id.partition);
             let (context, clean, high_watermark) = match context.fresh {
                 true => (OpenContext { recovery_point: None, log_start: None, ..context }, None, None),
-                false => (context, data_dir.cleaned(topic, partition), data_dir.high_watermark(topic, partition)),
+                false => (context, stored(Checkpoint::Cleaned), stored(Checkpoint::HighWatermark)),
             };
             start.high_watermark = high_watermark;
             let (disk, clock) = (Arc::clone(&options.disk), Arc::clone(&options.clock));

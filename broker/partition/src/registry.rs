@@ -211,6 +211,19 @@ impl Partitions {
         self.0.table.load().topics.iter().flat_map(|topic| topic.iter().cloned()).collect()
     }
 
+    /// Returns the replicas for which a function returns true. That is cheaper than [`Self::all`] if they are few.
+    pub fn select(&self, is_wanted: impl Fn(&PartitionHandle) -> bool) -> Vec<PartitionHandle> {
+        self.0.table.load().topics.iter().flat_map(|topic| topic.iter()).filter(|it| is_wanted(it)).cloned().collect()
+    }
+
+    /// Returns the replicas of the topics with certain configs, without a look at the others.
+    pub(super) fn with_settings(&self, are_wanted: impl Fn(&TopicSettings) -> bool) -> Vec<PartitionHandle> {
+        let table = self.0.table.load();
+        let topics =
+            table.topics.iter().filter(|it| it.rules.as_ref().is_some_and(|rules| are_wanted(&rules.settings)));
+        topics.flat_map(|topic| topic.iter().cloned()).collect()
+    }
+
     /// Returns when the metadata up to this index has been applied to the partitions that are open. See [`Self::opened`] for the others.
     pub async fn in_line_with(&self, index: u64) {
         // The sender lives as long as the registry.

@@ -124,7 +124,10 @@ impl Context {
             Some(partition) if partition.leader != self.node => ErrorCode::NotLeaderOrFollower,
             Some(_) if self.partitions.has_failed(&topic.name, index) => ErrorCode::KafkaStorageError,
             // The partition is not open yet, or has another role before or after this metadata.
-            Some(_) => ErrorCode::NotLeaderOrFollower,
+            Some(_) => {
+                self.partitions.hurry(&topic.name, index);
+                ErrorCode::NotLeaderOrFollower
+            }
         }
     }
 

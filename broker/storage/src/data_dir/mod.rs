@@ -179,14 +179,13 @@ impl DataDir {
     pub fn partitions(&self) -> Result<Vec<PartitionDir>, StorageError> {
         let mut partitions = Vec::new();
         for name in self.disk.list(&self.path).map_err(StorageError::io("list", &self.path))? {
-            let Some((topic, partition)) = name.rsplit_once('-') else { continue };
-            let (Ok(partition @ 0..), false) = (partition.parse::<i32>(), topic.is_empty()) else { continue };
+            let Some((topic, partition)) = partition_of(&name) else { continue };
             let path = self.path.join(&name);
-            if !self.disk.stat(&path).is_ok_and(|stat| stat.is_dir) {
-                continue;
+            let named = self.named(&path);
+            // A directory is what has a topic id, so most need no further system call.
+            if matches!(named, Ok(Some(_))) || self.disk.stat(&path).is_ok_and(|stat| stat.is_dir) {
+                partitions.push(PartitionDir { topic: topic.to_owned(), partition, topic_id: named?, path });
             }
-            let (topic, partition, topic_id) = (topic.to_owned(), PartitionId::new(partition), self.named(&path)?);
-            partitions.push(PartitionDir { topic, partition, topic_id, path });
         }
         Ok(partitions)
     }
@@ -345,20 +344,21 @@ impl DataDir {
         }
     }
 
-    /// Returns the partition's high watermark from the checkpoint.
-    pub fn high_watermark(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
-        self.high_watermarks.get(&(topic.to_owned(), partition)).copied()
+    /// Returns the offset of a partition that a checkpoint had at the start.
+    pub fn stored(&self, checkpoint: Checkpoint, topic: &str, partition: PartitionId) -> Option<Offset> {
+        let offsets = match checkpoint {
+            Checkpoint::RecoveryPoint => &self.recovery_points,
+            Checkpoint::LogStart => &self.log_starts,
+            Checkpoint::HighWatermark => &self.high_watermarks,
+            Checkpoint::Cleaned => &self.cleaned,
+        };
+        offsets.get(&(topic.to_owned(), partition)).copied()
     }
 
     /// Returns the offset that the partition's log must reach according to the checkpoints. After a power loss, only what was synced counts.
     pub fn reached(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
-        let committed = self.high_watermark(topic, partition).filter(|_| self.same_boot);
-        self.recovery_points.get(&(topic.to_owned(), partition)).copied().max(committed)
-    }
-
-    /// Returns the offset up to which the partition's log is clean, from the checkpoint.
-    pub fn cleaned(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
-        self.cleaned.get(&(topic.to_owned(), partition)).copied()
+        let committed = self.stored(Checkpoint::HighWatermark, topic, partition).filter(|_| self.same_boot);
+        self.stored(Checkpoint::RecoveryPoint, topic, partition).max(committed)
     }
 
     /// Removes the checkpoint entries of partitions that no longer exist. Otherwise a new partition with the same name would get the log
@@ -367,7 +367,8 @@ impl DataDir {
     /// # Errors
     /// If the disk fails.
     pub fn forget_missing(&mut self) -> Result<(), StorageError> {
-        let there: BTreeSet<_> = self.partitions()?.into_iter().map(|it| (it.topic, it.partition)).collect();
+        let names = self.disk.list(&self.path).map_err(StorageError::io("list", &self.path))?;
+        let there: BTreeSet<_> = names.iter().filter_map(|name| partition_of(name)).collect();
         let writer = self.checkpoint_writer();
         for (checkpoint, offsets) in [
             (Checkpoint::RecoveryPoint, &mut self.recovery_points),
@@ -376,7 +377,7 @@ impl DataDir {
             (Checkpoint::Cleaned, &mut self.cleaned),
         ] {
             let before = offsets.len();
-            offsets.retain(|partition, _| there.contains(partition));
+            offsets.retain(|(topic, partition), _| there.contains(&(topic.as_str(), *partition)));
             if offsets.len() < before {
                 let left = offsets.iter().map(|((topic, partition), offset)| (topic, *partition, *offset));
                 writer.write(checkpoint, || left)?;
@@ -414,6 +415,12 @@ impl DataDir {
         let path = self.path.join(CLEAN);
         self.disk.replace_synced(&path, b"{\"version\":0,\"brokerEpoch\":-1}").map_err(StorageError::io("write", path))
     }
+}
+
+/// Returns the topic and the partition if this is the name of a partition's directory.
+fn partition_of(name: &str) -> Option<(&str, PartitionId)> {
+    let (topic, partition) = name.rsplit_once('-').filter(|(topic, _)| !topic.is_empty())?;
+    Some((topic, PartitionId::new(partition.parse().ok().filter(|partition| *partition >= 0)?)))
 }
 
 /// Renames a partition's directory to `<topic>-<partition>.<unique><suffix>`, as Kafka does.
@@ -518,7 +525,7 @@ mod tests {
         assert_eq!(dir.partitions().unwrap(), [there]);
         assert_eq!(dir.deleted().unwrap().len(), 1);
         assert_eq!(dir.context("a-topic-2", P0).recovery_point, Some(Offset::new(42)));
-        assert_eq!(dir.high_watermark("a-topic-2", P0), Some(Offset::new(40)));
+        assert_eq!(dir.stored(Checkpoint::HighWatermark, "a-topic-2", P0), Some(Offset::new(40)));
         assert_eq!(dir.context("b", P0).recovery_point, Some(Offset::ZERO));
         disk.remove_dir_all(Path::new("/data/a-topic-2-0")).unwrap();
         dir.create_partition("b", P0, id).unwrap();
@@ -527,7 +534,7 @@ mod tests {
         drop(dir);
         let dir = open(&disk);
         assert_eq!(dir.context("a-topic-2", P0).log_start, None);
-        assert_eq!(dir.high_watermark("a-topic-2", P0), None);
+        assert_eq!(dir.stored(Checkpoint::HighWatermark, "a-topic-2", P0), None);
         assert_eq!(dir.context("b", P0).recovery_point, Some(Offset::ZERO));
     }
 

@@ -1,0 +1,69 @@
+//! The start of a node with so many logs that it serves before all are open.
+
+use super::*;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{BatchBuilder, Offset, Timestamp};
+use millrace_partition::Origin;
+use millrace_storage::data_dir::DirIndex;
+use std::path::Path;
+
+const PARTITIONS: i32 = 2_100;
+const LAST: TopicPartition =
+    TopicPartition { topic: TopicId::new(uuid::Uuid::from_u128(5)), partition: PartitionId::new(PARTITIONS - 1) };
+
+/// Starts the parts of a node up to its partitions. The gate can hold back the work on the logs.
+async fn start(dir: &Path) -> (ClusterHandle, Arc<DataDirs>, Partitions, Arc<Gate>) {
+    let overrides = Overrides { data_dir: Some(dir.to_owned()), ..Overrides::default() };
+    let (options, seams) = (NodeOptions::from_text(None, &overrides).unwrap(), Seams::of_this_machine(Some(1)));
+    let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
+    let (address, requests) = (HostPort { host: "localhost".into(), port: 9092 }, NodeRequests::new(options.node_id));
+    let cluster = joining::join(&mut dirs, &options, &seams, vec![address], requests).await.unwrap();
+    let (metrics, dirs) = (Metrics::new(), Arc::new(dirs));
+    let plugins = open_plugins(&options, &seams, &cluster, &metrics).await.unwrap();
+    let gate = Arc::new(Gate { open: watch::Sender::new(false), runtime: Handle::current() });
+    let gated = Seams { offload: Arc::<Gate>::clone(&gate), ..seams };
+    let opening =
+        open_partitions(&dirs, &options, &gated, &cluster, &plugins, Arc::new(counters::Appends::new(&metrics)));
+    let partitions = tokio::time::timeout(Duration::from_secs(120), opening).await.expect("it waits for logs").unwrap();
+    directories::mark_recovered(&dirs, &partitions).unwrap();
+    cluster.unfence().await;
+    (cluster, dirs, partitions, gate)
+}
+
+#[test]
+fn a_node_serves_before_many_logs_are_open_and_a_crash_meanwhile_loses_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    // Each start has a runtime of its own, as a process has.
+    new_runtime().unwrap().block_on(async {
+        let (cluster, dirs, partitions, gate) = start(dir.path()).await;
+        gate.open.send_replace(true);
+        let placement = Placement::Spread { partitions: PARTITIONS as _, factor: 1, seed: 0 };
+        let topics = vec![NewTopic { placement, attachments: Vec::new(), ..topic(LAST.topic) }];
+        cluster.propose(Command::CreateTopics { topics }).await.unwrap();
+        assert!(partitions.follow(&cluster.image()).await);
+        let mut builder = BatchBuilder::new();
+        (0..3).for_each(|_| builder.append(Timestamp::new(1), None, Some(b"v"), HeaderSource::None).unwrap());
+        partitions.get(LAST).unwrap().append(builder.build().unwrap(), Origin::Client).await.unwrap();
+        directories::close(&dirs, &partitions).await.unwrap();
+        cluster.shutdown().await;
+        dirs.first().mark_clean().unwrap();
+    });
+    // The first record is deleted, which only this file knows.
+    let starts = dir.path().join("log-start-offset-checkpoint");
+    let line = |offset| format!("orders {} {offset}\n", LAST.partition);
+    std::fs::write(&starts, std::fs::read_to_string(&starts).unwrap().replace(&line(0), &line(1))).unwrap();
+    new_runtime().unwrap().block_on(async {
+        let (cluster, _, partitions, _) = start(dir.path()).await;
+        assert!(partitions.all().is_empty());
+        partitions.write_checkpoints(DirIndex::FIRST).unwrap();
+        cluster.shutdown().await;
+    });
+    new_runtime().unwrap().block_on(async {
+        let (cluster, dirs, partitions, gate) = start(dir.path()).await;
+        gate.open.send_replace(true);
+        directories::close(&dirs, &partitions).await.unwrap();
+        let last = partitions.replica(LAST).expect("a shutdown opens all logs");
+        assert_eq!((last.log_start(), last.log_end()), (Offset::new(1), Offset::new(3)));
+        cluster.shutdown().await;
+    });
+}
