@@ -404,7 +404,7 @@ const NOT_ASCII = /[^\0-\x7f]/;
 // functions go through Base64 and a string with one character for each byte. For ASCII, that string is the text.
 function bytes(content) {
   if (content === null || content instanceof Uint8Array) return content;
-  if (typeof content !== "string") throw new Reject("expected a Uint8Array, a text or null");
+  if (typeof content !== "string") throw new Reject("a key, value or header must be a Uint8Array, a text or null; for an object, use JSON.stringify");
   return Uint8Array.fromBase64(btoa(NOT_ASCII.test(content) ? unescape(encodeURIComponent(content.toWellFormed())) : content));
 }
 

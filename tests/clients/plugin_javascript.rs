@@ -139,6 +139,9 @@ fn typescript_has_packages_and_web_globals_and_only_its_author_sees_exceptions()
     let results = fs::read_to_string(project.join("test/expected.jsonl")).expect("the results");
     let rejected: Value = serde_json::from_str(results.lines().last().expect("a result")).expect("JSON");
     assert_eq!(rejected, json!({"rejected": "SyntaxError at plugin.ts:11"}));
+    assert!(!said.contains("is newer than"), "{said}");
+    let (_, said) = tries(&author, "touch cases.js && millrace plugin test", &project);
+    assert!(said.contains("cases.js is newer than the component"), "{said}");
 
     author.types("millrace topic create plain && millrace produce plain private", &project);
     let (_, said) = tries(&author, "millrace plugin test --topic plain", &project);

@@ -17,9 +17,11 @@ test("a refused fault says why", async (t) => {
 	await assert.rejects(millrace.fail("Produce", "NO_SUCH_ERROR"), /NO_SUCH_ERROR/);
 	await millrace.delay("Fetch", 10, { topic: "orders" });
 	await millrace.disconnect("Fetch", { count: 2 });
+	assert.ok((await millrace.pendingFaults()) > 0);
 	await millrace.clearFaults();
+	assert.equal(await millrace.pendingFaults(), 0);
 	await millrace.cutConnections();
-	await millrace.advanceClock(1000);
+	assert.ok((await millrace.advanceClock(3.6e6)) > Date.now() + 3e6);
 });
 
 test("the controls work while the test replaces fetch", async (t) => {

@@ -38,9 +38,11 @@ def test_the_sandbox_accepts_every_control(millrace):
     millrace.move_leader("orders", 0, 2)
     millrace.delay("Fetch", 10, topic="orders")
     millrace.disconnect("Fetch", count=2)
+    assert millrace.pending_faults() == 3
     millrace.clear_faults()
+    assert millrace.pending_faults() == 0
     millrace.cut_connections()
-    millrace.advance_clock(1000)
+    assert millrace.advance_clock(3.6e6) > time.time() * 1000 + 3e6
     millrace.kill_node(3)
     millrace.start_node(3)
     assert listens(millrace.nodes[2]["kafka"])

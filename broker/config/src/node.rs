@@ -353,7 +353,9 @@ impl Raw {
             problems.push(id.place.problem(format!("{} is not between 0 and {}", id.value, i32::MAX)));
         }
         if let Some((table, _)) = self.cluster.as_ref().filter(|_| self.node_id.is_none()) {
-            problems.push(table.problem("every node of a cluster needs its own node-id = ... at the top of its file"));
+            problems.push(table.problem(
+                "every node of a cluster needs its own node-id = ... at the top of its file, or MILLRACE_NODE_ID",
+            ));
         }
         let set = self.keys.iter().map(|(name, text)| (name.clone(), text.value.clone())).collect();
         let mut complain = |error: KeyError| {

@@ -34,12 +34,15 @@ export interface Sandbox {
 	delay(request: string, ms: number, scope?: Scope): Promise<void>;
 	/** Closes the connections of the next requests of a kind. */
 	disconnect(request: string, scope?: Scope): Promise<void>;
+	/** Returns how many requests are still to get a fault. It is 0 when all faults have happened. */
+	pendingFaults(): Promise<number>;
 	clearFaults(): Promise<void>;
 	cutConnections(): Promise<void>;
 	moveLeader(topic: string, partition: number, node: number): Promise<void>;
 	killNode(node: number): Promise<void>;
 	startNode(node: number): Promise<void>;
-	advanceClock(ms: number): Promise<void>;
+	/** Moves the clock of the broker forward, and returns its new time in milliseconds since 1970. */
+	advanceClock(ms: number): Promise<number>;
 	/** Returns the end of what the sandbox has logged. */
 	log(): string;
 	/** Ends the sandbox, which removes its data. */

@@ -122,8 +122,8 @@ async function launch(flags, timeout) {
  * @returns {Omit<Sandbox, "bootstrap" | "brokers" | "clientConfig" | "http" | "schemaRegistry" | "nodes" | "log" | "stop">}
  */
 function controls(url, timeout) {
-	/** @type {(path: string, fields?: object, method?: string) => Promise<void>} */
-	const send = async (path, fields = {}, method = "POST") => {
+	/** @type {(path: string, fields?: object, method?: string) => Promise<string>} */
+	const ask = async (path, fields = {}, method = "POST") => {
 		const body = JSON.stringify(fields);
 		const headers = { "Content-Type": "application/json", "Content-Length": Buffer.byteLength(body) };
 		// Tests and their DOM environments replace `fetch`, and the global agent may use a proxy.
@@ -136,16 +136,24 @@ function controls(url, timeout) {
 		});
 		const answer = await text(response);
 		if (Number(response.statusCode) >= 300) throw new Error(`${method} ${path}: ${answer}`);
+		return answer;
 	};
+	/** @type {(path: string, fields?: object, method?: string) => Promise<void>} */
+	const send = async (...request) => void (await ask(...request));
 	return {
 		fail: (request, error, scope) => send("/faults", { request, error, count: 1, ...scope }),
 		delay: (request, ms, scope) => send("/faults", { request, delay_ms: ms, count: 1, ...scope }),
 		disconnect: (request, scope) => send("/faults", { request, disconnect: true, count: 1, ...scope }),
+		async pendingFaults() {
+			/** @type {{ faults: { count: number }[] }} */
+			const { faults } = JSON.parse(await ask("/faults", {}, "GET"));
+			return faults.reduce((sum, { count }) => sum + count, 0);
+		},
 		clearFaults: () => send("/faults", {}, "DELETE"),
 		cutConnections: () => send("/connections/cut"),
 		moveLeader: (topic, partition, node) => send("/leader", { topic, partition, node }),
 		killNode: (node) => send(`/nodes/${node}/kill`),
 		startNode: (node) => send(`/nodes/${node}/start`),
-		advanceClock: (ms) => send("/clock", { advance_ms: ms }),
+		advanceClock: async (ms) => JSON.parse(await ask("/clock", { advance_ms: Math.round(ms) })).now_ms,
 	};
 }

@@ -36,6 +36,7 @@ METRICS = {
     "fetched_s": Metric("until Fetch", "s", False, 1.35),
     "wall_s": Metric("wall time", "s", False, 1.35),
     "write_ms": Metric("longest write", "ms", False, 2),
+    "stopped_ms": Metric("machine stopped", "ms", False, 2),
 }
 
 

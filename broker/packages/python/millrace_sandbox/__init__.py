@@ -110,6 +110,10 @@ class Sandbox:
         """Closes the connections of the next requests of a kind."""
         self._send("/faults", request=request, disconnect=True, count=count, topic=topic)
 
+    def pending_faults(self) -> int:
+        """Returns how many requests are still to get a fault. It is 0 when all faults have happened."""
+        return sum(int(fault["count"]) for fault in self._send("/faults", "GET")["faults"])
+
     def clear_faults(self) -> None:
         self._send("/faults", "DELETE")
 
@@ -125,15 +129,17 @@ class Sandbox:
     def start_node(self, node: int) -> None:
         self._send(f"/nodes/{node}/start")
 
-    def advance_clock(self, ms: int) -> None:
-        self._send("/clock", advance_ms=ms)
+    def advance_clock(self, ms: float) -> int:
+        """Moves the clock of the broker forward, and returns its new time in milliseconds since 1970."""
+        return int(self._send("/clock", advance_ms=round(ms))["now_ms"])
 
-    def _send(self, path: str, method: str = "POST", **fields: object) -> None:
+    def _send(self, path: str, method: str = "POST", **fields: object) -> Any:
         body = json.dumps({key: value for key, value in fields.items() if value is not None}).encode()
         headers = {"Content-Type": "application/json"}
         request = urllib.request.Request(self._control + path, body, headers, method=method)
         try:
-            _DIRECT.open(request, timeout=self._timeout).close()
+            with _DIRECT.open(request, timeout=self._timeout) as response:
+                return json.load(response)
         except urllib.error.HTTPError as error:
             with error:
                 raise SandboxError(f"{method} {path}: {error.read().decode()}") from None

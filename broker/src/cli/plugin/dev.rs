@@ -191,7 +191,7 @@ fn show(records: &[JsonRecord], plugin: Option<&(Attachment, Stores)>, output: &
 }
 
 /// Returns the files below a directory with the times of their last changes, except for those that builds, editors and brokers write.
-fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
+pub(super) fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
     const EXTENSIONS: [&str; 16] =
         ["rs", "js", "mjs", "cjs", "ts", "mts", "cts", "py", "go", "mod", "c", "h", "wit", "toml", "json", "jsonl"];
     let mut files = BTreeMap::new();

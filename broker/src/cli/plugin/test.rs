@@ -8,11 +8,11 @@
 
 use super::caller::CallerOptions;
 use super::local::{attach, read, run, stores};
-use super::project::{Project, ProjectOptions};
+use super::project::{Project, ProjectOptions, Sources};
 use super::properties::{self, SHOWN, TEST_FAILED};
 use super::records::JsonRecord;
 use super::typed::Types;
-use super::{cost, exceptions, pitfalls, schema_files};
+use super::{cost, dev, exceptions, pitfalls, schema_files};
 use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
@@ -22,7 +22,7 @@ use millrace_config::Place;
 use millrace_config::units::show_bytes;
 use serde_json::{Value, json};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// `millrace plugin test`
@@ -61,6 +61,9 @@ pub struct TestPluginOptions {
 pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliError> {
     start_log("info");
     let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
+    if let Some(file) = changed_since_the_build(&project.sources) {
+        output.note(format!("warning: {} is newer than the component; run `millrace plugin build`", file.display()));
+    }
     if let Some(topic) = &options.topic {
         return properties::check(&project, topic, &options.connection, options.last, options.faults_only, output);
     }
@@ -108,6 +111,14 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     output.result(output.is_json(), &report, format!("{} results are as expected ({used})", results.len()))
 }
 
+/// Returns a file with code that the component may not contain.
+fn changed_since_the_build(sources: &Sources) -> Option<PathBuf> {
+    let built = sources.path(&sources.component).metadata().and_then(|file| file.modified()).ok()?;
+    let is_data = |path: &Path| path.extension().is_some_and(|it| it == "toml" || it == "json" || it == "jsonl");
+    let is_newer = |(path, changed): &(PathBuf, _)| !is_data(path) && *changed > Some(built);
+    dev::sources(&sources.dir).into_iter().find(is_newer).map(|(path, _)| path)
+}
+
 /// Fails if the results are not the expected ones. With `--json`, the differences are the problems of the error.
 fn compare(
     results: &[Value],
@@ -124,7 +135,7 @@ fn compare(
     if differences.is_empty() {
         return Ok(());
     }
-    let (count, all) = (differences.len(), results.len());
+    let (count, all) = (differences.len(), results.len().max(wanted.len()));
     let error = CliError::new(format!("{count} of {all} results are not those of {} ({used})", expected.display()));
     let error = error.of_class(TEST_FAILED).next("correct the plugin, or accept its results with --update");
     if output.is_json() {

@@ -1,6 +1,9 @@
 """`latency` and `latency-load`: 5,000 batches of one record a second, with two consumers."""
 
+import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from ..broker import Broker
 from ..metrics import MILLION
@@ -9,6 +12,30 @@ from ..run import Run
 
 PARTITIONS = 10
 LOADED = "latency-load-50MB"
+NAP_SECONDS, STOP_SECONDS = 0.002, 0.005
+
+
+@contextmanager
+def stops() -> Iterator[list[float]]:
+    """Collects the seconds for which a thread that only sleeps has overslept: the machine has stopped, not the broker."""
+    stopped: list[float] = []
+    done = threading.Event()
+
+    def watch() -> None:
+        last = time.monotonic()
+        while not done.wait(NAP_SECONDS):
+            now = time.monotonic()
+            if now - last > NAP_SECONDS + STOP_SECONDS:
+                stopped.append(now - last - NAP_SECONDS)
+            last = now
+
+    thread = threading.Thread(target=watch)
+    thread.start()
+    try:
+        yield stopped
+    finally:
+        done.set()
+        thread.join()
 
 
 def seconds(run: Run) -> float:
@@ -48,9 +75,10 @@ def beside_load(run: Run, broker: Broker) -> None:
         *broker.loadgen("produce", "--topic", other, "--seconds", seconds(run) + 3, "--rate-mb", 50)
     ) as busy:
         time.sleep(0.5)
-        report = broker.measure(LOADED, "latency", "--topic", topic, "--rate", 5000, "--seconds", seconds(run))
+        with stops() as stopped:
+            report = broker.measure(LOADED, "latency", "--topic", topic, "--rate", 5000, "--seconds", seconds(run))
         report["background"] = finish(busy, "the background load")
-    run.record(LOADED, broker.name, report, **quantiles(report))
+    run.record(LOADED, broker.name, report, **quantiles(report), stopped_ms=sum(stopped) * 1000)
     broker.delete(topic, level)
     broker.delete(other, level)
 

@@ -30,6 +30,7 @@ class OrdersTest {
         millrace.fail("Produce", "TOPIC_AUTHORIZATION_FAILED", 1);
         var error = assertThrows(ExecutionException.class, () -> send(millrace, "first"));
         assertInstanceOf(TopicAuthorizationException.class, error.getCause());
+        assertEquals(0, millrace.pendingFaults());
     }
 
     static void send(Sandbox millrace, String value) throws Exception {

@@ -153,8 +153,16 @@ public final class Sandbox implements AutoCloseable {
         send("POST", "/nodes/" + node + "/start", Map.of());
     }
 
-    public void advanceClock(Duration time) {
-        send("POST", "/clock", Map.of("advance_ms", time.toMillis()));
+    /** Returns how many requests are still to get a fault. It is 0 when all faults have happened. */
+    public int pendingFaults() {
+        return send("GET", "/faults", Map.of()).getArray("faults").stream()
+                .mapToInt(fault -> ((JsonObject) fault).getInt("count"))
+                .sum();
+    }
+
+    /** Moves the clock of the broker forward, and returns its new time in milliseconds since 1970. */
+    public long advanceClock(Duration time) {
+        return send("POST", "/clock", Map.of("advance_ms", time.toMillis())).getLong("now_ms");
     }
 
     /** Creating a client takes longer than starting the broker, and most tests need none. */
@@ -165,7 +173,7 @@ public final class Sandbox implements AutoCloseable {
         return client;
     }
 
-    private void send(String method, String path, Map<String, ?> fields) {
+    private JsonObject send(String method, String path, Map<String, ?> fields) {
         try {
             HttpRequest request = HttpRequest.newBuilder(URI.create(ready.getString("control") + path))
                     .method(method, HttpRequest.BodyPublishers.ofString(JsonWriter.string(fields)))
@@ -176,7 +184,8 @@ public final class Sandbox implements AutoCloseable {
             if (response.statusCode() >= 300) {
                 throw new IllegalStateException(method + " " + path + ": " + response.body());
             }
-        } catch (IOException | InterruptedException error) {
+            return JsonParser.object().from(response.body());
+        } catch (IOException | InterruptedException | JsonParserException error) {
             throw failure(method + " " + path + " has failed", error);
         }
     }
