@@ -14,7 +14,8 @@ function show(value) {
 
 /** @type {Record<string, (value: unknown) => unknown>} */
 const SPECIFIERS = {
-	"%s": (value) => ([undefined, Object.prototype.toString].includes(Object(value).toString) ? show(value) : String(value)),
+	"%s": (value) =>
+		[undefined, Object.prototype.toString].includes(Object(value).toString) ? show(value) : String(value),
 	"%d": (value) => Number.parseInt(String(value), 10),
 	"%i": (value) => Number.parseInt(String(value), 10),
 	"%f": (value) => Number.parseFloat(String(value)),
