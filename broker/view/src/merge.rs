@@ -4,6 +4,7 @@
 //! - Every record keeps its offset, its timestamp and the type of that, its leader epoch and its transaction.
 //! - A merged batch ends at a multiple of [`BLOCK`] offsets, so consumers that began at different offsets soon share the results.
 //! - A few batches stay as they are, so consumers at the end of the log share the results, too.
+//! - So does the last batch. A request that waits begins there again at each append, and would repeat the run of a merged one.
 //! - A batch that is damaged or malformed stays as it is, so it has the same fate as without its neighbours.
 
 use crate::StoredBatch;
@@ -37,8 +38,9 @@ pub(super) fn merged(batches: impl Iterator<Item = StoredBatch>) -> impl Iterato
             bytes += next.header().total_len();
             group.push(next);
         }
+        let last = group.pop_if(|_| batches.peek().is_none());
         let merged = if group.len() >= FEWEST { merge(&header, &group, bytes) } else { None };
-        Some(merged.map_or(group, |batch| vec![StoredBatch::Read(batch)]))
+        Some(merged.map_or(group, |batch| vec![StoredBatch::Read(batch)]).into_iter().chain(last))
     });
     groups.flatten()
 }
@@ -140,19 +142,19 @@ mod tests {
         assert_eq!(counts(&batches(240..515, |offset, it| producer(it, offset % 3))), [16, 256, 1, 1, 1]);
         let mut compacted = batches(0..30, |_, it| it);
         compacted.retain(|batch| batch.header().base_offset.get() % 3 == 0);
-        assert_eq!(counts(&compacted), [10]);
+        assert_eq!(counts(&compacted), [9, 1]);
     }
 
     #[test]
     fn what_a_consumer_can_tell_apart_is_not_merged() {
         let epochs = batches(0..20, |offset, it| it.leader_epoch(LeaderEpoch::new((offset / 10) as i32)));
-        assert_eq!(counts(&epochs), [10, 10]);
-        assert_eq!(counts(&batches(0..20, |offset, it| producer(it, offset / 10).transactional())), [10, 10]);
+        assert_eq!(counts(&epochs), [10, 9, 1]);
+        assert_eq!(counts(&batches(0..20, |offset, it| producer(it, offset / 10).transactional())), [10, 9, 1]);
         let marker =
             |offset, it| if offset == 10 { producer(it, 1).control() } else { producer(it, 1).transactional() };
-        assert_eq!(counts(&batches(0..20, marker)), [10, 1, 9]);
+        assert_eq!(counts(&batches(0..20, marker)), [10, 1, 8, 1]);
         let stamp = |(batch, at): (Batch, i64)| rewrite::stamp_log_append_time(batch, Timestamp::new(at / 10));
-        assert_eq!(counts(&Vec::from_iter(batches(0..20, |_, it| it).into_iter().zip(0_i64..).map(stamp))), [10, 10]);
+        assert_eq!(counts(&Vec::from_iter(batches(0..20, |_, it| it).into_iter().zip(0_i64..).map(stamp))), [10, 9, 1]);
     }
 
     #[test]

@@ -215,14 +215,15 @@ async fn what_would_change_the_records_of_a_view_is_refused_with_an_error_that_i
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_waits_until_the_plugins_leave_a_record() {
     let mut views = Views::start().await;
-    for _ in 0..20 {
+    // These are too few to be merged.
+    for _ in 0..5 {
         views.write(&["drop"]).await;
     }
     let began = Instant::now();
     let request = views.fetch(0, Duration::from_millis(300));
     let answer = read(&mut views.client, 12, &request).await;
     assert!(began.elapsed() >= Duration::from_millis(300), "the response came after {:?}", began.elapsed());
-    assert_eq!(shown(only(&answer).records.as_ref()).last(), Some(&(19, String::new())), "the consumer advances");
+    assert_eq!(shown(only(&answer).records.as_ref()).last(), Some(&(4, String::new())), "the consumer advances");
 
     let (mut one, mut other, request) = (views.node.client().await, views.node.client().await, views.fetch(0, LONG));
     let waiting = futures::future::join(read(&mut one, 12, &request), read(&mut other, 12, &request));
@@ -233,9 +234,21 @@ async fn a_request_waits_until_the_plugins_leave_a_record() {
     };
     let (answers, ()) = futures::join!(waiting, writing);
     for answer in [answers.0, answers.1] {
-        assert_eq!(shown(only(&answer).records.as_ref()).last(), Some(&(21, "******".to_owned())));
+        assert_eq!(shown(only(&answer).records.as_ref()).last(), Some(&(6, "******".to_owned())));
     }
-    assert_eq!(views.runs(), 22, "each batch passes the plugins once");
+    assert_eq!(views.runs(), 7, "each batch passes the plugins once");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backlog_of_small_batches_passes_the_plugins_together_and_only_once() {
+    let mut views = Views::start().await;
+    for _ in 0..20 {
+        views.write(&["drop"]).await;
+    }
+    let request = views.fetch(0, Duration::from_millis(300));
+    let answer = read(&mut views.client, 12, &request).await;
+    assert_eq!(shown(only(&answer).records.as_ref()).last(), Some(&(19, String::new())), "the consumer advances");
+    assert_eq!(views.runs(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
