@@ -34,7 +34,7 @@ const MESSAGE_TOO_LARGE: i16 = 10;
 const VERSION: i16 = 9;
 
 /// Commands that the test plugin executes, with the description of the resulting fault.
-pub const FAULTS: [(&str, &str); 11] = [
+pub const FAULTS: [(&str, &str); 12] = [
     ("trap", "the plugin trapped"),
     ("panic out of cheese", "out of cheese"),
     ("overflow", "the plugin's stack overflowed"),
@@ -45,6 +45,7 @@ pub const FAULTS: [(&str, &str); 11] = [
     ("bad-text", "utf-8"),
     ("connect", "the plugin trapped"),
     ("log 1000000000", "ran longer than its limit of 20ms"),
+    ("shout", "ran longer than its limit of 20ms"),
     ("loop", "ran longer than its limit of 20ms"),
 ];
 

@@ -87,6 +87,7 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
     }
 }
 
+/// Defines a function of the host. Its time counts towards the limit of the call.
 pub(crate) fn define_function<T: AsMut<State> + 'static, P, R>(
     instance: &mut LinkerInstance<'_, T>,
     name: &str,
@@ -97,7 +98,9 @@ where
     R: ComponentNamedList + Lower + 'static,
 {
     instance.func_wrap(name, move |mut store: StoreContextMut<'_, T>, arguments| {
-        function(store.data_mut().as_mut(), arguments)
+        let host = store.data_mut().as_mut();
+        host.keep_time()?;
+        function(host, arguments)
     })
 }
 

@@ -13,6 +13,7 @@ use crate::logs::SharedLog;
 use crate::plugin::{Kind, Linked, Plugin};
 use crate::runtime::Interruption;
 use crate::state::{Mode, State};
+use crate::{spot, ticker};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -177,8 +178,6 @@ fn start<T: Mode>(
 ) -> Result<(Store<T>, Func, bool), AttachError> {
     let (mut store, interrupt) = (Store::new(pre.engine(), state), runtime.interrupt);
     store.limiter(|state| &mut state.as_mut().memory);
-    // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.
-    store.set_hostcall_fuel(usize::try_from(options.limits.memory).unwrap_or(usize::MAX));
     if let Interruption::Epochs { .. } = interrupt {
         store.epoch_deadline_callback(|mut store: StoreContextMut<'_, T>| {
             store.data_mut().as_mut().tick()?;
@@ -258,11 +257,15 @@ fn call<T: Mode>(
     Ok(answer.map_reasons(|reason| state.without_secrets(reason)))
 }
 
-/// Sets the time limit of the next call.
+/// Sets the limits of the next call.
 fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interruption) {
     let state = store.data_mut().as_mut();
     (state.began, state.last_error) = (None, None);
     let microseconds = u64::try_from(state.time.as_micros()).unwrap_or(u64::MAX);
+    state.seen_tick = matches!(interrupt, Interruption::Epochs { .. }).then(ticker::ticks);
+    // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.
+    let passed = usize::try_from(state.memory.limit).unwrap_or(usize::MAX);
+    store.set_hostcall_fuel(if spot::is_here() { passed.min(spot::PASSED) } else { passed });
     match interrupt {
         Interruption::Epochs { .. } => store.set_epoch_deadline(1),
         Interruption::Fuel { per_millisecond } => {

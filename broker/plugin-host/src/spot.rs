@@ -5,7 +5,7 @@
 //! the usual limits. So no result depends on where a batch runs. A run leaves if
 //! - its guest still computes at a second tick, or fails in any way,
 //! - it needs a new instance, or one with more than [`MEMORY`], because no tick interrupts an instruction that fills or copies memory,
-//! - its records or results have more than [`BYTES`].
+//! - its records or results have more than [`BYTES`], or it passes more than [`PASSED`] to the host at once.
 //!
 //! Invariants:
 //! - A pipeline runs on the spot only after [`PROOFS`] quick runs in a row.
@@ -20,6 +20,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// The most bytes of a batch, of its decompressed records, and of the results of a plugin.
 pub const BYTES: usize = 8 << 10;
+/// The most bytes of an answer, and of the arguments of a function of the host. No tick interrupts their copying.
+pub(crate) const PASSED: usize = 4 * BYTES;
 /// The most bytes of an instance's memory.
 pub(crate) const MEMORY: u64 = 4 << 20;
 /// The most CPU time of a quick run.

@@ -10,6 +10,7 @@ use crate::limits::{AttachmentOptions, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_
 use crate::logs::{LogLine, SharedLog, WaitingLines};
 use crate::spot;
 use crate::threads::{ThreadTime, computing};
+use crate::ticker;
 use crate::windows::Windows;
 use millrace_model::{Clock, Random};
 use rustix::time::{ClockId, clock_gettime};
@@ -70,6 +71,8 @@ pub(crate) struct State {
     pub(crate) cancel: CancelToken,
     /// The time at the first tick of the call.
     pub(crate) began: Option<ThreadTime>,
+    /// The last tick that a function of the host has seen. `None` if ticks do not limit the call.
+    pub(crate) seen_tick: Option<u64>,
 }
 
 /// How the functions of an instance with this data are called.
@@ -176,6 +179,7 @@ impl State {
             time: host.start_time,
             cancel: CancelToken::default(),
             began: None,
+            seen_tick: None,
         }
     }
 
@@ -272,6 +276,17 @@ impl State {
             errors.drain(..start.unwrap_or(0));
         }
         self.log(if output == Output::Stderr { Level::Warn } else { Level::Info }, line);
+    }
+
+    /// Does the same as [`Self::tick`] if there has been one. wasmtime checks the epoch in loops and at the entries of the guest's
+    /// functions, so it would not interrupt a long sequence of calls of the host.
+    #[inline]
+    pub(crate) fn keep_time(&mut self) -> Result<(), Fault> {
+        let now = ticker::ticks();
+        match self.seen_tick.as_mut().map(|seen| std::mem::replace(seen, now)) {
+            Some(seen) if seen != now => self.tick(),
+            _ => Ok(()),
+        }
     }
 
     /// Fails if the call has exceeded its time or is cancelled. Called at each tick.

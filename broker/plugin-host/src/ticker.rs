@@ -1,7 +1,7 @@
 //! Increments wasmtime's epoch, so that guests that run too long can be interrupted. The thread sleeps while no guest runs, so an idle
 //! broker uses no CPU.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::Thread;
 use std::time::Duration;
@@ -10,6 +10,14 @@ use wasmtime::Engine;
 /// The number of ticks without a guest after which the thread sleeps. Waking it costs a system call, which should not be necessary for
 /// every batch.
 const IDLE_TICKS: u32 = 5;
+
+/// The number of ticks of all engines. wasmtime does not show its epochs.
+static TICKS: AtomicU64 = AtomicU64::new(0);
+
+/// Returns a number that changes with each tick.
+pub(crate) fn ticks() -> u64 {
+    TICKS.load(Ordering::Relaxed)
+}
 
 /// The thread that increments the epoch.
 #[derive(Debug)]
@@ -75,6 +83,7 @@ fn run(shared: &Weak<Shared>, [tick, short]: [Duration; 2], mut advance: impl Fn
         if idle <= IDLE_TICKS {
             drop(state);
             std::thread::sleep(if idle == 0 { short } else { tick });
+            TICKS.fetch_add(1, Ordering::Relaxed);
             if !advance() {
                 return;
             }

@@ -8,7 +8,7 @@
 use crate::imports::define_function;
 use crate::state::{Output, State};
 use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower, Resource};
-use wasmtime::{Result, StoreContextMut, bail};
+use wasmtime::{Result, bail};
 
 /// The WASI packages that a plugin may import. Sockets are included because the C library of some languages always imports them.
 /// HTTP is included because the plugin may be attached with a grant, and then gets the real functions.
@@ -70,31 +70,31 @@ pub(crate) fn define(interface: &str, instance: &mut LinkerInstance<'_, State>) 
                 let now = u64::try_from(host.clock()?.now().get()).unwrap_or(0);
                 Ok((DateTime { seconds: now / 1000, nanoseconds: (now % 1000) as u32 * 1_000_000 },))
             })?;
-            instance.func_wrap("resolution", |_, ()| Ok((DateTime { seconds: 0, nanoseconds: 1_000_000 },)))
+            define_function(instance, "resolution", |_, ()| Ok((DateTime { seconds: 0, nanoseconds: 1_000_000 },)))
         }
         "wasi:clocks/monotonic-clock" => {
             define_function(instance, "now", |host, ()| Ok((host.clock()?.monotonic_ns(),)))?;
-            instance.func_wrap("resolution", |_, ()| Ok((1_u64,)))
+            define_function(instance, "resolution", |_, ()| Ok((1_u64,)))
         }
         "wasi:cli/environment" => {
-            instance.func_wrap("get-environment", |_, ()| Ok((Vec::<(String, String)>::new(),)))?;
-            instance.func_wrap("get-arguments", |_, ()| Ok((Vec::<String>::new(),)))?;
-            instance.func_wrap("initial-cwd", |_, ()| Ok((None::<String>,)))
+            define_function(instance, "get-environment", |_, ()| Ok((Vec::<(String, String)>::new(),)))?;
+            define_function(instance, "get-arguments", |_, ()| Ok((Vec::<String>::new(),)))?;
+            define_function(instance, "initial-cwd", |_, ()| Ok((None::<String>,)))
         }
-        "wasi:cli/stdin" => instance.func_wrap("get-stdin", |_, ()| Ok((Resource::<()>::new_own(STDIN),))),
-        "wasi:cli/stdout" => instance.func_wrap("get-stdout", |_, ()| Ok((Resource::<()>::new_own(STDOUT),))),
-        "wasi:cli/stderr" => instance.func_wrap("get-stderr", |_, ()| Ok((Resource::<()>::new_own(STDERR),))),
+        "wasi:cli/stdin" => define_function(instance, "get-stdin", |_, ()| Ok((Resource::<()>::new_own(STDIN),))),
+        "wasi:cli/stdout" => define_function(instance, "get-stdout", |_, ()| Ok((Resource::<()>::new_own(STDOUT),))),
+        "wasi:cli/stderr" => define_function(instance, "get-stderr", |_, ()| Ok((Resource::<()>::new_own(STDERR),))),
         "wasi:cli/terminal-stdin" | "wasi:cli/terminal-stdout" | "wasi:cli/terminal-stderr" => {
             let stream = interface.strip_prefix("wasi:cli/").unwrap_or_default();
-            instance.func_wrap(&format!("get-{stream}"), |_, ()| Ok((None::<Resource<()>>,)))
+            define_function(instance, &format!("get-{stream}"), |_, ()| Ok((None::<Resource<()>>,)))
         }
         "wasi:filesystem/preopens" => {
-            instance.func_wrap("get-directories", |_, ()| Ok((Vec::<(Resource<()>, String)>::new(),)))
+            define_function(instance, "get-directories", |_, ()| Ok((Vec::<(Resource<()>, String)>::new(),)))
         }
         "wasi:io/streams" => streams(instance),
         "wasi:io/poll" => {
-            instance.func_wrap("[method]pollable.ready", |_, (_,): (Resource<()>,)| Ok((true,)))?;
-            instance.func_wrap("[method]pollable.block", |_, (_,): (Resource<()>,)| Ok(()))
+            define_function(instance, "[method]pollable.ready", |_, (_,): (Resource<()>,)| Ok((true,)))?;
+            define_function(instance, "[method]pollable.block", |_, (_,): (Resource<()>,)| Ok(()))
         }
         _ => Ok(()),
     }
@@ -103,35 +103,41 @@ pub(crate) fn define(interface: &str, instance: &mut LinkerInstance<'_, State>) 
 /// Defines the streams: output is written to the broker's log line by line, and input is always at its end.
 fn streams(instance: &mut LinkerInstance<'_, State>) -> Result<()> {
     for read in ["read", "blocking-read"] {
-        instance.func_wrap(
+        define_function(
+            instance,
             &format!("[method]input-stream.{read}"),
             |_, (_, _): (Resource<()>, u64)| -> StreamResult<Vec<u8>> { Ok((Err(StreamError::Closed),)) },
         )?;
     }
     for subscribe in ["[method]input-stream.subscribe", "[method]output-stream.subscribe"] {
-        instance.func_wrap(subscribe, |_, (_,): (Resource<()>,)| Ok((Resource::<()>::new_own(READY),)))?;
+        define_function(instance, subscribe, |_, (_,): (Resource<()>,)| Ok((Resource::<()>::new_own(READY),)))?;
     }
-    instance.func_wrap("[method]output-stream.check-write", |_, (_,): (Resource<()>,)| -> StreamResult<u64> {
+    define_function(instance, "[method]output-stream.check-write", |_, (_,): (Resource<()>,)| -> StreamResult<u64> {
         Ok((Ok(WRITE),))
     })?;
     for write in ["write", "blocking-write-and-flush"] {
-        instance.func_wrap(&format!("[method]output-stream.{write}"), print)?;
+        define_function(instance, &format!("[method]output-stream.{write}"), print)?;
     }
     for flush in ["flush", "blocking-flush"] {
-        instance
-            .func_wrap(&format!("[method]output-stream.{flush}"), |_, (_,): (Resource<()>,)| -> StreamResult<()> {
-                Ok((Ok(()),))
-            })?;
+        define_function(
+            instance,
+            &format!("[method]output-stream.{flush}"),
+            |_, (_,): (Resource<()>,)| -> StreamResult<()> { Ok((Ok(()),)) },
+        )?;
     }
     Ok(())
 }
 
-fn print(mut store: StoreContextMut<'_, State>, (stream, bytes): (Resource<()>, Vec<u8>)) -> StreamResult<()> {
+fn print(host: &mut State, (stream, bytes): (Resource<()>, Vec<u8>)) -> StreamResult<()> {
     let output = match stream.rep() {
         STDOUT => Output::Stdout,
         STDERR => Output::Stderr,
         other => bail!("{other} is not an output stream"),
     };
-    store.data_mut().write(output, &bytes);
+    // A guest can write more than it was told to, and each line takes time.
+    for part in bytes.chunks(WRITE as usize) {
+        host.keep_time()?;
+        host.write(output, part);
+    }
     Ok((Ok(()),))
 }

@@ -5,8 +5,8 @@
 //! NAME=VALUE`, `retime MS`, `context NAME`, `count` (the number of batches that this instance has processed), `caller` (its
 //! principal, name and groups, if the config has `"caller"`). Records with any other word are kept.
 //!
-//! Words for the whole call: `trap`, `panic WHY`, `loop`, `work MS`, `overflow`, `allocate MIB`, `hold MIB`, `log LINES`, `print
-//! TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, `amplify N` (each record becomes N of a megabyte), and the invalid results `wrong-count`,
+//! Words for the whole call: `trap`, `panic WHY`, `loop`, `work MS`, `overflow`, `allocate MIB`, `hold MIB`, `log LINES`, `shout`
+//! (calls the host for seconds, without a loop), `print TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, `amplify N` (each record becomes N of a megabyte), and the invalid results `wrong-count`,
 //! `wrong-verdict`, `wild-span`, `few-spans`, `many-spans`, `double`, `huge MIB`, `bad-headers`, `bad-text`, `many-rejections` and
 //! `wild-rejection`.
 
@@ -127,6 +127,7 @@ fn end(word: &str, rest: &str) {
         "allocate" => drop(black_box(mebibytes(rest))),
         "hold" => STATE.with_borrow_mut(|state| state.held.push(mebibytes(rest))),
         "log" => (0..rest.parse().unwrap_or(1)).for_each(|i| millrace::log(Level::Info, &format!("line {i}"))),
+        "shout" => shout(),
         "print" => println!("{rest}\nand more"),
         "complain" => {
             eprintln!("{rest}");
@@ -134,6 +135,25 @@ fn end(word: &str, rest: &str) {
         }
         "connect" => drop(std::net::TcpStream::connect("127.0.0.1:80")),
         _ => {}
+    }
+}
+
+/// Logs a megabyte 4,096 times. The code has neither a loop nor a call of its own functions, in which wasmtime would check the time.
+fn shout() {
+    #[cfg_attr(target_arch = "wasm32", link(wasm_import_module = "millrace:plugin/logging@0.1.0"))]
+    unsafe extern "C" {
+        #[cfg_attr(target_arch = "wasm32", link_name = "log")]
+        fn log_without_wrapper(level: u32, line: *const u8, len: usize);
+    }
+    macro_rules! repeat {
+        ($call:expr;) => { $call };
+        ($call:expr; twice $($more:ident)*) => {{ repeat!($call; $($more)*); repeat!($call; $($more)*) }};
+    }
+    let line = "ä".repeat(1 << 19);
+    let (text, len) = (line.as_ptr(), line.len());
+    // SAFETY: this is the canonical signature of `log`, and the text lives until the calls have ended.
+    unsafe {
+        repeat!(log_without_wrapper(0, text, len); twice twice twice twice twice twice twice twice twice twice twice twice)
     }
 }
 
