@@ -5,6 +5,7 @@
 //! - A merged batch ends at a multiple of [`BLOCK`] offsets, so consumers that began at different offsets soon share the results.
 //! - A few batches stay as they are, so consumers at the end of the log share the results, too.
 //! - So does the last batch. A request that waits begins there again at each append, and would repeat the run of a merged one.
+//! - The batches before it are merged in powers of two. Otherwise each append would give a slow view another batch, and no run would end in time.
 //! - A batch that is damaged or malformed stays as it is, so it has the same fate as without its neighbours.
 
 use crate::StoredBatch;
@@ -38,19 +39,37 @@ pub(super) fn merged(batches: impl Iterator<Item = StoredBatch>) -> impl Iterato
             bytes += next.header().total_len();
             group.push(next);
         }
-        let last = group.pop_if(|_| batches.peek().is_none());
-        let merged = if group.len() >= FEWEST { merge(&header, &group, bytes) } else { None };
-        Some(merged.map_or(group, |batch| vec![StoredBatch::Read(batch)]).into_iter().chain(last))
+        let mut results = Vec::new();
+        if batches.peek().is_some() {
+            push_merged(&mut results, group);
+            return Some(results);
+        }
+        while group.len() > FEWEST {
+            let rest = group.split_off(1 << (group.len() - 1).ilog2());
+            push_merged(&mut results, std::mem::replace(&mut group, rest));
+        }
+        results.extend(group);
+        Some(results)
     });
     groups.flatten()
+}
+
+/// Appends batches that belong together, as one if they are enough.
+fn push_merged(results: &mut Vec<StoredBatch>, group: Vec<StoredBatch>) {
+    match (group.len() >= FEWEST).then(|| merge(&group)).flatten() {
+        Some(batch) => results.push(StoredBatch::Read(batch)),
+        None => results.extend(group),
+    }
 }
 
 /// Returns a batch if it may be merged. Compressed ones may not, because this thread serves sockets.
 fn small(batch: &StoredBatch) -> Option<&Batch> {
     let StoredBatch::Read(batch) = batch else { return None };
-    let BatchHeader { attributes, records_count, .. } = *batch.header();
+    let BatchHeader { attributes, records_count, base_timestamp, .. } = *batch.header();
     let is_plain = attributes.codec() == Compression::None.id() && !attributes.is_control();
-    (is_plain && !attributes.has_delete_horizon() && records_count > 0 && batch.bytes().len() <= SMALL).then_some(batch)
+    // Sarama reads a negative base timestamp as the year 1, and adds the deltas of all records to that.
+    let has_times = !attributes.has_delete_horizon() && base_timestamp.get() >= 0;
+    (is_plain && has_times && records_count > 0 && batch.bytes().len() <= SMALL).then_some(batch)
 }
 
 fn belong_together(first: &BatchHeader, next: &BatchHeader) -> bool {
@@ -63,7 +82,8 @@ fn belong_together(first: &BatchHeader, next: &BatchHeader) -> bool {
 }
 
 /// Returns one batch with all records, or `None` if one of the batches is not in order.
-fn merge(first: &BatchHeader, group: &[StoredBatch], bytes: usize) -> Option<Batch> {
+fn merge(group: &[StoredBatch]) -> Option<Batch> {
+    let (first, bytes) = (group.first()?.header(), group.iter().map(|batch| batch.header().total_len()).sum());
     let (mut header, mut section) = (BatchHeader { last_offset_delta: -1, ..*first }, Section::with_capacity(bytes));
     for batch in group.iter().filter_map(small) {
         // The merged batch gets a new checksum, so the consumer could not notice the damage.
@@ -142,19 +162,37 @@ mod tests {
         assert_eq!(counts(&batches(240..515, |offset, it| producer(it, offset % 3))), [16, 256, 1, 1, 1]);
         let mut compacted = batches(0..30, |_, it| it);
         compacted.retain(|batch| batch.header().base_offset.get() % 3 == 0);
-        assert_eq!(counts(&compacted), [9, 1]);
+        assert_eq!(counts(&compacted), [8, 1, 1]);
+    }
+
+    #[test]
+    fn an_append_seldom_changes_the_first_merged_batch() {
+        assert_eq!(counts(&batches(0..203, |_, it| it)), [128, 64, 8, 1, 1, 1]);
+        let mut firsts = Vec::from_iter((1..300).map(|end| counts(&batches(0..end, |_, it| it))[0]));
+        firsts.dedup();
+        assert_eq!(firsts, [1, 8, 16, 32, 64, 128, 256]);
+    }
+
+    #[test]
+    fn a_record_without_a_timestamp_is_no_base_for_others() {
+        let mut builder = BatchBuilder::new();
+        builder.append(Timestamp::NONE, None, None, HeaderSource::None).unwrap();
+        assert_eq!(counts(&[vec![builder.build().unwrap()], batches(1..10, |_, it| it)].concat()), [1, 8, 1]);
     }
 
     #[test]
     fn what_a_consumer_can_tell_apart_is_not_merged() {
         let epochs = batches(0..20, |offset, it| it.leader_epoch(LeaderEpoch::new((offset / 10) as i32)));
-        assert_eq!(counts(&epochs), [10, 9, 1]);
-        assert_eq!(counts(&batches(0..20, |offset, it| producer(it, offset / 10).transactional())), [10, 9, 1]);
+        assert_eq!(counts(&epochs), [10, 8, 1, 1]);
+        assert_eq!(counts(&batches(0..20, |offset, it| producer(it, offset / 10).transactional())), [10, 8, 1, 1]);
         let marker =
             |offset, it| if offset == 10 { producer(it, 1).control() } else { producer(it, 1).transactional() };
         assert_eq!(counts(&batches(0..20, marker)), [10, 1, 8, 1]);
         let stamp = |(batch, at): (Batch, i64)| rewrite::stamp_log_append_time(batch, Timestamp::new(at / 10));
-        assert_eq!(counts(&Vec::from_iter(batches(0..20, |_, it| it).into_iter().zip(0_i64..).map(stamp))), [10, 9, 1]);
+        assert_eq!(
+            counts(&Vec::from_iter(batches(0..20, |_, it| it).into_iter().zip(0_i64..).map(stamp))),
+            [10, 8, 1, 1]
+        );
     }
 
     #[test]
