@@ -54,6 +54,7 @@ mod jobs;
 mod kcat;
 mod languages;
 mod large;
+mod large_start;
 mod machine;
 mod main_job;
 mod metrics;

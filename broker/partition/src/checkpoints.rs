@@ -37,9 +37,9 @@ impl Partitions {
         let dir = self.options().dirs.get(dir);
         let lines = || {
             // In this order, a log that is opened meanwhile is in at least one of them.
-            let (mut deferred, open) = (self.deferred(), self.all());
-            open.iter().for_each(|handle| drop(deferred.remove(&handle.id())));
-            let kept = deferred.into_iter().filter_map(|(at, topic)| {
+            let (mut unopened, open) = (self.unopened_in(checkpoint), self.all());
+            open.iter().for_each(|handle| drop(unopened.remove(&handle.id())));
+            let kept = unopened.into_iter().filter_map(|(at, topic)| {
                 let offset = dir.stored(checkpoint, &topic, at.partition)?;
                 Some((topic, at.partition, offset))
             });

@@ -19,13 +19,14 @@ use super::opening_queue::{OpeningQueue, places_of};
 use super::parallel::in_parallel;
 use super::registry::{JOBS, Partitions};
 use super::state::Start;
-use futures::future::join;
+use futures::future::{join, join_all};
 use millrace_metadata::{Assignment, Image};
 use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
 use millrace_storage::data_dir::{Checkpoint, DirIndex};
 use millrace_storage::{Log, OpenContext};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// A topic's name and a partition. They determine the name of the directory.
@@ -42,14 +43,19 @@ enum State {
 /// A start defers logs only if it can defer more than this number. Fewer are open within a few tenths of a second.
 const FEWEST_DEFERRED: usize = 2_000;
 
+/// The longest time that a request waits for a deferred log.
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
+
 type Queue = Mutex<OpeningQueue<(Start, Option<DirIndex>)>>;
 
 /// The partitions that are being opened, and those that could not be opened.
 #[derive(Debug, Default)]
 pub(super) struct Openings {
     states: watch::Sender<BTreeMap<Place, State>>,
-    /// The queue of the deferred logs.
-    deferred: Mutex<Weak<Queue>>,
+    /// The queues of the deferred logs, one for each data directory.
+    deferred: Mutex<Vec<Weak<Queue>>>,
+    /// The logs that have not been open since the start, and of which only a checkpoint knows the log start offset.
+    trimmed: Mutex<BTreeMap<Place, TopicId>>,
 }
 
 impl Partitions {
@@ -64,6 +70,9 @@ impl Partitions {
 
     /// Applies the first image, and waits for the logs that are not deferred.
     pub async fn start(&self, image: &Arc<Image>) {
+        let starts = self.options().dirs.iter().flat_map(|(_, dir)| dir.trimmed_logs());
+        let trimmed = starts.filter_map(|(name, index)| Some(((name.into(), index), image.topic(name)?.id)));
+        *lock(&self.registry().openings.trimmed) = trimmed.collect();
         let deferred = self.deferrable(image);
         if deferred.len() <= FEWEST_DEFERRED {
             self.follow(image).await;
@@ -103,23 +112,39 @@ impl Partitions {
         let _ = states.wait_for(|places| !places.values().any(|state| is_awaited(*state))).await;
     }
 
-    /// Returns the deferred logs of existing topics that are not open yet.
-    pub(super) fn deferred(&self) -> BTreeMap<TopicPartition, Arc<str>> {
-        let image = self.registry().image();
-        let entry = |((name, partition), state): (&Place, &State)| match *state {
-            State::Deferred(topic) if image.topic_by_id(topic).is_some() => {
-                Some((TopicPartition { topic, partition: *partition }, Arc::clone(name)))
-            }
+    /// Returns the logs of existing topics that are not open, and whose entries a checkpoint has to keep. A log that could not be opened keeps only its
+    /// log start offset, so that deleted records do not return. Without a recovery point, the next start checks all of it.
+    pub(super) fn unopened_in(&self, checkpoint: Checkpoint) -> BTreeMap<TopicPartition, Arc<str>> {
+        let (image, openings) = (self.registry().image(), &self.registry().openings);
+        let entry = |((name, partition), topic): (&Place, TopicId)| {
+            let at = TopicPartition { topic, partition: *partition };
+            image.partition(at).filter(|(_, it)| it.replicas.contains(&self.registry().node))?;
+            Some((at, Arc::clone(name)))
+        };
+        let deferred = |(place, state): (&Place, &State)| match *state {
+            State::Deferred(topic) => entry((place, topic)),
             _ => None,
         };
-        self.registry().openings.states.borrow().iter().filter_map(entry).collect()
+        let mut unopened = BTreeMap::from_iter(openings.states.borrow().iter().filter_map(deferred));
+        if checkpoint == Checkpoint::LogStart {
+            unopened.extend(lock(&openings.trimmed).iter().filter_map(|(place, topic)| entry((place, *topic))));
+        }
+        unopened
     }
 
     /// Lets the log of a partition be opened next if it is deferred, and then the others of its topic.
     pub fn hurry(&self, topic: &str, partition: PartitionId) {
-        if let Some(queue) = lock(&self.registry().openings.deferred).upgrade() {
-            lock(&queue).hurry(topic, partition);
+        for queue in lock(&self.registry().openings.deferred).iter().filter_map(Weak::upgrade) {
+            lock(&queue).hurry(&(topic.into(), partition));
         }
+    }
+
+    /// Opens the log of a partition if it is deferred. Waits for that, but not so long that a client would give up its request.
+    pub async fn open_now(&self, topic: &str, partition: PartitionId) {
+        self.hurry(topic, partition);
+        let (place, mut states) = ((topic.into(), partition), self.registry().openings.states.subscribe());
+        let opened = states.wait_for(|places| !matches!(places.get(&place), Some(State::Deferred(_))));
+        drop(tokio::time::timeout(LONGEST_WAIT, opened).await);
     }
 
     /// Waits until the metadata up to this index has been applied and the partitions of these topics are open, except for those that could not be
@@ -189,18 +214,27 @@ impl OpeningBatch {
                 (Arc::clone(&options.dirs), Vec::from_iter(next.iter().map(|it| (Arc::clone(&it.topic), it.id))));
             let cordon = self.partitions.cordon();
             let Some(placed) = offload.call(move || dirs.place(&replicas, |dir| cordon.has(dir))).await else { return };
-            let (count, place) = (placed.len(), |start: &Start| (Arc::clone(&start.topic), start.id.partition));
-            let jobs = next.drain(..).zip(placed).map(|job| (place(&job.0), job));
-            let queue = Arc::new(Mutex::new(OpeningQueue::new(jobs)));
-            if self.is_deferred {
-                *lock(&self.partitions.registry().openings.deferred) = Arc::downgrade(&queue);
+            // Each directory has a queue, so that a disk that blocks does not delay the logs of the others.
+            let mut jobs = BTreeMap::<_, BTreeMap<_, _>>::new();
+            for (start, dir) in next.drain(..).zip(placed) {
+                jobs.entry(dir).or_default().insert((Arc::clone(&start.topic), start.id.partition), (start, dir));
             }
-            let work = in_parallel(&*offload, JOBS, vec![(); count], move |()| {
-                let Some((start, dir)) = lock(&queue).next() else { return };
-                let (topic, id) = (Arc::clone(&start.topic), start.id);
-                // The receiver is dropped only with the node.
-                let _ = results.send((topic, id, open(&options, start, dir)));
+            let threads = JOBS.div_ceil(jobs.len().max(1));
+            let work = jobs.into_values().map(|jobs| {
+                let (count, queue) = (jobs.len(), Arc::new(Mutex::new(OpeningQueue::new(jobs))));
+                if self.is_deferred {
+                    lock(&self.partitions.registry().openings.deferred).push(Arc::downgrade(&queue));
+                }
+                let (options, results) = (Arc::clone(&options), results.clone());
+                in_parallel(&*offload, threads, vec![(); count], move |()| {
+                    let Some((start, dir)) = lock(&queue).next() else { return };
+                    let (topic, id) = (Arc::clone(&start.topic), start.id);
+                    // The receiver is dropped only with the node.
+                    let _ = results.send((topic, id, open(&options, start, dir)));
+                })
             });
+            let work = join_all(work);
+            drop(results);
             let settle = async {
                 while let Some((topic, id, handle)) = opened.recv().await {
                     next.extend(self.settle(topic, id, handle).await);
@@ -253,6 +287,9 @@ impl OpeningBatch {
     /// Removes a partition from the batch. `None` means that it is open or not needed any more.
     fn finish(&mut self, place: Place, state: Option<State>) {
         self.places.remove(&place);
+        if state.is_none() {
+            lock(&self.partitions.registry().openings.trimmed).remove(&place);
+        }
         self.partitions.registry().openings.states.send_modify(|openings| {
             match state {
                 Some(state) => openings.insert(place, state),

@@ -2,14 +2,16 @@
 
 use super::opening::Place;
 use millrace_model::PartitionId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The jobs that have not begun.
 #[derive(Debug)]
 pub(super) struct OpeningQueue<T> {
-    wanted: VecDeque<T>,
+    wanted: BTreeMap<Place, T>,
+    /// The topics of which a partition has been wanted.
+    topics: BTreeSet<Arc<str>>,
     others: BTreeMap<Place, T>,
 }
 
@@ -20,20 +22,28 @@ pub(super) fn places_of(topic: &str) -> RangeInclusive<Place> {
 }
 
 impl<T> OpeningQueue<T> {
-    pub(super) fn new(jobs: impl Iterator<Item = (Place, T)>) -> Self {
-        Self { wanted: VecDeque::new(), others: jobs.collect() }
+    pub(super) const fn new(jobs: BTreeMap<Place, T>) -> Self {
+        Self { wanted: BTreeMap::new(), topics: BTreeSet::new(), others: jobs }
     }
 
-    /// Lets a partition be the next one. The others of its topic come before those that nobody has asked for.
-    pub(super) fn hurry(&mut self, topic: &str, partition: PartitionId) {
-        if let Some(job) = self.others.remove(&(topic.into(), partition)) {
-            self.wanted.push_front(job);
+    /// Lets a partition be among the next ones. The others of its topic come before those that nobody has asked for.
+    pub(super) fn hurry(&mut self, place: &Place) {
+        self.wanted.extend(self.others.remove_entry(place));
+        if self.others.range(places_of(&place.0)).next().is_some() {
+            self.topics.insert(Arc::clone(&place.0));
         }
-        self.wanted.extend(self.others.extract_if(places_of(topic), |_, _| true).map(|(_, job)| job));
     }
 
     pub(super) fn next(&mut self) -> Option<T> {
-        self.wanted.pop_front().or_else(|| self.others.pop_first().map(|(_, job)| job))
+        while self.wanted.is_empty()
+            && let Some(topic) = self.topics.first()
+        {
+            match self.others.extract_if(places_of(topic), |_, _| true).next() {
+                Some((_, job)) => return Some(job),
+                None => drop(self.topics.pop_first()),
+            }
+        }
+        self.wanted.pop_first().or_else(|| self.others.pop_first()).map(|(_, job)| job)
     }
 }
 
@@ -43,11 +53,11 @@ mod tests {
 
     #[test]
     fn a_wanted_partition_is_next_and_then_its_topic() {
-        let places = ["a", "b", "c"].into_iter().flat_map(|topic| (0..2).map(move |index| (topic, index)));
-        let mut queue = OpeningQueue::new(places.map(|it| ((it.0.into(), PartitionId::new(it.1)), it)));
-        queue.hurry("c", PartitionId::new(1));
-        queue.hurry("unknown", PartitionId::new(0));
+        let place = |(topic, index): (&str, i32)| (topic.into(), PartitionId::new(index));
+        let places = ["a", "b", "c"].into_iter().flat_map(|topic| (0..3).map(move |index| (topic, index)));
+        let mut queue = OpeningQueue::new(places.map(|it| (place(it), it)).collect());
+        [("c", 1), ("unknown", 0), ("c", 2)].into_iter().for_each(|it| queue.hurry(&place(it)));
         let order = Vec::from_iter(std::iter::from_fn(|| queue.next()));
-        assert_eq!(order, [("c", 1), ("c", 0), ("a", 0), ("a", 1), ("b", 0), ("b", 1)]);
+        assert_eq!((&order[..4], order.len()), (&[("c", 1), ("c", 2), ("c", 0), ("a", 0)][..], 9));
     }
 }

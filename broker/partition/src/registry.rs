@@ -191,9 +191,14 @@ impl Partitions {
         table.topics.get(&table.image.source(table.image.topic(name)?).id).cloned()
     }
 
-    /// Returns a partition that this node leads.
+    /// Returns a partition that this node leads. If its log is deferred, it is opened for the next attempt.
     pub fn get(&self, id: TopicPartition) -> Option<PartitionHandle> {
-        self.replica(id).filter(PartitionHandle::is_leader)
+        let table = self.0.table.load();
+        let topic = table.topics.get(&id.topic)?;
+        if topic.replica(id.partition).is_none() {
+            self.hurry(&topic.name, id.partition);
+        }
+        topic.get(id.partition).cloned()
     }
 
     /// Returns the replica of a partition, whether this node leads it or not.

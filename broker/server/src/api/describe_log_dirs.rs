@@ -12,6 +12,11 @@ use millrace_protocol::messages::describe_log_dirs_response::{
 };
 use millrace_protocol::messages::{DescribeLogDirsRequest, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The longest wait for the logs that a start has deferred. Clients give up a request after 30 seconds.
+const LONGEST_WAIT: Duration = Duration::from_secs(25);
 
 pub(super) async fn handle(cx: RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     if !cx.allows(Operation::Describe, Resource::CLUSTER) {
@@ -28,6 +33,8 @@ pub(super) async fn handle(cx: RequestContext, request: DescribeLogDirsRequest) 
         }
         wanted
     });
+    // The response cannot say that logs are missing. Only a disk that blocks takes this long, and the operator must then learn of the others.
+    drop(timeout(LONGEST_WAIT, cx.server.partitions.deferred_opened()).await);
     let mut replicas = cx.server.partitions.all();
     if let Some(wanted) = wanted {
         replicas

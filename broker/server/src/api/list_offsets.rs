@@ -73,13 +73,16 @@ async fn one_topic(
     request: &ListOffsetsRequest,
 ) -> ListOffsetsTopicResponse {
     let is_allowed = cx.allows(Operation::Describe, Resource::topic(topic));
-    let partitions = cx.server.partitions.source_named(topic);
+    let source = &cx.server.partitions.source_named(topic);
     let view = &cx.server.partitions.topic_named(topic).and_then(|topic| topic.view());
     let lookups = wanted.values().copied().map(|(wanted, twice)| {
         let index = PartitionId::new(wanted.partition_index);
-        let handle = partitions.as_ref().and_then(|partitions| partitions.replica(index)).cloned();
         async move {
-            let found = match handle {
+            // librdkafka does not repeat a query of the watermarks.
+            if let Some(source) = source.as_ref().filter(|it| is_allowed && it.replica(index).is_none()) {
+                cx.server.partitions.open_now(source.name(), index).await;
+            }
+            let found = match source.as_ref().and_then(|it| it.replica(index)).cloned() {
                 _ if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
                 _ if twice => Err(ErrorCode::InvalidRequest),
                 Some(handle) => lookup(cx, handle, view.as_ref(), wanted, request).await,
@@ -95,10 +98,12 @@ async fn one_topic(
 /// Returns the error for a partition that this node does not have.
 pub(super) fn missing(cx: &RequestContext, topic: &str, index: PartitionId) -> ErrorCode {
     let image = cx.server.cluster.image();
-    match image.topic(topic).and_then(|topic| image.source(topic).partition(index)) {
-        Some(_) => ErrorCode::NotLeaderOrFollower,
-        None => ErrorCode::UnknownTopicOrPartition,
-    }
+    let source = image.topic(topic).map(|topic| image.source(topic));
+    let Some(source) = source.filter(|it| it.partition(index).is_some()) else {
+        return ErrorCode::UnknownTopicOrPartition;
+    };
+    cx.server.partitions.hurry(&source.name, index);
+    ErrorCode::NotLeaderOrFollower
 }
 
 /// Compares the leader epoch that a client knows with the current one. A negative epoch is always valid.

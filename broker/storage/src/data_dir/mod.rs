@@ -355,6 +355,12 @@ impl DataDir {
         offsets.get(&(topic.to_owned(), partition)).copied()
     }
 
+    /// Returns the topics and partitions whose log start offset was not 0 at the start.
+    pub fn trimmed_logs(&self) -> impl Iterator<Item = (&str, PartitionId)> {
+        let trimmed = self.log_starts.iter().filter(|(_, start)| **start > Offset::ZERO);
+        trimmed.map(|((topic, partition), _)| (topic.as_str(), *partition))
+    }
+
     /// Returns the offset that the partition's log must reach according to the checkpoints. After a power loss, only what was synced counts.
     pub fn reached(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
         let committed = self.stored(Checkpoint::HighWatermark, topic, partition).filter(|_| self.same_boot);
