@@ -1,4 +1,4 @@
-//! Measures two exactly-once jobs from topic to topic: as plugins, and with `MILLRACE_REFEREE=kafka` in Kafka Streams (`java/Job.java`).
+//! Measures two exactly-once jobs from topic to topic: as plugins, and in Kafka Streams (`java/Job.java`).
 
 use crate::aggregates::{files, read_partition};
 use crate::cluster::create_with;
@@ -8,7 +8,7 @@ use millrace_protocol::StrBytes;
 use millrace_protocol::messages::OffsetFetchRequest;
 use millrace_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use millrace_tests::application::Application;
-use millrace_tests::broker::{Broker, Kind};
+use millrace_tests::broker::{Broker, Kind, Options};
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::Closing;
 use millrace_tests::tools;
@@ -22,11 +22,6 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const RECORDS: i64 = 2_000_000;
 const PATIENCE: Duration = Duration::from_mins(5);
-
-const JOBS: [(&str, &str); 2] = [
-    ("map", "path = 'dynamic.wasm'"),
-    ("count", "use = 'count-by-window'\nstate = '16MiB'\nconfig = { window = { tumbling = '1m' } }"),
-];
 
 fn attach(broker: &Broker, topic: &str, plugin: &str) {
     let text = format!(
@@ -116,43 +111,71 @@ fn latency(broker: &Broker, producer: &BaseProducer) -> [Duration; 2] {
     [50, 99].map(|percent| times[times.len() * percent / 100])
 }
 
+/// Runs a job on a fresh broker. Returns the records per second, and the CPU seconds for a million.
+fn run(kind: Kind, (job, plugin): (&str, &str)) -> [f64; 2] {
+    let (mut broker, dir) = (Broker::of(kind, Options::default()), tempfile::tempdir().unwrap());
+    assert_eq!(["in", "out"].map(|topic| create_with(&broker.bootstrap(), topic, 2, 1).unwrap().code()), [0, 0]);
+    let producer: Closing<BaseProducer> = config(&broker.bootstrap()).create().map(Closing::new).unwrap();
+    let first = fill(&producer);
+    // Neither the start of the JVM nor the compilation of the plugin is measured.
+    let mut streams = (kind == Kind::Kafka).then(|| {
+        let mut command = tools::java().expect("Kafka runs").class(&[], "Job");
+        command.arg(broker.bootstrap()).arg(dir.path().join("state")).arg(job);
+        let mut streams = Application::start("Streams", dir.path(), command);
+        while !streams.log().contains("state RUNNING") {
+            streams.check();
+            sleep(Duration::from_millis(10));
+        }
+        streams
+    });
+    if streams.is_none() {
+        attach(&broker, "empty", plugin);
+    }
+    let processes = Vec::from_iter(broker.pid().into_iter().chain(streams.as_mut().and_then(Application::pid)));
+    let cpu = || processes.iter().copied().map(cpu_seconds).sum::<f64>();
+    let (began, before) = (Instant::now(), cpu());
+    if streams.is_none() {
+        attach(&broker, "in", plugin);
+    }
+    while committed(&broker, if streams.is_some() { "job" } else { "millrace-follow/in/job" }) < RECORDS {
+        assert!(began.elapsed() < PATIENCE, "the job does not end");
+        sleep(Duration::from_millis(5) + began.elapsed() / 50);
+    }
+    let (rate, cost) = (RECORDS as f64 / began.elapsed().as_secs_f64(), (cpu() - before) * 1e6 / RECORDS as f64);
+    eprintln!("{job}, {kind:?}: {rate:.0} records/s, {cost:.2} CPU seconds for a million");
+    check_output(&broker, job, first);
+    if job == "map" {
+        eprintln!("{job}, {kind:?}: p50 and p99 {:.1?}", latency(&broker, &producer));
+    }
+    [rate, cost]
+}
+
+/// Runs a job in turn on both brokers, and prints the medians of the rounds.
+fn compare(job: (&str, &str)) {
+    let count = std::env::var("MILLRACE_ROUNDS").map_or(3, |rounds| rounds.parse().unwrap());
+    let round = |_| {
+        let [ours, kafka] = [Kind::Millrace, Kind::Kafka].map(|kind| run(kind, job));
+        [kafka[0], ours[0], kafka[1], ours[1], ours[1] / kafka[1]]
+    };
+    let mut rounds = Vec::from_iter((0..count).map(round));
+    let [kafka_rate, rate, kafka_cost, cost, ratio] = std::array::from_fn(|column| {
+        rounds.sort_by(|one, other| one[column].total_cmp(&other[column]));
+        rounds[count / 2][column]
+    });
+    eprintln!(
+        "{}, Kafka / Millrace: {kafka_rate:.0} / {rate:.0} records/s, {kafka_cost:.2} / {cost:.2} CPU seconds for a million, ratio {ratio:.3}",
+        job.0
+    );
+}
+
 #[test]
 #[ignore = "a benchmark: .ci/campaign measure jobs"]
-fn the_cost_of_exactly_once_jobs_from_topic_to_topic() {
-    for (job, plugin) in JOBS {
-        let (mut broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
-        assert_eq!(["in", "out"].map(|topic| create_with(&broker.bootstrap(), topic, 2, 1).unwrap().code()), [0, 0]);
-        let producer: Closing<BaseProducer> = config(&broker.bootstrap()).create().map(Closing::new).unwrap();
-        let first = fill(&producer);
-        // Neither the start of the JVM nor the compilation of the plugin is measured.
-        let mut streams = (broker.kind() == Kind::Kafka).then(|| {
-            let mut command = tools::java().expect("Kafka runs").class(&[], "Job");
-            command.arg(broker.bootstrap()).arg(dir.path().join("state")).arg(job);
-            let mut streams = Application::start("Streams", dir.path(), command);
-            while !streams.log().contains("state RUNNING") {
-                streams.check();
-                sleep(Duration::from_millis(10));
-            }
-            streams
-        });
-        if streams.is_none() {
-            attach(&broker, "empty", plugin);
-        }
-        let processes = Vec::from_iter(broker.pid().into_iter().chain(streams.as_mut().and_then(Application::pid)));
-        let cpu = || processes.iter().copied().map(cpu_seconds).sum::<f64>();
-        let (began, before) = (Instant::now(), cpu());
-        if streams.is_none() {
-            attach(&broker, "in", plugin);
-        }
-        while committed(&broker, if streams.is_some() { "job" } else { "millrace-follow/in/job" }) < RECORDS {
-            assert!(began.elapsed() < PATIENCE, "the job does not end");
-            sleep(Duration::from_millis(5) + began.elapsed() / 50);
-        }
-        let (rate, cost) = (RECORDS as f64 / began.elapsed().as_secs_f64(), (cpu() - before) * 1e6 / RECORDS as f64);
-        eprintln!("{job}: {rate:.0} records/s, {cost:.2} CPU seconds for a million");
-        check_output(&broker, job, first);
-        if job == "map" {
-            eprintln!("{job}: p50 and p99 {:.1?}", latency(&broker, &producer));
-        }
-    }
+fn the_cost_of_a_filter_and_map() {
+    compare(("map", "path = 'dynamic.wasm'"));
+}
+
+#[test]
+#[ignore = "a benchmark: .ci/campaign measure jobs"]
+fn the_cost_of_a_count_in_windows() {
+    compare(("count", "use = 'count-by-window'\nstate = '16MiB'\nconfig = { window = { tumbling = '1m' } }"));
 }

@@ -67,6 +67,7 @@ fn connect(broker: &Broker) -> TcpStream {
 struct Second {
     p50: f64,
     p99: f64,
+    longest: f64,
     /// The CPU time that the host of a virtual machine took from it, in ticks of 10 ms.
     stolen: u64,
 }
@@ -119,6 +120,7 @@ fn latencies(broker: &Broker, topic: &'static str) -> Vec<Second> {
     let second = |(times, stolen): (&mut [f64], &[u64])| Second {
         p50: percentile(times, 50),
         p99: percentile(times, 99),
+        longest: times.iter().copied().fold(0.0, f64::max),
         stolen: stolen[1] - stolen[0],
     };
     times.chunks_exact_mut(RATE as usize).zip(stolen.windows(2)).map(second).collect()
@@ -191,6 +193,46 @@ fn latencies_beside_a_plugin_that_never_returns() {
             format!("{p50:.3} | {p99:.3}")
         });
         eprintln!("| {} | {detached:.3} |", columns.join(" | "));
+    }
+}
+
+/// Returns the latencies of a topic while the plugin of `looping` is quick for a hundred batches, and then loops for one. Each has this size.
+fn beside_sudden_loops(broker: &Broker, bytes: usize) -> Vec<Second> {
+    let [quick, slow] = ["keep", "loop"].map(|word| produce("looping", format!("{word:bytes$}").as_bytes()));
+    let (mut stream, stop) = (connect(broker), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let frames = std::iter::repeat_n(&quick, 100).chain([&slow]).cycle();
+            for frame in frames.take_while(|_| !stop.load(Ordering::Relaxed)) {
+                let mut length = [0; 4];
+                stream.write_all(frame).and_then(|()| stream.read_exact(&mut length)).unwrap();
+                let mut answer = vec![0; u32::from_be_bytes(length) as usize];
+                stream.read_exact(&mut answer).unwrap();
+                assert!(frame == &quick || !is_stored(&answer), "the plugin does not loop");
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        let found = latencies(broker, "quick");
+        stop.store(true, Ordering::Relaxed);
+        found
+    })
+}
+
+#[test]
+#[ignore = "a benchmark: .ci/campaign measure neighbours"]
+fn latencies_beside_a_plugin_that_is_quick_and_then_loops() {
+    let broker = Broker::start();
+    aggregates::apply(&broker, &[("quick", ""), ("looping", "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'")]);
+    // Only the smaller batches run on the threads of the connections.
+    let mut sides = [(100, Vec::new()), (5_000, Vec::new())];
+    for _ in 0..3 {
+        sides.iter_mut().for_each(|(bytes, seconds)| seconds.extend(beside_sudden_loops(&broker, *bytes)));
+    }
+    eprintln!("| bytes of its batches | p50, ms | p99 | the longest of a second |\n|--:|--:|--:|--:|");
+    for (bytes, seconds) in sides {
+        let (p50, p99, _) = medians(&seconds, tolerated(&seconds));
+        let longest = percentile(&mut Vec::from_iter(seconds.iter().map(|second| second.longest)), 50);
+        eprintln!("| {bytes} | {p50:.3} | {p99:.3} | {longest:.3} |");
     }
 }
 

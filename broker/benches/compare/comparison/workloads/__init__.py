@@ -51,6 +51,7 @@ def on_warm_brokers(run: Run, brokers: list[Broker]) -> None:
                 streams.measure(run, running, stream)
         if run.wanted("latency"):
             run.each(running, "latency", partial(latency.alone, run))
+            latency.floor(run)
         if run.wanted("latency-load"):
             run.each(running, latency.LOADED, partial(latency.beside_load, run))
             latency.control(run)

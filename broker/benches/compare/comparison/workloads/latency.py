@@ -67,6 +67,12 @@ def alone(run: Run, broker: Broker) -> None:
     broker.delete(topic, level)
 
 
+def floor(run: Run) -> None:
+    """Measures a server that makes only the system calls which a record needs."""
+    args = ["--only", "relay", "--seconds", seconds(run)]
+    run.limit("latency", args, lambda report: {"cpu_mrec": report["cpu_s"] / report["sent"] * MILLION})
+
+
 def beside_load(run: Run, broker: Broker) -> None:
     topic, other, level = f"compare-{LOADED}-{run.round}", f"compare-{LOADED}-bg-{run.round}", broker.disk()
     broker.create(topic, PARTITIONS)

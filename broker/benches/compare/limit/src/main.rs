@@ -4,9 +4,11 @@
 //!   small frame.
 //! * fetch: read a small request, and answer by sendfile(2) with a part of a file that is in the page cache.
 //! * replicate: produce, but forward each frame to two servers that do the same, and answer when both have.
+//! * relay: append small records, and send each to a consumer.
 //! * stall: the latency of a server that only answers, beside a process that only writes.
 
 mod crc;
+mod relay;
 mod server;
 mod stall;
 mod transfer;
@@ -17,7 +19,7 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: limit [--only produce|fetch|replicate] [--frames 16k,64k,1m] [--bytes 2g] [--connections 4] [--in-flight 5]
              [--scratch DIR]
-       limit --only stall [--seconds 10] [--scratch DIR]
+       limit --only relay|stall [--seconds 10] [--scratch DIR]
 ";
 
 type Res<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -96,6 +98,7 @@ fn measure_all(o: &Options) -> Res<()> {
     let outcome = match o.only.as_deref() {
         None => transfers("produce").and_then(|()| transfers("fetch")),
         Some(kind @ ("produce" | "fetch" | "replicate")) => transfers(kind),
+        Some("relay") => relay::measure(&dir, o.seconds),
         Some("stall") => stall::measure(&dir, o.seconds),
         Some(_) => Err(USAGE.into()),
     };

@@ -1,6 +1,6 @@
 //! The servers, each in a process of its own, with a thread for each connection and blocking calls.
 
-use crate::{Res, crc};
+use crate::{Res, crc, relay};
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -77,6 +77,9 @@ pub fn serve(kind: &str, dir: &Path, followers: &[String]) -> Res<()> {
     });
     let listener = TcpListener::bind("127.0.0.1:0")?;
     println!("{}", listener.local_addr()?.port());
+    if kind == "relay" {
+        return relay::serve(&listener, dir);
+    }
     for n in 0.. {
         let (stream, _) = listener.accept()?;
         stream.set_nodelay(true)?;
