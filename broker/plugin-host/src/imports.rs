@@ -7,7 +7,7 @@ use crate::keyed::{Entries, KeyedStore};
 use crate::state::{Level, State};
 use crate::{wasi, windows};
 use std::sync::MutexGuard;
-use wasmtime::component::{Component, ComponentNamedList, Lift, Linker, LinkerInstance, Lower};
+use wasmtime::component::{Component, ComponentNamedList, Lift, Linker, LinkerInstance, Lower, WasmList};
 use wasmtime::{Engine, Result, StoreContextMut};
 
 /// Returns a linker with all imports of the component.
@@ -81,7 +81,7 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         "event-time" => define_event_time(instance),
         "windows" => windows::define(instance),
         "table" => define_function(instance, "get", |host, (key,): (Vec<u8>,)| {
-            Ok((granted(host.stores.table.as_ref(), "table")?.get(&key)?,))
+            Ok((granted(host.stores.table.as_ref(), "table")?.lock().get(&key)?,))
         }),
         _ => Ok(()),
     }
@@ -111,11 +111,19 @@ fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>)
         Ok((if host.can_close_windows { stream_time } else { state.record_time() },))
     })?;
     define_function(instance, "undo-record", |host, ()| state(host).map(|mut state| state.undo_record()))?;
-    define_function(instance, "get", |host, (key,): (Vec<u8>,)| Ok((state(host)?.get(&key)?,)))?;
-    define_function(instance, "put", |host, (key, value, expires): (Vec<u8>, Vec<u8>, Option<i64>)| {
-        let mut state = state(host)?;
-        let expires = expires.map(|expires| if host.can_close_windows { state.with_lead(expires) } else { expires });
-        Ok(state.put(&key, &value, expires)?)
+    // These two are called for each record, so they read their arguments in the guest's memory.
+    instance.func_wrap("get", |mut store: StoreContextMut<'_, T>, (key,): (WasmList<u8>,)| {
+        let state = shared_state(store.data_mut().as_mut())?;
+        let value = state.lock().get(key.as_le_slice(&store))?;
+        Ok((value,))
+    })?;
+    type Put = (WasmList<u8>, WasmList<u8>, Option<i64>);
+    instance.func_wrap("put", |mut store: StoreContextMut<'_, T>, (key, value, expires): Put| {
+        let host = store.data_mut().as_mut();
+        let (state, has_lead) = (shared_state(host)?, host.can_close_windows);
+        let mut state = state.lock();
+        let expires = expires.map(|expires| if has_lead { state.with_lead(expires) } else { expires });
+        Ok(state.put(key.as_le_slice(&store), value.as_le_slice(&store), expires)?)
     })?;
     define_function(instance, "delete", |host, (key,): (Vec<u8>,)| Ok(state(host)?.delete(&key)?))?;
     define_function(instance, "scan", |host, (start, end, limit): (Vec<u8>, Option<Vec<u8>>, u32)| {
@@ -137,13 +145,19 @@ fn define_event_time<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_
 }
 
 pub(crate) fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
-    granted(host.stores.state.as_ref(), "state")
+    Ok(granted(host.stores.state.as_ref(), "state")?.lock())
 }
 
-/// Returns the entries of a store, or traps if the call has none.
-fn granted<'a>(store: Option<&'a KeyedStore>, name: &str) -> Result<MutexGuard<'a, Entries>> {
+/// Begins a function that needs the guest's memory beside the state, as [`define_function`] does for the others.
+fn shared_state(host: &mut State) -> Result<KeyedStore> {
+    host.keep_time()?;
+    granted(host.stores.state.as_ref(), "state").cloned()
+}
+
+/// Returns a store, or traps if the call has none.
+fn granted<'a>(store: Option<&'a KeyedStore>, name: &str) -> Result<&'a KeyedStore> {
     let missing = || Fault::Trap(format!("it uses `{name}` while it is configured, or without a grant"));
-    Ok(store.ok_or_else(missing)?.lock())
+    Ok(store.ok_or_else(missing)?)
 }
 
 /// Returns true if this host supports the version of `millrace:plugin`. Within 0.1 the interface is only extended.

@@ -10,6 +10,7 @@
 //! If the file of a store fails, all later functions that return a `Result` fail. So nothing that depends on a failed read or write is committed.
 
 use crate::answer::Fault;
+use crate::ordered::OrderedMap;
 use crate::values::{InMemory, StoredValue, Values};
 use crate::windows::Addition;
 use millrace_model::lock;
@@ -27,6 +28,8 @@ const LARGEST_ENTRY: usize = 512 << 10;
 const SCAN: u64 = 256 << 10;
 /// The most bytes of the entries that one call writes and replaces. They are in memory.
 const UNDO: u64 = 128 << 20;
+/// The tentative changes for which a store keeps memory between calls.
+const KEPT_UNDO: usize = 128;
 /// The most bytes of changes that the caller has not taken.
 const UNTAKEN: u64 = 512 << 20;
 /// [`KeyedStore::take_changes`] ends after the entry with which it has this many bytes.
@@ -164,7 +167,7 @@ pub(crate) struct Entries {
     time_before_call: i64,
     /// The length of `undo` and the stream time when the current record began.
     before_record: (usize, i64),
-    changed: BTreeMap<Arc<[u8]>, Accepted>,
+    changed: OrderedMap<Accepted>,
     changed_bytes: u64,
 }
 
@@ -246,9 +249,9 @@ impl Entries {
         self.event_time.closed = 0;
     }
 
-    pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+    pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Arc<[u8]>>, Fault> {
         let value = self.access(|values| values.get(key));
-        self.check(value.filter(|value| is_live(value, self.record_time())).map(|value| value.bytes.to_vec()))
+        self.check(value.filter(|value| is_live(value, self.record_time())).map(|value| value.bytes))
     }
 
     /// Returns a value with the time at which it expires, unless the stream time has reached that.
@@ -366,20 +369,21 @@ impl Entries {
     }
 
     fn mark_accepted(&mut self) {
-        for ((key, value), before) in std::mem::take(&mut self.undo) {
-            let change = self.changed.entry(Arc::clone(&key)).or_insert_with(|| {
-                self.changed_bytes += size(&key, None);
-                Accepted { existed: before.is_some(), value: None }
+        for ((key, value), before) in self.undo.drain(..) {
+            let mut is_needed = true;
+            self.changed.update(&key, |earlier| {
+                self.changed_bytes -= earlier.as_ref().map_or(0, |it| size(&key, it.value.as_ref()));
+                let existed = earlier.map_or(before.is_some(), |it| it.existed);
+                // A key that came and went needs no tombstone.
+                is_needed = existed || value.is_some();
+                self.changed_bytes += if is_needed { size(&key, value.as_ref()) } else { 0 };
+                Accepted { existed, value }
             });
-            self.changed_bytes -= size(&key, change.value.as_ref());
-            // A key that came and went needs no tombstone.
-            if change.existed || value.is_some() {
-                self.changed_bytes += size(&key, value.as_ref());
-                change.value = value;
-            } else {
+            if !is_needed {
                 self.changed.remove(&key);
             }
         }
+        self.undo.shrink_to(KEPT_UNDO);
         (self.undo_bytes, self.time_before_call, self.before_record) = (0, self.time, (0, self.time));
     }
 }

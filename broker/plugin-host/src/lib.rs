@@ -44,6 +44,7 @@ mod layout;
 mod limits;
 mod logs;
 mod needs;
+mod ordered;
 mod plugin;
 mod precompiled;
 mod priority;

@@ -1,8 +1,8 @@
 //! Where the entries of a [`KeyedStore`](crate::KeyedStore) are. They begin in memory; its owner can move them to a file.
 
-use std::collections::{BTreeMap, BTreeSet};
+use crate::ordered::OrderedMap;
+use std::collections::BTreeSet;
 use std::io;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// The value of a key.
@@ -28,7 +28,7 @@ pub trait Values: Send {
 
 #[derive(Default)]
 pub(crate) struct InMemory {
-    values: BTreeMap<Arc<[u8]>, StoredValue>,
+    values: OrderedMap<StoredValue>,
     expiry: BTreeSet<(i64, Arc<[u8]>)>,
 }
 
@@ -39,10 +39,14 @@ impl Values for InMemory {
 
     fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>> {
         let expires = value.as_ref().and_then(|value| value.expires);
-        let before = match value {
-            Some(value) => self.values.insert(Arc::clone(key), value),
-            None => self.values.remove(key),
-        };
+        let mut before = None;
+        match value {
+            Some(value) => self.values.update(key, |former| {
+                before = former;
+                value
+            }),
+            None => before = self.values.remove(key),
+        }
         if let Some(expires) = before.as_ref().and_then(|before| before.expires) {
             self.expiry.remove(&(expires, Arc::clone(key)));
         }
@@ -51,7 +55,7 @@ impl Values for InMemory {
     }
 
     fn scan(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()> {
-        self.values.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).all(|(key, value)| visit(key, value));
+        self.values.iter_from(start).all(|(key, value)| visit(key, value));
         Ok(())
     }
 

@@ -189,7 +189,7 @@ impl Search<'_> {
     }
 
     fn get(&mut self, name: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        let value = self.entries.get(name)?;
+        let value = self.entries.get(name)?.map(|value| value.to_vec());
         self.count(name.len() + value.as_ref().map_or(0, Vec::len)).map(|()| value)
     }
 

@@ -1,0 +1,151 @@
+//! An ordered map that finds a recently used key without a search.
+//!
+//! An aggregate reads a key and then writes it, and the keys of windows share a long prefix, so searches of a tree would take much of its time.
+//! Keys with the same hash only cost the search, so producers gain nothing by choosing them.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// The most positions that are remembered. A small map remembers eight for each key.
+const MOST_RECENT: usize = 16 << 10;
+
+pub(crate) struct OrderedMap<V> {
+    /// The position of each key in `entries`.
+    positions: BTreeMap<Arc<[u8]>, usize>,
+    entries: Vec<Option<(Arc<[u8]>, V)>>,
+    /// The positions without an entry.
+    free: Vec<usize>,
+    /// For each hash, the position of the last key that had it. That may have another key by now. The length is a power of two, or 0.
+    recent: Vec<Cell<u32>>,
+}
+
+impl<V> Default for OrderedMap<V> {
+    fn default() -> Self {
+        Self { positions: BTreeMap::new(), entries: Vec::new(), free: Vec::new(), recent: Vec::new() }
+    }
+}
+
+impl<V> OrderedMap<V> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.positions.is_empty()
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
+        let hash = hash(key);
+        let position = self.recalled(hash, key).or_else(|| Some(self.remember(hash, *self.positions.get(key)?)))?;
+        self.at(position).map(|(_, value)| value)
+    }
+
+    /// Sets the value of a key to what `change` makes of its former one.
+    pub(crate) fn update(&mut self, key: &Arc<[u8]>, change: impl FnOnce(Option<V>) -> V) {
+        let hash = hash(key);
+        let position = self.recalled(hash, key).unwrap_or_else(|| {
+            let position = self.place(key);
+            self.remember(hash, position)
+        });
+        if let Some(entry) = self.entries.get_mut(position) {
+            *entry = Some(match entry.take() {
+                Some((key, value)) => (key, change(Some(value))),
+                None => (Arc::clone(key), change(None)),
+            });
+        }
+    }
+
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
+        let position = self.positions.remove(key)?;
+        self.vacate(position).map(|(_, value)| value)
+    }
+
+    pub(crate) fn pop_first(&mut self) -> Option<(Arc<[u8]>, V)> {
+        let (_, position) = self.positions.pop_first()?;
+        self.vacate(position)
+    }
+
+    /// Returns the entries from a key on, in the order of their keys.
+    pub(crate) fn iter_from(&self, start: &[u8]) -> impl Iterator<Item = &(Arc<[u8]>, V)> {
+        let positions = self.positions.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        positions.filter_map(|(_, position)| self.at(*position))
+    }
+
+    fn at(&self, position: usize) -> Option<&(Arc<[u8]>, V)> {
+        self.entries.get(position)?.as_ref()
+    }
+
+    fn memory_of(&self, hash: usize) -> Option<&Cell<u32>> {
+        self.recent.get(hash & self.recent.len().wrapping_sub(1))
+    }
+
+    fn recalled(&self, hash: usize, key: &[u8]) -> Option<usize> {
+        let position = self.memory_of(hash)?.get() as usize;
+        self.at(position).is_some_and(|(other, _)| **other == *key).then_some(position)
+    }
+
+    fn remember(&self, hash: usize, position: usize) -> usize {
+        self.memory_of(hash).inspect(|memory| memory.set(position as u32));
+        position
+    }
+
+    /// Returns the position of a key. A new key gets one without an entry, which the caller must fill.
+    fn place(&mut self, key: &Arc<[u8]>) -> usize {
+        let vacant = match self.positions.entry(Arc::clone(key)) {
+            Entry::Occupied(occupied) => return *occupied.get(),
+            Entry::Vacant(vacant) => vacant,
+        };
+        let position = *vacant.insert(self.free.pop().unwrap_or(self.entries.len()));
+        if position == self.entries.len() {
+            self.entries.push(None);
+            self.recent.resize((8 * self.entries.len()).next_power_of_two().min(MOST_RECENT), Cell::default());
+        }
+        position
+    }
+
+    fn vacate(&mut self, position: usize) -> Option<(Arc<[u8]>, V)> {
+        let entry = self.entries.get_mut(position)?.take();
+        self.free.push(position);
+        if self.is_empty() {
+            *self = Self::default();
+        }
+        entry
+    }
+}
+
+fn hash(key: &[u8]) -> usize {
+    let mix = |hash: u64, word: u64| (hash.rotate_left(26) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let (words, rest) = key.as_chunks::<8>();
+    let last = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+    let hash = mix(words.iter().map(|word| u64::from_le_bytes(*word)).fold(0, mix), last);
+    // Keys that differ in a few digits would otherwise share too many hashes.
+    (mix(0, hash ^ hash >> 32) >> 48) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_behaves_like_a_tree_while_positions_are_reused() {
+        let (mut map, mut tree) = (OrderedMap::default(), BTreeMap::new());
+        for step in 0..200_000_usize {
+            let [choice, key] = [0_u8, 1].map(|salt| hash(&[&step.to_le_bytes()[..], &[salt]].concat()));
+            // The keys become more, and the map is empty now and then.
+            let key = Arc::<[u8]>::from((key % (2 + step / 500)).to_string().as_bytes());
+            match choice % 8 {
+                0 => assert_eq!(map.pop_first(), tree.pop_first()),
+                1 | 2 => assert_eq!(map.remove(&key), tree.remove(&key)),
+                3 => assert!(
+                    map.iter_from(&key).take(3).map(|(key, it)| (key, it)).eq(tree.range(key.clone()..).take(3))
+                ),
+                4 => assert_eq!(map.get(&key), tree.get(&key)),
+                _ => map.update(&key, |before| {
+                    assert_eq!(before, tree.insert(Arc::clone(&key), step));
+                    step
+                }),
+            }
+            assert_eq!(map.is_empty(), tree.is_empty());
+        }
+        assert!(map.entries.len() <= 402, "{} positions", map.entries.len());
+    }
+}
