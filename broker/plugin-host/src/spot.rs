@@ -9,7 +9,8 @@
 //!
 //! Invariants:
 //! - A pipeline runs on the spot only after [`PROOFS`] quick runs in a row.
-//! - After a slow run it pauses for [`PAUSE`] times as long, and after it has left for at least a second.
+//! - A slow run adds [`PAUSE`] times its excess to a debt, which time pays off. The pipeline pauses while that exceeds [`CREDIT_NS`], so a
+//!   rare slow run costs no pause. After it has left, it pauses for at least a second.
 //! - All pipelines together get a quarter of a thread's time, and [`BURST_NS`] at once.
 
 use crate::state::nanoseconds;
@@ -30,6 +31,7 @@ const QUICK_NS: u64 = 100_000;
 pub(crate) const LEAVE_NS: u64 = 200_000;
 const PROOFS: u32 = 32;
 const PAUSE: u64 = 500;
+const CREDIT_NS: u64 = 1_000_000_000;
 const PAUSE_AFTER_LEAVING_NS: u64 = 1_000_000_000;
 /// A thread is occupied for this multiple of the time of each run.
 const SHARE: u64 = 4;
@@ -67,7 +69,10 @@ pub fn leave() -> bool {
 pub struct Reputation {
     /// The quick runs since the last slow one on a guest thread, up to [`PROOFS`].
     proofs: AtomicU32,
-    paused_until: AtomicU64,
+    /// The time at which its debt is paid.
+    paid_at: AtomicU64,
+    /// Runs before this time measure their CPU time, which costs two system calls. For the others, the clock shows that they are quick.
+    watched_until: AtomicU64,
 }
 
 impl Reputation {
@@ -81,25 +86,34 @@ impl Reputation {
 
     /// Runs a small batch on the spot. Returns `None` if it must run on a guest thread.
     pub fn attempt<T>(&self, run: impl FnOnce() -> T) -> Option<T> {
-        self.attempt_at(nanoseconds(ClockId::Monotonic), || timed(|| catch_unwind(AssertUnwindSafe(run)).ok()))
+        let now = nanoseconds(ClockId::Monotonic);
+        self.attempt_at(now, |is_watched| {
+            let run = || catch_unwind(AssertUnwindSafe(run)).ok();
+            if is_watched { timed(run) } else { (run(), nanoseconds(ClockId::Monotonic).saturating_sub(now)) }
+        })
     }
 
-    /// `run` returns its result unless it has panicked, and its CPU time.
-    fn attempt_at<T>(&self, now: u64, run: impl FnOnce() -> (Option<T>, u64)) -> Option<T> {
-        let is_trusted =
-            self.proofs.load(Ordering::Relaxed) >= PROOFS && now >= self.paused_until.load(Ordering::Relaxed);
+    /// `run` returns its result unless it has panicked. It also returns its CPU time if it gets true, and otherwise its duration.
+    fn attempt_at<T>(&self, now: u64, run: impl FnOnce(bool) -> (Option<T>, u64)) -> Option<T> {
+        let paid_at = self.paid_at.load(Ordering::Relaxed).max(now);
+        let is_trusted = self.proofs.load(Ordering::Relaxed) >= PROOFS && paid_at <= now + CREDIT_NS;
         if !is_trusted || OCCUPIED.get() > now + SHARE * BURST_NS {
             return None;
         }
+        let is_watched = now < self.watched_until.load(Ordering::Relaxed);
         ATTEMPT.set(Attempt::Running);
-        let (result, took) = run();
+        let (result, took) = run(is_watched);
         let has_left = ATTEMPT.replace(Attempt::None) == Attempt::Left;
         let result = result.filter(|_| !has_left);
         OCCUPIED.set(OCCUPIED.get().max(now) + SHARE * took);
-        let least = if result.is_none() { PAUSE_AFTER_LEAVING_NS } else { 0 };
-        let pause = (PAUSE * took.saturating_sub(QUICK_NS)).max(least);
-        if pause > 0 {
-            self.paused_until.fetch_max(now + pause, Ordering::Relaxed);
+        let debt = PAUSE * took.saturating_sub(QUICK_NS);
+        if debt > 0 {
+            // Without the CPU time, another thread may be to blame.
+            let until = if is_watched { &self.paid_at } else { &self.watched_until };
+            until.fetch_max(if is_watched { paid_at } else { now } + debt, Ordering::Relaxed);
+        }
+        if result.is_none() {
+            self.paid_at.fetch_max(now + CREDIT_NS + PAUSE_AFTER_LEAVING_NS, Ordering::Relaxed);
         }
         result
     }
@@ -123,7 +137,7 @@ mod tests {
     }
 
     fn runs(reputation: &Reputation, now: u64, took: u64) -> bool {
-        reputation.attempt_at(now, || (Some(()), took)).is_some()
+        reputation.attempt_at(now, |_| (Some(()), took)).is_some()
     }
 
     #[test]
@@ -138,15 +152,23 @@ mod tests {
     #[test]
     fn a_run_that_leaves_has_no_result_and_pauses_its_pipeline() {
         let reputation = proven();
-        assert_eq!(reputation.attempt_at(0, || (Some(leave()), 1)), None);
+        assert_eq!(reputation.attempt_at(0, |_| (Some(leave()), 1)), None);
         assert!(!leave(), "the attempt has ended");
         assert!(!runs(&reputation, SECOND - 1, 1) && runs(&reputation, SECOND, 1));
     }
 
     #[test]
+    fn rare_slow_runs_cost_no_pause_and_frequent_ones_do() {
+        let runs_of = |reputation: Reputation, (first, interval)| {
+            (0..20).filter(|number| runs(&reputation, first + number * interval, 1_000_000)).count()
+        };
+        assert_eq!((runs_of(proven(), (0, SECOND / 4)), runs_of(proven(), (10 * SECOND, SECOND / 100))), (20, 4));
+    }
+
+    #[test]
     fn pipelines_get_a_bounded_share_of_a_thread_however_they_use_it() {
         for (second, (pipelines, took, most)) in
-            (0..).step_by(2).zip([(100, QUICK_NS, SECOND / 4 + 2 * BURST_NS), (1, 1_000_000, SECOND / 300)])
+            (0..).step_by(2).zip([(100, QUICK_NS, SECOND / 4 + 2 * BURST_NS), (1, 1_000_000, SECOND / 125)])
         {
             let pipelines = Vec::from_iter((0..pipelines).map(|_| proven()));
             let times = (second * SECOND..(second + 1) * SECOND).step_by(10_000).zip(pipelines.iter().cycle());

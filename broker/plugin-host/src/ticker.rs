@@ -29,6 +29,8 @@ pub(crate) struct Ticker {
 #[derive(Debug, Default)]
 struct Shared {
     running: AtomicUsize,
+    /// A guest has started since the last tick. Most calls end before a tick sees them.
+    has_started: AtomicBool,
     asleep: AtomicBool,
 }
 
@@ -51,6 +53,7 @@ impl Ticker {
 
     pub(crate) fn running(&self) -> RunningGuard<'_> {
         self.shared.running.fetch_add(1, Ordering::SeqCst);
+        self.shared.has_started.store(true, Ordering::Relaxed);
         if self.shared.asleep.load(Ordering::SeqCst) {
             self.thread.unpark();
         }
@@ -75,14 +78,11 @@ impl Drop for RunningGuard<'_> {
 fn run(shared: &Weak<Shared>, [tick, short]: [Duration; 2], mut advance: impl FnMut() -> bool) {
     let mut idle = 0;
     while let Some(state) = shared.upgrade() {
-        if state.running.load(Ordering::SeqCst) > 0 {
-            idle = 0;
-        } else {
-            idle += 1;
-        }
+        let is_running = state.running.load(Ordering::SeqCst) > 0;
+        idle = if state.has_started.swap(false, Ordering::Relaxed) || is_running { 0 } else { idle + 1 };
         if idle <= IDLE_TICKS {
             drop(state);
-            std::thread::sleep(if idle == 0 { short } else { tick });
+            std::thread::sleep(if is_running { short } else { tick });
             TICKS.fetch_add(1, Ordering::Relaxed);
             if !advance() {
                 return;
