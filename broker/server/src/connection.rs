@@ -61,6 +61,8 @@ const UNREAD: Duration = Duration::from_secs(120);
 const IDLE: Duration = Duration::from_secs(1);
 /// The number of bytes after which a connection yields to other tasks.
 const YIELD_AFTER: usize = 512 << 10;
+/// The number of bytes of Produce requests before whose append another thread is woken. See [`Connection::needs_stand_in`].
+const STAND_IN_FROM: usize = 32 << 10;
 /// The number of bytes that are read while responses are unsent, so that responses of pipelined requests share a write.
 const READ_AHEAD: usize = 128 << 10;
 
@@ -163,6 +165,8 @@ pub(super) struct Connection<S, V: Service> {
     active: Instant,
     /// Whether the buffers are freed.
     idle: bool,
+    /// Whether it has woken another thread since it last waited.
+    has_stand_in: bool,
 }
 
 impl<S: Stream, V: Service> Connection<S, V> {
@@ -187,6 +191,7 @@ impl<S: Stream, V: Service> Connection<S, V> {
             timer: Box::pin(tokio::time::sleep(IDLE)),
             active: Instant::now(),
             idle: false,
+            has_stand_in: false,
         }
     }
 
@@ -209,11 +214,13 @@ impl<S: Stream, V: Service> Connection<S, V> {
                 Ok(done) => work += done,
                 Err(closed) => return Poll::Ready(closed),
             }
-            if work > YIELD_AFTER {
+            if work > YIELD_AFTER || self.needs_stand_in() {
+                self.has_stand_in = true;
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
         }
+        self.has_stand_in = false;
         if work > 0 {
             self.active = Instant::now();
             self.idle = false;
@@ -222,6 +229,14 @@ impl<S: Stream, V: Service> Connection<S, V> {
             Err(closed) => Poll::Ready(closed),
             Ok(()) => Poll::Pending,
         }
+    }
+
+    /// Returns true if the next request is a large write, which the disk may block. While a thread of tokio runs the only task, no other one
+    /// watches the sockets, so all clients would wait. A task that yields wakes another thread.
+    fn needs_stand_in(&self) -> bool {
+        !self.has_stand_in
+            && self.input.received() >= STAND_IN_FROM
+            && self.input.next_key() == Ok(Some(ApiKey::Produce.code()))
     }
 
     /// Does everything that is possible without waiting. Returns roughly how many bytes were moved; 0 means that there is

@@ -2,7 +2,7 @@
 //! much.
 //!
 //! The client id of a request tells the test service what to do: `now`, `later` (when the test releases it), `silent`,
-//! `close`, `big`, or the size of the response.
+//! `close`, `big`, `block` (its thread, until the next request has started), or the size of the response.
 
 use crate::net::{Listener, Stream, Tcp};
 use crate::service::{Answer, Call, Outcome, Reply, Service};
@@ -83,6 +83,11 @@ impl Service for Obedient {
             }
             Some("silent") => Answer::Now(Outcome::Silent(out)),
             Some("close") => Answer::Now(Outcome::Close("as it asked".to_owned())),
+            Some("block") => {
+                let waits = (0..20_000).take_while(|_| self.started().last() == Some(&correlation));
+                waits.for_each(|_| std::thread::sleep(Duration::from_millis(1)));
+                Answer::Now(reply(&call, out, usize::from(self.started().last() != Some(&correlation))))
+            }
             Some("big") => Answer::Now(reply(&call, out, 100_000)),
             what => {
                 let size = what.and_then(|what| what.parse().ok()).unwrap_or(0);
@@ -446,4 +451,26 @@ async fn what_was_asked_to_be_appended_is_finished_after_the_client_has_gone() {
     assert_eq!(bench.service.started(), [1, 2]);
     // The receiver of the release is still there.
     bench.service.release(1);
+}
+
+#[test]
+fn a_large_write_that_blocks_its_thread_does_not_stop_other_connections() {
+    use std::io::{Read, Write};
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let (address, service) = (listener.local_addr().unwrap(), Arc::new(Obedient::default()));
+    let (_stop, stopped) = watch::channel(false);
+    let listeners = vec![(Tcp::new(listener, None, None), Arc::default())];
+    runtime.spawn(serve(listeners, Arc::clone(&service), Options::default(), stopped));
+    let [mut writer, mut other] = [(); 2].map(|()| std::net::TcpStream::connect(address).unwrap());
+    // Both threads go to sleep, and only one of them watches the sockets.
+    std::thread::sleep(Duration::from_millis(200));
+    writer.write_all(&request(PRODUCE, 1, "block", 40_000)).unwrap();
+    while service.started().is_empty() {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    other.write_all(&request(METADATA, 2, "now", 0)).unwrap();
+    let mut size = [0; 4];
+    writer.read_exact(&mut size).unwrap();
+    assert_eq!(i32::from_be_bytes(size), 5, "the other request has waited for the write");
 }
