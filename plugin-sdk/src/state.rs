@@ -2,6 +2,7 @@
 //!
 //! In a component, the broker has both. In unit tests they are maps of the thread, so each test has its own.
 
+use crate::window::WindowName;
 use std::time::Duration;
 
 #[cfg(target_arch = "wasm32")]
@@ -33,11 +34,23 @@ pub struct State {
     pub(crate) closed_windows: usize,
     /// This call knows that no window ends before this time.
     pub(crate) first_end: i64,
+    /// The key and the value of the last window that was written. The next record uses their memory.
+    pub(crate) window_name: WindowName,
+    pub(crate) window_value: Vec<u8>,
 }
 
 impl State {
-    pub(crate) const fn new() -> Self {
-        Self { time: 0, timestamp: 0, index: None, wakes_at: i64::MAX, closed_windows: 0, first_end: i64::MIN }
+    pub(crate) fn new() -> Self {
+        Self {
+            time: 0,
+            timestamp: 0,
+            index: None,
+            wakes_at: i64::MAX,
+            closed_windows: 0,
+            first_end: i64::MIN,
+            window_name: WindowName::default(),
+            window_value: Vec::new(),
+        }
     }
 
     pub(crate) fn begin_record(&mut self, timestamp: i64) {

@@ -176,8 +176,8 @@ impl Windows {
         if key.len() > LONGEST_KEY {
             return Err(format!("the key has {} bytes; that of a window may have {LONGEST_KEY}", key.len()));
         }
-        let closed = state.time() - self.grace;
-        let mut addition = Addition { state, key, time, value, merge, closed, grace: self.grace, changed: Vec::new() };
+        let (closed, changed) = (state.time() - self.grace, Vec::with_capacity(1));
+        let mut addition = Addition { state, key, time, value, merge, closed, grace: self.grace, changed };
         let is_counted = match self.shape {
             Shape::Hopping { size, every } => addition.hopping(size, every)?,
             Shape::Sliding { size } => addition.sliding(size)?,
@@ -209,8 +209,8 @@ impl Windows {
         if state.time() - self.grace < state.first_end {
             return Ok(Vec::new());
         }
-        let open = format!("window/{:0DIGITS$}", (state.time() - self.grace).saturating_add(1).max(0));
-        let entries = state.scan(b"window/", Some(open.as_bytes()));
+        let open = [&b"window/"[..], &digits((state.time() - self.grace).saturating_add(1).max(0))].concat();
+        let entries = state.scan(b"window/", Some(&open));
         let entries: Vec<_> = entries.take(MOST_CLOSED - state.closed_windows).collect();
         state.closed_windows += entries.len();
         let take = |(name, value): (Vec<u8>, Vec<u8>)| {
@@ -303,8 +303,12 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
         if end <= self.closed {
             return Ok(());
         }
-        let name = self.name(start, end);
-        self.store_as(&name, start, end, self.merged(&name, self.value.clone())?)
+        let mut name = std::mem::take(&mut self.state.window_name);
+        name.set(start, end, self.key);
+        let merged = self.merged(&name.bytes, self.value.clone());
+        let stored = merged.and_then(|value| self.store_as(&name.bytes, start, end, value));
+        self.state.window_name = name;
+        stored
     }
 
     /// Merges a value with the stored one, if there is one.
@@ -320,14 +324,42 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
     }
 
     fn store_as(&mut self, name: &[u8], start: i64, end: i64, value: T) -> Result<(), String> {
-        self.state.put(name, encode(&value)?);
+        let mut json = std::mem::take(&mut self.state.window_value);
+        json.clear();
+        serde_json::to_writer(&mut json, &value).map_err(unstorable)?;
+        self.state.put(name, &json);
+        self.state.window_value = json;
         self.state.first_end = self.state.first_end.min(end);
         self.changed.push(Window { key: self.key.to_vec(), start, end, value });
         Ok(())
     }
 
     fn name(&self, start: i64, end: i64) -> Vec<u8> {
-        [&b"window/"[..], &digits(end), b"/", &digits(start), b"/", self.key].concat()
+        let mut name = WindowName::default();
+        name.set(start, end, self.key);
+        name.bytes
+    }
+}
+
+/// The key of a window in the state. Consecutive records mostly have the same times, which are then not written again.
+#[derive(Debug, Default)]
+pub(crate) struct WindowName {
+    bytes: Vec<u8>,
+    /// The start and the end, and the number of bytes before the record's key.
+    prefix: Option<(i64, i64, usize)>,
+}
+
+impl WindowName {
+    #[inline]
+    fn set(&mut self, start: i64, end: i64, key: &[u8]) {
+        match self.prefix {
+            Some((known_start, known_end, len)) if (known_start, known_end) == (start, end) => self.bytes.truncate(len),
+            _ => {
+                self.bytes = [&b"window/"[..], &digits(end), b"/", &digits(start), b"/"].concat();
+                self.prefix = Some((start, end, self.bytes.len()));
+            }
+        }
+        self.bytes.extend_from_slice(key);
     }
 }
 
@@ -352,5 +384,9 @@ fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, String> {
-    serde_json::to_vec(value).map_err(|error| format!("the value of a window cannot be stored: {error}"))
+    serde_json::to_vec(value).map_err(unstorable)
+}
+
+fn unstorable(error: serde_json::Error) -> String {
+    format!("the value of a window cannot be stored: {error}")
 }
