@@ -31,14 +31,13 @@ impl StoredBatch {
             }
             let header = BatchHeader::parse(&window).ok()?;
             size = if header.total_len() <= SMALL { WINDOW_OF_SMALL } else { WINDOW };
-            let len = u32::try_from(header.total_len()).ok()?;
-            let part = Some(slice.part(at, len)).filter(|part| part.len() == len)?;
-            at += len;
+            let (len, from) = (u32::try_from(header.total_len()).ok()?, at);
+            at = at.checked_add(len).filter(|end| *end <= slice.len())?;
             if header.total_len() <= window.len() {
                 return Batch::split_from(&mut window).ok().map(Self::Read);
             }
             window.clear();
-            Some(Self::InFile(header, part))
+            Some(Self::InFile(header, slice.part(from, len)))
         })
     }
 

@@ -7,9 +7,11 @@ use crate::scan::action::TOMBSTONE;
 use crate::scan::path::Fields;
 use crate::scan::{Json, Kind, Scanner, ValueError, unavailable};
 use millrace::Record;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 /// The results of the tests for one record.
+#[derive(Default)]
 struct Results {
     /// Whether each test holds for one of its values.
     held: Vec<bool>,
@@ -19,16 +21,30 @@ struct Results {
     open: BTreeSet<usize>,
 }
 
+thread_local! {
+    /// The results for the last record. With their memory, the next one needs no allocation.
+    static RESULTS: RefCell<Results> = RefCell::default();
+}
+
 impl Results {
-    fn end(mut self) -> Vec<bool> {
+    fn begin(&mut self, tests: usize) {
+        self.held.clear();
+        self.held.resize(tests, false);
+        self.broken.clear();
+        if !self.open.is_empty() {
+            self.open.clear();
+        }
+    }
+
+    fn end(&mut self) -> &[bool] {
         self.broken.iter().for_each(|number| self.held[*number] = false);
-        self.held
+        &self.held
     }
 
     /// Returns the results, or `None` for those that depend on an unavailable value.
-    fn known(mut self) -> Vec<Option<bool>> {
+    fn known(&mut self) -> Vec<Option<bool>> {
         let open = std::mem::take(&mut self.open);
-        self.end().into_iter().enumerate().map(|(number, held)| (!open.contains(&number)).then_some(held)).collect()
+        self.end().iter().enumerate().map(|(number, held)| (!open.contains(&number)).then_some(*held)).collect()
     }
 }
 
@@ -45,17 +61,22 @@ impl Filter {
         if let (None, Some(tombstones)) = (record.value(), self.tombstones) {
             return tombstones.apply(TOMBSTONE);
         }
-        let mut results = self.test_parts(record);
+        RESULTS.with_borrow_mut(|results| self.keeps_with(record, results))
+    }
+
+    fn keeps_with(&self, record: &Record<'_>, results: &mut Results) -> Result<bool, String> {
+        results.begin(self.tests.len());
+        self.test_parts(record, results);
         let holds = match record.value() {
-            None => self.holds_for_any_value(&results.end()),
+            None => self.holds_for_any_value(results.end()),
             Some(json) => {
                 if !self.fields.is_leaf()
-                    && let Err(error) = self.test_fields(json, &mut results)
+                    && let Err(error) = self.test_fields(json, results)
                 {
                     return self.invalid.on_error(error);
                 }
                 if results.open.is_empty() {
-                    self.condition.holds(&results.end())
+                    self.condition.holds(results.end())
                 } else {
                     evaluate(&self.condition, &results.known())
                         .ok_or_else(|| format!("a field of the condition {}", unavailable::REASON))?
@@ -66,10 +87,9 @@ impl Filter {
     }
 
     /// Makes the tests that are not about fields.
-    fn test_parts(&self, record: &Record<'_>) -> Results {
-        let mut results = Results { held: vec![false; self.tests.len()], broken: Vec::new(), open: BTreeSet::new() };
+    fn test_parts(&self, record: &Record<'_>, results: &mut Results) {
         for (number, test) in self.tests.iter().enumerate() {
-            let mut examine = |value: Value<'_>| self.examine(number, value, &mut results);
+            let mut examine = |value: Value<'_>| self.examine(number, value, results);
             match &test.operand {
                 Operand::Field(_) => {}
                 Operand::Key => examine(record.key().map_or(Value::NoKey, Value::Bytes)),
@@ -82,7 +102,6 @@ impl Filter {
                 Operand::Caller(part) => part.texts().for_each(|text| examine(Value::Bytes(text))),
             }
         }
-        results
     }
 
     /// Makes a test with one of its values.

@@ -10,6 +10,7 @@
 //! ```
 
 pub mod action;
+mod bytes;
 pub mod hiding;
 pub mod in_key;
 mod names;
@@ -21,6 +22,7 @@ pub mod unavailable;
 
 pub use names::check_names;
 
+use bytes::{is_ascii, plain_prefix};
 use names::Names;
 use std::borrow::Cow;
 use std::fmt;
@@ -138,12 +140,15 @@ impl<'a> Scanner<'a> {
     /// Fails if the text is not valid UTF-8.
     #[inline]
     pub fn new(text: &'a [u8]) -> Result<Self, ValueError> {
-        match str::from_utf8(text) {
-            Ok(_) => Ok(Self::at(text, 0)),
-            Err(error) => Err(Self::at(text, error.valid_up_to()).error("not valid UTF-8")),
+        if !is_ascii(text)
+            && let Err(error) = str::from_utf8(text)
+        {
+            return Err(Self::at(text, error.valid_up_to()).error("not valid UTF-8"));
         }
+        Ok(Self::at(text, 0))
     }
 
+    #[inline]
     fn at(text: &'a [u8], at: usize) -> Self {
         Self { text, at, depth: 0, has_entered: false, names: Names::new() }
     }
@@ -368,6 +373,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    #[inline]
     fn number(&mut self) -> Result<(), ValueError> {
         if self.peek() == Some(b'-') {
             self.at += 1;
@@ -403,9 +409,10 @@ impl<'a> Scanner<'a> {
         if self.at > from { Ok(()) } else { Err(self.error("expected a digit")) }
     }
 
-    fn word(&mut self, word: &[u8]) -> Result<(), ValueError> {
-        if self.text[self.at..].starts_with(word) {
-            self.at += word.len();
+    #[inline]
+    fn word<const N: usize>(&mut self, word: &[u8; N]) -> Result<(), ValueError> {
+        if self.text[self.at..].first_chunk() == Some(word) {
+            self.at += N;
             Ok(())
         } else {
             Err(self.error("expected a value"))
@@ -416,27 +423,6 @@ impl<'a> Scanner<'a> {
     fn error(&self, reason: &str) -> ValueError {
         ValueError::Invalid(format!("invalid JSON at byte {}: {reason}", self.at))
     }
-}
-
-/// Returns the number of leading bytes that are neither a quote nor a backslash nor a control character. It compares eight
-/// bytes at a time.
-#[inline]
-fn plain_prefix(text: &[u8]) -> usize {
-    const ONES: u64 = 0x0101_0101_0101_0101;
-    const HIGH: u64 = 0x8080_8080_8080_8080;
-    // Sets the high bit of each byte that is zero. Bits above the lowest one may be false positives; the lowest one never is.
-    let zero = |word: u64| word.wrapping_sub(ONES) & !word & HIGH;
-    let (words, rest) = text.as_chunks::<8>();
-    for (i, word) in words.iter().enumerate() {
-        let word = u64::from_le_bytes(*word);
-        let control = word.wrapping_sub(ONES * 0x20) & !word & HIGH;
-        let special = zero(word ^ (ONES * u64::from(b'"'))) | zero(word ^ (ONES * u64::from(b'\\'))) | control;
-        if special != 0 {
-            return i * 8 + special.trailing_zeros() as usize / 8;
-        }
-    }
-    let tail = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..0x20)).unwrap_or(rest.len());
-    words.len() * 8 + tail
 }
 
 /// Resolves the escapes in the text between a string's quotes. A lone surrogate becomes U+FFFD.

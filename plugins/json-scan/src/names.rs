@@ -37,6 +37,7 @@ pub(super) struct Names {
 }
 
 impl Names {
+    #[inline]
     pub(super) fn new() -> Self {
         Self { stack: SPARE.take(), first: 0, repeated: None }
     }
