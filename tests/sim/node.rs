@@ -456,6 +456,7 @@ impl Start {
             interruption: Interruption::Fuel { per_millisecond: 1_000_000 },
             compiler: Compiler::InProcess,
             compiled_plugins: Some(compiled_plugins()),
+            few_logs: 0,
             progress: StartProgress::default(),
             sandbox: None,
         };

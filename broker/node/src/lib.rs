@@ -517,7 +517,7 @@ async fn open_partitions(
         join_requests: Arc::default(),
     };
     let partitions = Partitions::new(options.node_id, partition_options, Arc::new(plugins.clone()));
-    partitions.start(&cluster.image()).await;
+    partitions.start(&cluster.image(), seams.few_logs).await;
     Ok(partitions)
 }
 

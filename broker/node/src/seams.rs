@@ -16,6 +16,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// The most threads for blocking work. They never end, see [`new_runtime`].
 const BLOCKING_THREADS: usize = 64;
 
+/// So many logs are open within a few tenths of a second.
+const FEW_LOGS: usize = 2_000;
+
 /// The environment of a node, except for its listeners.
 #[derive(Clone, Debug)]
 pub struct Seams {
@@ -37,6 +40,8 @@ pub struct Seams {
     pub compiler: Compiler,
     /// The directory of compiled plugins, if it is shared and not in the data directory. It is always on a real disk, because the files are mapped.
     pub compiled_plugins: Option<PathBuf>,
+    /// A start opens up to this many logs before it serves, although it could defer them.
+    pub few_logs: usize,
     /// The reason why the start of the node waits, for `/health`.
     pub progress: StartProgress,
     /// The faults of the sandbox, if the node is part of one. Its clock is then moved on purpose, so it is never doubted.
@@ -57,6 +62,7 @@ impl Seams {
             interruption: RuntimeOptions::default().interruption,
             compiler: Compiler::of_this_binary(),
             compiled_plugins: None,
+            few_logs: FEW_LOGS,
             progress: StartProgress::default(),
             sandbox: None,
         }

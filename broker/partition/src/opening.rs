@@ -40,9 +40,6 @@ enum State {
     Failed,
 }
 
-/// A start defers logs only if it can defer more than this number. Fewer are open within a few tenths of a second.
-const FEWEST_DEFERRED: usize = 2_000;
-
 /// The longest time that a request waits for a deferred log.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
@@ -68,13 +65,13 @@ impl Partitions {
         self.registry().openings.states.borrow().is_empty()
     }
 
-    /// Applies the first image, and waits for the logs that are not deferred.
-    pub async fn start(&self, image: &Arc<Image>) {
+    /// Applies the first image, and waits for the logs that are not deferred. None is, unless more than `few` can be.
+    pub async fn start(&self, image: &Arc<Image>, few: usize) {
         let starts = self.options().dirs.iter().flat_map(|(_, dir)| dir.trimmed_logs());
         let trimmed = starts.filter_map(|(name, index)| Some(((name.into(), index), image.topic(name)?.id)));
         *lock(&self.registry().openings.trimmed) = trimmed.collect();
         let deferred = self.deferrable(image);
-        if deferred.len() <= FEWEST_DEFERRED {
+        if deferred.len() <= few {
             self.follow(image).await;
             return;
         }

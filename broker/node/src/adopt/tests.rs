@@ -184,6 +184,7 @@ fn start(disk: &SimDisk, commands: Vec<Command>) -> Result<Started, StartError> 
         offload: Arc::new(InPlace),
         dial: Arc::new(NoDial),
         guests: Arc::new(InlineThreads),
+        few_logs: usize::MAX,
         interruption: Interruption::Fuel { per_millisecond: 1000 },
         compiler: Compiler::InProcess,
         compiled_plugins: None,
