@@ -45,7 +45,7 @@ def parser() -> argparse.ArgumentParser:
     p.add_argument("--perf", metavar="FILE", type=Path, help="profile ours with perf record -g, into FILE.WORKLOAD")
     p.add_argument("--ours-port", type=int, default=27192, help="default: %(default)s")
     p.add_argument("--kafka-port", type=int, default=27092, help="also that of --before (default: %(default)s)")
-    p.add_argument("--scratch", type=Path, help="where data goes (default: a new temporary directory)")
+    p.add_argument("--scratch", type=Path, help="the directory in which a temporary one for the data is made")
     p.add_argument("--out", type=Path, default=programs.TARGET / "compare/results.json", help="default: %(default)s")
     return p
 
@@ -65,7 +65,11 @@ def parse() -> argparse.Namespace:
         p.error("--rounds and --scale must be above 0")
     for binary in filter(None, [o.binary, o.before]):
         if not (binary.is_file() and os.access(binary, os.X_OK)):
-            p.error(f"{binary} is no program; build one with `cargo build --release`, or set MILLRACE_BIN")
+            p.error(
+                f"{binary} is no program; run `cargo build --release` in the repository's root, or set MILLRACE_BIN"
+            )
+    if o.out.is_dir():
+        p.error(f"--out {o.out} is a directory; name a file")
     if o.perf and not shutil.which("perf"):
         p.error("--perf needs perf on PATH; Debian has it in the package linux-perf")
     return o
@@ -108,16 +112,22 @@ def main() -> None:
     o = parse()
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda number, _: sys.exit(128 + number))
     # The nodes have other working directories, and the script for Kafka finds its jars by this variable.
     os.environ["CARGO_TARGET_DIR"] = str(programs.TARGET)
-    scratch = o.scratch.resolve() if o.scratch else Path(tempfile.mkdtemp(prefix="compare-"))
+    if o.scratch:
+        o.scratch.mkdir(parents=True, exist_ok=True)
+    scratch = Path(tempfile.mkdtemp(prefix="compare-", dir=o.scratch)).resolve()
     run = Run(o.workloads, o.rounds, o.scale, o.warm_passes, scratch)
     try:
         measure(o, run)
+        status = int(any(result.failed for result in run.results))
+        rounds = f"{o.rounds} round(s)"
+    except KeyboardInterrupt:
+        status, rounds = 128 + signal.SIGINT, "an interrupted run"
     finally:
-        if not o.scratch:
-            shutil.rmtree(scratch, ignore_errors=True)
+        shutil.rmtree(scratch, ignore_errors=True)
     tables.print_all(run.results, "before" if o.before else "kafka")
-    print(f"{o.rounds} round(s) at scale {o.scale:g} in {time.monotonic() - programs.BEGAN:.0f} s; details in {o.out}")
-    sys.exit(1 if any(result.failed for result in run.results) else 0)
+    print(f"{rounds} at scale {o.scale:g} in {time.monotonic() - programs.BEGAN:.0f} s; details in {o.out}")
+    sys.exit(status)

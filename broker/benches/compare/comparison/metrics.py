@@ -18,7 +18,7 @@ METRICS = {
     "mb_s": Metric("throughput", "MB/s", True, 1.35),
     "krec_s": Metric("records", "k/s", True, 1.35),
     "cpu_gb": Metric("server CPU", "s/GB", False, 1.15),
-    "cpu_mrec": Metric("server CPU", "s/M rec", False, 1.15),
+    "cpu_mrec": Metric("server CPU", "µs/record", False, 1.15),
     "p50_ms": Metric("latency p50", "ms", False, 1.35),
     "p99_ms": Metric("latency p99", "ms", False, 2),
     "p999_ms": Metric("latency p99.9", "ms", False, 2),

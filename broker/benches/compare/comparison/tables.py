@@ -68,7 +68,7 @@ def goal_row(summary: Summary, goal: Goal, who: str) -> list[str] | None:
     return [
         *(goal.workload, metric.label, metric.unit, who, cell(series), goal.reference, cell(reference)),
         *(str(factor or ""), f"{goal.most} {metric.unit if goal.is_absolute else 'times'}"),
-        "not measured" if outcome is None else "met" if outcome <= goal.most else "short",
+        "not measured" if outcome is None else "met" if outcome <= goal.most else "missed",
     ]
 
 
