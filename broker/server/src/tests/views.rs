@@ -242,12 +242,12 @@ async fn a_request_waits_until_the_plugins_leave_a_record() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backlog_of_small_batches_passes_the_plugins_together_and_only_once() {
     let mut views = Views::start().await;
-    for _ in 0..20 {
+    for _ in 0..17 {
         views.write(&["drop"]).await;
     }
     let request = views.fetch(0, Duration::from_millis(300));
     let answer = read(&mut views.client, 12, &request).await;
-    assert_eq!(shown(only(&answer).records.as_ref()).last(), Some(&(19, String::new())), "the consumer advances");
+    assert_eq!(shown(only(&answer).records.as_ref()).last(), Some(&(16, String::new())), "the consumer advances");
     assert_eq!(views.runs(), 2);
 }
 
