@@ -6,7 +6,7 @@
 //! principal, name and groups, if the config has `"caller"`). Records with any other word are kept.
 //!
 //! Words for the whole call: `trap`, `panic WHY`, `loop`, `work MS`, `overflow`, `allocate MIB`, `hold MIB`, `log LINES`, `shout`
-//! (calls the host for seconds, without a loop), `print TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, `amplify N` (each record becomes N of a megabyte), and the invalid results `wrong-count`,
+//! (a million lines in one call of the host), `print TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, `amplify N` (each record becomes N of a megabyte), and the invalid results `wrong-count`,
 //! `wrong-verdict`, `wild-span`, `few-spans`, `many-spans`, `double`, `huge MIB`, `bad-headers`, `bad-text`, `many-rejections` and
 //! `wild-rejection`.
 
@@ -127,6 +127,7 @@ fn end(word: &str, rest: &str) {
         "allocate" => drop(black_box(mebibytes(rest))),
         "hold" => STATE.with_borrow_mut(|state| state.held.push(mebibytes(rest))),
         "log" => (0..rest.parse().unwrap_or(1)).for_each(|i| millrace::log(Level::Info, &format!("line {i}"))),
+        #[cfg(target_arch = "wasm32")]
         "shout" => shout(),
         "print" => println!("{rest}\nand more"),
         "complain" => {
@@ -138,23 +139,23 @@ fn end(word: &str, rest: &str) {
     }
 }
 
-/// Logs a megabyte 4,096 times. The code has neither a loop nor a call of its own functions, in which wasmtime would check the time.
+/// Prints a million lines with one call of the host, and traps at once. So only the host can notice that the time is over.
+#[cfg(target_arch = "wasm32")]
 fn shout() {
-    #[cfg_attr(target_arch = "wasm32", link(wasm_import_module = "millrace:plugin/logging@0.1.0"))]
+    #[link(wasm_import_module = "wasi:cli/stdout@0.2.0")]
     unsafe extern "C" {
-        #[cfg_attr(target_arch = "wasm32", link_name = "log")]
-        fn log_without_wrapper(level: u32, line: *const u8, len: usize);
+        #[link_name = "get-stdout"]
+        safe fn stdout() -> u32;
     }
-    macro_rules! repeat {
-        ($call:expr;) => { $call };
-        ($call:expr; twice $($more:ident)*) => {{ repeat!($call; $($more)*); repeat!($call; $($more)*) }};
+    #[link(wasm_import_module = "wasi:io/streams@0.2.0")]
+    unsafe extern "C" {
+        #[link_name = "[method]output-stream.write"]
+        fn write(stream: u32, bytes: *const u8, len: usize, result: *mut [u32; 3]);
     }
-    let line = "ä".repeat(1 << 19);
-    let (text, len) = (line.as_ptr(), line.len());
-    // SAFETY: this is the canonical signature of `log`, and the text lives until the calls have ended.
-    unsafe {
-        repeat!(log_without_wrapper(0, text, len); twice twice twice twice twice twice twice twice twice twice twice twice)
-    }
+    let lines = "a\n".repeat(1 << 20);
+    // SAFETY: this is the canonical signature of the function, and both pointers are valid.
+    unsafe { write(stdout(), lines.as_ptr(), lines.len(), &mut [0; 3]) };
+    std::arch::wasm32::unreachable()
 }
 
 /// Returns an invalid result for the words that request one.
