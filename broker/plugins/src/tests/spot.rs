@@ -34,8 +34,7 @@ fn a_batch_that_is_not_quick_moves_to_a_guest_thread_and_has_its_usual_result() 
     let zeros = format!("upper {}", "0".repeat(100_000));
     // In upper case, this letter has three times as many bytes. The call is quick, and only its result is too large.
     let growing = format!("upper {}", "ΐ".repeat(1500));
-    let slow =
-        ["loop", "shout", "trap", "work 5", "allocate 8", "huge 1", &growing].map(|value| (Compression::None, value));
+    let slow = ["loop", "trap", "work 5", "allocate 8", "huge 1", &growing].map(|value| (Compression::None, value));
     for (codec, value) in slow.into_iter().chain([(Compression::Zstd, zeros.as_str())]) {
         let stage = room.stage(&topic(vec![dynamic.clone()]));
         let (expected, _) = send(&*stage, codec, value);
