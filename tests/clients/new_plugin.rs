@@ -374,6 +374,8 @@ fn a_test_warns_of_emit_beside_stored_originals_and_of_lost_tombstones() {
     let warnings = |name: &str, attachment: &str, (file, source): (&str, &str), input: &str| {
         let dir = project_of(&plugin(name), attachment);
         std::fs::write(dir.path().join(file), source).expect("a file");
+        // A component that is older than its source would get a warning, too.
+        std::fs::write(dir.path().join("plugin.wasm"), plugin(name)).expect("a file");
         std::fs::write(dir.path().join("test/input.jsonl"), input).expect("a file");
         let (code, said) = run(&["plugin", "test", "--update"], dir.path());
         assert_eq!(code, Some(0), "{said}");
