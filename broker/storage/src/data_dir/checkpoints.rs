@@ -4,7 +4,7 @@ use crate::StorageError;
 use crate::checkpoint_text;
 use crate::io::{Disk, Open, is_full, read_if_exists};
 use millrace_model::{Offset, PartitionId, lock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -40,7 +40,30 @@ impl Checkpoint {
     }
 }
 
-pub(super) type Offsets = BTreeMap<(String, PartitionId), Offset>;
+/// The content of a checkpoint. A topic's name is stored once, so a look-up compares few names.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Offsets(BTreeMap<String, BTreeMap<PartitionId, Offset>>);
+
+impl Offsets {
+    pub(super) fn get(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
+        self.0.get(topic)?.get(&partition).copied()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, PartitionId, Offset)> {
+        self.0.iter().flat_map(|(topic, offsets)| offsets.iter().map(|(at, offset)| (topic.as_str(), *at, *offset)))
+    }
+
+    /// Removes the entries of all other partitions. Returns true if there were any.
+    pub(super) fn keep_only(&mut self, partitions: &BTreeMap<&str, BTreeSet<PartitionId>>) -> bool {
+        let mut has_removed = false;
+        for (topic, offsets) in &mut self.0 {
+            let (kept, before) = (partitions.get(topic.as_str()), offsets.len());
+            offsets.retain(|partition, _| kept.is_some_and(|kept| kept.contains(partition)));
+            has_removed |= offsets.len() < before;
+        }
+        has_removed
+    }
+}
 
 /// Writes a data directory's checkpoints.
 #[derive(Clone, Debug)]
@@ -95,28 +118,30 @@ impl CheckpointWriter {
 
 pub(super) fn read_checkpoint(disk: &dyn Disk, dir: &Path, checkpoint: Checkpoint) -> Result<Offsets, StorageError> {
     let path = dir.join(checkpoint.file());
-    let Some(text) = read_text(disk, &path, LIMIT)? else { return Ok(Offsets::new()) };
+    let Some(text) = read_text(disk, &path, LIMIT)? else { return Ok(Offsets::default()) };
     Ok(parse_checkpoint(&text).unwrap_or_else(|| {
         // A missing offset is safe: the log is then read completely.
         tracing::warn!(path = %path.display(), "a checkpoint cannot be parsed and is ignored");
-        Offsets::new()
+        Offsets::default()
     }))
 }
 
 fn parse_checkpoint(text: &str) -> Option<Offsets> {
     // Kafka creates the cleaner's checkpoint at the start, and writes it after each round.
     if text.is_empty() {
-        return Some(Offsets::new());
+        return Some(Offsets::default());
     }
-    let lines = checkpoint_text::lines(text)?;
-    let mut offsets = Offsets::new();
-    for line in &lines {
+    let mut topics = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for line in checkpoint_text::lines(text)? {
         let mut fields = line.split_ascii_whitespace();
-        let key = (fields.next()?.to_owned(), PartitionId::new(fields.next()?.parse().ok()?));
-        offsets.insert(key, Offset::new(fields.next()?.parse().ok().filter(|offset| *offset >= 0)?));
+        let (topic, partition) = (fields.next()?, PartitionId::new(fields.next()?.parse().ok()?));
+        let offset = Offset::new(fields.next()?.parse().ok().filter(|offset| *offset >= 0)?);
+        // Each partition must occur only once.
+        if topics.entry(topic).or_default().insert(partition, offset).is_some() {
+            return None;
+        }
     }
-    // Each partition must occur only once.
-    (offsets.len() == lines.len()).then_some(offsets)
+    Some(Offsets(topics.into_iter().map(|(topic, offsets)| (topic.to_owned(), offsets)).collect()))
 }
 
 /// Reads a text file. Returns `None` if it does not exist.
@@ -140,18 +165,26 @@ mod tests {
         for offset in [123_456, 7] {
             write(offset).unwrap();
             let read = read_checkpoint(&disk, Path::new("/data"), Checkpoint::LogStart).unwrap();
-            assert_eq!(read.into_values().collect::<Vec<_>>(), [Offset::new(offset)]);
+            assert_eq!(Vec::from_iter(read.iter()), [("t", PartitionId::new(0), Offset::new(offset))]);
         }
         let many = || (0..1000).map(|partition| ("t", PartitionId::new(partition), Offset::ZERO));
         assert!(writer.write(Checkpoint::LogStart, many).is_err());
-        assert_eq!(read_checkpoint(&disk, Path::new("/data"), Checkpoint::LogStart).unwrap().len(), 1);
+        assert_eq!(read_checkpoint(&disk, Path::new("/data"), Checkpoint::LogStart).unwrap().iter().count(), 1);
     }
 
     #[test]
     fn malformed_checkpoints_are_ignored() {
-        assert_eq!(parse_checkpoint("0\n1\nt 0 5\n").unwrap().len(), 1);
-        assert_eq!(parse_checkpoint(""), Some(Offsets::new()), "as Kafka makes it");
-        for broken in ["0\n1\nt 0 5", "1\n0\n", "0\n2\nt 0 5\n", "0\n1\nt 0 -5\n", "0\n1\nt 0\n", "0\nx\n"] {
+        assert_eq!(parse_checkpoint("0\n1\nt 0 5\n").unwrap().iter().count(), 1);
+        assert_eq!(parse_checkpoint(""), Some(Offsets::default()), "as Kafka makes it");
+        for broken in [
+            "0\n1\nt 0 5",
+            "1\n0\n",
+            "0\n2\nt 0 5\n",
+            "0\n1\nt 0 -5\n",
+            "0\n1\nt 0\n",
+            "0\nx\n",
+            "0\n2\nt 0 5\nt 0 5\n",
+        ] {
             assert_eq!(parse_checkpoint(broken), None, "{broken:?}");
         }
     }

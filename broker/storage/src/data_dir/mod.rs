@@ -21,6 +21,7 @@
 
 mod checkpoints;
 mod meta;
+mod overlapped;
 mod several;
 mod writable;
 
@@ -31,6 +32,7 @@ pub use writable::Condition;
 
 use checkpoints::{LIMIT as CHECKPOINT_LIMIT, Offsets, read_checkpoint, read_text};
 use meta::{parse_partition_meta, partition_meta};
+use overlapped::overlapped;
 
 use crate::epochs::Epochs;
 use crate::generations::{GenerationStart, Generations, LARGEST};
@@ -39,7 +41,7 @@ use crate::log::{EPOCHS_FILE, GENERATIONS_FILE};
 use crate::segment::FileCache;
 use crate::{DeletedDir, OpenContext, StorageError};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -177,17 +179,16 @@ impl DataDir {
     /// # Errors
     /// If the disk fails.
     pub fn partitions(&self) -> Result<Vec<PartitionDir>, StorageError> {
-        let mut partitions = Vec::new();
-        for name in self.disk.list(&self.path).map_err(StorageError::io("list", &self.path))? {
-            let Some((topic, partition)) = partition_of(&name) else { continue };
-            let path = self.path.join(&name);
+        let names = self.disk.list(&self.path).map_err(StorageError::io("list", &self.path))?;
+        let examine = |name: &String| {
+            let (topic, partition) = partition_of(name)?;
+            let path = self.path.join(name);
             let named = self.named(&path);
             // A directory is what has a topic id, so most need no further system call.
-            if matches!(named, Ok(Some(_))) || self.disk.stat(&path).is_ok_and(|stat| stat.is_dir) {
-                partitions.push(PartitionDir { topic: topic.to_owned(), partition, topic_id: named?, path });
-            }
-        }
-        Ok(partitions)
+            let is_dir = matches!(named, Ok(Some(_))) || self.disk.stat(&path).is_ok_and(|stat| stat.is_dir);
+            is_dir.then(|| Ok(PartitionDir { topic: topic.to_owned(), partition, topic_id: named?, path }))
+        };
+        overlapped(&names, examine).into_iter().flatten().collect()
     }
 
     /// Returns the logs that were deleted, but not removed from the disk yet.
@@ -329,8 +330,7 @@ impl DataDir {
 
     /// Returns the context in which to open an existing log.
     pub fn context(&self, topic: &str, partition: PartitionId) -> OpenContext {
-        let key = (topic.to_owned(), partition);
-        let recovery_point = self.recovery_points.get(&key).copied();
+        let recovery_point = self.recovery_points.get(topic, partition);
         // A clean shutdown writes a recovery point for each log. A log without one could not be opened, so its state is unknown.
         let was_open = !self.clean || recovery_point.is_some();
         OpenContext {
@@ -338,7 +338,7 @@ impl DataDir {
             clean_shutdown: self.clean && was_open,
             same_boot: self.same_boot && was_open,
             recovery_point,
-            log_start: self.log_starts.get(&key).copied(),
+            log_start: self.log_starts.get(topic, partition),
             foreign: self.foreign,
             files: Arc::clone(&self.files),
         }
@@ -352,13 +352,13 @@ impl DataDir {
             Checkpoint::HighWatermark => &self.high_watermarks,
             Checkpoint::Cleaned => &self.cleaned,
         };
-        offsets.get(&(topic.to_owned(), partition)).copied()
+        offsets.get(topic, partition)
     }
 
     /// Returns the topics and partitions whose log start offset was not 0 at the start.
     pub fn trimmed_logs(&self) -> impl Iterator<Item = (&str, PartitionId)> {
-        let trimmed = self.log_starts.iter().filter(|(_, start)| **start > Offset::ZERO);
-        trimmed.map(|((topic, partition), _)| (topic.as_str(), *partition))
+        let trimmed = self.log_starts.iter().filter(|(_, _, start)| *start > Offset::ZERO);
+        trimmed.map(|(topic, partition, _)| (topic, partition))
     }
 
     /// Returns the offset that the partition's log must reach according to the checkpoints. After a power loss, only what was synced counts.
@@ -374,7 +374,10 @@ impl DataDir {
     /// If the disk fails.
     pub fn forget_missing(&mut self) -> Result<(), StorageError> {
         let names = self.disk.list(&self.path).map_err(StorageError::io("list", &self.path))?;
-        let there: BTreeSet<_> = names.iter().filter_map(|name| partition_of(name)).collect();
+        let mut there = BTreeMap::<_, BTreeSet<_>>::new();
+        for (topic, partition) in names.iter().filter_map(|name| partition_of(name)) {
+            there.entry(topic).or_default().insert(partition);
+        }
         let writer = self.checkpoint_writer();
         for (checkpoint, offsets) in [
             (Checkpoint::RecoveryPoint, &mut self.recovery_points),
@@ -382,11 +385,8 @@ impl DataDir {
             (Checkpoint::HighWatermark, &mut self.high_watermarks),
             (Checkpoint::Cleaned, &mut self.cleaned),
         ] {
-            let before = offsets.len();
-            offsets.retain(|(topic, partition), _| there.contains(&(topic.as_str(), *partition)));
-            if offsets.len() < before {
-                let left = offsets.iter().map(|((topic, partition), offset)| (topic, *partition, *offset));
-                writer.write(checkpoint, || left)?;
+            if offsets.keep_only(&there) {
+                writer.write(checkpoint, || offsets.iter())?;
             }
         }
         Ok(())

@@ -9,6 +9,7 @@
 //! - The only complete replica of a partition is never created again, or replaced by an old copy, because its directory is missing.
 
 use super::checkpoints::{LIMIT, read_text};
+use super::overlapped::overlapped;
 use super::{DELETED, DataDir, STRAY, decode_uuid, encode_uuid, free_name, set_aside};
 use crate::io::Disk;
 use crate::{DeletedDir, StorageError, checkpoint_text};
@@ -126,10 +127,12 @@ impl DataDirs {
     pub fn locate(&self, replicas: &[(&str, TopicPartition, bool)]) -> BTreeSet<TopicPartition> {
         let mut placement = lock(&self.placement);
         let (before, mut lost) = (std::mem::take(&mut placement.replicas), BTreeSet::new());
-        for &(topic, at, is_only) in replicas {
+        let find = |&(topic, at, _): &(&str, TopicPartition, bool)| {
+            Vec::from_iter(self.iter().filter(|(_, dir)| dir.has(topic, at.partition)))
+        };
+        for (&(topic, at, is_only), mut found) in replicas.iter().zip(overlapped(replicas, find)) {
             let recorded = before.get(&at).map_or(self.first.id(), String::as_str);
             let expected = self.with_id(recorded);
-            let mut found: Vec<_> = self.iter().filter(|(_, dir)| dir.has(topic, at.partition)).collect();
             found.sort_by_key(|(index, _)| Some(*index) != expected);
             // With an empty directory for the partition, the operator accepts the loss.
             let is_empty = |(_, dir): &(_, &DataDir)| {
