@@ -80,7 +80,7 @@ impl Partitions {
         states.send_replace(deferred);
         self.apply(image).await;
         self.until_none(|state| state == State::Opening).await;
-        tokio::spawn(OpeningBatch { partitions: self.clone(), places, is_deferred: true }.open());
+        OpeningBatch { partitions: self.clone(), places, is_deferred: true }.spawn();
     }
 
     /// Returns the logs that a node need not open before it serves. A replica must first be compared with what it has promised to the others, plugins and
@@ -187,8 +187,7 @@ impl Partitions {
             places.retain(|place| openings.get(place).is_none_or(|state| *state == State::Failed));
             openings.extend(places.iter().map(|place| (place.clone(), State::Opening)));
         });
-        let batch = OpeningBatch { partitions: self.clone(), places: places.into_iter().collect(), is_deferred: false };
-        tokio::spawn(batch.open());
+        OpeningBatch { partitions: self.clone(), places: places.into_iter().collect(), is_deferred: false }.spawn();
     }
 }
 
@@ -200,44 +199,62 @@ struct OpeningBatch {
 }
 
 impl OpeningBatch {
+    fn spawn(self) {
+        tokio::spawn(self.open());
+    }
+
     async fn open(mut self) {
-        let mut next = self.begin().await;
-        while !next.is_empty() {
-            self.partitions.forget_removed(&next).await;
-            let (results, mut opened) = mpsc::unbounded_channel();
-            let options = Arc::clone(&self.partitions.registry().options);
-            let offload = Arc::clone(&options.offload);
-            let (dirs, replicas) =
-                (Arc::clone(&options.dirs), Vec::from_iter(next.iter().map(|it| (Arc::clone(&it.topic), it.id))));
-            let cordon = self.partitions.cordon();
-            let Some(placed) = offload.call(move || dirs.place(&replicas, |dir| cordon.has(dir))).await else { return };
-            // Each directory has a queue, so that a disk that blocks does not delay the logs of the others.
-            let mut jobs = BTreeMap::<_, BTreeMap<_, _>>::new();
-            for (start, dir) in next.drain(..).zip(placed) {
-                jobs.entry(dir).or_default().insert((Arc::clone(&start.topic), start.id.partition), (start, dir));
+        let starts = self.begin().await;
+        if starts.is_empty() {
+            return;
+        }
+        self.partitions.forget_removed(&starts).await;
+        let (results, mut opened) = mpsc::unbounded_channel();
+        let options = Arc::clone(&self.partitions.registry().options);
+        let offload = Arc::clone(&options.offload);
+        let (dirs, replicas) =
+            (Arc::clone(&options.dirs), Vec::from_iter(starts.iter().map(|it| (Arc::clone(&it.topic), it.id))));
+        let cordon = self.partitions.cordon();
+        let Some(placed) = offload.call(move || dirs.place(&replicas, |dir| cordon.has(dir))).await else { return };
+        // Each directory has a queue, so that a disk that blocks does not delay the logs of the others.
+        let mut jobs = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (start, dir) in starts.into_iter().zip(placed) {
+            jobs.entry(dir).or_default().insert((Arc::clone(&start.topic), start.id.partition), (start, dir));
+        }
+        let threads = JOBS.div_ceil(jobs.len().max(1));
+        let work = jobs.into_values().map(|jobs| {
+            let (count, queue) = (jobs.len(), Arc::new(Mutex::new(OpeningQueue::new(jobs))));
+            if self.is_deferred {
+                lock(&self.partitions.registry().openings.deferred).push(Arc::downgrade(&queue));
             }
-            let threads = JOBS.div_ceil(jobs.len().max(1));
-            let work = jobs.into_values().map(|jobs| {
-                let (count, queue) = (jobs.len(), Arc::new(Mutex::new(OpeningQueue::new(jobs))));
-                if self.is_deferred {
-                    lock(&self.partitions.registry().openings.deferred).push(Arc::downgrade(&queue));
+            let (options, results) = (Arc::clone(&options), results.clone());
+            in_parallel(&*offload, threads, vec![(); count], move |()| {
+                let Some((start, dir)) = lock(&queue).next() else { return };
+                let (topic, id) = (Arc::clone(&start.topic), start.id);
+                // The receiver is dropped only with the node.
+                let _ = results.send((topic, id, open(&options, start, dir)));
+            })
+        });
+        let work = join_all(work);
+        drop(results);
+        let settle = async {
+            let mut ready = Vec::new();
+            while opened.recv_many(&mut ready, usize::MAX).await > 0 {
+                let mut replaced = BTreeSet::new();
+                for (topic, id, handle) in ready.drain(..) {
+                    replaced.extend(self.settle(topic, id, handle).await);
                 }
-                let (options, results) = (Arc::clone(&options), results.clone());
-                in_parallel(&*offload, threads, vec![(); count], move |()| {
-                    let Some((start, dir)) = lock(&queue).next() else { return };
-                    let (topic, id) = (Arc::clone(&start.topic), start.id);
-                    // The receiver is dropped only with the node.
-                    let _ = results.send((topic, id, open(&options, start, dir)));
-                })
-            });
-            let work = join_all(work);
-            drop(results);
-            let settle = async {
-                while let Some((topic, id, handle)) = opened.recv().await {
-                    next.extend(self.settle(topic, id, handle).await);
-                }
-            };
-            join(work, settle).await;
+                self.hand_over(replaced);
+            }
+        };
+        join(work, settle).await;
+    }
+
+    /// Gives the partitions of topics that were created again a batch of their own, so that they do not wait for the rest of this one.
+    fn hand_over(&mut self, places: BTreeSet<Place>) {
+        if !places.is_empty() {
+            places.iter().for_each(|place| self.finish(place.clone(), Some(State::Opening)));
+            Self { partitions: self.partitions.clone(), places, is_deferred: false }.spawn();
         }
     }
 
@@ -255,9 +272,9 @@ impl OpeningBatch {
         starts
     }
 
-    /// Adds an opened partition to the table, or removes it if its topic was deleted meanwhile. Returns the partition
-    /// of a new topic with the same name.
-    async fn settle(&mut self, topic: Arc<str>, id: TopicPartition, opened: Option<PartitionHandle>) -> Option<Start> {
+    /// Adds an opened partition to the table, or removes it if its topic was deleted meanwhile. Returns its place
+    /// if a new topic has the same name.
+    async fn settle(&mut self, topic: Arc<str>, id: TopicPartition, opened: Option<PartitionHandle>) -> Option<Place> {
         let partitions = self.partitions.clone();
         let registry = partitions.registry();
         let place = (topic, id.partition);
@@ -272,10 +289,10 @@ impl OpeningBatch {
             }
             (start, opened) => {
                 registry.remove(opened.into_iter().collect()).await;
-                if start.is_none() {
-                    self.finish(place, None);
+                if start.is_some() {
+                    return Some(place);
                 }
-                return start;
+                self.finish(place, None);
             }
         }
         None

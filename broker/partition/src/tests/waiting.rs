@@ -315,6 +315,35 @@ async fn no_metadata_change_waits_until_the_log_of_another_topic_is_open() {
     assert_eq!((deleted, names.len()), (2, 4), "{names:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_topic_that_is_created_again_does_not_wait_for_the_batch_that_opens_its_old_logs() {
+    let mut bench = bench(&[], &[]).await;
+    let later = Arc::<Later>::default();
+    let options = Options { offload: Arc::clone(&later) as _, ..bench.partitions.options().clone() };
+    bench.partitions = Partitions::new(NODE, options, Arc::new(ByName(Vec::new())));
+    bench.follow().await;
+    let run_first_job = async || {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let Job(job) = later.jobs.lock().unwrap().remove(0);
+        job();
+    };
+    let id = |number| TopicId::new(uuid::Uuid::from_u128(number));
+    later.closed.store(true, Relaxed);
+    bench.create(id(8), "again", 1, &[]);
+    bench.create(id(9), "other", 1, &[]);
+    bench.partitions.apply(&Arc::new(bench.image.clone())).await;
+    // It chooses the directories. Two jobs then open the logs, and the second one never ends.
+    run_first_job().await;
+    bench.apply(Command::DeleteTopics { topics: vec![id(8)] });
+    bench.create(id(10), "again", 1, &[]);
+    bench.partitions.apply(&Arc::new(bench.image.clone())).await;
+    run_first_job().await;
+    later.closed.store(false, Relaxed);
+    at_once("the new topic", bench.partitions.opened(bench.image.index(), &["again"])).await;
+    assert!(bench.partitions.get(TopicPartition { topic: id(10), partition: PartitionId::new(0) }).is_some());
+    assert_eq!(later.jobs.lock().unwrap().len(), 1);
+}
+
 #[tokio::test]
 async fn no_append_waits_while_retention_syncs_renames_and_removes_files() {
     // The first config leaves the last segment, the second one none.
