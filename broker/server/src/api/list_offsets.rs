@@ -13,7 +13,7 @@ use super::{RequestContext, errors};
 use futures::future::join_all;
 use millrace_access::{Operation, Resource};
 use millrace_model::batch::HEADER_LEN;
-use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicPartition};
 use millrace_partition::{FoundOffset, OffsetQuery, PartitionHandle, ReadRequest, View};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -78,11 +78,14 @@ async fn one_topic(
     let lookups = wanted.values().copied().map(|(wanted, twice)| {
         let index = PartitionId::new(wanted.partition_index);
         async move {
+            let mut replica = source.as_ref().and_then(|it| it.replica(index)).cloned();
             // librdkafka does not repeat a query of the watermarks.
-            if let Some(source) = source.as_ref().filter(|it| is_allowed && it.replica(index).is_none()) {
+            if let Some(source) = source.as_ref().filter(|_| is_allowed && replica.is_none()) {
                 cx.server.partitions.open_now(source.name(), index).await;
+                // A change of the topic may have replaced its entry meanwhile.
+                replica = cx.server.partitions.replica(TopicPartition { topic: source.id(), partition: index });
             }
-            let found = match source.as_ref().and_then(|it| it.replica(index)).cloned() {
+            let found = match replica {
                 _ if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
                 _ if twice => Err(ErrorCode::InvalidRequest),
                 Some(handle) => lookup(cx, handle, view.as_ref(), wanted, request).await,
