@@ -55,6 +55,11 @@ pub fn is_here() -> bool {
     ATTEMPT.get() != Attempt::None
 }
 
+/// Returns true if the run of this thread is on the spot, and has been given up.
+pub fn has_left() -> bool {
+    ATTEMPT.get() == Attempt::Left
+}
+
 /// Gives up the run of this thread if it is on the spot, and returns true in that case. The caller must then end it soon, and report nothing.
 pub fn leave() -> bool {
     let is_here = is_here();

@@ -31,6 +31,7 @@ mod sandbox;
 mod shadow;
 mod stage;
 mod standstill;
+mod tally;
 #[cfg(test)]
 mod tests;
 pub mod typed;

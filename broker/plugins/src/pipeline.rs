@@ -13,6 +13,7 @@ mod typed;
 use super::known_faults::{KnownFaults, Snapshot};
 use super::refusals::KEPT;
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
+use super::tally::Tally;
 use super::typed::{Pace, Session, Turn, Typing, TypingProblems};
 use super::{AttachmentError, Halt, PluginsInner};
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{
     Applied, Attachment as Attached, CallerIdentity, CancelToken, Records, Route, Stores, spot,
 };
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -354,13 +356,16 @@ impl Pipeline {
             ..stores.clone()
         });
         let (stores, base) = (with_caller.as_ref().unwrap_or(stores), batch.header().base_timestamp.get());
-        let run =
-            BatchRun { pipeline: self, context, stores, cancel, base, is_undeclared: types.typing.is_undeclared() };
+        let (is_undeclared, withheld) = (types.typing.is_undeclared(), RefCell::default());
+        let run = BatchRun { pipeline: self, context, stores, cancel, base, is_undeclared, withheld };
         if let Some(session) = &mut types.session {
             let (threads, clock) = (Arc::clone(&self.plugins.threads), Arc::clone(&self.plugins.clock));
             session.pace = Some(Pace { threads, clock, cancel: cancel.clone() });
         }
         let outcome = run.transform(batch, types, &mut records);
+        if !spot::has_left() {
+            run.withheld.take().into_iter().zip(&self.attachments).for_each(|(it, (_, state))| it.show(state, &run));
+        }
         records.clear();
         let mut buffers = lock(&self.buffers);
         if buffers.len() < BUFFERS {
@@ -388,6 +393,8 @@ pub(super) struct BatchRun<'a> {
     pub is_undeclared: bool,
     /// The base timestamp of the batch.
     base: i64,
+    /// On the spot, the tallies of the attachments that have run. There is only one pass then.
+    withheld: RefCell<Vec<Tally>>,
 }
 
 /// The result of one pass of records through all plugins.
@@ -484,8 +491,12 @@ impl BatchRun<'_> {
             if position > 0 {
                 self.pipeline.plugins.threads.next_share();
             }
-            let RunResult { mut applied, refusals, late, deferred: rest, balance } =
-                AttachmentRun::new(self, (position, attached, state), records, faults).run()?;
+            let (tally, result) = AttachmentRun::new(self, (position, attached, state), records, faults).run();
+            match spot::is_here() {
+                true => self.withheld.borrow_mut().push(tally),
+                false => tally.show(state, self),
+            }
+            let RunResult { mut applied, refusals, late, deferred: rest, balance } = result?;
             deferred = rest.or(deferred);
             processed.balances.push(balance);
             if state.effect() == Effect::DeadLettered {

@@ -15,6 +15,7 @@
 use super::known_faults::KnownFaults;
 use super::pipeline::{AttachmentState, BatchRun, Pipeline};
 use super::refusals::KEPT;
+use super::tally::Tally;
 use super::typed::with_hint;
 use millrace_api::Effect;
 use millrace_metadata::Stage;
@@ -25,7 +26,6 @@ use millrace_plugin_host::{
 };
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
 /// A call is meant to take this fraction of the time limit, so that records which cost more than the last ones still fit.
 const SHARE_OF_LIMIT: u32 = 4;
@@ -191,11 +191,8 @@ impl<'a> AttachmentRun<'a> {
         }
     }
 
-    /// Calls the plugin with the records.
-    ///
-    /// # Errors
-    /// Returns the outcome of a batch that is refused.
-    pub(super) fn run(mut self) -> Result<RunResult, StageOutcome> {
+    /// Calls the plugin with the records. The error is the outcome of a batch that is refused.
+    pub(super) fn run(mut self) -> (Tally, Result<RunResult, StageOutcome>) {
         for chunk in self.records.chunks(self.attached.call_bytes()) {
             while self.handled < chunk.end && self.continues(RUN_NS) {
                 match self.before_known_fault(self.state.call_size.get().min(chunk.end - self.handled)) {
@@ -207,8 +204,10 @@ impl<'a> AttachmentRun<'a> {
                 break;
             }
         }
-        self.count();
-        self.end()
+        if self.faults.pass == 0 {
+            self.state.metrics.memory.set(self.attached.idle_memory().cast_signed());
+        }
+        (self.tally(), self.end())
     }
 
     /// Returns the reason if the record at a position is at fault without a call.
@@ -417,25 +416,30 @@ impl<'a> AttachmentRun<'a> {
     }
 
     /// Counts the work of the plugin. The outcomes of the records count only when they are final.
-    fn count(&self) {
-        let (metrics, handled) = (&self.state.metrics, self.handled as u64);
-        metrics.calls.inc_by(self.calls);
-        metrics.seconds.observe(Duration::from_nanos(self.guest_ns));
-        if self.faults.pass > 0 {
-            metrics.refused.inc_by(self.refused + self.failed - self.repeated);
-            return;
+    fn tally(&self) -> Tally {
+        let (handled, faulty) = (self.handled as u64, self.refused + self.failed);
+        let mut tally = Tally { calls: self.calls, guest_ns: self.guest_ns, ..Tally::default() };
+        let is_final = !matches!(self.stop, Some(Stop::Unavailable(_) | Stop::Outgrown(_)));
+        if is_final && !self.refusals.is_empty() {
+            let new = self.refusals.iter().filter(|it| self.faults.is_new(it.index, self.position));
+            tally.reports.push((new.take(KEPT).cloned().collect(), faulty, self.state.effect()));
         }
-        metrics.records.inc_by(handled);
-        metrics.received_bytes.inc_by(self.records.data().len() as u64 * handled / self.records.len().max(1) as u64);
-        metrics.memory.set(self.attached.idle_memory().cast_signed());
-        metrics.refused.inc_by(self.refused);
-        metrics.failed.inc_by(self.failed);
+        if is_final && !self.late.is_empty() && !self.is_rejected() {
+            let first = self.late.iter().take(KEPT).cloned().collect();
+            tally.reports.push((first, self.late.len() as u64, self.state.late));
+        }
+        if self.faults.pass > 0 {
+            return Tally { refused: faulty - self.repeated, ..tally };
+        }
+        (tally.records, tally.refused, tally.failed) = (handled, self.refused, self.failed);
+        tally.received_bytes = self.records.data().len() as u64 * handled / self.records.len().max(1) as u64;
         // A refused batch has no records that are kept.
         if matches!(self.stop, None | Some(Stop::Deferred)) && !self.is_rejected() {
-            metrics.changed.inc_by(u64::try_from(self.out.replaced).unwrap_or(0));
-            metrics.returned_bytes.inc_by(self.out.section().len() as u64);
-            metrics.dropped.inc_by(self.filtered + self.late.len() as u64 - self.late_sources);
+            tally.changed = u64::try_from(self.out.replaced).unwrap_or(0);
+            tally.returned_bytes = self.out.section().len() as u64;
+            tally.dropped = self.filtered + self.late.len() as u64 - self.late_sources;
         }
+        tally
     }
 
     fn balance(&self) -> RecordBalance {
@@ -466,18 +470,10 @@ impl<'a> AttachmentRun<'a> {
             Some(Stop::Deferred) => self.records.offset_delta(self.handled),
             Some(Stop::Halted) | None => None,
         };
-        let faulty = self.refused + self.failed;
-        if let Some(first) = self.refusals.first() {
-            let new = self.refusals.iter().filter(|it| self.faults.is_new(it.index, self.position));
-            self.report(&Vec::from_iter(new.take(KEPT).cloned()), faulty, self.state.effect());
-            if self.is_rejected() {
-                let message =
-                    format!("{name} refuses {faulty} of {of} records; record {}: {}", first.index, first.reason);
-                return Err(StageOutcome::Rejected { records: self.refusals, message });
-            }
-        }
-        if !self.late.is_empty() {
-            self.report(&self.late, self.late.len() as u64, self.state.late);
+        if let Some(first) = self.refusals.first().filter(|_| self.is_rejected()) {
+            let faulty = self.refused + self.failed;
+            let message = format!("{name} refuses {faulty} of {of} records; record {}: {}", first.index, first.reason);
+            return Err(StageOutcome::Rejected { records: self.refusals, message });
         }
         Ok(RunResult { balance: self.balance(), applied: self.out, refusals: self.refusals, late: self.late, deferred })
     }
