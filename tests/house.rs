@@ -58,6 +58,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "src/cli/runtime.rs",
             "src/cli/sandbox/node.rs",
             "node/src/watchdog.rs",
+            "storage/src/io/os.rs",
         ],
     ),
     (

@@ -72,6 +72,10 @@ impl Disk for UnsyncedDisk {
         OsDisk.boot_id()
     }
 
+    fn overlap(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
+        OsDisk.overlap(count, read);
+    }
+
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         OsDisk.space(path)
     }

@@ -21,7 +21,6 @@
 
 mod checkpoints;
 mod meta;
-mod overlapped;
 mod several;
 mod writable;
 
@@ -32,11 +31,10 @@ pub use writable::Condition;
 
 use checkpoints::{LIMIT as CHECKPOINT_LIMIT, Offsets, read_checkpoint, read_text};
 use meta::{parse_partition_meta, partition_meta};
-use overlapped::overlapped;
 
 use crate::epochs::Epochs;
 use crate::generations::{GenerationStart, Generations, LARGEST};
-use crate::io::{Disk, Lock, Open};
+use crate::io::{Disk, Lock, Open, overlapped};
 use crate::log::{EPOCHS_FILE, GENERATIONS_FILE};
 use crate::segment::FileCache;
 use crate::{DeletedDir, OpenContext, StorageError};
@@ -188,7 +186,7 @@ impl DataDir {
             let is_dir = matches!(named, Ok(Some(_))) || self.disk.stat(&path).is_ok_and(|stat| stat.is_dir);
             is_dir.then(|| Ok(PartitionDir { topic: topic.to_owned(), partition, topic_id: named?, path }))
         };
-        overlapped(&names, examine).into_iter().flatten().collect()
+        overlapped(&*self.disk, &names, examine).flatten().collect()
     }
 
     /// Returns the logs that were deleted, but not removed from the disk yet.

@@ -9,9 +9,8 @@
 //! - The only complete replica of a partition is never created again, or replaced by an old copy, because its directory is missing.
 
 use super::checkpoints::{LIMIT, read_text};
-use super::overlapped::overlapped;
 use super::{DELETED, DataDir, STRAY, decode_uuid, encode_uuid, free_name, set_aside};
-use crate::io::Disk;
+use crate::io::{Disk, overlapped};
 use crate::{DeletedDir, StorageError, checkpoint_text};
 use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,7 +129,7 @@ impl DataDirs {
         let find = |&(topic, at, _): &(&str, TopicPartition, bool)| {
             Vec::from_iter(self.iter().filter(|(_, dir)| dir.has(topic, at.partition)))
         };
-        for (&(topic, at, is_only), mut found) in replicas.iter().zip(overlapped(replicas, find)) {
+        for (&(topic, at, is_only), mut found) in replicas.iter().zip(overlapped(&*self.first.disk, replicas, find)) {
             let recorded = before.get(&at).map_or(self.first.id(), String::as_str);
             let expected = self.with_id(recorded);
             found.sort_by_key(|(index, _)| Some(*index) != expected);

@@ -21,7 +21,7 @@ use std::fmt;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The mode in which a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +78,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>>;
     /// Returns an id that changes with each boot of the machine, or `None` if there is none.
     fn boot_id(&self) -> Option<String>;
+
+    /// Calls `read` with each number below `count`. A disk may run many of these calls at once, so that they do not wait for each other.
+    fn overlap(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
+        (0..count).for_each(read);
+    }
 
     /// Returns the size of the volume that contains `path` and its space that is available to this process, in bytes.
     fn space(&self, _path: &Path) -> io::Result<(u64, u64)> {
@@ -182,4 +187,17 @@ pub(crate) fn read_if_exists(disk: &dyn Disk, path: &Path, limit: u64) -> Result
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(Some).map_err(StorageError::io("read", path)),
     }
+}
+
+/// Returns the result of `read` for each item, in their order. See [`Disk::overlap`].
+pub(crate) fn overlapped<T: Sync, R: Send + Sync>(
+    disk: &dyn Disk,
+    items: &[T],
+    read: impl Fn(&T) -> R + Sync,
+) -> impl Iterator<Item = R> {
+    let results = Vec::from_iter(items.iter().map(|_| OnceLock::new()));
+    disk.overlap(items.len(), &|at| {
+        drop(results.get(at).zip(items.get(at)).map(|(result, item)| result.set(read(item))))
+    });
+    results.into_iter().filter_map(OnceLock::into_inner)
 }

@@ -130,6 +130,20 @@ impl Disk for OsDisk {
         let id = id.trim();
         (!id.is_empty()).then(|| id.to_owned())
     }
+
+    fn overlap(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
+        const PER_THREAD: usize = 1_000;
+        const THREADS: usize = 16;
+        let next = std::sync::atomic::AtomicUsize::new(0);
+        let numbers = || std::iter::repeat_with(|| next.fetch_add(1, std::sync::atomic::Ordering::Relaxed));
+        let work = || numbers().take_while(|number| *number < count).for_each(read);
+        std::thread::scope(|scope| {
+            // If the system refuses a thread, the others do its work.
+            (1..THREADS.min(count / PER_THREAD))
+                .for_each(|_| drop(std::thread::Builder::new().spawn_scoped(scope, work)));
+            work();
+        });
+    }
 }
 
 /// Reads until `into` is full or the file ends.
@@ -236,6 +250,14 @@ mod tests {
     use rustix::fs::{CWD, mkfifoat};
     use std::sync::mpsc;
     use std::time::Duration;
+
+    #[test]
+    fn overlapped_reads_keep_their_order() {
+        for count in [0, 1, 2_000, 50_001] {
+            let items = Vec::from_iter(0..count);
+            assert!(crate::io::overlapped(&OsDisk, &items, |item| *item).eq(0..count), "{count}");
+        }
+    }
 
     #[test]
     fn what_is_not_a_regular_file_is_an_error_and_does_not_block() {

@@ -220,6 +220,10 @@ impl Disk for ReservingDisk {
         self.disk.boot_id()
     }
 
+    fn overlap(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
+        self.disk.overlap(count, read);
+    }
+
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         self.disk.space(path)
     }
