@@ -2,33 +2,43 @@
 //!
 //! Operators name a layer as a module, `millrace::cluster`. Its code is in a crate, whose target is `millrace_cluster`.
 //! `millrace` alone needs no translation, because a directive selects all targets that begin with its own.
+//!
+//! A name is translated in two steps: [`MOVED`] leads from a module to targets, and [`RENAMED`] from a target of an
+//! earlier release to the one that its lines have now.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
 /// The modules whose code is not only in the crate of the same name, each with its other targets.
-const MOVED: [(&str, &[&str]); 18] = [
-    (
-        "processor",
-        &["millrace_topic_io", "millrace_node::plugin_logs", "millrace_follow", "millrace_connect", "millrace_client"],
-    ),
+const MOVED: [(&str, &[&str]); 9] = [
+    ("processor", &["millrace_writers", "millrace_follow", "millrace_connect", "millrace_client"]),
     ("processor::connect", &["millrace_connect"]),
     ("processor::changelog", &["millrace_follow::changelog"]),
-    ("processor::logs", &["millrace_node::plugin_logs"]),
+    ("processor::logs", &["millrace_writers::logs"]),
     ("processor::state_file", &["millrace_follow::state_file"]),
     ("processor::task", &["millrace_follow::task", "millrace_follow::lag"]),
-    ("writers", &["millrace_topic_io", "millrace_node::plugin_logs"]),
-    ("writers::logs", &["millrace_node::plugin_logs"]),
     ("http", &["millrace_control"]),
-    ("http::routes", &["millrace_control::plugins", "millrace_control::topics::promote"]),
-    ("http::apply", &["millrace_control::files::start"]),
-    ("control::apply", &["millrace_control::files::apply"]),
-    ("control::authorize", &["millrace_control::guard"]),
-    ("control::moves", &["millrace_control::cluster::moves"]),
-    ("control::operate", &["millrace_control::plugins::operate", "millrace_control::topics::promote"]),
-    ("control::records", &["millrace_control::redrive"]),
-    ("control::registry", &["millrace_control::plugins::store"]),
-    ("control::start", &["millrace_control::files::start"]),
+    ("http::routes", &["millrace_control::operate", "millrace_control::registry"]),
+    ("http::apply", &["millrace_control::start"]),
+];
+
+/// The targets that earlier releases have written, each with a target that its lines have now. A file that logs needs
+/// an entry when it moves, because operators copy targets from the log into their filters.
+const RENAMED: [(&str, &str); 14] = [
+    ("millrace_config::secret_file", "millrace_secrets::secret_file"),
+    ("millrace_connect::topics", "millrace_connect::tolerance"),
+    ("millrace_control::apply", "millrace_control::files::apply"),
+    ("millrace_control::authorize", "millrace_control::guard"),
+    ("millrace_control::moves", "millrace_control::cluster::moves"),
+    ("millrace_control::operate", "millrace_control::plugins::operate"),
+    ("millrace_control::operate", "millrace_control::topics::promote"),
+    ("millrace_control::records", "millrace_control::redrive"),
+    ("millrace_control::registry", "millrace_control::plugins::store"),
+    ("millrace_control::start", "millrace_control::files::start"),
+    ("millrace_partition::registry", "millrace_partition::partitions"),
+    ("millrace_share::letters", "millrace_share::dead_letters"),
+    ("millrace_writers::audit::topic", "millrace_topic_io::audit"),
+    ("millrace_writers::logs", "millrace_node::plugin_logs"),
 ];
 
 /// Returns the filter for directives in the syntax of `RUST_LOG`.
@@ -39,18 +49,30 @@ pub fn log_filter(directives: &str) -> Result<EnvFilter, ParseError> {
     // A module and its parent can stand for the same crate, and then the later directive holds.
     let mut directives: Vec<_> = directives.split(',').collect();
     directives.sort_by_key(|directive| directive.matches("::").count());
-    EnvFilter::builder().parse(directives.into_iter().flat_map(translate).collect::<Vec<_>>().join(","))
+    let mut directives: Vec<_> = directives.into_iter().flat_map(translate).collect();
+    // Several directives can select the same renamed target, and then the most specific one must be the last.
+    directives.sort_by_key(|directive| split_target(directive).0.len());
+    let directives: Vec<_> = directives.iter().map(String::as_str).flat_map(with_renamed).collect();
+    EnvFilter::builder().parse(directives.join(","))
+}
+
+/// Splits a directive into its target and the rest, which has the span, the fields and the level.
+fn split_target(directive: &str) -> (&str, &str) {
+    directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()))
+}
+
+/// Returns a directive, and one more for each target that it selects only by its former name.
+fn with_renamed(directive: &str) -> Vec<String> {
+    let (target, rest) = split_target(directive);
+    let renamed = RENAMED.into_iter().filter(|(former, now)| former.starts_with(target) && !now.starts_with(target));
+    std::iter::once(directive.to_owned()).chain(renamed.map(|(_, now)| format!("{now}{rest}"))).collect()
 }
 
 /// Returns the directives that one stands for.
 fn translate(directive: &str) -> Vec<String> {
     // The command line is the crate `millrace`, so the directive itself remains.
     let mut all = vec![directive.to_owned()];
-    let module = directive.strip_prefix("millrace::").filter(|path| !path.starts_with("cli"));
-    // Operators also copy targets from the log, where earlier releases have written these.
-    let former =
-        directive.strip_prefix("millrace_").filter(|it| it.starts_with("writers") || it.starts_with("control::"));
-    let Some(path) = module.or(former) else { return all };
+    let Some(path) = directive.strip_prefix("millrace::").filter(|path| !path.starts_with("cli")) else { return all };
     all.push(format!("millrace_{path}"));
     for (module, targets) in MOVED {
         if let Some(rest) = path.strip_prefix(module) {
@@ -66,25 +88,48 @@ mod tests {
     use tracing::Level;
     use tracing_subscriber::layer::SubscriberExt;
 
-    /// Returns those of some targets that log at the level DEBUG under these directives.
+    /// Returns those of some targets that log at the level DEBUG under the directives.
+    macro_rules! selected_of {
+        ($directives:expr, $($target:literal),*) => {{
+            let subscriber = tracing_subscriber::registry().with(log_filter($directives).unwrap());
+            let enabled = || [$(tracing::enabled!(target: $target, Level::DEBUG).then_some($target)),*];
+            tracing::subscriber::with_default(subscriber, enabled).into_iter().flatten().collect()
+        }};
+    }
+
     fn selected(directives: &str) -> Vec<&'static str> {
-        macro_rules! enabled {
-            ($($target:literal),*) => { [$(tracing::enabled!(target: $target, Level::DEBUG).then_some($target)),*] };
-        }
-        let subscriber = tracing_subscriber::registry().with(log_filter(directives).unwrap());
-        let found = tracing::subscriber::with_default(subscriber, || {
-            enabled!(
-                "millrace::cli::run",
-                "millrace_client",
-                "millrace_cluster::elections",
-                "millrace_cluster::links",
-                "millrace_connect::worker",
-                "millrace_control::files::apply",
-                "millrace_follow::task",
-                "openraft"
-            )
-        });
-        found.into_iter().flatten().collect()
+        selected_of!(
+            directives,
+            "millrace::cli::run",
+            "millrace_client",
+            "millrace_cluster::elections",
+            "millrace_cluster::links",
+            "millrace_connect::worker",
+            "millrace_control::files::apply",
+            "millrace_follow::task",
+            "openraft"
+        )
+    }
+
+    fn selected_renamed(directives: &str) -> Vec<&'static str> {
+        selected_of!(
+            directives,
+            "millrace_audit",
+            "millrace_connect::tolerance",
+            "millrace_control::cluster::moves",
+            "millrace_control::files::apply",
+            "millrace_control::files::start",
+            "millrace_control::guard",
+            "millrace_control::plugins::operate",
+            "millrace_control::plugins::store",
+            "millrace_control::redrive",
+            "millrace_control::topics::promote",
+            "millrace_node::plugin_logs",
+            "millrace_partition::partitions",
+            "millrace_secrets::secret_file",
+            "millrace_share::dead_letters",
+            "millrace_topic_io::audit"
+        )
     }
 
     #[test]
@@ -103,5 +148,38 @@ mod tests {
         assert_eq!(selected("millrace::processor::task=debug"), ["millrace_follow::task"]);
         assert_eq!(selected("millrace::cli=debug"), ["millrace::cli::run"]);
         assert_eq!(selected("millrace_follow=debug,openraft=debug"), ["millrace_follow::task", "openraft"]);
+    }
+
+    #[test]
+    fn a_name_of_an_earlier_release_selects_the_lines_that_have_moved() {
+        let (logs, audit) = ("millrace_node::plugin_logs", "millrace_topic_io::audit");
+        let (operate, promote) = ("millrace_control::plugins::operate", "millrace_control::topics::promote");
+        let cases: [(&str, &[&str]); 16] = [
+            ("writers", &[logs, audit]),
+            ("writers::audit", &[audit]),
+            ("writers::audit::topic", &[audit]),
+            ("writers::logs", &[logs]),
+            ("audit", &["millrace_audit"]),
+            ("config", &["millrace_secrets::secret_file"]),
+            ("connect::topics", &["millrace_connect::tolerance"]),
+            ("control::apply", &["millrace_control::files::apply"]),
+            ("control::authorize", &["millrace_control::guard"]),
+            ("control::moves", &["millrace_control::cluster::moves"]),
+            ("control::operate", &[operate, promote]),
+            ("control::records", &["millrace_control::redrive"]),
+            ("control::registry", &["millrace_control::plugins::store"]),
+            ("control::start", &["millrace_control::files::start"]),
+            ("partition::registry", &["millrace_partition::partitions"]),
+            ("share::letters", &["millrace_share::dead_letters"]),
+        ];
+        for (name, targets) in cases {
+            for directive in [format!("millrace::{name}=debug"), format!("millrace_{name}")] {
+                assert_eq!(selected_renamed(&directive), targets, "{directive}");
+            }
+        }
+        assert_eq!(selected_renamed("millrace::processor=debug"), ["millrace_connect::tolerance", logs, audit]);
+        assert_eq!(selected_renamed("millrace::http::routes"), [operate, "millrace_control::plugins::store", promote]);
+        assert_eq!(selected_renamed("millrace_writers::audit=off,millrace::writers=debug"), [logs]);
+        assert_eq!(selected_renamed("millrace_control::files,millrace::control=off").len(), 2);
     }
 }
