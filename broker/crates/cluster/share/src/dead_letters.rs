@@ -168,7 +168,7 @@ fn authorize(task: &Task, settings: &DeadLetterSettings, reader: Option<&Caller>
     let needed = of_letters(&settings.topic, settings.copies_record.then_some(topic));
     authorizer.require(&image, &owner.into(), &needed).map_err(|denied| {
         let next_step = "grant the missing right, and the dead letters are then written automatically. \
-             Alternatively, configure another dead-letter topic, which makes you the owner";
+             Alternatively, configure another dead-letter topic, which makes you the owner of the queue";
         obstacle(format!("the owner {denied}"), next_step)
     })
 }

@@ -61,7 +61,7 @@ impl StageProblems {
                 DROPPED,
                 format!(
                     "the view drops the records that the plugin {plugin} rejects or fails on, so \
-                     its consumers do not get them. Most recently it dropped {records} from the \
+                     its consumers do not get them. Most recently it dropped {records} of the records in the \
                      batch{offset} of partition {partition}"
                 ),
                 format!(

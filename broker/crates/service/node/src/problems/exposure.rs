@@ -35,7 +35,7 @@ fn open_ports(options: &NodeOptions) -> Vec<String> {
     let clients = clients.map(|it| format!("the listener {} on {} (with {rights})", it.port.name, it.listen));
     let Port { tls, sasl, .. } = &options.ports.cluster;
     let nodes = options.cluster.iter().filter(|it| !it.listen.is_loopback() && tls.is_none() && sasl.is_none());
-    clients.chain(nodes.map(|it| format!("the port for nodes on {} (with the rights of a node)", it.listen))).collect()
+    clients.chain(nodes.map(|it| format!("the cluster port on {} (with the rights of a node)", it.listen))).collect()
 }
 
 #[cfg(test)]
@@ -56,7 +56,7 @@ mod tests {
     fn a_port_is_a_problem_if_other_machines_reach_it_without_a_login() {
         let open = "node-id = 1\nlisten = '0.0.0.0:9092'\nadvertised = 'a:9092'\n[cluster]\nlisten = 'a:9192'\nseeds = ['a:9192']\n";
         let listener = "the listener PLAINTEXT on 0.0.0.0:9092 (with all rights)";
-        let nodes = "the port for nodes on a:9192 (with the rights of a node)";
+        let nodes = "the cluster port on a:9192 (with the rights of a node)";
         let cause = |ports: &str| vec![format!("other machines can connect without authentication to {ports}")];
         assert_eq!(causes(open), cause(&format!("{listener}, {nodes}")));
         let with = |table: &str| causes(&format!("{open}[security]\n{table}"));
