@@ -46,7 +46,7 @@ pub const VARIANTS: &[Variant] = &[
         )],
     },
     Variant {
-        name: "a record of a share group is done with although its letter has failed",
+        name: "a record of a share group is done with although its dead letter has failed",
         scenario: "queues-cluster",
         edits: &[edit(
             "broker/crates/cluster/share/src/dead_letters.rs",

@@ -123,7 +123,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// The position at which `consume` begins.
+/// The offset at which `consume` begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartPosition {
     /// At the first record.
@@ -178,7 +178,8 @@ pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError
                     let cause = "`millrace status` names the cause, such as the plugins of a view or a missing schema";
                     if !options.follow {
                         return Err(CliError::from(error).next(cause));
-                    } else if waiting_at.replace(consumer.positions.clone()).as_ref() != Some(&consumer.positions) {
+                    } else if waiting_at.replace(consumer.next_offsets.clone()).as_ref() != Some(&consumer.next_offsets)
+                    {
                         output.note(format!("note: the next records cannot be read now; {cause}"));
                     }
                     tokio::time::sleep(RECONNECT).await;
@@ -213,7 +214,7 @@ struct Consumer<'a> {
     /// The end offset of each partition at the start. Later records are read only with `--follow`.
     ends: BTreeMap<i32, Offset>,
     /// The next offset of each partition.
-    positions: BTreeMap<i32, Offset>,
+    next_offsets: BTreeMap<i32, Offset>,
     /// The committed offsets of the group.
     committed: BTreeMap<i32, Offset>,
     /// The number of records that may still be printed.
@@ -227,14 +228,14 @@ impl<'a> Consumer<'a> {
         let count = kafka.partition_count(&options.topic, options.partition).await?;
         let partitions = options.partition.map_or_else(|| (0..count).collect(), |partition| vec![partition]);
         let ends = kafka.offsets_at(&options.topic, &partitions, LATEST).await?;
-        let positions = start(&mut kafka, options, &ends, output).await?;
+        let next_offsets = start(&mut kafka, options, &ends, output).await?;
         let left = options.max.unwrap_or(usize::MAX);
         Ok(Self {
             kafka,
             options,
             printer: Printer::new(options, output),
             ends,
-            positions,
+            next_offsets,
             committed: BTreeMap::new(),
             left,
             refused: 0,
@@ -256,19 +257,19 @@ impl<'a> Consumer<'a> {
     async fn show_next(&mut self, output: &mut Output) -> Result<bool, ClientError> {
         let (options, ends) = (self.options, &self.ends);
         let is_wanted = |partition: i32, offset: Offset| options.follow || ends.get(&partition) > Some(&offset);
-        let mut reading = self.positions.clone();
-        reading.retain(|partition, position| is_wanted(*partition, *position));
+        let mut reading = self.next_offsets.clone();
+        reading.retain(|partition, next_offset| is_wanted(*partition, *next_offset));
         if reading.is_empty() {
             return Ok(false);
         }
         let mut records = self.kafka.fetch(&options.topic, &mut reading).await?;
         records.retain(|record| is_wanted(record.partition, record.offset));
         if !options.follow {
-            for (partition, position) in &mut reading {
-                *position = (*position).min(ends.get(partition).copied().unwrap_or(*position));
+            for (partition, next_offset) in &mut reading {
+                *next_offset = (*next_offset).min(ends.get(partition).copied().unwrap_or(*next_offset));
             }
         }
-        // Records beyond the limit are not printed. The positions stay before them, so the group continues there.
+        // Records beyond the limit are not printed. The offsets stay before them, so the group continues there.
         for record in records.drain(self.left.min(records.len())..).rev() {
             reading.insert(record.partition, record.offset);
         }
@@ -276,14 +277,14 @@ impl<'a> Consumer<'a> {
             return Ok(false);
         }
         self.left -= records.len();
-        self.positions.extend(reading);
+        self.next_offsets.extend(reading);
         Ok(true)
     }
 
     async fn commit(&mut self) -> Result<(), ClientError> {
         let Some(group) = &self.options.group else { return Ok(()) };
-        let mut new = self.positions.clone();
-        new.retain(|partition, position| self.committed.get(partition) != Some(position));
+        let mut new = self.next_offsets.clone();
+        new.retain(|partition, next_offset| self.committed.get(partition) != Some(next_offset));
         if !new.is_empty() {
             self.kafka.commit(group, &self.options.topic, &new).await?;
             self.committed.extend(new);
@@ -320,7 +321,7 @@ impl<'a> Consumer<'a> {
     }
 }
 
-/// Returns the first position in each partition: that of `--from`, otherwise the group's committed offset.
+/// Returns the first offset in each partition: that of `--from`, otherwise the group's committed offset.
 async fn start(
     kafka: &mut Kafka,
     options: &ConsumeOptions,
@@ -329,7 +330,7 @@ async fn start(
 ) -> Result<BTreeMap<i32, Offset>, CliError> {
     let partitions: Vec<i32> = ends.keys().copied().collect();
     let first = kafka.offsets_at(&options.topic, &partitions, EARLIEST).await?;
-    let mut positions = match options.from {
+    let mut next_offsets = match options.from {
         None | Some(StartPosition::Beginning) => first.clone(),
         Some(StartPosition::End) => ends.clone(),
         Some(StartPosition::Offset(offset)) => {
@@ -354,15 +355,16 @@ async fn start(
         let mut committed = kafka.committed(group).await?;
         committed.retain(|(topic, partition), _| *topic == options.topic && ends.contains_key(partition));
         if options.from.is_none() {
-            positions.extend(committed.into_iter().map(|((_, partition), offset)| (partition, offset)));
+            next_offsets.extend(committed.into_iter().map(|((_, partition), offset)| (partition, offset)));
         }
     }
     // Records below the log start offset have been deleted.
-    for (partition, position) in &mut positions {
+    for (partition, next_offset) in &mut next_offsets {
         let (first, end) = (first.get(partition), ends.get(partition));
-        *position = (*position).max(first.copied().unwrap_or(*position)).min(end.copied().unwrap_or(*position));
+        *next_offset =
+            (*next_offset).max(first.copied().unwrap_or(*next_offset)).min(end.copied().unwrap_or(*next_offset));
     }
-    Ok(positions)
+    Ok(next_offsets)
 }
 
 /// Returns the offset in each partition from which on it has `count` records. Offsets can be without a record: plugins

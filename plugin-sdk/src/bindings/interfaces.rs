@@ -700,7 +700,7 @@ pub mod millrace {
             pub struct Failure {
                 /// The reason, for the operator.
                 pub reason: _rt::String,
-                /// If true, the broker opens the task again after a pause, at its saved position. Otherwise the task has the state FAILED
+                /// If true, the broker opens the task again after a pause, at its saved offset. Otherwise the task has the state FAILED
                 /// until an operator restarts it. A trap and an exceeded limit count as retriable.
                 pub retriable: bool,
             }
@@ -4368,8 +4368,8 @@ pub mod exports {
             }
             /// A connector that writes to another system, its target. An instance runs one task: `open`, then `put` and `flush`, then `close`.
             ///
-            /// The broker saves the position in a partition only after `flush`, and only up to the first record that is not confirmed. So each
-            /// committed record is delivered at least once. It is delivered exactly once if the target stores the position together with the
+            /// The broker saves the offset in a partition only after `flush`, and only up to the first record that is not confirmed. So each
+            /// committed record is delivered at least once. It is delivered exactly once if the target stores the offset together with the
             /// records, and `open` returns it.
             #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
             pub mod sink {

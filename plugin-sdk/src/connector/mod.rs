@@ -92,7 +92,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// Returns an error that may go away. The broker opens the task again after a pause, at its saved position.
+    /// Returns an error that may go away. The broker opens the task again after a pause, at its saved offset.
     pub fn retriable(reason: impl fmt::Display) -> Self {
         Self { reason: reason.to_string(), retriable: true }
     }

@@ -11,9 +11,9 @@ use std::fmt::Display;
 
 /// A connector that writes to another system, its target. Each value of the type is one task.
 ///
-/// The broker saves the position in a partition only after [`Sink::flush`], and only up to the first record that is not confirmed.
-/// So each record is delivered at least once. It is delivered exactly once if the target stores the position together with the
-/// records, and [`Sink::positions`] returns it.
+/// The broker saves the offset in a partition only after [`Sink::flush`], and only up to the first record that is not
+/// confirmed. So each record is delivered at least once. It is delivered exactly once if the target stores the offset
+/// together with the records, and [`Sink::positions`] returns it.
 pub trait Sink: Sized {
     /// The config; see [`read_config`](super::read_config).
     type Config: DeserializeOwned;
@@ -49,7 +49,7 @@ pub trait Sink: Sized {
     /// Writes or buffers records of one partition. All that are not added to `unconfirmed` are confirmed.
     ///
     /// # Errors
-    /// After an error, the next task begins at the saved positions.
+    /// After an error, the next task begins at the saved offsets.
     fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error>;
 
     /// Makes the confirmed records durable. Unless `force` is true, the sink may go on buffering some: it returns the first such

@@ -6,7 +6,7 @@ use crate::data::{DECIMAL, Data, Object, TIMESTAMP, quoted, schema};
 use crate::keys::Keys;
 use crate::time;
 use crate::unwrap::{self, UNWRAP_FIRST};
-use json_scan::hiding::Sightings;
+use json_scan::hiding::SeenPaths;
 use json_scan::in_key::KeyWatch;
 use millrace::Record;
 use toolkit::effects::{self, Effects};
@@ -23,7 +23,7 @@ fn paths(names: &[String]) -> Vec<Path> {
 pub struct Mask {
     fields: Vec<String>,
     replacement: Option<String>,
-    sightings: Sightings,
+    seen_paths: SeenPaths,
     key_watch: KeyWatch,
 }
 
@@ -33,7 +33,7 @@ impl Mask {
         let paths = paths(&fields);
         let key_watch =
             if keys.flag("allow-in-key")? == Some(true) { KeyWatch::default() } else { KeyWatch::new(&paths) };
-        Ok(Self { fields, replacement: keys.text("replacement")?, sightings: Sightings::new(&paths), key_watch })
+        Ok(Self { fields, replacement: keys.text("replacement")?, seen_paths: SeenPaths::new(&paths), key_watch })
     }
 
     pub fn fields(&self) -> Vec<&str> {
@@ -49,12 +49,12 @@ impl Mask {
         let names = self.fields();
         let masked = data.convert_fields(&names, format, &|name, field| {
             for (at, _) in names.iter().enumerate().filter(|(_, it)| **it == name) {
-                self.sightings.note(at);
+                self.seen_paths.note(at);
                 self.key_watch.compare(at, field.json(), kept_key.filter(|_| !field.is_null()));
             }
             self.masked(field).map(|json| field.with(json))
         })?;
-        self.sightings.report(|line| millrace::log(millrace::Level::Trace, line));
+        self.seen_paths.report(|line| millrace::log(millrace::Level::Trace, line));
         self.key_watch.report(|line| millrace::log(millrace::Level::Warn, line));
         Ok(masked)
     }
@@ -108,7 +108,7 @@ pub struct Replace {
     excluded: Vec<String>,
     renames: Vec<(String, String)>,
     /// Of the excluded fields.
-    sightings: Sightings,
+    seen_paths: SeenPaths,
 }
 
 impl Replace {
@@ -120,7 +120,7 @@ impl Replace {
         let excluded = [keys.list("exclude")?, keys.list("blacklist")?].concat();
         Ok(Self {
             included: [keys.list("include")?, keys.list("whitelist")?].concat(),
-            sightings: Sightings::new(&paths(&excluded)),
+            seen_paths: SeenPaths::new(&paths(&excluded)),
             excluded,
             renames: keys.list("renames")?.into_iter().map(rename).collect::<Result<_, _>>()?,
         })
@@ -144,9 +144,9 @@ impl Replace {
     pub fn apply(&self, data: &Data) -> Result<Data, String> {
         let mut object = data.object()?;
         for (at, _) in self.excluded.iter().enumerate().filter(|(_, name)| object.get(name).is_some()) {
-            self.sightings.note(at);
+            self.seen_paths.note(at);
         }
-        self.sightings.report(|line| millrace::log(millrace::Level::Trace, line));
+        self.seen_paths.report(|line| millrace::log(millrace::Level::Trace, line));
         let is_included = |name: &String| self.included.is_empty() || self.included.contains(name);
         object.fields.retain(|(name, _)| is_included(name) && !self.excluded.contains(name));
         for (name, _) in &mut object.fields {

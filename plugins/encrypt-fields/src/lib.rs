@@ -78,7 +78,7 @@ fn process(record: &Record, config: &Config) -> Change {
 fn process_tagged(record: &Record, config: &Config, tags: &Tags<Paths>, header: Option<&[u8]>) -> Change {
     let selected = tags.select(header, config.fields.named(), &|tagged| config.fields.with_tagged(tagged));
     if !config.decrypts && selected.is_ok() {
-        tags.sightings.report(|line| millrace::log(Level::Trace, line));
+        tags.seen_paths.report(|line| millrace::log(Level::Trace, line));
     }
     selected.map_or_else(Change::Reject, |fields| process_fields(record, config, &fields))
 }

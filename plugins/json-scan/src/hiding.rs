@@ -29,7 +29,7 @@ pub fn is_change_event(text: &[u8]) -> bool {
 
 /// The paths of a config that an instance has found in records.
 #[derive(Debug)]
-pub struct Sightings {
+pub struct SeenPaths {
     /// The paths with their states.
     paths: Vec<(String, AtomicU8)>,
     has_news: AtomicBool,
@@ -41,7 +41,7 @@ const REPORTED_ABSENT: u8 = 1;
 const SEEN: u8 = 2;
 const SETTLED: u8 = 3;
 
-impl Sightings {
+impl SeenPaths {
     /// Watches these paths. It leaves out one into `before` that has its counterpart, because most tables have only their key there.
     pub fn new(paths: &[Path]) -> Self {
         let twins: Vec<_> = paths.iter().filter_map(twin).collect();
@@ -104,10 +104,10 @@ mod tests {
     #[test]
     fn each_path_is_reported_at_most_once_as_absent_and_once_as_found() {
         thread_local!(static LINES: RefCell<Vec<String>> = RefCell::default());
-        let sightings = Sightings::new(&paths(&["after.a", "b", "before.a"]));
+        let seen_paths = SeenPaths::new(&paths(&["after.a", "b", "before.a"]));
         let record = |found: &[usize]| {
-            found.iter().for_each(|at| sightings.note(*at));
-            sightings.report(|line| LINES.with_borrow_mut(|lines| lines.push(line.to_owned())));
+            found.iter().for_each(|at| seen_paths.note(*at));
+            seen_paths.report(|line| LINES.with_borrow_mut(|lines| lines.push(line.to_owned())));
             LINES.take().join("; ")
         };
         assert_eq!(record(&[0]), "field to hide found: after.a; field to hide not found: b");

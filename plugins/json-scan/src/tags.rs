@@ -6,7 +6,7 @@
 //! The elements of an array can be records of different types, of which only some have the tag. The header [`PARTIAL`] then says for such a path which
 //! of the fields that it leads to are tagged, in their order: `{"PII":[[["items","name"],[true,false]]]}`. A plugin that ignores it hides all of them.
 
-use super::hiding::Sightings;
+use super::hiding::SeenPaths;
 use super::path::Path;
 use super::{Kind, Scanner, ValueError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ const KEPT: usize = 8;
 pub struct Tags<T> {
     names: Vec<String>,
     /// The tags that schemas have had.
-    pub sightings: Sightings,
+    pub seen_paths: SeenPaths,
     recent: Mutex<Vec<(Vec<u8>, Arc<T>)>>,
 }
 
@@ -40,8 +40,8 @@ impl<T> Tags<T> {
     /// Returns `None` without names.
     pub fn new(names: Vec<String>) -> Option<Self> {
         let shown = |name| Path { text: format!("with the tag {name}"), names: vec![String::new()] };
-        let sightings = Sightings::new(&Vec::from_iter(names.iter().map(shown)));
-        (!names.is_empty()).then(|| Self { names, sightings, recent: Mutex::default() })
+        let seen_paths = SeenPaths::new(&Vec::from_iter(names.iter().map(shown)));
+        (!names.is_empty()).then(|| Self { names, seen_paths, recent: Mutex::default() })
     }
 
     /// Returns what `build` makes of the tagged paths in a header, without those that lead into one of them or of `named`.
@@ -65,7 +65,7 @@ impl<T> Tags<T> {
         let mut all = BTreeSet::new();
         for (at, name) in self.names.iter().enumerate() {
             for names in by_tag.remove(name).into_iter().flatten().filter(|names| !names.is_empty()) {
-                self.sightings.note(at);
+                self.seen_paths.note(at);
                 all.insert(names);
             }
         }

@@ -103,7 +103,7 @@ impl Instance {
         // Implied paths apply only to change events, so they do not replace tagged ones.
         let named = &self.named.paths[..self.config.fields.len()];
         let masker = tags.select(header, named, &build).map_err(Change::Reject)?;
-        tags.sightings.report(|line| millrace::log(Level::Trace, line));
+        tags.seen_paths.report(|line| millrace::log(Level::Trace, line));
         let masked = self.mask_with(&masker, record, value, out);
         masker.key_watch.report(|line| millrace::log(Level::Warn, line));
         masked
@@ -119,7 +119,7 @@ impl Instance {
             self.named.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing.apply(reason))))
         });
         if !matches!(answer, Err(Change::Reject(_))) {
-            masker.sightings.report(|line| millrace::log(Level::Trace, line));
+            masker.seen_paths.report(|line| millrace::log(Level::Trace, line));
         }
         let outcome = answer?;
         if outcome.lacks_field {

@@ -3,7 +3,7 @@
 use crate::config::Config;
 use crate::replacement::Replacement;
 use crate::scan::action::Action;
-use crate::scan::hiding::{self, Sightings};
+use crate::scan::hiding::{self, SeenPaths};
 use crate::scan::in_key::KeyWatch;
 use crate::scan::path::{Fields, Path};
 use crate::scan::types::Types;
@@ -41,7 +41,7 @@ pub struct Masker {
     /// The paths of the config, and the implied ones.
     pub paths: Vec<Path>,
     /// The fields that records have had.
-    pub sightings: Sightings,
+    pub seen_paths: SeenPaths,
     /// The fields that the keys of records have had.
     pub key_watch: KeyWatch,
     /// The answer for a value that is not JSON.
@@ -82,7 +82,7 @@ impl Masker {
             masks.push(mask.unwrap_or_else(|| default.clone()));
             seen.push(path);
         }
-        let sightings = Sightings::new(&seen);
+        let seen_paths = SeenPaths::new(&seen);
         seen.extend(tagged);
         default.yields = true;
         masks.resize(seen.len(), default);
@@ -101,7 +101,7 @@ impl Masker {
         Ok(Self {
             fields: tree(&[]),
             of_events: (!implied.is_empty()).then(|| tree(&implied)),
-            sightings,
+            seen_paths,
             key_watch: if config.allow_in_key { KeyWatch::default() } else { KeyWatch::new(&seen) },
             paths: seen.into_iter().chain(implied.into_iter().map(|(_, path)| path)).collect(),
             invalid: config.invalid,
@@ -187,7 +187,7 @@ impl Walk<'_> {
             }
             (_, None) => self.scanner.skip()?,
             (kind, Some((at, mask))) => {
-                self.masker.sightings.note(*at);
+                self.masker.seen_paths.note(*at);
                 if kind == Kind::Null || self.scanner.is_at_unavailable() {
                     return self.scanner.skip();
                 }

@@ -95,7 +95,7 @@ impl Fallbacks {
             }
         });
         if record.value().is_some() && !matches!(change, Change::Reject(_)) {
-            fields.report_sightings();
+            fields.report_seen_paths();
         }
         fields.report_lookalikes(record.value().filter(|_| !matches!(change, Change::Reject(_) | Change::Drop)));
         change

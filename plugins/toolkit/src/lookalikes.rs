@@ -55,7 +55,8 @@ impl Lookalikes {
         let warn: Found = &mut |path, name| {
             let cause = format!("a record lacks the field {path}, but has \"{name:.80}\", which stays in clear text");
             millrace::log(Level::Warn, &format!("{cause}; add a path with that spelling to the config"));
-            // No record has a field with this description, so the broker keeps it in the list (`json_scan::hiding::Sightings`).
+            // No record has a field with this description, so the broker keeps it in the list
+            // (`json_scan::hiding::SeenPaths`).
             millrace::log(Level::Trace, &format!("field to hide not found: {path} (where it is spelt \"{name:.80}\")"));
         };
         // The caller has read the text, and has answered its errors.

@@ -1,7 +1,7 @@
 //! Finds and replaces the values at the paths of a config.
 
 use crate::{Json, Kind, Lookalikes, Path, Scanner, Table, ValueError, check_growth};
-use json_scan::hiding::{self, Sightings};
+use json_scan::hiding::{self, SeenPaths};
 use json_scan::in_key::KeyWatch;
 use json_scan::path::Fields;
 use millrace::Level;
@@ -27,7 +27,7 @@ pub struct Paths {
     required: Option<Node>,
     /// The tree for change events, if there are implied paths.
     of_events: Option<Node>,
-    sightings: Option<Sightings>,
+    seen_paths: Option<SeenPaths>,
     key_watch: KeyWatch,
     watches_key: bool,
     lookalikes: Option<Lookalikes>,
@@ -58,7 +58,7 @@ impl Paths {
             root,
             required: None,
             of_events: None,
-            sightings: None,
+            seen_paths: None,
             key_watch,
             watches_key: false,
             lookalikes: None,
@@ -95,7 +95,7 @@ impl Paths {
         let all = tree([self.named().to_vec(), tagged].concat()).in_both_rows();
         Self {
             required: Some(tree(self.named().to_vec()).root),
-            sightings: self.sightings.as_ref().map(|_| Sightings::new(self.named())),
+            seen_paths: self.seen_paths.as_ref().map(|_| SeenPaths::new(self.named())),
             key_watch: if self.watches_key { KeyWatch::new(all.named()) } else { KeyWatch::default() },
             lookalikes: self.lookalikes.as_ref().map(|_| Lookalikes::new(&self.list)),
             ..all
@@ -113,7 +113,7 @@ impl Paths {
         let named = &self.list[..self.named];
         let is_allowed = config.take("allow-in-key").map_or(Ok(false), |flag| flag.flag())?;
         let key_watch = if is_allowed { KeyWatch::default() } else { KeyWatch::new(named) };
-        Ok(Self { sightings: Some(Sightings::new(named)), key_watch, watches_key: !is_allowed, ..self }
+        Ok(Self { seen_paths: Some(SeenPaths::new(named)), key_watch, watches_key: !is_allowed, ..self }
             .with_lookalikes())
     }
 
@@ -148,8 +148,8 @@ impl Paths {
         self.of_events.as_ref().filter(|_| hiding::is_change_event(text)).unwrap_or(&self.root)
     }
 
-    pub(crate) fn report_sightings(&self) {
-        self.sightings.iter().for_each(|it| it.report(|line| millrace::log(Level::Trace, line)));
+    pub(crate) fn report_seen_paths(&self) {
+        self.seen_paths.iter().for_each(|it| it.report(|line| millrace::log(Level::Trace, line)));
         self.key_watch.report(|line| millrace::log(Level::Warn, line));
     }
 
@@ -175,8 +175,8 @@ impl Paths {
         node: &Node,
         found: &mut dyn FnMut(usize, Json, usize) -> Result<(), ValueError>,
     ) -> Result<(), ValueError> {
-        if let (Some(at), Some(sightings)) = (node.entry, &self.sightings) {
-            sightings.note(at);
+        if let (Some(at), Some(seen_paths)) = (node.entry, &self.seen_paths) {
+            seen_paths.note(at);
         }
         match (scanner.kind()?, node.entry) {
             (_, Some(_)) if scanner.is_at_unavailable() => scanner.skip()?,

@@ -1,6 +1,6 @@
 //! `millrace dead-letters`: shows the records of a dead-letter topic. `redrive` sends them back.
 
-use super::letters::{DeadLetterTopic, position, record_at};
+use super::letters::{DeadLetterTopic, partition_and_offset, record_at};
 use super::redrive::{self, RedriveOptions};
 use crate::cli::consume::record_as_json;
 use crate::cli::error::CliError;
@@ -24,7 +24,7 @@ pub enum DeadLettersCommand {
         #[command(flatten)]
         of: DeadLetterTopic,
         /// Its partition and offset in the dead-letter topic, as `list` shows them
-        #[arg(value_name = "PARTITION:OFFSET", value_parser = position)]
+        #[arg(value_name = "PARTITION:OFFSET", value_parser = partition_and_offset)]
         at: (i32, Offset),
     },
     /// Give the listed records back to the plugins, connectors and share groups that have failed on them.
@@ -48,34 +48,35 @@ pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliE
         }),
         DeadLettersCommand::Show { of, at } => of.connection.run(async |mut kafka| {
             kafka.read_committed();
-            let mut letter = record_at(&mut kafka, &of.topic, *at).await?;
-            of.decode(&mut kafka, &mut BTreeMap::new(), &mut letter, output).await;
-            of.show(&letter, output)
+            let mut dead_letter = record_at(&mut kafka, &of.topic, *at).await?;
+            of.decode(&mut kafka, &mut BTreeMap::new(), &mut dead_letter, output).await;
+            of.show(&dead_letter, output)
         }),
         DeadLettersCommand::Redrive(options) => redrive::run(options, output),
     }
 }
 
-/// Returns the names of the headers that say where a letter comes from, if it has any.
-fn header_names(letter: &Record) -> Option<[&'static str; 6]> {
+/// Returns the names of the headers that say where a dead letter comes from, if it has any.
+fn header_names(dead_letter: &Record) -> Option<[&'static str; 6]> {
     let kinds = [PLUGIN_HEADERS, CONNECTOR_HEADERS, QUEUE_HEADERS];
-    letter.headers.iter().rev().find_map(|(key, _)| kinds.into_iter().find(|it| it[0] == key))
+    dead_letter.headers.iter().rev().find_map(|(key, _)| kinds.into_iter().find(|it| it[0] == key))
 }
 
 impl DeadLetterTopic {
-    /// Replaces the key and the value of a letter by their JSON if the topic from which it came is typed. `readers` are those of earlier letters.
+    /// Replaces the key and the value of a dead letter by their JSON if the topic from which it came is typed.
+    /// `readers` are those of earlier dead letters.
     async fn decode<'a>(
         &'a self,
         kafka: &mut Kafka,
         readers: &mut BTreeMap<String, Option<Reader<'a>>>,
-        letter: &mut Record,
+        dead_letter: &mut Record,
         output: &mut Output,
     ) {
-        let Some(topic) = header_names(letter).and_then(|names| letter.header(names[0])) else { return };
+        let Some(topic) = header_names(dead_letter).and_then(|names| dead_letter.header(names[0])) else { return };
         let (http, topic) = (&self.connection.http, topic.to_owned());
         let known = readers.entry(topic.clone()).or_insert_with(|| Some(Reader::new(http, &topic, !http.json)));
         if let Some(reader) = known
-            && let Err(error) = reader.decode(kafka, std::slice::from_mut(letter), output).await
+            && let Err(error) = reader.decode(kafka, std::slice::from_mut(dead_letter), output).await
         {
             output.note(on_one_line(format!("note: the records of {topic} stay bytes: {}", error.error).as_bytes()));
             *known = None;
@@ -87,19 +88,20 @@ impl DeadLetterTopic {
         for (at, range) in self.waiting(kafka).await? {
             let mut reading = BTreeMap::from([(at, range.start)]);
             while reading.get(&at) < Some(&range.end) {
-                for mut letter in
+                for mut dead_letter in
                     kafka.fetch(&self.topic, &mut reading).await?.into_iter().filter(|it| it.offset < range.end)
                 {
-                    let names = header_names(&letter);
+                    let names = header_names(&dead_letter);
                     (count, others) = (count + 1, others + usize::from(names.is_none()));
                     if self.connection.http.json {
-                        self.decode(kafka, &mut readers, &mut letter, output).await;
-                        output.line(record_as_json(&letter));
+                        self.decode(kafka, &mut readers, &mut dead_letter, output).await;
+                        output.line(record_as_json(&dead_letter));
                         continue;
                     }
-                    let text = |name| on_one_line(letter.header(name).unwrap_or("-").as_bytes());
+                    let text = |name| on_one_line(dead_letter.header(name).unwrap_or("-").as_bytes());
                     let [topic, partition, offset, plugin, _, reason] = names.unwrap_or(PLUGIN_HEADERS).map(text);
-                    output.line(format!("{at}:{}\t{topic} {partition}:{offset}\t{plugin}\t{reason}", letter.offset));
+                    output
+                        .line(format!("{at}:{}\t{topic} {partition}:{offset}\t{plugin}\t{reason}", dead_letter.offset));
                 }
             }
         }

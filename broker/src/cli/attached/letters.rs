@@ -36,14 +36,14 @@ impl DeadLetterTopic {
 }
 
 /// Parses `PARTITION:OFFSET`.
-pub fn position(text: &str) -> Result<(i32, Offset), String> {
+pub fn partition_and_offset(text: &str) -> Result<(i32, Offset), String> {
     match text.split_once(':').map(|(partition, offset)| (partition.parse(), offset.parse())) {
         Some((Ok(partition @ 0..), Ok(offset @ 0..))) => Ok((partition, Offset::new(offset))),
         _ => Err("write PARTITION:OFFSET, such as 0:17".to_owned()),
     }
 }
 
-/// Returns the record at a position.
+/// Returns the record at an offset of a partition.
 pub async fn record_at(kafka: &mut Kafka, topic: &str, (partition, offset): (i32, Offset)) -> Result<Record, CliError> {
     let mut found = None;
     if kafka.ranges(topic, Some(partition)).await?.values().any(|range| range.contains(&offset)) {
@@ -53,20 +53,20 @@ pub async fn record_at(kafka: &mut Kafka, topic: &str, (partition, offset): (i32
 }
 
 /// Returns the topic from which a dead letter came, and the record as it was there.
-pub async fn original(kafka: &mut Kafka, letter: &Record) -> Result<(String, Record), CliError> {
-    let [topic, partition, offset, ..] = PLUGIN_HEADERS.map(|name| letter.header(name).unwrap_or_default());
+pub async fn original(kafka: &mut Kafka, dead_letter: &Record) -> Result<(String, Record), CliError> {
+    let [topic, partition, offset, ..] = PLUGIN_HEADERS.map(|name| dead_letter.header(name).unwrap_or_default());
     // A record that was refused at the produce stage has the offset -1.
     let (Ok(partition @ 0..), Ok(offset @ -1..), false) = (partition.parse(), offset.parse(), topic.is_empty()) else {
         return Err(CliError::new("it is not a dead letter: no headers name its topic, partition and offset"));
     };
     let at = (partition, Offset::new(offset));
-    if letter.headers.last().is_some_and(|(name, _)| name == OMITTED_HEADER) {
+    if dead_letter.headers.last().is_some_and(|(name, _)| name == OMITTED_HEADER) {
         return Ok((topic.to_owned(), record_at(kafka, topic, at).await?));
     }
-    let mut record = Record { partition: at.0, offset: at.1, ..letter.clone() };
-    let own = letter.headers.iter().rposition(|(name, _)| name == PLUGIN_HEADERS[0]).unwrap_or(0);
+    let mut record = Record { partition: at.0, offset: at.1, ..dead_letter.clone() };
+    let own = dead_letter.headers.iter().rposition(|(name, _)| name == PLUGIN_HEADERS[0]).unwrap_or(0);
     let time = record.headers.split_off(own).into_iter().find(|(name, _)| name == TIMESTAMP_HEADER);
     let time = time.and_then(|(_, value)| String::from_utf8(value?).ok()?.parse().ok());
-    record.timestamp = time.map_or(letter.timestamp, Timestamp::new);
+    record.timestamp = time.map_or(dead_letter.timestamp, Timestamp::new);
     Ok((topic.to_owned(), record))
 }

@@ -1,4 +1,4 @@
-//! `millrace dead-letters redrive`. The broker counts the letters, and then sends those that it has counted.
+//! `millrace dead-letters redrive`. The broker counts the dead letters, and then sends those that it has counted.
 
 use super::letters::{DeadLetterTopic, original};
 use crate::cli::client::Client;
@@ -114,7 +114,7 @@ fn forecast(report: &RedriveReport) -> Vec<String> {
     sent.chain(left_out).chain(notes).map(|line| printable(&line)).collect()
 }
 
-/// Returns the error for the first letter that needs a person.
+/// Returns the error for the first dead letter that needs a person.
 fn failure(report: &RedriveReport) -> Option<CliError> {
     let RedriveReport { topic, records, .. } = report;
     if let Some((stop, next)) = report.stops.iter().find_map(|stop| Some((stop, stop.next.as_ref()?))) {
@@ -159,14 +159,18 @@ async fn append_to_topics(options: &RedriveOptions, kafka: &mut Kafka, output: &
     for (partition, range) in waiting.into_iter().filter(|_| !options.dry_run) {
         let mut reading = BTreeMap::from([(partition, range.start)]);
         while reading.get(&partition) < Some(&range.end) {
-            for letter in kafka.fetch(topic, &mut reading).await?.iter().filter(|letter| letter.offset < range.end) {
-                append(kafka, letter, options.unverified, trusted).await.map_err(|CliError { error, .. }| {
-                    let skip = skip(topic, partition, letter.offset.get());
-                    CliError::new(format!("{partition}:{} cannot be sent back: {error}", letter.offset))
-                        .next(format!("name the HTTP port with --broker, or {skip}"))
-                })?;
+            for dead_letter in
+                kafka.fetch(topic, &mut reading).await?.iter().filter(|dead_letter| dead_letter.offset < range.end)
+            {
+                append(kafka, dead_letter, options.unverified, trusted).await.map_err(
+                    |CliError { error, .. }| {
+                        let skip = skip(topic, partition, dead_letter.offset.get());
+                        CliError::new(format!("{partition}:{} cannot be sent back: {error}", dead_letter.offset))
+                            .next(format!("name the HTTP port with --broker, or {skip}"))
+                    },
+                )?;
                 kafka
-                    .commit(&redrive_group(topic), topic, &BTreeMap::from([(partition, letter.offset.next())]))
+                    .commit(&redrive_group(topic), topic, &BTreeMap::from([(partition, dead_letter.offset.next())]))
                     .await?;
             }
         }
@@ -175,7 +179,8 @@ async fn append_to_topics(options: &RedriveOptions, kafka: &mut Kafka, output: &
     output.result(options.of.connection.http.json, &json!({"topic": topic, "records": count}), line)
 }
 
-/// Returns false if the cluster has no authorizer. A forged letter then gets nowhere that its author could not write itself.
+/// Returns false if the cluster has no authorizer. A forged dead letter then gets nowhere that its author could not
+/// write itself.
 async fn has_acls(kafka: &mut Kafka) -> Result<bool, CliError> {
     const ANY: i8 = 1;
     let request = DescribeAclsRequest::default().with_resource_type_filter(ANY).with_pattern_type_filter(ANY);
@@ -186,18 +191,21 @@ async fn has_acls(kafka: &mut Kafka) -> Result<bool, CliError> {
 /// Produces a record as it was before it became a dead letter. With `trusted`, it must be for one of these topics.
 async fn append(
     kafka: &mut Kafka,
-    letter: &Record,
+    dead_letter: &Record,
     unverified: bool,
     trusted: Option<&[String]>,
 ) -> Result<(), CliError> {
-    let (topic, record) = original(kafka, letter).await?;
+    let (topic, record) = original(kafka, dead_letter).await?;
     if trusted.is_some_and(|trusted| !trusted.contains(&topic)) {
         let topic = printable(&topic);
         return Err(CliError::new(format!(
             "only a broker can tell whether it came from {topic}, and --trust does not name that"
         )));
     }
-    if record.offset < Offset::ZERO && !unverified && !letter.header(BATCH_HEADER).is_some_and(is_without_transaction) {
+    if record.offset < Offset::ZERO
+        && !unverified
+        && !dead_letter.header(BATCH_HEADER).is_some_and(is_without_transaction)
+    {
         return Err(CliError::new("only a broker can tell whether its transaction was committed"));
     }
     let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();

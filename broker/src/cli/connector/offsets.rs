@@ -1,6 +1,6 @@
 //! `millrace connector offsets`.
 
-use super::rest::{ConnectorOptions, RemoteConnector, saved, sink_position};
+use super::rest::{ConnectorOptions, RemoteConnector, saved, sink_offset};
 use super::status::{Status, word};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -68,7 +68,7 @@ pub(super) fn run(options: &OffsetsOptions, output: &mut Output) -> Result<(), C
     if connection.json {
         return output.json(&json!({"offsets": saved}));
     }
-    let row = |it: &ConnectorOffset| match sink_position(it).filter(|_| status.kind == ConnectorKind::Sink) {
+    let row = |it: &ConnectorOffset| match sink_offset(it).filter(|_| status.kind == ConnectorKind::Sink) {
         Some(((topic, partition), offset)) => vec![format!("{topic}/{partition}"), offset.to_string()],
         None => vec![json!(it.partition).to_string(), json!(it.offset).to_string()],
     };

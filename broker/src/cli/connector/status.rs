@@ -1,6 +1,6 @@
 //! `millrace connector list` and `status`.
 
-use super::rest::{RemoteConnector, saved, sink_position};
+use super::rest::{RemoteConnector, saved, sink_offset};
 use crate::cli::client::{Client, Connection, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint, cell, joined, printable};
@@ -41,7 +41,7 @@ pub(super) struct Status {
     pub tasks: Vec<RunStatus>,
 }
 
-/// The position of a sink in a partition.
+/// The progress of a sink in a partition.
 #[derive(Debug, Serialize)]
 struct Position {
     topic: String,
@@ -202,7 +202,7 @@ fn print(Description { status, plugin, positions }: &Description, output: &mut O
     }
 }
 
-/// Returns a position for each partition that a sink reads, and notes the topics that it waits for.
+/// Returns the progress in each partition that a sink reads, and notes the topics that it waits for.
 fn positions(
     connector: &RemoteConnector<'_>,
     info: &ConnectorInfo,
@@ -219,7 +219,7 @@ fn positions(
         }
     }
     let saved = saved(connector)?;
-    let saved: BTreeMap<_, _> = saved.iter().filter_map(sink_position).collect();
+    let saved: BTreeMap<_, _> = saved.iter().filter_map(sink_offset).collect();
     connection.run(async |mut kafka| {
         let mut positions = Vec::new();
         for topic in names().filter(|topic| settings.topics.contains(topic)) {

@@ -56,7 +56,7 @@ struct Description {
     group: GroupState,
     members: Vec<GroupMember>,
     positions: Vec<GroupPosition>,
-    /// Only a share group has these, and it has no positions.
+    /// Only a share group has these, and it has no committed offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     queues: Option<Vec<Queue>>,
 }

@@ -241,16 +241,16 @@ impl Kafka {
         Ok(())
     }
 
-    /// Fetches records of several partitions from their positions on, and advances the positions. If there are no
+    /// Fetches records of several partitions from their offsets on, and advances the offsets. If there are no
     /// records, waits for up to half a second.
     pub async fn fetch(
         &mut self,
         topic: &str,
-        positions: &mut BTreeMap<i32, Offset>,
+        next_offsets: &mut BTreeMap<i32, Offset>,
     ) -> Result<Vec<Record>, ClientError> {
         let (records, advanced) =
-            self.client.retry(&self.retry(), || self.fetch_once(topic, positions.clone())).await?;
-        *positions = advanced;
+            self.client.retry(&self.retry(), || self.fetch_once(topic, next_offsets.clone())).await?;
+        *next_offsets = advanced;
         Ok(records)
     }
 
@@ -258,11 +258,11 @@ impl Kafka {
     async fn fetch_once(
         &self,
         topic: &str,
-        mut positions: BTreeMap<i32, Offset>,
+        mut next_offsets: BTreeMap<i32, Offset>,
     ) -> Result<(Vec<Record>, BTreeMap<i32, Offset>), ClientError> {
         let (isolation, max_wait_ms) = (self.isolation, FETCH_WAIT_MS);
         let options = FetchOptions { isolation, max_wait_ms, max_bytes: MAX_BYTES, partition_max_bytes: MAX_BYTES };
-        let wanted = positions.iter().map(|(partition, offset)| FetchPosition {
+        let wanted = next_offsets.iter().map(|(partition, offset)| FetchPosition {
             partition: named(topic, *partition),
             offset: *offset,
             last_epoch: None,
@@ -273,16 +273,16 @@ impl Kafka {
         for (led, answer) in leaders.values().zip(answers) {
             let taken = answer.and_then(|results| {
                 led.iter().zip(results).try_for_each(|(FetchPosition { partition, offset, .. }, result)| {
-                    let position = positions.entry(partition.index.get()).or_insert(*offset);
+                    let next_offset = next_offsets.entry(partition.index.get()).or_insert(*offset);
                     match result {
                         Err(ClientError::Throttled) => Ok(()),
-                        result => take(result?, partition.index, position, &mut found),
+                        result => take(result?, partition.index, next_offset, &mut found),
                     }
                 })
             });
             failed = failed.or(taken.err());
         }
-        failed.filter(|_| found.is_empty()).map_or(Ok((found, positions)), Err)
+        failed.filter(|_| found.is_empty()).map_or(Ok((found, next_offsets)), Err)
     }
 
     /// Returns the offsets that each partition of a topic has, or only the partition `chosen`.
@@ -346,9 +346,9 @@ impl Kafka {
         &mut self,
         group: &str,
         topic: &str,
-        positions: &BTreeMap<i32, Offset>,
+        next_offsets: &BTreeMap<i32, Offset>,
     ) -> Result<(), ClientError> {
-        let offsets = positions.iter().map(|(partition, offset)| GroupOffset {
+        let offsets = next_offsets.iter().map(|(partition, offset)| GroupOffset {
             topic: topic.into(),
             partition: *partition,
             offset: offset.get(),
@@ -364,20 +364,20 @@ impl Kafka {
     }
 }
 
-/// Adds the records of a partition to `found`, and advances its position.
+/// Adds the records of a partition to `found`, and advances its offset.
 fn take(
     fetched: FetchedPartition,
     partition: PartitionId,
-    position: &mut Offset,
+    next_offset: &mut Offset,
     found: &mut Vec<Record>,
 ) -> Result<(), ClientError> {
     let (batches, mut aborted) = fetched.into_batches();
     for batch in batches {
         if aborted.admits(&batch) {
-            records::read(&batch, partition.get(), *position, found)
+            records::read(&batch, partition.get(), *next_offset, found)
                 .map_err(|reason| ClientError::Unreadable { partition, reason })?;
         }
-        *position = batch.header().next_offset().max(*position);
+        *next_offset = batch.header().next_offset().max(*next_offset);
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ pub fn dev(options: &DevPluginOptions, output: &mut Output) -> Result<(), CliErr
         if let Some(input) = &options.input {
             kafka.partition_count(input, None).await?;
         }
-        let mut session = Session { options, kafka, live: None, positions: BTreeMap::new(), is_failing: false };
+        let mut session = Session { options, kafka, live: None, next_offsets: BTreeMap::new(), is_failing: false };
         let mut built = BTreeMap::new();
         loop {
             let files = sources(&options.project.dir);
@@ -83,7 +83,7 @@ struct Session<'a> {
     /// The last build that was applied.
     live: Option<Live>,
     /// The next offset in each partition of the topic that is shown.
-    positions: BTreeMap<i32, Offset>,
+    next_offsets: BTreeMap<i32, Offset>,
     /// True if the last attempt to read that topic failed.
     is_failing: bool,
 }
@@ -125,7 +125,7 @@ impl Session<'_> {
         };
         if let Some(earlier) = self.live.take() {
             if earlier.topic != live.topic {
-                self.positions.clear();
+                self.next_offsets.clear();
             }
             // Otherwise each change would leave a build in the plugin store. The broker refuses this while a topic uses the build.
             drop(earlier.registered.map(|path| client.order("DELETE", &path, None)));
@@ -152,13 +152,13 @@ impl Session<'_> {
         let partitions: Vec<_> = (0..self.kafka.partition_count(topic, None).await?).collect();
         let ends = self.kafka.offsets_at(topic, &partitions, LATEST).await?;
         // The next attempt begins at the ends, so that the output never falls behind a busy topic.
-        let mut reading = std::mem::replace(&mut self.positions, ends);
-        reading.retain(|partition, position| self.positions.get(partition) > Some(&*position));
+        let mut reading = std::mem::replace(&mut self.next_offsets, ends);
+        reading.retain(|partition, next_offset| self.next_offsets.get(partition) > Some(&*next_offset));
         if reading.is_empty() {
             return Ok(());
         }
         let mut records = self.kafka.fetch(topic, &mut reading).await?;
-        records.retain(|record| self.positions.get(&record.partition) > Some(&record.offset));
+        records.retain(|record| self.next_offsets.get(&record.partition) > Some(&record.offset));
         let is_partial = records.len() > SHOWN;
         records.truncate(SHOWN);
         Reader::new(&self.options.connection.http, topic, false).decode(&mut self.kafka, &mut records, output).await?;

@@ -3,17 +3,18 @@
 //! | record | component | input |
 //! |---|---|---|
 //! | stored, stage produce | named by the log | the stored record, which is already the output |
-//! | stored, stage follow | named by the position of the attachment | the stored record |
+//! | stored, stage follow | named by the committed offset of the attachment | the stored record |
 //! | of a view | attached now, as for every consumer | the stored record |
 //! | dead letter | named by its headers | the original record |
 //!
-//! Neither the log, a position nor a letter has configs. The metadata has those in force and those before the last change. The report says what was used.
+//! Neither the log, a committed offset nor a dead letter has configs. The metadata has those in force and those before
+//! the last change. The report says what was used.
 
 use super::caller::CallerOptions;
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
 use super::typed::{Types, rejected};
-use crate::cli::attached::letters::{original, position, record_at};
+use crate::cli::attached::letters::{original, partition_and_offset, record_at};
 use crate::cli::attached::{find_topic, stored_in};
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
@@ -47,8 +48,9 @@ pub struct ReplayOptions {
 }
 
 fn record(text: &str) -> Result<(String, (i32, Offset)), &'static str> {
-    let parsed =
-        text.split_once('/').and_then(|(topic, at)| Some((topic.to_owned(), position(&at.replace('@', ":")).ok()?)));
+    let parsed = text
+        .split_once('/')
+        .and_then(|(topic, at)| Some((topic.to_owned(), partition_and_offset(&at.replace('@', ":")).ok()?)));
     parsed.ok_or("write TOPIC/PARTITION@OFFSET, such as orders/0@17")
 }
 
@@ -105,7 +107,7 @@ pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliErr
             [.., Some(plugin), Some(hash), _] if topic.plugins.is_empty() => {
                 let (source, original) = original(&mut kafka, &stored).await?;
                 topic = find_topic(&source, http)?;
-                (original, Selection::of_letter(&topic, &options.record.0, plugin, hash)?)
+                (original, Selection::of_dead_letter(&topic, &options.record.0, plugin, hash)?)
             }
             _ => (stored.clone(), Selection::of_stored(&topic, at, &mut kafka, &client).await?),
         };
@@ -146,10 +148,11 @@ impl Selection {
         for attachment in topic.plugins.iter().filter(|it| it.stage != Stage::Produce || !has_log) {
             match &attachment.follow {
                 Some(follow) => {
-                    let mut positions = kafka.committed_with_metadata(&follow.group(&topic.name)).await?;
-                    let position =
-                        positions.remove(&(topic.name.clone(), partition)).filter(|(next, _)| offset < *next);
-                    let history = position.map(|(_, metadata)| VersionHistory::parse(&metadata).1).unwrap_or_default();
+                    let mut offsets = kafka.committed_with_metadata(&follow.group(&topic.name)).await?;
+                    let committed_offset =
+                        offsets.remove(&(topic.name.clone(), partition)).filter(|(next, _)| offset < *next);
+                    let history =
+                        committed_offset.map(|(_, metadata)| VersionHistory::parse(&metadata).1).unwrap_or_default();
                     selection.add_follower(topic, attachment, &follow.name, history.at(offset));
                 }
                 None => selection.plugins.push(Selected::new(attachment, IN_FORCE)),
@@ -197,7 +200,8 @@ impl Selection {
         }
     }
 
-    /// Adds the attachment with this name at the follow stage, with the version and the hash that its position names for the record.
+    /// Adds the attachment with this name at the follow stage, with the version and the hash that its committed offset
+    /// names for the record.
     fn add_follower(
         &mut self,
         topic: &TopicInfo,
@@ -224,21 +228,22 @@ impl Selection {
         }
     }
 
-    /// Selects the plugin that has written a letter to the topic `letters`, and those that had the record before it.
-    fn of_letter(topic: &TopicInfo, letters: &str, plugin: &str, hash: &str) -> Result<Self, CliError> {
+    /// Selects the plugin that has written a dead letter to the topic `dead_letter_topic`, and those that had the
+    /// record before it.
+    fn of_dead_letter(topic: &TopicInfo, dead_letter_topic: &str, plugin: &str, hash: &str) -> Result<Self, CliError> {
         let lists = [(&topic.plugins, IN_FORCE), (&topic.previous_plugins, BEFORE_CHANGE)].into_iter();
         let all = lists.flat_map(|(list, origin)| list.iter().enumerate().map(move |(at, it)| (it, at, list, origin)));
         // The attachment may have another version by now, or another file.
         let best = all
-            .filter(|(it, ..)| it.dead_letter_topic.as_deref() == Some(letters))
+            .filter(|(it, ..)| it.dead_letter_topic.as_deref() == Some(dead_letter_topic))
             .min_by_key(|(it, ..)| (it.hash != hash, name(&it.plugin) != name(plugin)));
         let (writer, at, list, origin) = best.ok_or_else(|| {
             CliError::new(format!(
-                "no plugin of {} writes to {letters} any more, so {plugin} has no config",
+                "no plugin of {} writes to {dead_letter_topic} any more, so {plugin} has no config",
                 topic.name
             ))
         })?;
-        // A letter of the produce stage has the record as it was before all plugins.
+        // A dead letter of the produce stage has the record as it was before all plugins.
         let before = list.iter().take(at).filter(|it| it.stage == Stage::Produce && writer.stage == Stage::Produce);
         let writer = Selected::new(writer, origin).with_component(plugin, hash, "named by the dead letter");
         Ok(Self {

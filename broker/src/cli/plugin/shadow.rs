@@ -236,10 +236,10 @@ async fn arriving_records(
     time: Duration,
     mut visit: impl FnMut(&[Record]) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let mut positions = kafka.ranges(topic, None).await?.into_iter().map(|(at, range)| (at, range.end)).collect();
+    let mut next_offsets = kafka.ranges(topic, None).await?.into_iter().map(|(at, range)| (at, range.end)).collect();
     let (began, working, mut count) = (Instant::now(), progress(format!("reading {topic} for {time:?}")), 0);
     while began.elapsed() < time {
-        let records = kafka.fetch(topic, &mut positions).await?;
+        let records = kafka.fetch(topic, &mut next_offsets).await?;
         records.chunk_by(|one, next| one.partition == next.partition).try_for_each(&mut visit)?;
         count += records.len();
         working.set_message(format!("{} compared", counted(count, "record")));

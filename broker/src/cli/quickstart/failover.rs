@@ -135,10 +135,10 @@ async fn send(client: &mut Kafka, numbers: std::ops::Range<u32>) -> Result<Durat
 /// Returns the values of all records from an offset on.
 async fn read(client: &mut Kafka, from: Offset) -> Result<Vec<String>, CliError> {
     let end = end(client).await?;
-    let mut positions = BTreeMap::from([(PARTITION, from)]);
+    let mut next_offsets = BTreeMap::from([(PARTITION, from)]);
     let mut values = Vec::new();
-    while positions.get(&PARTITION) < Some(&end) {
-        let records = client.fetch(TOPIC, &mut positions).await?.into_iter();
+    while next_offsets.get(&PARTITION) < Some(&end) {
+        let records = client.fetch(TOPIC, &mut next_offsets).await?.into_iter();
         values.extend(records.map(|it| String::from_utf8_lossy(&it.value.unwrap_or_default()).into_owned()));
     }
     Ok(values)

@@ -115,10 +115,10 @@ async fn send<'a>(
 /// Returns all stored records, by partition and offset.
 async fn read(client: &mut Kafka) -> Result<BTreeMap<(i32, Offset), Record>, CliError> {
     let ends = ends(client).await?;
-    let mut positions: BTreeMap<i32, Offset> = ends.keys().map(|partition| (*partition, Offset::ZERO)).collect();
+    let mut next_offsets: BTreeMap<i32, Offset> = ends.keys().map(|partition| (*partition, Offset::ZERO)).collect();
     let mut stored = BTreeMap::new();
-    while positions.iter().any(|(partition, position)| ends.get(partition) > Some(position)) {
-        let records = client.fetch(TOPIC, &mut positions).await?;
+    while next_offsets.iter().any(|(partition, next_offset)| ends.get(partition) > Some(next_offset)) {
+        let records = client.fetch(TOPIC, &mut next_offsets).await?;
         stored.extend(records.into_iter().map(|record| ((record.partition, record.offset), record)));
     }
     Ok(stored)

@@ -32,7 +32,7 @@ impl Sink for Printer {
         Ok(())
     }
 
-    /// The broker saves the position only after this call, so no record is lost in the buffer.
+    /// The broker saves the offset only after this call, so no record is lost in the buffer.
     fn flush(&mut self, _force: bool) -> Result<Vec<Position>, Error> {
         std::io::stdout().write_all(std::mem::take(&mut self.buffer).as_bytes())?;
         Ok(Vec::new())

@@ -182,8 +182,8 @@ impl RollingFiles {
             let (file, table) = (partition.files.get_mut(file), partition.table.as_ref());
             is_full |= file.is_some_and(|file| self.add(file, table, &records, offset, record));
             partition.next = offset + 1;
-            // A position cannot lie between two records with the same offset. Nor may it pass a rejected record before the
-            // broker has stored its dead letter, which is after this call.
+            // A commit cannot lie between two records with the same offset. Nor may it pass a rejected record before
+            // the broker has stored its dead letter, which is after this call.
             if !has_rejected && records.offsets.get(index + 1) != Some(&offset) {
                 if other_files + partition.files.len() > self.most_files {
                     is_full |= !self.finish_larger(partition.files.len())?;

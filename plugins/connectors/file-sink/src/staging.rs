@@ -1,4 +1,4 @@
-//! The unfinished files and the position of one topic partition.
+//! The unfinished files and the offset of one topic partition.
 //!
 //! ```text
 //! DIRECTORY/.millrace/TOPIC+PARTITION/OWNER/position.json     the last commit
@@ -86,7 +86,7 @@ impl Staging {
         };
         let commit = serde_json::from_slice::<Commit>(&bytes).ok();
         let commit = commit.filter(|commit| commit.files.iter().all(|(_, path)| is_relative(path)));
-        let advice = "remove it to continue at the broker's position, which may repeat records";
+        let advice = "remove it to continue at the broker's offset, which may repeat records";
         commit.map(Some).ok_or_else(|| Error::fatal(format!("{} is damaged; {advice}", path.display())))
     }
 

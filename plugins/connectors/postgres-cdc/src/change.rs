@@ -234,7 +234,7 @@ impl StreamedTable {
             }
         }
         let cause = "it was altered before the large values of a row could be read";
-        drift::mend(capture, &self.name, Drift::Values(cause.into())).map(|()| Row::default())
+        drift::read_again(capture, &self.name, Drift::Values(cause.into())).map(|()| Row::default())
     }
 
     /// The updates of a row that has gone still arrive, up to its deletion.

@@ -104,7 +104,7 @@ pub struct Table {
     pub has_full_identity: bool,
     /// Why the server cannot publish its updates and deletions, if that is so.
     pub identity_flaw: Option<String>,
-    /// The table itself or those of its partitions that have such a flaw, which the identity FULL would mend.
+    /// The table itself or those of its partitions that have such a flaw, which the identity FULL would fix.
     pub flawed: Vec<TableName>,
     pub membership: Option<Membership>,
     /// The entry of the publication that has its row filter.

@@ -1,4 +1,5 @@
-//! Compares the offsets of the tables with the catalog. A topic that no longer agrees with its table is mended by a round, or the task fails.
+//! Compares the offsets of the tables with the catalog. A topic that no longer agrees with its table is repaired by a
+//! round, or the task fails.
 
 use crate::Capture;
 use crate::catalog::{self, Catalog};
@@ -106,7 +107,7 @@ fn compare_table(
     capture
         .progress
         .set_table(&table.name, TableOffset { key: table.key.clone(), definition: Some(definition), ..offset });
-    drift.map_or(Ok(()), |drift| mend(capture, &table.name, drift)).map(|()| is_complete)
+    drift.map_or(Ok(()), |drift| read_again(capture, &table.name, drift)).map(|()| is_complete)
 }
 
 /// Returns the drift by the updates and deletions of a table of which only the inserts are published.
@@ -249,7 +250,7 @@ pub fn refuse_change(capture: &Capture, name: &TableName, cause: &str) -> Result
 }
 
 /// Has a table read again. Its key tells a consumer which row an event replaces, so a truncation is needed only if rows may have gone.
-pub fn mend(capture: &mut Capture, name: &TableName, drift: Drift) -> Result<(), Error> {
+pub fn read_again(capture: &mut Capture, name: &TableName, drift: Drift) -> Result<(), Error> {
     let (Drift::Values(cause) | Drift::Rows(cause) | Drift::Gap(cause)) = &drift;
     if capture.config.snapshot_mode == SnapshotMode::NoData {
         if matches!(drift, Drift::Gap(_)) {

@@ -76,7 +76,7 @@ impl Relation {
             if capture.progress.is_streamed(name, oid)
                 && let Some(drift) = self.passing_drift(&key, partition, capture)
             {
-                drift::mend(capture, name, drift)?;
+                drift::read_again(capture, name, drift)?;
             }
             is_included && capture.progress.is_streamed(name, oid)
         };

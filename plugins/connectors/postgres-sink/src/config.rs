@@ -34,7 +34,7 @@ pub const FIELDS: &[Field] = &[
     Field::boolean("rounding.enabled", "Whether a column may round or cut a value.").default("false"),
     Field::boolean("verify.row.counts", "Whether a record must change exactly the rows that it describes.")
         .default("true"),
-    Field::text("offsets.table", "The table in which the positions are stored.").default("millrace_offsets"),
+    Field::text("offsets.table", "The table in which the offsets are stored.").default("millrace_offsets"),
     Field::text("pk.mode", MODE).default("record_value"),
     Field::texts("field.include.list", "The only fields that are written, as FIELD or TOPIC:FIELD.").default(""),
     Field::texts("field.exclude.list", "The fields that are not written, as FIELD or TOPIC:FIELD.").default(""),
@@ -210,7 +210,7 @@ impl Config {
         }
     }
 
-    /// Returns the quoted name of the table of the positions.
+    /// Returns the quoted name of the table of the offsets.
     pub fn offsets_table(&self) -> Result<String, Problem> {
         quoted("offsets.table", &self.offsets_table)
     }

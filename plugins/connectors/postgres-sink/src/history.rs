@@ -1,7 +1,7 @@
-//! What the sink remembers about the events of a partition, beside its position.
+//! What the sink remembers about the events of a partition, beside its offset.
 //!
-//! It is kept in further rows of the table of the positions, so it commits with them, and the role needs no further table. Their `topic`
-//! is the topic, a space and a text, which no real topic can be, and their `next_offset` is null.
+//! It is kept in further rows of the table of the offsets, so it commits with them, and the role needs no further
+//! table. Their `topic` is the topic, a space and a text, which no real topic can be, and their `next_offset` is null.
 //!
 //! | text | `epoch` | meaning |
 //! |---|---|---|
@@ -37,7 +37,7 @@ pub struct Place {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
-    /// The position of the partition when this was saved.
+    /// The offset of the partition when this was saved.
     pub offset: i64,
     /// The last new row that was no replay. Its time is the latest of all.
     pub newest: Place,
@@ -95,7 +95,8 @@ impl Journal {
         format!("{} #{transaction:x} ", self.topic)
     }
 
-    /// Stores the history up to the position `next` if it has changed, and removes the notes of the transactions that have ended.
+    /// Stores the history up to the offset `next` if it has changed, and removes the notes of the transactions that
+    /// have ended.
     pub fn save(&mut self, transaction: &mut Transaction, history: History, next: i64) -> Result<(), PostgresError> {
         if history == self.history {
             return Ok(());

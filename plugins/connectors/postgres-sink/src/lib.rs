@@ -1,7 +1,7 @@
 //! Writes JSON objects and change events to PostgreSQL tables. The README states the guarantee.
 //!
-//! `put` writes into an open transaction, and `flush` commits it with the positions. So the position passes a rejected record only
-//! after the broker has decided to skip that record.
+//! `put` writes into an open transaction, and `flush` commits it with the offsets. So the offset passes a rejected
+//! record only after the broker has decided to skip that record.
 
 mod change;
 mod column;
@@ -148,7 +148,7 @@ impl PostgresSink {
     }
 }
 
-/// Returns the position after the records before the index `end`.
+/// Returns the offset after the records before the index `end`.
 fn position(records: SinkRecords<'_>, end: usize) -> i64 {
     records.offsets.get(end).copied().unwrap_or_else(|| records.offsets.last().map_or(0, |last| last + 1))
 }

@@ -1,7 +1,8 @@
-//! The open transaction, and the positions that commit with it.
+//! The open transaction, and the offsets that commit with it.
 //!
-//! Each partition has a row with its position and an epoch. Opening a task raises the epoch, and a commit requires the task's own.
-//! A commit that is under way holds the lock of the row, so the next task either sees its position or makes it fail.
+//! Each partition has a row with its offset and an epoch. Opening a task raises the epoch, and a commit requires the
+//! task's own. A commit that is under way holds the lock of the row, so the next task either sees its offset or makes
+//! it fail.
 //!
 //! Every statement runs in a transaction and relies on nothing that an earlier one has left in the session, so a pooler may change
 //! the server's process between transactions.
@@ -43,9 +44,9 @@ const NOT_NULL: &str = "let the column accept null, or have the records give it 
 #[derive(Debug)]
 struct Claim {
     epoch: i64,
-    /// The position in the table.
+    /// The offset in the table.
     stored: Option<i64>,
-    /// The position after the records of the open transaction.
+    /// The offset after the records of the open transaction.
     written: Option<i64>,
 }
 
@@ -53,7 +54,7 @@ struct Claim {
 pub struct Transaction {
     pub connection: Connection,
     pub connector: String,
-    /// The quoted name of the table of the positions.
+    /// The quoted name of the table of the offsets.
     pub offsets: String,
     /// The statement that sets the search path of a transaction, or nothing.
     search_path: String,
@@ -144,8 +145,9 @@ impl Transaction {
     /// Opens the transaction unless it is open.
     pub fn begin(&mut self) -> Result<(), PostgresError> {
         if !std::mem::replace(&mut self.is_open, true) {
-            // A deferred constraint would fail in the commit, where no record can be blamed. The broker must not save a position
-            // that a crash of the server can undo. The timeout frees the locks of a task whose node has vanished.
+            // A deferred constraint would fail in the commit, where no record can be blamed. The broker must not save
+            // an offset that a crash of the server can undo. The timeout frees the locks of a task whose node has
+            // vanished.
             self.connection.begin(&format!(
                 "{}SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL idle_in_transaction_session_timeout = '60s';
                 SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off';
@@ -204,7 +206,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Commits the rows and the positions.
+    /// Commits the rows and the offsets.
     pub fn commit(&mut self) -> Result<(), Error> {
         if !self.is_open {
             return Ok(());

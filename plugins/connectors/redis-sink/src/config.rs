@@ -33,8 +33,7 @@ pub const FIELDS: &[Field] = &[
     Field::text("redis.separator", "The text between the keyspace and the record's key.").default(":"),
     Field::integer("redis.key.ttl", "The seconds after its last write at which a key expires, or -1.").default("-1"),
     Field::integer("redis.stream.maxlen", "The approximate number of entries to which a stream is trimmed."),
-    Field::boolean("exactly.once", "Whether the position is stored in Redis together with the records.")
-        .default("false"),
+    Field::boolean("exactly.once", "Whether the offset is stored in Redis together with the records.").default("false"),
 ];
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]

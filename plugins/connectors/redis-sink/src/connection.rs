@@ -30,7 +30,7 @@ impl Failure {
             "ERR" if error.contains("unknown command") => fatal("use Redis 5 or later, and do not disable the command"),
             "NOPERM" => fatal("allow the user this command and key with ACL SETUSER"),
             "DENIED" => fatal("set a password in Redis, or turn off its protected mode"),
-            "WRONGTYPE" => fatal("delete the key of the position, which is no string"),
+            "WRONGTYPE" => fatal("delete the key of the offset, which is no string"),
             "MOVED" | "ASK" | "CROSSSLOT" | "CLUSTERDOWN" => fatal("use a server that is not part of a Redis Cluster"),
             // Among these are OOM, LOADING, BUSY, READONLY, MISCONF, NOREPLICAS and MASTERDOWN.
             _ => Self::NotWritten(error.to_owned()),

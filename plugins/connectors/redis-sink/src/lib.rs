@@ -1,11 +1,12 @@
 //! A sink that writes records to Redis. README.md describes it.
 //!
 //! The records of a call are one pipelined transaction. So an error that affects the whole server, such as OOM, leaves no record written,
-//! and putting them again keeps their order. With `exactly.once`, a round trip before the transaction watches and reads the position:
+//! and putting them again keeps their order. With `exactly.once`, a round trip before the transaction watches and reads
+//! the offset:
 //!
 //! ```text
-//! WATCH position   GET position   TYPE key …
-//! MULTI   the commands of the records that are new   SET position   EXEC
+//! WATCH offset   GET offset   TYPE key …
+//! MULTI   the commands of the records that are new   SET offset   EXEC
 //! ```
 
 mod commands;
@@ -30,7 +31,7 @@ struct RedisSink {
     connector: String,
     commands: Commands,
     connection: Option<Connection>,
-    /// With `exactly.once`, the progress by the key of the position.
+    /// With `exactly.once`, the progress by the key of the offset.
     progress: BTreeMap<String, Progress>,
     positions: Vec<Position>,
 }
@@ -119,8 +120,8 @@ impl RedisSink {
         Ok(rejections)
     }
 
-    /// Watches and returns the position, and returns the keys that have another type. A transaction continues after WRONGTYPE, so
-    /// such records must be known before, for the position to list them.
+    /// Watches and returns the offset, and returns the keys that have another type. A transaction continues after
+    /// WRONGTYPE, so such records must be known before, so that they can be stored with the offset.
     fn inspect(
         &mut self,
         connection: &mut Connection,

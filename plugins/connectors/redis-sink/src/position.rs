@@ -1,7 +1,8 @@
-//! The position that Redis stores for a partition with `exactly.once`.
+//! The offset that Redis stores for a partition with `exactly.once`.
 //!
-//! A transaction also writes the records after a rejected one, before the broker has decided whether to skip it or to stop. So the position
-//! lists the rejected records. A new task continues at the first of them, tries these again, and skips those that are written.
+//! A transaction also writes the records after a rejected one, before the broker has decided whether to skip it or to
+//! stop. So the offset lists the rejected records. A new task continues at the first of them, tries these again, and
+//! skips those that are written.
 
 use crate::connection::Failure;
 use crate::resp::Reply;
@@ -9,7 +10,7 @@ use millrace::connector::Error;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The beginning of the keys of all positions.
+/// The beginning of the keys of all offsets.
 pub const PREFIX: &str = "millrace:position:";
 /// The most rejected records of earlier calls that stay listed. The broker has skipped them, but their dead letters may not be stored.
 const MOST_SKIPPED: usize = 1000;
@@ -46,7 +47,7 @@ impl StoredPosition {
             _ => None,
         };
         let advice = "set it to the offset of the next record, or delete it";
-        parsed.ok_or_else(|| Failure::Task(Error::fatal(format!("the key {key} has no position; {advice}"))))
+        parsed.ok_or_else(|| Failure::Task(Error::fatal(format!("the key {key} has no offset; {advice}"))))
     }
 
     /// Returns the offset at which a task continues. The broker has dealt with the rejected records before `saved`.
@@ -94,11 +95,11 @@ impl Progress {
         Self { confirmed: stored.next, skipped: saved, flushed: saved }
     }
 
-    /// Shortens the list of rejected records. Fails if Redis has lost writes, so that the task is opened again at the stored position.
+    /// Shortens the list of rejected records. Fails if Redis has lost writes, so that the task is opened again at the
+    /// stored offset.
     pub fn begin(&mut self, key: &str, stored: &mut StoredPosition, offsets: &[i64]) -> Result<(), Failure> {
         if stored.next < self.confirmed {
-            let reason =
-                format!("the position in {key} has moved back, so Redis has lost writes; the task starts again");
+            let reason = format!("the offset in {key} has moved back, so Redis has lost writes; the task starts again");
             return Err(Failure::Task(Error::retriable(reason)));
         }
         self.skipped = offsets.first().copied().unwrap_or(self.skipped);

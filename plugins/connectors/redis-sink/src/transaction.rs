@@ -48,7 +48,7 @@ impl Transaction {
         }
         match connection.reply().map_err(Failure::Uncertain)? {
             Reply::Array(results) if results == self.records.len() as u64 => {}
-            Reply::Null => return Err(Failure::NotWritten("another task has changed the position".to_owned())),
+            Reply::Null => return Err(Failure::NotWritten("another task has changed the offset".to_owned())),
             Reply::Error(error) => return Err(Failure::refused(&error)),
             _ => return Err(Failure::Uncertain("the reply to EXEC is not valid".to_owned())),
         }

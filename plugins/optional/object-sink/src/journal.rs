@@ -1,4 +1,4 @@
-//! Publishes the objects of a partition together with its position.
+//! Publishes the objects of a partition together with its offset.
 //!
 //! ```text
 //! stage     create  _millrace/TOPIC+PARTITION/N.RANDOM.staged     for each object

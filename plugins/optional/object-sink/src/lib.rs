@@ -25,7 +25,7 @@ struct ObjectSink {
     storage: Rc<dyn Storage>,
     options: Options,
     partitions: BTreeMap<(String, i32), Partition>,
-    /// The positions of the storage that are ahead of those of the broker.
+    /// The offsets of the storage that are ahead of those of the broker.
     stored: Vec<Position>,
     line: Vec<u8>,
     /// The columns for the latest schemas. Equal ones are shared, which makes them cheap to compare.
@@ -89,8 +89,8 @@ impl Sink for ObjectSink {
     }
 
     fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
-        // Only records of earlier calls are committed. The position must not pass a rejected record before the broker has stored
-        // its dead letter, or has ended the task.
+        // Only records of earlier calls are committed. The offset must not pass a rejected record before the broker has
+        // stored its dead letter, or has ended the task.
         self.commit(false)?;
         let Self { options, partitions, line, recent, .. } = self;
         let mut columns = Ok(options.columns.clone());

@@ -90,7 +90,7 @@ pub struct ConnectorSettings {
     creation_groups: Vec<CreationGroup>,
     /// The codec of its batches.
     pub codec: Compression,
-    /// Whether a sink without a position begins at the end.
+    /// Whether a sink without an offset begins at the end.
     pub begins_at_end: bool,
     /// Whether refused records are skipped.
     pub tolerates: bool,

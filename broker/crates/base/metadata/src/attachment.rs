@@ -297,11 +297,11 @@ pub struct LookupTable {
     pub memory_bytes: u64,
 }
 
-/// The names of the consumer groups that have the positions of attachments begin with this.
+/// The names of the consumer groups that have the offsets of attachments begin with this.
 const GROUPS: &str = "millrace-follow/";
 
 impl Follow {
-    /// Returns the consumer group that has the position of the attachment to this topic. A topic name contains no slash.
+    /// Returns the consumer group that has the offset of the attachment to this topic. A topic name contains no slash.
     pub fn group(&self, topic: &str) -> String {
         format!("{GROUPS}{topic}/{}", self.name)
     }
@@ -313,7 +313,8 @@ impl Follow {
 }
 
 impl Image {
-    /// Returns true if an attachment at the follow stage, or a sink that is not stopped, has its position in this consumer group.
+    /// Returns true if an attachment at the follow stage, or a sink that is not stopped, has its offset in this
+    /// consumer group.
     pub fn is_group_of_follower(&self, group: &str) -> bool {
         if self.sink_of_group(group).is_some_and(|sink| !sink.is_stopped()) {
             return true;

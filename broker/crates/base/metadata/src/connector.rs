@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// The most topics that one connector can use.
 pub const MOST_CONNECTOR_TOPICS: usize = 10_000;
-/// The names of the consumer groups that have the positions of sinks begin with this, as in Kafka Connect.
+/// The names of the consumer groups that have the offsets of sinks begin with this, as in Kafka Connect.
 const GROUPS: &str = "connect-";
 
 /// Names and values.
@@ -192,7 +192,7 @@ impl Order<Arc<Connector>> for ByConnectorName {
 }
 
 impl Connector {
-    /// Returns the consumer group that has the positions of a sink.
+    /// Returns the consumer group that has the offsets of a sink.
     pub fn group(&self) -> String {
         format!("{GROUPS}{}", self.name)
     }
@@ -316,7 +316,7 @@ impl Image {
         self.connectors.iter()
     }
 
-    /// Returns the sink that has its positions in this consumer group.
+    /// Returns the sink that has its offsets in this consumer group.
     pub fn sink_of_group(&self, group: &str) -> Option<&Arc<Connector>> {
         self.connector(group.strip_prefix(GROUPS)?).filter(|connector| connector.spec.kind == ConnectorKind::Sink)
     }

@@ -11,12 +11,12 @@ use std::sync::Arc;
 pub enum FollowAction {
     /// It stops processing records.
     Pause,
-    /// It continues at its position.
+    /// It continues at its offset.
     Resume,
     /// It begins anew at this record, without state. It remains paused if it is.
     Reset(StartAt),
-    /// It continues with the position and the state that it had before it was removed. They are stored under this index, which is that of the command
-    /// that had added or reset it. Needs metadata version 9.
+    /// It continues with the offset and the state that it had before it was removed. They are stored under this index,
+    /// which is that of the command that had added or reset it. Needs metadata version 9.
     Continue(u64),
 }
 

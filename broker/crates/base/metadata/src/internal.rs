@@ -208,7 +208,7 @@ fn is_tunable(key: &str) -> bool {
     TUNABLE.iter().any(|beginning| key.starts_with(beginning))
 }
 
-/// Returns the name of the inbox for a reader of a topic. `group` is the consumer group with the reader's positions.
+/// Returns the name of the inbox for a reader of a topic. `group` is the consumer group with the reader's offsets.
 pub fn inbox_name(topic: &str, group: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let reader: String = group.rsplit('/').next().unwrap_or(group).chars().map(plain).collect();

@@ -72,12 +72,14 @@ impl Attachment {
     /// Returns the links of this attachment to a topic.
     fn links(&self, topic: &str) -> Vec<Link> {
         let own = || topic.to_owned();
-        let letters = |relation| Some((relation, self.dead_letters()?.to_owned()));
+        let dead_letters = |relation| Some((relation, self.dead_letters()?.to_owned()));
         let Some(follow) = &self.follow else {
-            return Vec::from_iter(letters(Relation::LettersOfProduce(own())).filter(|_| self.stage == Stage::Produce));
+            return Vec::from_iter(
+                dead_letters(Relation::LettersOfProduce(own())).filter(|_| self.stage == Stage::Produce),
+            );
         };
         let names = [None, Some(follow.name.clone())].into_iter();
-        let mut links: Vec<_> = names.filter_map(|name| letters(Relation::LettersOfFollow(own(), name))).collect();
+        let mut links: Vec<_> = names.filter_map(|name| dead_letters(Relation::LettersOfFollow(own(), name))).collect();
         let table = follow.table.as_ref().map(|table| table.topic.clone());
         let state = follow.state_bytes.map(|_| follow.changelog(topic));
         links.extend(table.clone().map(|table| (Relation::TableOf(own()), table)));
@@ -94,10 +96,13 @@ impl Attachment {
 impl Connector {
     pub(crate) fn links(&self) -> BTreeSet<Link> {
         let used = self.topics.iter().map(|topic| (Relation::UsedByConnector(self.name.clone()), topic.clone()));
-        let letters = self.spec.settings.get(DEAD_LETTER_TOPIC).map(|name| name.trim().to_owned());
-        let letters = letters.map(|letters| (Relation::LettersOfConnector(self.name.clone()), letters));
+        let dead_letters = self.spec.settings.get(DEAD_LETTER_TOPIC).map(|name| name.trim().to_owned());
+        let dead_letters =
+            dead_letters.map(|dead_letters| (Relation::LettersOfConnector(self.name.clone()), dead_letters));
         let owner = self.spec.owner.as_ref().map(|it| it.principal.clone());
-        used.chain(letters).chain(owner.map(|owner| (Relation::OwnerOfConnector(self.name.clone()), owner))).collect()
+        used.chain(dead_letters)
+            .chain(owner.map(|owner| (Relation::OwnerOfConnector(self.name.clone()), owner)))
+            .collect()
     }
 }
 
@@ -142,8 +147,8 @@ impl Image {
     }
 
     pub(crate) fn links_of_group(&self, group: &str) -> BTreeSet<Link> {
-        let letters = self.group_config(group).and_then(|configs| configs.get(DEAD_LETTER_TOPIC));
-        letters.map(|it| (Relation::LettersOfQueue(group.to_owned()), it.trim().to_owned())).into_iter().collect()
+        let dead_letters = self.group_config(group).and_then(|configs| configs.get(DEAD_LETTER_TOPIC));
+        dead_letters.map(|it| (Relation::LettersOfQueue(group.to_owned()), it.trim().to_owned())).into_iter().collect()
     }
 
     /// Keeps the links that a command has ended.

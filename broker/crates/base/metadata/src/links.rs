@@ -85,14 +85,14 @@ impl Image {
         if attachment.stage != Stage::Produce {
             return Ok(());
         }
-        let refused = |letters: &str, of: &str| {
+        let refused = |target: &str, of: &str| {
             Err(format!(
-                "{letters} gets dead letters of the produce stage from {of}, so it cannot have plugins at that stage"
+                "{target} gets dead letters of the produce stage from {of}, so it cannot have plugins at that stage"
             ))
         };
-        let letters = attachment.dead_letter_topic.as_ref().and_then(|letters| self.topic(letters));
-        if let Some(letters) = letters.filter(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
-            return refused(&letters.name, topic);
+        let target = attachment.dead_letter_topic.as_ref().and_then(|target| self.topic(target));
+        if let Some(target) = target.filter(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
+            return refused(&target.name, topic);
         }
         let writes_here = |other: &Attachment| other.dead_letter_topic.as_deref() == Some(topic);
         self.topics().find(|it| it.attachments.iter().any(writes_here)).map_or(Ok(()), |of| refused(topic, &of.name))
@@ -191,7 +191,7 @@ impl Image {
 fn links(topic: &str, attachment: &Attachment) -> std::vec::IntoIter<(String, &'static str)> {
     let follow = attachment.follow.as_ref();
     let mut all: Vec<_> = attachment.outputs.iter().map(|output| (output.clone(), "an output")).collect();
-    all.extend(attachment.dead_letters().map(|letters| (letters.to_owned(), "the dead-letter topic")));
+    all.extend(attachment.dead_letters().map(|target| (target.to_owned(), "the dead-letter topic")));
     all.extend(follow.and_then(|it| it.table.as_ref()).map(|table| (table.topic.clone(), "the table")));
     all.extend(follow.filter(|it| it.state_bytes.is_some()).map(|it| (it.changelog(topic), "the state")));
     all.into_iter()

@@ -55,7 +55,8 @@ pub fn is_plugin_transaction(id: &str) -> bool {
     id.starts_with("millrace-follow/") || id.starts_with("millrace-connect/") || is_redrive_group(id)
 }
 
-/// Returns the consumer group whose offsets say which letters of a dead-letter topic were sent back. It is also the transactional id that moves them.
+/// Returns the consumer group whose offsets say which records of a dead-letter topic were sent back. It is also the
+/// transactional id that moves them.
 pub fn redrive_group(topic: &str) -> String {
     format!("{REDRIVES}{topic}")
 }

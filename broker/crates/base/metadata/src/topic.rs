@@ -74,7 +74,7 @@ pub struct Topic {
     #[serde(default)]
     pub generation: u64,
     /// The index of the command that added or reset an attachment at the follow stage, by its name. If an attachment is removed and added again, it begins
-    /// anew, and its old position does not count.
+    /// anew, and its old offset does not count.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub followed_since: BTreeMap<String, u64>,
     /// What operators have set for attachments at the follow stage, by their names.

@@ -32,14 +32,14 @@ pub enum MetadataVersion {
     /// Plugins at the produce stage can have a dead-letter topic. Plugins need grants for the clock and for random numbers, and their configs can
     /// refer to secrets. Changelogs move with their topics.
     V7 = 7,
-    /// The position of a plugin at the follow stage names the versions that have processed its records. The cluster has the connector `mirror`
-    /// and mirror topics.
+    /// The committed offset of a plugin at the follow stage names the versions that have processed its records. The
+    /// cluster has the connector `mirror` and mirror topics.
     V8 = 8,
     /// The state machine checks the topics that plugins use.
     /// A broker can neither start nor be unfenced with the address or the data directory of another one.
     /// Filters and routers can retract keys.
     /// After a loss of records, the logs of all replicas are compared. A replica on a full disk stays online if its partition needs it.
-    /// A plugin that a rollback adds again can continue at its position.
+    /// A plugin that a rollback adds again can continue at its offset.
     /// Aggregates have options for late records and idle partitions.
     V9 = 9,
     /// The cluster has ACLs, credentials, quotas and delegation tokens. Brokers have several listeners.

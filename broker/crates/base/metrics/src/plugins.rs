@@ -22,8 +22,8 @@ use std::time::Duration;
 /// Returns the number of offsets that a plugin at the follow stage has yet to process in one partition.
 pub type PartitionLag = dyn Fn() -> u64 + Send + Sync;
 
-/// The position of a plugin at the follow stage in a partition, with the leader epoch under which it is committed.
-type Position = (Offset, LeaderEpoch);
+/// The offset of a plugin at the follow stage in a partition, with the leader epoch under which it is committed.
+type EpochOffset = (Offset, LeaderEpoch);
 
 /// The names and descriptions of the counters of an attachment.
 const COUNTERS: [(&str, &str); 9] = [
@@ -65,7 +65,7 @@ pub struct PluginMetrics {
     pub seconds: Durations,
     balance: BalanceCounter,
     /// The transactions whose commit has begun, and is not known to have succeeded. They outlive the tasks that began them.
-    in_doubt: Mutex<BTreeMap<PartitionId, (Position, RecordBalance)>>,
+    in_doubt: Mutex<BTreeMap<PartitionId, (EpochOffset, RecordBalance)>>,
     /// One counter for each kind of fault, so that each series exists before the first fault.
     faults: BTreeMap<&'static str, Counter>,
     /// They are read for each scrape, so the lag also grows while the plugin is paused or has stopped.
@@ -81,16 +81,17 @@ impl PluginMetrics {
         self.balance.add(balance);
     }
 
-    /// Notes that the records before a position are about to be committed. [`Self::settle`] counts them.
-    pub fn committing(&self, partition: PartitionId, position: Position, balance: RecordBalance) {
-        lock(&self.in_doubt).insert(partition, (position, balance));
+    /// Notes that the records before an offset are about to be committed. [`Self::settle`] counts them.
+    pub fn committing(&self, partition: PartitionId, at: EpochOffset, balance: RecordBalance) {
+        lock(&self.in_doubt).insert(partition, (at, balance));
     }
 
-    /// Counts the last transaction of a partition if its position is the committed one, and forgets it otherwise. A commit can succeed although
-    /// its task gets an error or is replaced, so each task also calls this with the position that it finds.
-    pub fn settle(&self, partition: PartitionId, committed: Option<Position>) {
+    /// Counts the last transaction of a partition if its offset is the committed one, and forgets it otherwise. A
+    /// commit can succeed although its task gets an error or is replaced, so each task also calls this with the offset
+    /// that it finds.
+    pub fn settle(&self, partition: PartitionId, committed: Option<EpochOffset>) {
         let last = lock(&self.in_doubt).remove(&partition);
-        if let Some((_, balance)) = last.filter(|(position, _)| Some(*position) == committed) {
+        if let Some((_, balance)) = last.filter(|(at, _)| Some(*at) == committed) {
             self.count(balance);
         }
     }
@@ -369,13 +370,13 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_counts_once_and_only_if_its_position_is_committed() {
+    fn a_transaction_counts_once_and_only_if_its_offset_is_committed() {
         let plugin = Metrics::new().plugin("copy@1", "orders", "follow", 1);
-        let (partition, position) = (PartitionId::new(0), |offset| (Offset::new(offset), LeaderEpoch::new(2)));
-        for (found, written) in [(None, 0), (Some(position(3)), 0), (Some(position(8)), 5)] {
-            plugin.committing(partition, position(8), RecordBalance::all_written(5));
+        let (partition, at) = (PartitionId::new(0), |offset| (Offset::new(offset), LeaderEpoch::new(2)));
+        for (found, written) in [(None, 0), (Some(at(3)), 0), (Some(at(8)), 5)] {
+            plugin.committing(partition, at(8), RecordBalance::all_written(5));
             plugin.settle(partition, found);
-            plugin.settle(partition, Some(position(8)));
+            plugin.settle(partition, Some(at(8)));
             assert_eq!((plugin.usage().balance, plugin.usage().kept), (RecordBalance::all_written(written), written));
         }
     }

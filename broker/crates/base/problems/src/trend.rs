@@ -31,8 +31,8 @@ impl LagTrend {
 
     /// Adds an observation. Returns the lag if it only grows: the reader is more than a period behind, and its lag has risen in most of the last
     /// periods and fallen in none. That holds until the lag falls.
-    pub fn observe(&mut self, position: i64, end: i64) -> Option<i64> {
-        let (time, lag) = (Instant::now(), end.saturating_sub(position).max(0));
+    pub fn observe(&mut self, offset: i64, end: i64) -> Option<i64> {
+        let (time, lag) = (Instant::now(), end.saturating_sub(offset).max(0));
         if self.samples.back().is_some_and(|last| lag < last.lag) {
             self.samples.clear();
             self.is_growing = false;
@@ -43,7 +43,7 @@ impl LagTrend {
             self.samples.drain(..self.samples.len().saturating_sub(PERIODS + 1));
             let pairs = self.samples.iter().zip(self.samples.iter().skip(1));
             let rises = pairs.filter(|(earlier, later)| later.lag > earlier.lag).count();
-            let is_behind = last.is_some_and(|last| position < last.end);
+            let is_behind = last.is_some_and(|last| offset < last.end);
             self.is_growing |= self.samples.len() > PERIODS && 2 * rises > PERIODS && is_behind;
         }
         self.is_growing.then_some(lag)
@@ -54,11 +54,11 @@ impl LagTrend {
 mod tests {
     use super::*;
 
-    /// Returns the periods in which a reader with these positions and ends is reported.
+    /// Returns the periods in which a reader with these offsets and ends is reported.
     async fn reported(observations: &[(i64, i64)]) -> Vec<usize> {
         let (mut trend, mut found) = (LagTrend::new(Duration::from_secs(20)), Vec::new());
-        for (at, (position, end)) in observations.iter().enumerate() {
-            found.extend(trend.observe(*position, *end).map(|_| at));
+        for (at, (offset, end)) in observations.iter().enumerate() {
+            found.extend(trend.observe(*offset, *end).map(|_| at));
             tokio::time::sleep(Duration::from_secs(20)).await;
         }
         found

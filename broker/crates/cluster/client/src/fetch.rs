@@ -158,7 +158,7 @@ impl Client {
     }
 }
 
-/// The producers whose transaction was aborted, at the current position in the log.
+/// The producers whose transaction was aborted, at the current offset.
 #[derive(Debug)]
 pub struct AbortedProducers {
     /// The aborted transactions that begin later, the next one last.

@@ -1,4 +1,4 @@
-//! The figures that nodes ask each other for: offsets, sizes, positions of groups, and counters.
+//! The figures that nodes ask each other for: offsets, sizes, committed offsets of groups, and counters.
 //!
 //! This crate carries the requests and the reports as JSON, and does not know their fields.
 

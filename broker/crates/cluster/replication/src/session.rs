@@ -1,4 +1,5 @@
-//! A fetch session of a follower (KIP-227): a request names only the partitions whose position has changed since the last one.
+//! A fetch session of a follower (KIP-227): a request names only the partitions whose offset has changed since the last
+//! one.
 
 use super::ReplicationOptions;
 use millrace_metadata::BrokerEpoch;
@@ -16,7 +17,7 @@ pub(super) struct Session {
     id: i32,
     epoch: i32,
     positions: BTreeMap<TopicPartition, NextFetch>,
-    /// The partitions whose positions the leader does not have yet.
+    /// The partitions whose offsets the leader does not have yet.
     changed: BTreeSet<TopicPartition>,
     /// The partitions that the leader has to remove.
     forgotten: BTreeSet<TopicPartition>,
@@ -28,12 +29,12 @@ impl Session {
         self.positions.is_empty()
     }
 
-    /// Returns the position from which a partition is fetched.
+    /// Returns the offset from which a partition is fetched.
     pub(super) fn position(&self, at: TopicPartition) -> Option<NextFetch> {
         self.positions.get(&at).copied()
     }
 
-    /// Fetches a partition from this position on.
+    /// Fetches a partition from this offset on.
     pub(super) fn fetch(&mut self, at: TopicPartition, next: NextFetch) {
         if self.positions.insert(at, next) != Some(next) {
             self.forgotten.remove(&at);

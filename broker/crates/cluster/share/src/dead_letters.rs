@@ -5,7 +5,7 @@
 use crate::QueueContext;
 use crate::read::Collected;
 use crate::task::Task;
-use millrace_access::queues::{self, of_letters};
+use millrace_access::queues::{self, of_dead_letters};
 use millrace_access::{Caller, rights};
 use millrace_client::{Acks, Client, PartitionRef};
 use millrace_config::kafka_keys::{BrokerKeys, DeadLetterSettings, TopicSettings};
@@ -92,7 +92,7 @@ async fn write_all(task: &Task) -> Option<Obstacle> {
             }
             Err(obstacle) if !obstacle.is_of_records => return Some(obstacle),
             Err(_) if most > 1 => most = 1,
-            // Each letter that is passed over needs an entry.
+            // Each dead letter that is passed over needs an entry.
             Err(obstacle) if task.queue.look(|it| it.is_full())? => return Some(obstacle),
             Err(obstacle) => (from, last) = (first.next(), Some(obstacle)),
         }
@@ -131,7 +131,7 @@ async fn write_some(task: &Task, settings: &DeadLetterSettings, dying: &Dying) -
     };
 
     let now = context.node.clock.now();
-    // A letter with an old timestamp would be refused, or deleted early.
+    // A dead letter with an old timestamp would be refused, or deleted early.
     let kept = rules.retention.map_or(i64::MAX, |it| i64::try_from(it.as_millis() / 2).unwrap_or(i64::MAX));
     let times =
         now.plus_ms(-kept.min(rules.timestamp_before_max_ms / 2))..now.plus_ms(rules.timestamp_after_max_ms.max(1));
@@ -157,7 +157,7 @@ fn authorize(task: &Task, settings: &DeadLetterSettings, reader: Option<&Caller>
     let QueueContext { node, authorizer, .. } = task.queues.context();
     let image = node.cluster.image();
     // The queue learns of new configs a moment after the metadata has their owner.
-    if image.group_config(&task.queue.key.group).and_then(queues::letters)
+    if image.group_config(&task.queue.key.group).and_then(queues::dead_letter_settings)
         != Some((settings.topic.trim(), settings.copies_record))
     {
         return Err(passing("the configs of the group have just changed"));
@@ -165,7 +165,7 @@ fn authorize(task: &Task, settings: &DeadLetterSettings, reader: Option<&Caller>
     let Some(owner) = image.queue_owner(&task.queue.key.group) else { return Ok(()) };
     let is_of_other = reader.is_some_and(|it| it.as_consumer().is_none_or(|it| it.principal != owner.principal));
     let topic = if is_of_other { rights::input(&image, &task.topic) } else { &task.topic };
-    let needed = of_letters(&settings.topic, settings.copies_record.then_some(topic));
+    let needed = of_dead_letters(&settings.topic, settings.copies_record.then_some(topic));
     authorizer.require(&image, &owner.into(), &needed).map_err(|denied| {
         let next_step = "grant the missing right, and the dead letters are then written automatically. \
              Alternatively, configure another dead-letter topic, which makes you the owner of the queue";

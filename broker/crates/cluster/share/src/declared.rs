@@ -1,7 +1,7 @@
 //! Keeps the queues of topic files running, also without consumers.
 //!
-//! So their records are counted from the start, their letters are written, and producers learn of invalid delivery times. A group names
-//! such topics in its config `millrace.topics`.
+//! So their records are counted from the start, their dead letters are written, and producers learn of invalid delivery
+//! times. A group names such topics in its config `millrace.topics`.
 
 use crate::task::longer;
 use crate::{Queues, StateKey};

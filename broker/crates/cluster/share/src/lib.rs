@@ -3,7 +3,7 @@
 //! ```text
 //! log ─scan─▶ Deliveries ─acquire─▶ read ─▶ member ─acknowledge─▶ Deliveries ─store─▶ share coordinator
 //!                 ▲  │                                                 │
-//!       Timetable ┴──┘ records with a time                             └─letters─▶ dead-letter topic
+//!       Timetable ┴──┘ records with a time                             └─dead letters─▶ dead-letter topic
 //! ```
 //! A queue is one partition as one group reads it. It lives in memory while this node leads the partition and somebody uses it, or a topic
 //! file describes it.

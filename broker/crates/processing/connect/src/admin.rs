@@ -142,13 +142,13 @@ impl Connectors {
             partition: object(json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition})),
             offset: object(json!({"kafka_offset": it.offset})),
         };
-        // If a reset deleted the positions in the inboxes, the sink would get their records twice.
-        let saved = self.positions(&connector.group()).await?;
+        // If a reset deleted the offsets in the inboxes, the sink would get their records twice.
+        let saved = self.committed_offsets(&connector.group()).await?;
         Ok(saved.iter().filter(|it| !it.topic.starts_with(INBOXES)).map(shown).collect())
     }
 
     /// Returns the committed offsets of a sink's group. Waits while a transaction with offsets is being completed.
-    async fn positions(&self, group: &str) -> Result<Vec<GroupOffset>, ConnectError> {
+    async fn committed_offsets(&self, group: &str) -> Result<Vec<GroupOffset>, ConnectError> {
         Ok(retried(|| self.io.client.group_offsets(group, None, PendingOffsets::Fail)).await?)
     }
 
@@ -177,12 +177,12 @@ impl Connectors {
         &self,
         connector: &Connector,
         batches: Vec<OutputBatch>,
-        positions: &[GroupOffset],
+        group_offsets: &[GroupOffset],
     ) -> Result<(), ConnectError> {
         let (name, run) = (&connector.name, RunId { task: None, epoch: connector.run.epoch });
         let mut operator = producer(&self.io, name, OPERATOR).await?;
         self.change(name, ConnectorChange::Confirm(run)).await.map_err(|_| ConnectError::NotStopped(name.clone()))?;
-        let committed = self.io.commit(&mut operator, batches, &connector.group(), positions).await;
+        let committed = self.io.commit(&mut operator, batches, &connector.group(), group_offsets).await;
         if committed.is_err() {
             // This aborts the transaction.
             drop(producer(&self.io, name, OPERATOR).await);
@@ -202,8 +202,8 @@ impl Connectors {
 
     async fn alter_sink(&self, connector: &Connector, wanted: &[ConnectorOffset]) -> Result<(), ConnectError> {
         let (image, group) = (self.io.cluster.image(), connector.group());
-        let positions: Vec<_> = wanted.iter().map(|it| sink_position(&image, it)).collect::<Result<_, _>>()?;
-        let (deleted, set): (Vec<_>, Vec<_>) = positions.into_iter().partition(|it| it.offset < 0);
+        let group_offsets: Vec<_> = wanted.iter().map(|it| sink_offset(&image, it)).collect::<Result<_, _>>()?;
+        let (deleted, set): (Vec<_>, Vec<_>) = group_offsets.into_iter().partition(|it| it.offset < 0);
         for GroupOffset { topic: name, partition, offset, .. } in &set {
             let Some(topic) = image.topic(name).map(|topic| image.source(topic)) else { continue };
             let end = self.io.client.offset(topic, PartitionId::new(*partition), OffsetSpec::HighWatermark).await?;
@@ -216,7 +216,7 @@ impl Connectors {
         self.commit(connector, Vec::new(), &set).await?;
         let is_deleted =
             |it: &GroupOffset| deleted.iter().any(|one| one.topic == it.topic && one.partition == it.partition);
-        for it in self.positions(&group).await?.into_iter().filter(is_deleted) {
+        for it in self.committed_offsets(&group).await?.into_iter().filter(is_deleted) {
             let partition = OffsetDeleteRequestPartition::default().with_partition_index(it.partition);
             let topic =
                 OffsetDeleteRequestTopic::default().with_name(topic_name(&it.topic)).with_partitions(vec![partition]);
@@ -231,7 +231,7 @@ impl Connectors {
 }
 
 /// Reads an offset of a sink. It is -1 if it is to be deleted. The errors have the words of Kafka Connect.
-fn sink_position(image: &Image, wanted: &ConnectorOffset) -> Result<GroupOffset, ConnectError> {
+fn sink_offset(image: &Image, wanted: &ConnectorOffset) -> Result<GroupOffset, ConnectError> {
     let invalid = |reason: &str| ConnectError::Request(reason.to_owned());
     let number = |what: &str, title: &str, value: &Value| {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);

@@ -6,7 +6,7 @@ use millrace_plugin_host::connector::{ConnectorInstance, TaskSetup};
 use std::sync::Arc;
 
 /// A sink that defines the settings with this prefix gets its topics under their own names, and there the names that the routers give them. So
-/// it can keep the positions of several topics that have one target.
+/// it can keep the offsets of several topics that have one target.
 pub(crate) const ALIASES: &str = "topic.alias.";
 
 /// What a task needs for one attempt.

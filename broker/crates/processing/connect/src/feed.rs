@@ -30,9 +30,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The time after which operators are shown why a partition cannot be fetched. Shorter failures are usual while its leader changes.
 const REPORTED: Duration = Duration::from_secs(10);
-/// The metadata of a saved position begins with this, and continues with the id of its topic.
+/// The metadata of a saved offset begins with this, and continues with the id of its topic.
 const TOPIC_ID: &str = "topic-id=";
-/// The metadata of a tentative position begins with this instead.
+/// The metadata of a tentative offset begins with this instead.
 const TENTATIVE: &str = "tentative-topic-id=";
 
 /// A partition of a task.
@@ -49,7 +49,7 @@ pub(crate) struct Assigned {
     pub durable: i64,
     /// The offset in the consumer group, or -1.
     pub saved: i64,
-    /// Whether the task has chosen the position itself, and no open sink has compared it with that of its target yet.
+    /// Whether the task has chosen the offset itself, and no open sink has compared it with that of its target yet.
     pub is_tentative: bool,
     /// Whether the last fetch found no further records.
     is_at_end: bool,
@@ -64,7 +64,8 @@ impl Assigned {
     }
 
     /// Returns the topic and the partition that the sink knows it by. The records of an inbox are those of their topic, in a partition with a
-    /// negative number. A target that stores its position would take a record with an old offset for one that it has, or go back to that offset.
+    /// negative number. A target that stores its own offset would take a record with an old offset for one that it has,
+    /// or go back to that offset.
     pub fn for_sink(&self, at: TopicPartition) -> (Arc<str>, i32) {
         let partition = if self.inbox_of.is_some() { -1 - at.partition.get() } else { at.partition.get() };
         (Arc::clone(self.routed.as_ref().unwrap_or(self.origin())), partition)
@@ -80,7 +81,7 @@ pub(crate) struct Fetched {
     pub missing: Option<Missing>,
 }
 
-/// The reason why a sink cannot get the records at its position.
+/// The reason why a sink cannot get the records at its offset.
 #[derive(Debug)]
 pub(crate) enum Missing {
     /// The records of a batch cannot be read.
@@ -103,7 +104,7 @@ pub(crate) struct Feed {
     may_read: KeptDecision,
     connector: String,
     topics: Topics,
-    /// The consumer group with the positions.
+    /// The consumer group with the offsets.
     group: String,
     /// The number of the task, and that of all tasks.
     share: (u32, u32),
@@ -161,13 +162,14 @@ fn metadata(at: TopicPartition, is_tentative: bool) -> String {
     format!("{}{}", if is_tentative { TENTATIVE } else { TOPIC_ID }, at.topic.get())
 }
 
-/// Returns true if a position is the progress of a task, and not the choice of an operator or the place at which a task would begin.
-pub(crate) fn is_saved_by_task(position: &GroupOffset) -> bool {
-    position.metadata.starts_with(TOPIC_ID)
+/// Returns true if an offset is the progress of a task, and not the choice of an operator or the place at which a task
+/// would begin.
+pub(crate) fn is_saved_by_task(offset: &GroupOffset) -> bool {
+    offset.metadata.starts_with(TOPIC_ID)
 }
 
 impl Feed {
-    /// Finds the partitions of a task and their saved positions.
+    /// Finds the partitions of a task and their saved offsets.
     pub async fn open(worker: &Worker, settings: &ConnectorSettings, setup: &TaskSetup) -> Result<Self, Failure> {
         let (io, mut retries) = (Arc::clone(&worker.io), retries());
         let mut feed = Self {
@@ -203,10 +205,10 @@ impl Feed {
             let topics: BTreeSet<_> = self.partitions.values().map(Assigned::origin).collect();
             let read = topics.into_iter().flat_map(|topic| origins(&image, RecordHolder::Topic(topic)));
             let redriven: BTreeSet<_> = self.partitions.values().filter_map(|it| it.inbox_of.as_ref()).collect();
-            let letters = redriven
+            let dead_letters = redriven
                 .into_iter()
                 .flat_map(|it| rights::to_see_as_owners(&image, &self.owner.caller, &self.connector, it));
-            let needed = read.map(|topic| Right::topic(Operation::Read, &topic)).chain(letters);
+            let needed = read.map(|topic| Right::topic(Operation::Read, &topic)).chain(dead_letters);
             vec![(self.owner.caller.clone(), needed.collect())]
         };
         self.owner.check_config().and_then(|()| self.may_read.get(&self.io.authorizer, &image, needs))
@@ -220,7 +222,8 @@ impl Feed {
         let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).collect();
         (self.index, self.partitions, self.ids) = (image.index(), BTreeMap::new(), BTreeMap::new());
         for (at, (topic, inbox_of)) in share {
-            // A task may have saved a position just when its topic was deleted and created anew. One that an operator has set has no id.
+            // A task may have saved an offset just when its topic was deleted and created anew. One that an operator
+            // has set has no id.
             let is_of_topic =
                 |it: &&GroupOffset| !it.metadata.contains(TOPIC_ID) || it.metadata.ends_with(&metadata(at, false));
             let found = saved.get(&(Arc::clone(&topic), at.partition.get())).filter(is_of_topic);
@@ -272,7 +275,7 @@ impl Feed {
         Ok(())
     }
 
-    /// Continues at the position that the target of a sink has stored.
+    /// Continues at the offset that the target of a sink has stored.
     pub async fn continue_at(&mut self, stored: &Position) -> Result<(), Failure> {
         let io = Arc::clone(&self.io);
         let Some((at, assigned)) = self.find(stored) else { return Ok(()) };
@@ -297,7 +300,7 @@ impl Feed {
         Ok(())
     }
 
-    /// Marks the tentative positions as compared with the target, so that they are saved again.
+    /// Marks the tentative offsets as compared with the target, so that they are saved again.
     pub fn settle(&mut self) {
         for partition in self.partitions.values_mut().filter(|it| it.is_tentative) {
             (partition.is_tentative, partition.saved) = (false, -1);
@@ -327,14 +330,14 @@ impl Feed {
         self.partitions.values().any(|partition| partition.next.get() != partition.durable)
     }
 
-    /// Returns the durable positions that are not saved, except those in deleted topics.
+    /// Returns the durable offsets that are not saved, except those in deleted topics.
     pub fn unsaved(&self) -> Vec<GroupOffset> {
         let image = self.io.cluster.image();
         let moved = self.partitions.iter().filter(|(_, it)| it.durable != it.saved && it.durable >= 0);
-        let positions = moved.filter(|(at, _)| image.topic_by_id(at.topic).is_some()).map(|(at, it)| {
+        let offsets = moved.filter(|(at, _)| image.topic_by_id(at.topic).is_some()).map(|(at, it)| {
             GroupOffset::new(&it.topic, at.partition, Offset::new(it.durable), metadata(*at, it.is_tentative))
         });
-        positions.collect()
+        offsets.collect()
     }
 
     /// Returns the reason if a partition could not be fetched for some time.

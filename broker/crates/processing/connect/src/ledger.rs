@@ -32,7 +32,7 @@ impl Fate {
     }
 }
 
-/// The records of a partition after the saved position of a sink.
+/// The records of a partition after the saved offset of a sink.
 #[derive(Debug, Default)]
 struct Unsaved {
     /// Consecutive records with the same fate, in order.
@@ -92,8 +92,8 @@ impl Ledger {
         }
     }
 
-    /// Counts the records before the position that a sink has saved.
-    pub fn settle_position(&mut self, at: TopicPartition, saved: Offset) {
+    /// Counts the records before the offset that a sink has saved.
+    pub fn settle_offset(&mut self, at: TopicPartition, saved: Offset) {
         let Some(Unsaved { records, transforms }) = self.of_sink.get_mut(&at) else { return };
         let mut balance = RecordBalance::default();
         while let Some((offsets, fate)) = records.front_mut().filter(|(offsets, _)| offsets.start < saved) {
@@ -109,7 +109,7 @@ impl Ledger {
         transforms.drain(..ended).for_each(|(_, balances)| count(balances));
     }
 
-    /// Forgets the records after the saved positions, because the sink gets them again.
+    /// Forgets the records after the saved offsets, because the sink gets them again.
     pub fn rewind(&mut self) {
         self.of_sink.clear();
     }
@@ -125,20 +125,20 @@ mod tests {
     use millrace_model::{PartitionId, TopicId};
 
     #[test]
-    fn the_records_of_a_sink_count_once_when_their_position_is_saved() {
+    fn the_records_of_a_sink_count_once_when_their_offset_is_saved() {
         let (counter, at) =
             (BalanceCounter::default(), TopicPartition { topic: TopicId::NIL, partition: PartitionId::new(0) });
         let (mut ledger, offsets) = (Ledger::new(counter.clone()), |from, to| Offset::new(from)..Offset::new(to));
         ledger.passed(at, offsets(0, 4), Fate::Delivered(2));
         ledger.passed(at, offsets(5, 9), Fate::Delivered(0));
-        ledger.settle_position(at, Offset::new(3));
+        ledger.settle_offset(at, Offset::new(3));
         assert_eq!((counter.get().read, counter.get().written), (3, 3));
 
-        // The task fails after it has saved another position, and gets the later records again.
-        ledger.settle_position(at, Offset::new(7));
+        // The task fails after it has saved another offset, and gets the later records again.
+        ledger.settle_offset(at, Offset::new(7));
         ledger.rewind();
         ledger.passed(at, offsets(7, 9), Fate::Skipped { is_dead_letter: true });
-        ledger.settle_position(at, Offset::new(10));
+        ledger.settle_offset(at, Offset::new(10));
         let expected =
             RecordBalance { read: 8, written: 4, filtered: 2, late: 0, dead_letters: 2, dropped: 0, results: 8 };
         assert_eq!(counter.get(), expected);

@@ -24,7 +24,7 @@ pub enum SinkProgress {
     Passed,
     /// An operator has moved it before the record.
     Rewound,
-    /// It has not saved a position after the record. It would read the record again after a failure.
+    /// It has not saved an offset after the record. It would read the record again after a failure.
     Unsaved,
 }
 
@@ -45,7 +45,7 @@ pub fn routed_topic(source: &Connector, polled: &str) -> String {
 }
 
 impl SinkProgress {
-    /// Compares the saved position of a sink with the offset of a record.
+    /// Compares the saved offset of a sink with the offset of a record.
     pub fn of(sink: &Connector, saved: Option<&GroupOffset>, record: Offset) -> Self {
         match saved {
             Some(saved) if saved.offset > record.get() => Self::Passed,
@@ -100,7 +100,7 @@ impl Connectors {
             results.extend(rows.iter().filter_map(|(source, record)| Some((number(source)?, OwnedRecord::of(record)))));
             rest = effects.rest.and_then(|from| rest.get(from..)).unwrap_or_default();
         }
-        // The letter of a refused record is sent again as a whole, so no part of it may be stored now.
+        // The dead letter of a refused record is sent again as a whole, so no part of it may be stored now.
         results.retain(|(number, _)| !refused.contains_key(number));
         Ok(results)
     }

@@ -1,4 +1,5 @@
-//! The task of a sink: passes the committed records of its partitions to the plugin, and saves the positions that the plugin has confirmed.
+//! The task of a sink: passes the committed records of its partitions to the plugin, and saves the offsets that the
+//! plugin has confirmed.
 
 use crate::attempt::{ALIASES, Attempt};
 use crate::error::TaskError;
@@ -132,7 +133,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
 }
 
 impl SinkTask<'_> {
-    /// Opens the sink. Afterwards each partition has a saved position.
+    /// Opens the sink. Afterwards each partition has a saved offset.
     async fn open(&mut self, setup: TaskSetup) -> Result<(), Failure> {
         let position = |(at, it): (&TopicPartition, &Assigned)| {
             let (topic, partition) = it.for_sink(*at);
@@ -240,7 +241,7 @@ impl SinkTask<'_> {
                      without them, set the connector's offset to {next}"
                 ),
             ),
-            // It is not known which records of the log the target has, so no position is right.
+            // It is not known which records of the log the target has, so no offset is right.
             Missing::AfterEnd(end) => {
                 return Err(Failure::fatal(format!(
                     "{partition} ends at offset {end}, before the sink's offset {from}. Either the log has \
@@ -266,13 +267,14 @@ impl SinkTask<'_> {
         Ok(())
     }
 
-    /// Makes one attempt, and moves the position over the records that are confirmed or skipped. The others wait for the next attempt.
+    /// Makes one attempt, and moves the offset over the records that are confirmed or skipped. The others wait for the
+    /// next attempt.
     async fn deliver(&mut self, at: TopicPartition, mut delivery: Delivery) -> Result<(), Failure> {
         let again = self.put(&mut delivery).await?;
         delivery.keep(again, &self.settings)?;
         let open = delivery.rows.sources.first().copied();
-        // A sink that has rejected a record may store a position after it when it flushes. So dead letters are committed before the next
-        // flush, and a task that must fail does not flush.
+        // A sink that has rejected a record may store an offset after it when it flushes. So dead letters are committed
+        // before the next flush, and a task that must fail does not flush.
         if self.settings.tolerates || delivery.refused.iter().any(|it| it.stage == PUT) {
             self.tolerate(at, &mut delivery).await?;
         }
@@ -321,15 +323,16 @@ impl SinkTask<'_> {
         let mut refused = std::mem::take(&mut delivery.refused);
         let records = delivery.fetched.iter().zip(delivery.origins.as_ref().unwrap_or(&delivery.offsets));
         let records = records.map(|((_, record), offset)| (record, &*delivery.topic, Some((at.partition, *offset))));
-        let letters = tolerance::refused_records(&mut refused, records);
-        let batches = tolerance::tolerate(self.worker, &self.settings, &letters).await?;
+        let dead_letters = tolerance::refused_records(&mut refused, records);
+        let batches = tolerance::tolerate(self.worker, &self.settings, &dead_letters).await?;
         self.commit(batches, &[]).await?;
         self.worker.metrics.skipped.inc_by(refused.len() as u64);
         delivery.skipped.extend(refused.iter().map(|it| it.source));
         Ok(())
     }
 
-    /// Lets the sink make its records durable, saves the positions up to which they are, and reports what keeps partitions from advancing.
+    /// Lets the sink make its records durable, saves the offsets up to which they are, and reports what keeps
+    /// partitions from advancing.
     async fn flush(&mut self, force: bool) -> Result<(), Failure> {
         let buffered = if self.buffers { self.instance.flush(force).await? } else { Vec::new() };
         let waiting = self.waiting.values().find_map(|it| it.waited.as_ref());
@@ -343,7 +346,7 @@ impl SinkTask<'_> {
         self.save(&buffered).await
     }
 
-    /// Saves the positions, but none after a record that the sink only buffers.
+    /// Saves the offsets, but none after a record that the sink only buffers.
     async fn save(&mut self, buffered: &[Position]) -> Result<(), Failure> {
         self.feed.partitions.values_mut().for_each(|partition| partition.durable = partition.next.get());
         for first in buffered {
@@ -353,16 +356,16 @@ impl SinkTask<'_> {
         self.commit(Vec::new(), &self.feed.unsaved()).await?;
         for (at, partition) in &mut self.feed.partitions {
             partition.saved = partition.durable;
-            self.worker.ledger.settle_position(*at, Offset::new(partition.saved));
+            self.worker.ledger.settle_offset(*at, Offset::new(partition.saved));
         }
         Ok(())
     }
 
-    /// Commits dead letters and positions. The transaction makes sure that a task which was replaced changes nothing.
-    async fn commit(&mut self, letters: Vec<OutputBatch>, positions: &[GroupOffset]) -> Result<(), Failure> {
+    /// Commits dead letters and offsets. The transaction makes sure that a task which was replaced changes nothing.
+    async fn commit(&mut self, dead_letters: Vec<OutputBatch>, offsets: &[GroupOffset]) -> Result<(), Failure> {
         let (mut retries, group) = (retries(), self.worker.connector.group());
-        while !letters.is_empty() || !positions.is_empty() {
-            match self.worker.io.commit(&mut self.producer, letters.clone(), &group, positions).await {
+        while !dead_letters.is_empty() || !offsets.is_empty() {
+            match self.worker.io.commit(&mut self.producer, dead_letters.clone(), &group, offsets).await {
                 Ok(()) => break,
                 Err(TopicError::Refused(reason)) => {
                     drop(self.worker.claim().await);

@@ -288,14 +288,14 @@ impl SourceTask<'_> {
 
     /// Produces the records of a round, its dead letters and its offsets. If transforms make the records very large, that takes several turns.
     async fn write(&mut self, round: &Arc<Round>, written: &mut Written) -> Result<(), StoreError> {
-        let (mut refused, mut letters, mut next) = (round.rejected(), Vec::new(), Some(0));
+        let (mut refused, mut dead_letters, mut next) = (round.rejected(), Vec::new(), Some(0));
         written.skipped.extend(refused.iter().map(|it| it.source));
         while let Some(from) = next {
             let (batches, mut effects) = self.batches(round, from, written).await?;
             next = effects.rest.filter(|rest| *rest < round.records);
             written.transforms.append(&mut effects.balances);
             refused.append(&mut effects.refused);
-            letters.extend(self.tolerate(round, &mut refused).await?);
+            dead_letters.extend(self.tolerate(round, &mut refused).await?);
             written.is_open = true;
             written.results +=
                 batches.iter().map(|it| it.batch.header().records_count.unsigned_abs() as usize).sum::<usize>();
@@ -305,21 +305,21 @@ impl SourceTask<'_> {
                 .map(|it| Refused { source: source(it.index), stage: "KAFKA_PRODUCE", reason: it.reason })
                 .collect();
             written.results = written.results.saturating_sub(by_output.len());
-            letters.extend(self.tolerate(round, &mut by_output).await?);
+            dead_letters.extend(self.tolerate(round, &mut by_output).await?);
             written.skipped.extend(refused.drain(..).chain(by_output).map(|it| it.source));
         }
         // The offsets come last, because other sources that start wait for the end of this transaction from then on.
-        letters.extend(self.saved.batches(&self.worker.io, &round.offsets)?);
-        match self.worker.io.produce(&mut self.producer, letters).await?.first() {
-            Some(letter) => Err(tolerance::dead_letter_refused(&letter.reason).into()),
+        dead_letters.extend(self.saved.batches(&self.worker.io, &round.offsets)?);
+        match self.worker.io.produce(&mut self.producer, dead_letters).await?.first() {
+            Some(dead_letter) => Err(tolerance::dead_letter_refused(&dead_letter.reason).into()),
             None => Ok(()),
         }
     }
 
     async fn tolerate(&self, round: &Round, refused: &mut Vec<Refused>) -> Result<Vec<OutputBatch>, Failure> {
-        let letters =
+        let dead_letters =
             tolerance::refused_records(refused, round.records().map(|(topic, _, record)| (record, topic, None)));
-        tolerance::tolerate(self.worker, &self.settings, &letters).await
+        tolerance::tolerate(self.worker, &self.settings, &dead_letters).await
     }
 
     /// Returns the batches for the records from a position on that are not refused, up to [`Effects::rest`].

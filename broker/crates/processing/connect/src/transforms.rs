@@ -259,8 +259,9 @@ impl Transforms {
             stage.follow(batch, context, Stores::default()).await.map_err(|halt| TaskError::Halted(halt.reason))?;
         let source =
             |at: i32| usize::try_from(at).ok().and_then(|at| rows.sources.get(at)).copied().unwrap_or_default();
-        let letters = processed.dead_letters.into_iter();
-        let refused = letters.map(|it| Refused { source: source(it.index), stage: TRANSFORMATION, reason: it.reason });
+        let dead_letters = processed.dead_letters.into_iter();
+        let refused =
+            dead_letters.map(|it| Refused { source: source(it.index), stage: TRANSFORMATION, reason: it.reason });
         effects.refused.extend(refused);
         effects.rest = processed.deferred.and_then(|at| rows.sources.get(at).copied()).or(effects.rest);
         let by_settings = |balance: RecordBalance| match self.has_dead_letters {

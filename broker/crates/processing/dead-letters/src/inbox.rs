@@ -1,7 +1,7 @@
 //! The inbox of a plugin at the follow stage or of a sink: a topic with the records that only this reader of a topic
 //! gets again.
 //!
-//! The first redrive creates it with the partitions of the source. The reader commits its position there in its own
+//! The first redrive creates it with the partitions of the source. The reader commits its offset there in its own
 //! consumer group. A record has the time of the redrive, so that retention counts from then, and one more header:
 //!
 //! ```text

@@ -165,7 +165,7 @@ mod tests {
     use std::future::{pending, ready};
 
     #[test]
-    fn letters_wait_while_those_of_other_batches_take_all_memory() {
+    fn dead_letters_wait_while_those_of_other_batches_take_all_memory() {
         let (memory, half) = (Semaphore::new(MOST_BYTES), MOST_BYTES / HEADER_BYTES / 2);
         let mut unanswered = [(); 2].map(|()| within_memory(&memory, half, pending::<()>()).boxed());
         assert!(unanswered.iter_mut().all(|write| write.now_or_never().is_none()));

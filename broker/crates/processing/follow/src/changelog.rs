@@ -6,8 +6,8 @@
 //! | `key/` and a key of the state | its value, or null if it was deleted | `millrace.expires`: the stream time, in decimal |
 //! | `checkpoint` | [`Checkpoint`] as JSON | |
 //!
-//! Every transaction of the task writes a checkpoint with its position and the size of the state. So a task notices if the changelog was
-//! deleted or has lost records, and stops instead of continuing with a wrong state.
+//! Every transaction of the task writes a checkpoint with its offset and the size of the state. So a task notices if
+//! the changelog was deleted or has lost records, and stops instead of continuing with a wrong state.
 
 use crate::{FollowError, StateFiles};
 use millrace_client::{OffsetSpec, Producer};
@@ -57,7 +57,7 @@ const LEADERSHIP: Duration = Duration::from_millis(500);
 /// The time between two log lines about a changelog that is still being read.
 const PROGRESS: Duration = Duration::from_secs(5);
 
-/// The position to which the entries before it belong.
+/// The offset to which the entries before it belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Checkpoint {
     position: i64,
@@ -168,7 +168,8 @@ impl StateCopy {
     }
 }
 
-/// The state of a partition. After an error of the task it may be ahead of the committed position, and must be restored again.
+/// The state of a partition. After an error of the task it may be ahead of the committed offset, and must be restored
+/// again.
 #[derive(Debug)]
 pub(crate) struct Changelog {
     pub state: KeyedStore,
@@ -178,15 +179,15 @@ pub(crate) struct Changelog {
 }
 
 impl Changelog {
-    /// Completes a copy, and takes the state at the committed position from it.
-    /// Without a position the plugin begins anew, and the first write deletes the state of its
+    /// Completes a copy, and takes the state at the committed offset from it.
+    /// Without an offset the plugin begins anew, and the first write deletes the state of its
     /// predecessor. The caller must have fenced earlier producers.
     pub async fn restore(
         io: &TopicIo,
         topic: Arc<Topic>,
         partition: PartitionId,
         copy: &mut StateCopy,
-        position: Option<Offset>,
+        offset: Option<Offset>,
     ) -> Result<Self, FollowError> {
         let began = Instant::now();
         let read = copy.catch_up(io, &topic, partition, OffsetSpec::HighWatermark, &|_| true).await?;
@@ -196,33 +197,28 @@ impl Changelog {
             changelog = name, %partition, from = %read.start, upto = %read.end, bytes = state.bytes(), took = ?began.elapsed(),
             "the state of a plugin is restored",
         );
-        match (position, checkpoint.filter(|found| found.bytes.is_none_or(|bytes| bytes == state.bytes()))) {
+        match (offset, checkpoint.filter(|found| found.bytes.is_none_or(|bytes| bytes == state.bytes()))) {
             (None, _) => state.clear(),
-            (Some(position), Some(found)) if found.position == position.get() => state.restore_time(found.time),
-            (Some(position), _) => return Err(FollowError::StateLost { changelog: name.clone(), position }),
+            (Some(offset), Some(found)) if found.position == offset.get() => state.restore_time(found.time),
+            (Some(offset), _) => return Err(FollowError::StateLost { changelog: name.clone(), offset }),
         }
         Ok(Self { state, files, topic, partition })
     }
 
-    /// Adds the changes of the state to the open transaction. They are those of all records before `position`.
-    pub async fn write(&self, io: &TopicIo, producer: &mut Producer, position: Offset) -> Result<(), FollowError> {
-        while !self.write_part(io, producer, position).await? {}
+    /// Adds the changes of the state to the open transaction. They are those of all records before `offset`.
+    pub async fn write(&self, io: &TopicIo, producer: &mut Producer, offset: Offset) -> Result<(), FollowError> {
+        while !self.write_part(io, producer, offset).await? {}
         Ok(())
     }
 
     /// Does the same for a few megabytes of them. Returns true if those were the last ones.
-    pub async fn write_part(
-        &self,
-        io: &TopicIo,
-        producer: &mut Producer,
-        position: Offset,
-    ) -> Result<bool, FollowError> {
+    pub async fn write_part(&self, io: &TopicIo, producer: &mut Producer, offset: Offset) -> Result<bool, FollowError> {
         let (state, files) = (self.state.clone(), Arc::clone(&self.files));
         let (topic, partition, now) = (self.topic.id, self.partition, io.clock.now());
         let take = move || {
             files.spill(&state)?;
             let (time, changes) = state.take_changes().map_err(FollowError::State)?;
-            let checkpoint = time.map(|time| Checkpoint { position: position.get(), time, bytes: Some(state.bytes()) });
+            let checkpoint = time.map(|time| Checkpoint { position: offset.get(), time, bytes: Some(state.bytes()) });
             encode(changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
         };
         let (batches, is_last) = io.compute(take).await??;

@@ -1,6 +1,6 @@
-//! The committed position of an attachment, and the producer that may commit the next one with its outputs.
+//! The committed offset of an attachment, and the producer that may commit the next one with its outputs.
 //!
-//! The position is the offset of a consumer group, so Kafka's tools and the metrics show the lag of the attachment.
+//! The offset belongs to a consumer group, so Kafka's tools and the metrics show the lag of the attachment.
 
 use crate::progress::Progress;
 use crate::{FollowError, VersionHistory};
@@ -10,42 +10,43 @@ use millrace_model::{LeaderEpoch, Offset, PartitionId};
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
 
-/// The position of an attachment in a partition.
+/// Identifies the committed offset of an attachment in a partition.
 #[derive(Clone, Debug)]
-pub(crate) struct PositionKey {
+pub(crate) struct OffsetKey {
     /// The consumer group.
     pub group: String,
     /// The topic's name.
     pub topic: Arc<str>,
     pub partition: i32,
-    /// The index of the command that added the attachment. Positions of earlier attachments with the same name do not count.
+    /// The index of the command that added the attachment. Offsets of earlier attachments with the same name do not
+    /// count.
     pub since: u64,
-    /// The leader epoch of the partition under which the task runs. It is committed with the position.
+    /// The leader epoch of the partition under which the task runs. It is committed with the offset.
     pub epoch: LeaderEpoch,
 }
 
-/// The position of a task that has fenced the earlier ones.
+/// The committed offset and the producer of a task that has fenced the earlier ones.
 #[derive(Debug)]
 pub(crate) struct Claim {
     pub producer: Producer,
-    /// The position as the task has found it, if there was one, with the leader epoch under which it was committed.
+    /// The offset as the task has found it, if there was one, with the leader epoch under which it was committed.
     pub found: Option<(Offset, LeaderEpoch)>,
-    /// The versions that are committed with each position.
+    /// The versions that are committed with each offset.
     pub history: VersionHistory,
-    /// The times that are committed with each position.
+    /// The times that are committed with each offset.
     pub progress: Progress,
 }
 
-impl PositionKey {
+impl OffsetKey {
     /// Returns the transactional id of the task.
     fn transactional_id(&self) -> String {
         format!("{}/{}", self.group, self.partition)
     }
 
-    /// Fences the earlier tasks, and reads the committed position.
+    /// Fences the earlier tasks, and reads the committed offset.
     ///
-    /// The producer epoch fences the producer before it, but a former leader could get a new one. So the caller must soon commit a position that has
-    /// another leader epoch again.
+    /// The producer epoch fences the producer before it, but a former leader could get a new one. So the caller must
+    /// soon commit an offset that has another leader epoch again.
     ///
     /// # Errors
     /// Fails if the task of a later leader has committed.
@@ -60,12 +61,12 @@ impl PositionKey {
         Ok(Claim { producer, found, history, progress })
     }
 
-    /// Commits the open transaction with a new position.
-    pub async fn commit(&self, claim: &mut Claim, position: Offset) -> Result<(), FollowError> {
+    /// Commits the open transaction with a new offset.
+    pub async fn commit(&self, claim: &mut Claim, offset: Offset) -> Result<(), FollowError> {
         let offset = GroupOffset {
             topic: Arc::clone(&self.topic),
             partition: self.partition,
-            offset: position.get(),
+            offset: offset.get(),
             leader_epoch: self.epoch,
             metadata: format!("{}{}{}", self.since, claim.history, claim.progress),
         };
@@ -90,7 +91,8 @@ impl PositionKey {
         Ok(Some(saved))
     }
 
-    /// Returns true if the controller confirms the leader epoch. A position can have a higher one after the metadata was recovered from an old copy.
+    /// Returns true if the controller confirms the leader epoch. An offset can have a higher one after the metadata was
+    /// recovered from an old copy.
     async fn is_of_current_leader(&self, io: &TopicIo) -> bool {
         io.cluster.propose(Command::BARRIER).await.is_ok()
             && (io.cluster.image().topic(&self.topic))
@@ -99,9 +101,9 @@ impl PositionKey {
     }
 }
 
-/// Commits a position in the first partition of a topic, as the task of the leader with this epoch would.
+/// Commits an offset in the first partition of a topic, as the task of the leader with this epoch would.
 #[cfg(feature = "testing")]
 pub async fn commit_as_leader(io: &TopicIo, topic: &str, epoch: LeaderEpoch) -> Result<(), FollowError> {
-    let key = PositionKey { group: "task".to_owned(), topic: topic.into(), partition: 0, since: 1, epoch };
+    let key = OffsetKey { group: "task".to_owned(), topic: topic.into(), partition: 0, since: 1, epoch };
     key.commit(&mut key.claim(io).await?, Offset::ZERO).await
 }

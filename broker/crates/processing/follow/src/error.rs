@@ -6,7 +6,7 @@ use millrace_plugins::Halt;
 use millrace_topic_io::TopicError;
 use thiserror::Error;
 
-/// Why records were not processed. The open transaction is aborted, and the task continues at its committed position.
+/// Why records were not processed. The open transaction is aborted, and the task continues at its committed offset.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum FollowError {
@@ -49,9 +49,9 @@ pub enum FollowError {
     RestoreTooSlow(String),
     #[error(
         "the changelog {changelog} does not contain the state for offset \
-         {position}; `millrace plugin reset` rebuilds the state"
+         {offset}; `millrace plugin reset` rebuilds the state"
     )]
-    StateLost { changelog: String, position: Offset },
+    StateLost { changelog: String, offset: Offset },
     #[error("the state cannot be stored: {0}")]
     StateRefused(String),
     #[error("the table {0} does not exist")]

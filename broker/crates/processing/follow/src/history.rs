@@ -1,7 +1,8 @@
 //! The versions of a plugin at the follow stage that have processed the records of a partition.
 //!
-//! From metadata version 8 on, they are in the metadata of the committed position, after the index of the command that added or reset the
-//! attachment. So they are committed with the outputs, and a new leader has them. Each entry has the first offset of a version:
+//! From metadata version 8 on, they are in the metadata of the committed offset, after the index of the command that
+//! added or reset the attachment. So they are committed with the outputs, and a new leader has them. Each entry has the
+//! first offset of a version:
 //!
 //! ```text
 //! 17 0:dedupe@1.0.1:HASH 5200:dedupe@1.0.2:HASH
@@ -14,12 +15,13 @@ use std::fmt;
 /// The most versions that are kept, because every transaction writes all of them.
 const MOST: usize = 16;
 
-/// The versions, oldest first. Each has processed the records up to the next one, and the last one those up to the position.
+/// The versions, oldest first. Each has processed the records up to the next one, and the last one those up to the
+/// committed offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VersionHistory(Vec<(Offset, String)>);
 
 impl VersionHistory {
-    /// Splits the metadata of a position into the index of the command, if it has one, and the versions.
+    /// Splits the metadata of an offset into the index of the command, if it has one, and the versions.
     pub fn parse(metadata: &str) -> (Option<u64>, Self) {
         let mut words = metadata.split(' ');
         let entry = |word: &str| {
@@ -29,7 +31,8 @@ impl VersionHistory {
         (words.next().and_then(|since| since.parse().ok()), Self(words.filter_map(entry).collect()))
     }
 
-    /// Returns `name@version` and the hash of the component for an offset before the position, if they are known.
+    /// Returns `name@version` and the hash of the component for a record before the committed offset, if they are
+    /// known.
     pub fn at(&self, offset: Offset) -> Option<(&str, &str)> {
         self.0.iter().rfind(|(first, _)| *first <= offset)?.1.rsplit_once(':')
     }
@@ -43,7 +46,7 @@ impl VersionHistory {
     pub fn reads(&self, start: StartAt, offset: Offset) -> bool {
         match start {
             _ if !self.is_empty() => self.at(offset).is_some(),
-            // Before metadata version 8, positions do not say where a plugin has begun.
+            // Before metadata version 8, the offset metadata does not say where a plugin has begun.
             StartAt::Beginning => true,
             StartAt::Offset(first) => first <= offset.get(),
             StartAt::Now | StartAt::Time(_) => false,
@@ -54,12 +57,12 @@ impl VersionHistory {
         self.0.is_empty()
     }
 
-    /// Notes that this plugin processes the records from a position on. Forgets the versions whose records were deleted.
-    pub(crate) fn continue_with(&mut self, plugin: &PluginReference, position: Offset, log_start: Offset) {
+    /// Notes that this plugin processes the records from an offset on. Forgets the versions whose records were deleted.
+    pub(crate) fn continue_with(&mut self, plugin: &PluginReference, offset: Offset, log_start: Offset) {
         let version = format!("{plugin}:{}", plugin.hash);
-        self.0.retain(|(first, _)| *first < position);
+        self.0.retain(|(first, _)| *first < offset);
         if self.0.last().is_none_or(|(_, last)| *last != version) {
-            self.0.push((position, version));
+            self.0.push((offset, version));
         }
         let deleted = self.0.iter().skip(1).take_while(|(first, _)| *first <= log_start).count();
         self.0.drain(..deleted.max(self.0.len().saturating_sub(MOST)));
@@ -80,13 +83,13 @@ mod tests {
 
     fn after(changes: impl IntoIterator<Item = (u8, i64)>, log_start: i64) -> VersionHistory {
         let mut history = VersionHistory::default();
-        for (version, position) in changes {
+        for (version, offset) in changes {
             let plugin = PluginReference {
                 name: "p".into(),
                 version: version.to_string(),
                 hash: ContentHash::new([version; 32]),
             };
-            history.continue_with(&plugin, Offset::new(position), Offset::new(log_start));
+            history.continue_with(&plugin, Offset::new(offset), Offset::new(log_start));
         }
         history
     }

@@ -1,7 +1,7 @@
-//! The lag of a plugin at the follow stage, and the problems that it shows. The leader of a partition reports both, because it knows the position
-//! and the end.
+//! The lag of a plugin at the follow stage, and the problems that it shows. The leader of a partition reports both,
+//! because it knows the offset and the end.
 //!
-//! The position is watched from outside, so a task that waits without an error is noticed, too.
+//! The offset is watched from outside, so a task that waits without an error is noticed, too.
 
 use crate::task::Task;
 use millrace_metrics::PartitionLag;
@@ -15,21 +15,22 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A position that stands for this long while records wait is a problem: the first if the task has named a reason, else the second.
+/// An offset that does not move for this long while records wait is a problem: the first if the task has named a
+/// reason, else the second.
 const STANDSTILL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
 /// The period of the trend of the lag.
 const PERIOD: Duration = Duration::from_secs(15);
 
-/// Reports the offsets from the committed position of a task to the last stable offset, until the result is dropped. While the position is
-/// not known, the whole partition counts.
-pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<PositionWatch>) {
+/// Reports the distance from the committed offset of a task to the last stable offset, until the result is dropped.
+/// While the offset is not known, the whole partition counts.
+pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<LagWatch>) {
     let problems = task.io.cluster.problems();
-    let watch = Arc::new(PositionWatch {
+    let watch = Arc::new(LagWatch {
         task: Arc::clone(task),
         halted: problems.slot(Code::PluginHalted, task.subject()),
         growing: problems.slot(Code::LagGrowing, task.subject()),
         seen: Mutex::new(Seen {
-            position: Offset::ZERO,
+            offset: Offset::ZERO,
             since: (Instant::now(), task.io.clock.now()),
             reason: None,
             failure: None,
@@ -39,7 +40,7 @@ pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<PositionWatch>
     });
     let watched = Arc::clone(&watch);
     let lag: Arc<PartitionLag> =
-        Arc::new(move || watched.offsets().map_or(0, |(position, end)| end.since(position).max(0).unsigned_abs()));
+        Arc::new(move || watched.offsets().map_or(0, |(offset, end)| end.since(offset).max(0).unsigned_abs()));
     let probe: Arc<dyn Probe> = watch.clone();
     task.attached.stage.add_lag(&lag);
     problems.add_probe(&probe);
@@ -48,7 +49,7 @@ pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<PositionWatch>
 
 /// Reports that the records at these offsets of its topic or its inbox were deleted before the task had read them.
 pub(crate) fn report_skipped(task: &Task, topic: &str, Range { start, end }: Range<Offset>) {
-    let partition = task.position.partition;
+    let partition = task.offset_key.partition;
     tracing::warn!(topic, partition, offset = %start, from = %end, "the next records of a plugin at the follow stage were deleted");
     let slot = || task.io.cluster.problems().slot(Code::RecordsSkipped, task.subject());
     task.attached.skipped.get_or_init(slot).report_for(
@@ -65,8 +66,8 @@ pub(crate) fn report_skipped(task: &Task, topic: &str, Range { start, end }: Ran
     );
 }
 
-/// Watches the position of one task.
-pub(crate) struct PositionWatch {
+/// Watches the offset of one task.
+pub(crate) struct LagWatch {
     task: Arc<Task>,
     halted: Slot,
     growing: Slot,
@@ -75,8 +76,8 @@ pub(crate) struct PositionWatch {
 
 /// What the earlier checks have found.
 struct Seen {
-    position: Offset,
-    /// The last check at which the position had moved, or no records waited.
+    offset: Offset,
+    /// The last check at which the offset had moved, or no records waited.
     since: (Instant, Timestamp),
     /// The last reason for which the task has stopped since then.
     reason: Option<String>,
@@ -87,26 +88,27 @@ struct Seen {
     trend: LagTrend,
 }
 
-impl PositionWatch {
-    /// Notes an error that the task has again and again, at this interval. The position does not show it if what waits is not in the topic,
-    /// such as a redriven record.
+impl LagWatch {
+    /// Notes an error that the task has again and again, at this interval. The offset does not show it if what waits is
+    /// not in the topic, such as a redriven record.
     pub fn note_failure(&self, error: String, interval: Duration) {
         let until = Instant::now() + 2 * interval + STANDSTILL.0;
         lock(&self.seen).failure = Some((error, until));
     }
 
-    /// Returns the position and the last stable offset.
+    /// Returns the committed offset and the last stable offset.
     fn offsets(&self) -> Option<(Offset, Offset)> {
         let partition = self.task.io.partitions.get(self.task.at)?;
-        let position = Offset::new(self.task.committed.load(Ordering::Relaxed)).max(partition.log_start());
-        Some((position, partition.last_stable_offset()))
+        let offset = Offset::new(self.task.committed.load(Ordering::Relaxed)).max(partition.log_start());
+        Some((offset, partition.last_stable_offset()))
     }
 
     /// Returns the reason for which the task has stopped, if that happened after a time.
     fn reason(&self, since: Timestamp) -> Option<String> {
-        let Task { plugins, position, attached, .. } = &*self.task;
-        let (mut refusals, plugin) = (plugins.refusals(&position.topic), attached.attachment.plugin.to_string());
-        refusals.retain(|it| it.effect == Effect::Halted && it.partition == position.partition && it.plugin == plugin);
+        let Task { plugins, offset_key, attached, .. } = &*self.task;
+        let (mut refusals, plugin) = (plugins.refusals(&offset_key.topic), attached.attachment.plugin.to_string());
+        refusals
+            .retain(|it| it.effect == Effect::Halted && it.partition == offset_key.partition && it.plugin == plugin);
         let halt = refusals.pop()?;
         // The task can have stopped between two checks, just after it had moved.
         let is_current = halt.time_ms >= since.get().saturating_sub(1000);
@@ -125,7 +127,7 @@ impl PositionWatch {
         )
     }
 
-    /// Reports what holds up a task although no committed record waits at its position.
+    /// Reports what holds up a task although no committed record waits at its offset.
     fn report_without_backlog(&self, seen: &Seen, end: Offset) {
         let (topic, _, partition) = self.task.names();
         let is_blocked =
@@ -148,8 +150,8 @@ impl PositionWatch {
         }
     }
 
-    /// Reports a position that has not moved since the last check, although records wait.
-    fn report_standstill(&self, seen: &mut Seen, position: Offset, end: Offset) {
+    /// Reports an offset that has not moved since the last check, although records wait.
+    fn report_standstill(&self, seen: &mut Seen, offset: Offset, end: Offset) {
         let (topic, name, partition) = self.task.names();
         let stood = seen.since.0.elapsed();
         if stood >= STANDSTILL.0 {
@@ -157,7 +159,7 @@ impl PositionWatch {
             seen.reason = self.reason(seen.since.1).or(failure).or(seen.reason.take());
         }
         let place =
-            format!("the plugin is stopped at offset {position} of partition {partition}, whose end offset is {end}");
+            format!("the plugin is stopped at offset {offset} of partition {partition}, whose end offset is {end}");
         match &seen.reason {
             Some(reason) => self.halted.report(format!("{place}: {reason}"), self.remedy()),
             None if stood >= STANDSTILL.1 => self.halted.report(
@@ -174,22 +176,22 @@ impl PositionWatch {
     }
 }
 
-impl Probe for PositionWatch {
+impl Probe for LagWatch {
     fn check(&self) {
-        let Some((position, end)) = self.offsets() else { return };
+        let Some((offset, end)) = self.offsets() else { return };
         let mut seen = lock(&self.seen);
         let (io, is_paused) = (&self.task.io, self.task.control.paused);
         let is_open = io.partitions.get(self.task.at).is_some_and(|partition| end < partition.high_watermark());
         seen.open = is_open.then(|| seen.open.filter(|(first, _)| *first == end).unwrap_or((end, Instant::now())));
-        let has_moved = position != seen.position;
-        if is_paused || has_moved || position >= end {
+        let has_moved = offset != seen.offset;
+        if is_paused || has_moved || offset >= end {
             seen.failure.take_if(|(_, until)| is_paused || has_moved || *until <= Instant::now());
-            (seen.position, seen.since, seen.reason) = (position, (Instant::now(), io.clock.now()), None);
+            (seen.offset, seen.since, seen.reason) = (offset, (Instant::now(), io.clock.now()), None);
             self.report_without_backlog(&seen, end);
         } else {
-            self.report_standstill(&mut seen, position, end);
+            self.report_standstill(&mut seen, offset, end);
         }
-        let Some(lag) = seen.trend.observe(position.get(), end.get()) else { return self.growing.clear() };
+        let Some(lag) = seen.trend.observe(offset.get(), end.get()) else { return self.growing.clear() };
         let (topic, name, partition) = self.task.names();
         let next_step = match is_paused {
             true => format!("the plugin is paused; resume it with `millrace plugin resume {topic} --name {name}`"),

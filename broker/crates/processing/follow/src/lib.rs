@@ -68,12 +68,12 @@ mod history;
 mod lag;
 mod lineage;
 mod portion;
-mod positions;
 mod progress;
 mod retraction;
 mod state_file;
 mod table;
 mod task;
+mod task_starts;
 mod timekeeper;
 mod upstream;
 mod watermark;
@@ -83,12 +83,12 @@ pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use claim::commit_as_leader;
 pub use error::FollowError;
 pub use history::VersionHistory;
-pub use positions::Positions;
 pub use state_file::StateFiles;
+pub use task_starts::TaskStarts;
 pub use upstream::SURVEY_DELAY;
 
 use changelog::StateCopy;
-use claim::PositionKey;
+use claim::OffsetKey;
 use futures::future::BoxFuture;
 use millrace_client::OffsetSpec;
 use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, Topic};
@@ -118,15 +118,15 @@ pub struct FollowStage {
     io: Arc<TopicIo>,
     plugins: Plugins,
     state_files: Arc<StateFiles>,
-    positions: Positions,
+    task_starts: TaskStarts,
     /// Held by the call that reads a state.
     reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl FollowStage {
     /// Creates the stage without tasks.
-    pub fn new(io: Arc<TopicIo>, plugins: Plugins, state_files: Arc<StateFiles>, positions: Positions) -> Self {
-        Self { io, plugins, state_files, positions, reading: Arc::default() }
+    pub fn new(io: Arc<TopicIo>, plugins: Plugins, state_files: Arc<StateFiles>, task_starts: TaskStarts) -> Self {
+        Self { io, plugins, state_files, task_starts, reading: Arc::default() }
     }
 
     /// Starts and stops tasks as the metadata changes. The tasks end when this is dropped.
@@ -142,7 +142,7 @@ impl FollowStage {
                 for change in Delta::between(&known, &image).topics {
                     self.apply(&mut topics, &change);
                 }
-                self.positions.advance(image.index());
+                self.task_starts.advance(image.index());
                 known = image;
                 tokio::select! {
                     biased;
@@ -163,12 +163,12 @@ impl FollowStage {
         let mut slowest = BTreeMap::new();
         for (id, topic) in topics.iter().filter(|(_, topic)| topic.deletes_processed()) {
             for ((partition, _), RunningTask { task, .. }) in &topic.tasks {
-                let position = slowest.entry(TopicPartition { topic: *id, partition: *partition }).or_insert(i64::MAX);
-                *position = task.committed.load(Ordering::Relaxed).min(*position);
+                let offset = slowest.entry(TopicPartition { topic: *id, partition: *partition }).or_insert(i64::MAX);
+                *offset = task.committed.load(Ordering::Relaxed).min(*offset);
             }
         }
-        let open = slowest.into_iter().filter_map(|(at, position)| Some((self.io.partitions.get(at)?, position)));
-        let wanted: Vec<_> = open.filter(|(partition, position)| partition.log_start().get() < *position).collect();
+        let open = slowest.into_iter().filter_map(|(at, offset)| Some((self.io.partitions.get(at)?, offset)));
+        let wanted: Vec<_> = open.filter(|(partition, offset)| partition.log_start().get() < *offset).collect();
         if wanted.is_empty() {
             return;
         }
@@ -237,26 +237,21 @@ impl FollowStage {
         let limit = attached.follow.state_bytes.unwrap_or(0);
         let empty = || Arc::new(StateCopy::new(limit, &self.state_files).into());
         let (group, name) = (attached.follow.group(&topic.name), topic.name.as_str().into());
-        let position = PositionKey {
-            group,
-            topic: name,
-            partition: index.get(),
-            since,
-            epoch: epoch.unwrap_or(LeaderEpoch::NONE),
-        };
+        let offset_key =
+            OffsetKey { group, topic: name, partition: index.get(), since, epoch: epoch.unwrap_or(LeaderEpoch::NONE) };
         let task = Arc::new(Task {
             io: Arc::clone(&self.io),
             plugins: self.plugins.clone(),
             attached,
             at: topic.at(index),
-            position,
+            offset_key,
             control,
             committed: AtomicI64::new(0),
             copy: former.map_or_else(empty, |former| Arc::clone(&former.task.copy)),
         });
         let (mut running, own) = (JoinSet::new(), Arc::clone(&task));
-        match epoch.map(|_| self.positions.start(topic.id)) {
-            Some(starting) => running.spawn(async move { own.run(|| starting.has_position()).await }),
+        match epoch.map(|_| self.task_starts.start(topic.id)) {
+            Some(starting) => running.spawn(async move { own.run(|| starting.has_offset()).await }),
             None => running.spawn(own.stand_by()),
         };
         RunningTask { leadership, task, _running: running }

@@ -22,7 +22,8 @@ pub(crate) struct Feeder {
 }
 
 impl Feeder {
-    /// Returns the progress in a position of this attachment. Times from before a reset of a plugin upstream of it do not count.
+    /// Returns the progress in the offset metadata of this attachment. Times from before a reset of a plugin upstream
+    /// of it do not count.
     pub fn progress(&self, metadata: &str) -> Progress {
         let progress = Progress::parse(metadata);
         if progress.lineage >= self.since { progress } else { Progress { waits: self.is_fed, ..Progress::default() } }
@@ -49,7 +50,7 @@ pub(crate) struct Lineage {
 impl Lineage {
     /// Returns the place of an attachment to a topic.
     pub fn of(image: &Image, topic: TopicId, follow: &Follow) -> Self {
-        // Nodes that do not know this version cannot read a position that has more than one word.
+        // Nodes that do not know this version cannot read offset metadata that has more than one word.
         let Some(topic) = image.topic_by_id(topic).filter(|_| image.version() >= MetadataVersion::V8) else {
             return Self::default();
         };

@@ -1,6 +1,7 @@
 //! How far a task at the follow stage has come in the time of its records. The tasks that read its outputs take their stream time from this.
 //!
-//! It is part of the metadata of the committed position, so it is committed with the outputs that it describes. Readers skip words that they do not know.
+//! It is part of the metadata of the committed offset, so it is committed with the outputs that it describes. Readers
+//! skip words that they do not know.
 //!
 //! ```text
 //! 17 0:set-key@1.0.4:HASH lineage=17 read=1700000060000 written=1700000060000 time=1700000060000
@@ -29,7 +30,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Reads the metadata of a position.
+    /// Reads the metadata of an offset.
     pub fn parse(metadata: &str) -> Self {
         let mut progress = Self::default();
         for word in metadata.split(' ') {

@@ -32,7 +32,7 @@ struct TableCopy {
     schemas: TopicSchemas,
     entries: KeyedStore,
     /// The next offset of each partition.
-    positions: BTreeMap<PartitionId, Offset>,
+    next_offsets: BTreeMap<PartitionId, Offset>,
     /// The copy has the records that were committed before this time.
     complete_at: Instant,
 }
@@ -75,7 +75,7 @@ impl Table {
             topic: topic.id,
             schemas,
             entries: KeyedStore::new(self.options.memory_bytes),
-            positions: BTreeMap::new(),
+            next_offsets: BTreeMap::new(),
             complete_at: began,
         });
         for (partition, end) in ends {
@@ -89,12 +89,12 @@ impl Table {
 impl TableCopy {
     /// Returns false if a log was truncated, or if compaction may have removed tombstones that the copy lacks.
     fn can_reach(&self, ends: &BTreeMap<PartitionId, Offset>, io: &TopicIo, topic: &Topic) -> bool {
-        if self.positions == *ends {
+        if self.next_offsets == *ends {
             return true;
         }
         let settings = TopicSettings::of(topic, &io.broker_keys(&io.cluster.image()));
         settings.is_ok_and(|settings| self.complete_at.elapsed() < settings.delete_retention)
-            && self.positions.iter().all(|(partition, position)| Some(position) <= ends.get(partition))
+            && self.next_offsets.iter().all(|(partition, offset)| Some(offset) <= ends.get(partition))
     }
 
     async fn read(
@@ -105,8 +105,8 @@ impl TableCopy {
         (mut lookups, report): (Option<&mut Lookups>, Report<'_>),
         limit: u64,
     ) -> Result<(), FollowError> {
-        let mut next = match self.positions.get(&partition) {
-            Some(position) => *position,
+        let mut next = match self.next_offsets.get(&partition) {
+            Some(offset) => *offset,
             None => io.client.offset(topic, partition, OffsetSpec::LogStart).await?,
         };
         while next < end {
@@ -132,7 +132,7 @@ impl TableCopy {
             }
             next = chunk.next;
         }
-        self.positions.insert(partition, next);
+        self.next_offsets.insert(partition, next);
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! The task of one attachment for one partition: reads committed records, runs the plugin, and commits what it returns with the new position.
+//! The task of one attachment for one partition: reads committed records, runs the plugin, and commits what it returns
+//! with the new offset.
 
 mod redriven;
 mod results;
@@ -6,7 +7,7 @@ mod windows;
 
 use crate::backoff::{Attempt, Backoff};
 use crate::changelog::{self, Changelog, StateCopy};
-use crate::claim::{Claim, PositionKey};
+use crate::claim::{Claim, OffsetKey};
 use crate::portion::Portion;
 use crate::table::Table;
 use crate::timekeeper::{SharedTime, Timekeeper};
@@ -110,16 +111,16 @@ pub(crate) struct Task {
     pub plugins: Plugins,
     pub attached: Arc<AttachedPlugin>,
     pub at: TopicPartition,
-    pub position: PositionKey,
+    pub offset_key: OffsetKey,
     pub control: FollowControl,
-    /// The committed position, or 0 while it is not known.
+    /// The committed offset, or 0 while it is not known.
     pub committed: AtomicI64,
     /// What this task and the standby before it have read of the changelog. It is empty while the plugin uses the state.
     pub copy: Arc<tokio::sync::Mutex<StateCopy>>,
 }
 
 impl Task {
-    /// Runs until it is dropped. Calls `started` when the position has been committed, so that later records are seen.
+    /// Runs until it is dropped. Calls `started` when the offset has been committed, so that later records are seen.
     pub async fn run(self: Arc<Self>, started: impl Fn()) {
         let (_lag, watch) = lag::report(&self);
         let (mut backoff, mut stopped_at, mut timekeeper) = (Backoff::new(), None, Timekeeper::new(&self));
@@ -147,17 +148,17 @@ impl Task {
 
     /// Returns its topic, the name of its attachment, and its partition.
     pub fn names(&self) -> (&str, &str, i32) {
-        (&self.position.topic, &self.attached.follow.name, self.position.partition)
+        (&self.offset_key.topic, &self.attached.follow.name, self.offset_key.partition)
     }
 
     /// Returns its subject in the list of problems.
     pub fn subject(&self) -> String {
-        format!("topic {}, plugin {}", self.position.topic, self.attached.follow.name)
+        format!("topic {}, plugin {}", self.offset_key.topic, self.attached.follow.name)
     }
 
     /// Keeps the copy of the state up to date until it is dropped, so that little is left to read if this node becomes the leader.
     pub async fn stand_by(self: Arc<Self>) {
-        let (name, mut copy) = (self.attached.follow.changelog(&self.position.topic), self.copy.lock().await);
+        let (name, mut copy) = (self.attached.follow.changelog(&self.offset_key.topic), self.copy.lock().await);
         loop {
             sleep(STANDBY_INTERVAL).await;
             let Some(topic) = self.io.cluster.image().topic(&name).cloned() else { continue };
@@ -184,14 +185,14 @@ impl Task {
     ) -> Result<Infallible, FollowError> {
         let partition = self.io.partitions.get(self.at).ok_or(FollowError::NotOpen)?;
         self.check_epoch(&partition)?;
-        let mut claim = self.position.claim(&self.io).await?;
+        let mut claim = self.offset_key.claim(&self.io).await?;
         self.attached.stage.plugin_metrics().inspect(|metrics| metrics.settle(self.at.partition, claim.found));
-        let (mut position, changelog) = match claim.found {
+        let (mut offset, changelog) = match claim.found {
             Some(found) => self.resume(&partition, &mut claim, found, started, attempt).await?,
             None => self.begin(&partition, &mut claim, attempt).await?,
         };
         started();
-        self.committed.store(position.get(), Ordering::Relaxed);
+        self.committed.store(offset.get(), Ordering::Relaxed);
         if self.control.paused {
             // The task before this one is fenced, so nothing is committed any more.
             drop(changelog);
@@ -203,32 +204,32 @@ impl Task {
         }
         let (mut took, mut inbox) = (Duration::ZERO, InboxWatch::default());
         loop {
-            attempt.has_advanced |= partition.last_stable_offset() <= position;
+            attempt.has_advanced |= partition.last_stable_offset() <= offset;
             let state = changelog.as_ref().map(|changelog| &changelog.state);
             tokio::select! {
                 biased;
                 arrival = inbox.next(self) => {
                     self.await_rights().await;
                     self.check_epoch(&partition)?;
-                    let processed = self.process_redriven(arrival?, &mut claim, changelog.as_ref(), position).await;
+                    let processed = self.process_redriven(arrival?, &mut claim, changelog.as_ref(), offset).await;
                     attempt.has_advanced = processed.is_ok();
                     processed?;
                     continue;
                 }
-                waited = timekeeper.wait(self, &partition, (position, claim.progress), state) => waited?,
+                waited = timekeeper.wait(self, &partition, (offset, claim.progress), state) => waited?,
             }
             self.await_rights().await;
             let turn = self.attached.turns.acquire().await.map_err(FollowError::Closed)?;
             let began = Instant::now();
             // The record at which the plugin stopped gets a transaction of its own, after one with the records before it.
             let end = match stopped_at {
-                Some(record) if position < record => record,
-                Some(record) if position == record => record.next(),
+                Some(record) if offset < record => record,
+                Some(record) if offset == record => record.next(),
                 _ => Offset::new(i64::MAX),
             };
             // With a rate, a transaction has the records of a tenth of a second.
             let (from, rate) =
-                (position.max(partition.log_start()), self.attached.follow.rate.map_or(u32::MAX, |rate| rate.max(1)));
+                (offset.max(partition.log_start()), self.attached.follow.rate.map_or(u32::MAX, |rate| rate.max(1)));
             let most = rate.div_ceil(10).min(portion.offsets());
             let end = end.min(partition.last_stable_offset()).min(from.plus(most.into()));
             self.check_epoch(&partition)?;
@@ -240,14 +241,14 @@ impl Task {
             let is_single = !attempt.has_advanced || self.attached.attachment.grants != Grants::default();
             let time = if is_single { Duration::ZERO } else { LONGEST_TRANSACTION };
             let next =
-                self.transaction(&partition, &mut claim, changelog.as_ref(), (position..end, time), timekeeper).await;
+                self.transaction(&partition, &mut claim, changelog.as_ref(), (offset..end, time), timekeeper).await;
             portion.after(began.elapsed(), next.is_ok());
             let next = next?;
-            attempt.has_advanced |= next > position;
-            position = next;
-            self.committed.store(position.get(), Ordering::Relaxed);
+            attempt.has_advanced |= next > offset;
+            offset = next;
+            self.committed.store(offset.get(), Ordering::Relaxed);
             drop(turn);
-            let due = Duration::from_secs(position.min(end).since(from).max(0).unsigned_abs()) / rate;
+            let due = Duration::from_secs(offset.min(end).since(from).max(0).unsigned_abs()) / rate;
             let shorter = std::mem::replace(&mut took, began.elapsed()).min(took);
             let interval = (5 * shorter).clamp(TRANSACTION_INTERVAL.0, TRANSACTION_INTERVAL.1);
             sleep_until(began + due.max(interval)).await;
@@ -269,36 +270,37 @@ impl Task {
 
     /// Fails if the partition has another leader epoch than the task. The offsets that the task has seen before this call belong to its epoch.
     fn check_epoch(&self, partition: &PartitionHandle) -> Result<(), FollowError> {
-        if partition.leader_epoch() == self.position.epoch { Ok(()) } else { Err(FollowError::EpochChanged) }
+        if partition.leader_epoch() == self.offset_key.epoch { Ok(()) } else { Err(FollowError::EpochChanged) }
     }
 
-    /// Notes that this version of the plugin continues at a position. Older nodes could not read such a position, and would begin anew.
-    fn record_version(&self, partition: &PartitionHandle, claim: &mut Claim, position: Offset) {
+    /// Notes that this version of the plugin continues at an offset. Older nodes could not read such offset metadata,
+    /// and would begin anew.
+    fn record_version(&self, partition: &PartitionHandle, claim: &mut Claim, offset: Offset) {
         if self.io.cluster.image().version() >= MetadataVersion::V8 || !claim.history.is_empty() {
-            claim.history.continue_with(&self.attached.attachment.plugin, position, partition.log_start());
+            claim.history.continue_with(&self.attached.attachment.plugin, offset, partition.log_start());
         }
     }
 
-    /// Reads the state at the committed position, if the plugin has state.
-    async fn restore(&self, position: Option<Offset>, attempt: &mut Attempt) -> Result<Option<Changelog>, FollowError> {
+    /// Reads the state at the committed offset, if the plugin has state.
+    async fn restore(&self, offset: Option<Offset>, attempt: &mut Attempt) -> Result<Option<Changelog>, FollowError> {
         let AttachedPlugin { follow, creating, turns, .. } = &*self.attached;
         if follow.state_bytes.is_none() {
             return Ok(None);
         }
         let creating = creating.lock().await;
-        let mut topic = changelog::prepare(&self.io, self.at.topic, &follow.changelog(&self.position.topic)).await?;
+        let mut topic = changelog::prepare(&self.io, self.at.topic, &follow.changelog(&self.offset_key.topic)).await?;
         drop(creating);
-        if position.is_some() {
+        if offset.is_some() {
             topic = changelog::await_leadership(&self.io, topic, self.at.partition).await;
         }
         let _turn = turns.acquire().await.map_err(FollowError::Closed)?;
         let (mut copy, began) = (self.copy.lock().await, Instant::now());
-        let restored = Changelog::restore(&self.io, topic, self.at.partition, &mut copy, position).await;
+        let restored = Changelog::restore(&self.io, topic, self.at.partition, &mut copy, offset).await;
         attempt.restoring = began.elapsed();
         restored.map(Some)
     }
 
-    /// Continues at a position that was committed under a leader epoch. Returns the position and the state.
+    /// Continues at an offset that was committed under a leader epoch. Returns the offset and the state.
     async fn resume(
         &self,
         partition: &PartitionHandle,
@@ -307,33 +309,33 @@ impl Task {
         started: &impl Fn(),
         attempt: &mut Attempt,
     ) -> Result<(Offset, Option<Changelog>), FollowError> {
-        // After an unclean election or a power loss, new records can have offsets before the position (KIP-320).
+        // After an unclean election or a power loss, new records can have offsets before the committed one (KIP-320).
         let (_, end) = partition.epoch_end(epoch);
-        let position = found.min(if end < Offset::ZERO { partition.log_end() } else { end });
+        let offset = found.min(if end < Offset::ZERO { partition.log_end() } else { end });
         self.check_epoch(partition)?;
-        self.record_version(partition, claim, position);
-        if position < found {
+        self.record_version(partition, claim, offset);
+        if offset < found {
             let (topic, name, index) = self.names();
             tracing::warn!(
-                topic, partition = index, name, %found, %position,
+                topic, partition = index, name, %found, position = %offset,
                 "the log has lost records that a plugin at the follow stage has processed; it continues with the new ones",
             );
             let changelog = self.restore(Some(found), attempt).await?;
             if let Some(changelog) = &changelog {
-                changelog.write(&self.io, &mut claim.producer, position).await?;
+                changelog.write(&self.io, &mut claim.producer, offset).await?;
             }
-            return self.position.commit(claim, position).await.map(|()| (position, changelog));
+            return self.offset_key.commit(claim, offset).await.map(|()| (offset, changelog));
         }
-        if epoch != self.position.epoch {
-            self.position.commit(claim, position).await?;
+        if epoch != self.offset_key.epoch {
+            self.offset_key.commit(claim, offset).await?;
         }
-        self.committed.store(position.get(), Ordering::Relaxed);
+        self.committed.store(offset.get(), Ordering::Relaxed);
         // A change of the topic file does not wait until the state is restored.
         started();
-        Ok((position, if self.control.paused { None } else { self.restore(Some(position), attempt).await? }))
+        Ok((offset, if self.control.paused { None } else { self.restore(Some(offset), attempt).await? }))
     }
 
-    /// Commits the first position. Returns it and the empty state.
+    /// Commits the first offset. Returns it and the empty state.
     async fn begin(
         &self,
         partition: &PartitionHandle,
@@ -343,7 +345,7 @@ impl Task {
         let changelog = self.restore(None, attempt).await?;
         let from = match self.control.reset {
             None => self.attached.follow.from,
-            Some((from, partitions)) if usize::try_from(self.position.partition).is_ok_and(|at| at < partitions) => {
+            Some((from, partitions)) if usize::try_from(self.offset_key.partition).is_ok_and(|at| at < partitions) => {
                 from
             }
             Some(_) => StartAt::Beginning,
@@ -354,16 +356,18 @@ impl Task {
         self.check_epoch(partition)?;
         self.record_version(partition, claim, start);
         if let Some(changelog) = &changelog {
-            // Deleting a large state takes too long for one transaction. As long as there is no position, the next task would continue it.
+            // Deleting a large state takes too long for one transaction. As long as there is no offset, the next task
+            // would continue it.
             while !changelog.write_part(&self.io, &mut claim.producer, start).await? {
                 claim.producer.commit_records().await?;
             }
         }
-        self.position.commit(claim, start).await?;
+        self.offset_key.commit(claim, start).await?;
         Ok((start, changelog))
     }
 
-    /// Processes records with offsets in `range` in one transaction, and returns the next position. After `time`, it reads no further records.
+    /// Processes records with offsets in `range` in one transaction, and returns the next offset. After `time`, it
+    /// reads no further records.
     async fn transaction(
         &self,
         partition: &PartitionHandle,
@@ -378,19 +382,19 @@ impl Task {
         if let Some(changelog) = changelog.filter(|_| closed.is_some()) {
             changelog.write(&self.io, producer, range.start).await?;
         }
-        let (mut position, mut halted, mut balance) = (range.start, None, closed.unwrap_or_default());
-        while position < range.end && (position == range.start || began.elapsed() < time) {
+        let (mut offset, mut halted, mut balance) = (range.start, None, closed.unwrap_or_default());
+        while offset < range.end && (offset == range.start || began.elapsed() < time) {
             let Chunk { records, offsets, codec, mut next, unreadable } =
-                self.read_in_time(partition, position..range.end, timekeeper, &stores).await?;
-            if next == position {
+                self.read_in_time(partition, offset..range.end, timekeeper, &stores).await?;
+            if next == offset {
                 let Some((error, after)) = unreadable else { break };
-                (halted, next) = (self.skip(producer, position, &error).await?, after);
+                (halted, next) = (self.skip(producer, offset, &error).await?, after);
                 if halted.is_some() {
                     break;
                 }
                 // The number of its records is not known, so its offsets count.
                 let is_dead_letter = self.attached.attachment.on_fault == FaultPolicy::DeadLetter;
-                balance += RecordBalance::all_faulty(next.since(position).unsigned_abs(), is_dead_letter);
+                balance += RecordBalance::all_faulty(next.since(offset).unsigned_abs(), is_dead_letter);
             }
             if let Some(records) = records {
                 let offsets = Arc::from(offsets);
@@ -412,15 +416,15 @@ impl Task {
                 balance += self.close_windows(producer, (next, codec), timekeeper, &stores).await?.unwrap_or_default();
                 changelog.write(&self.io, producer, next).await?;
             }
-            position = next;
+            offset = next;
         }
-        let progress = timekeeper.progress(position, stores.state.as_ref());
-        if position > range.start || closed.is_some() || halted.is_none() && progress != claim.progress {
+        let progress = timekeeper.progress(offset, stores.state.as_ref());
+        if offset > range.start || closed.is_some() || halted.is_none() && progress != claim.progress {
             claim.progress = progress;
-            self.commit(claim, position, balance).await?;
+            self.commit(claim, offset, balance).await?;
             timekeeper.list_late(self, balance.late);
         }
-        halted.map_or(Ok(position), Err)
+        halted.map_or(Ok(offset), Err)
     }
 
     /// Returns the state and the current table for the plugin.
@@ -435,25 +439,25 @@ impl Task {
     }
 
     /// Commits a transaction, and then counts the outcomes of its records.
-    async fn commit(&self, claim: &mut Claim, position: Offset, balance: RecordBalance) -> Result<(), FollowError> {
-        let (metrics, committed) = (self.attached.stage.plugin_metrics(), (position, self.position.epoch));
+    async fn commit(&self, claim: &mut Claim, offset: Offset, balance: RecordBalance) -> Result<(), FollowError> {
+        let (metrics, committed) = (self.attached.stage.plugin_metrics(), (offset, self.offset_key.epoch));
         metrics.inspect(|metrics| metrics.committing(self.at.partition, committed, balance));
-        self.position.commit(claim, position).await?;
+        self.offset_key.commit(claim, offset).await?;
         metrics.inspect(|metrics| metrics.settle(self.at.partition, Some(committed)));
         Ok(())
     }
 
     async fn read(&self, partition: &PartitionHandle, range: Range<Offset>) -> Result<Chunk, FollowError> {
-        let (position, from) = (range.start, range.start.max(partition.log_start()));
-        if from != position {
-            lag::report_skipped(self, &self.position.topic, position..from);
+        let (offset, from) = (range.start, range.start.max(partition.log_start()));
+        if from != offset {
+            lag::report_skipped(self, &self.offset_key.topic, offset..from);
         }
         let most = self.attached.follow.state_bytes.map_or(usize::MAX, |_| RECORDS_OF_AGGREGATE);
         Ok(chunk::read(&self.io, partition, from..range.end, most).await?)
     }
 
     fn context(&self, offsets: RecordOffsets) -> StageContext {
-        let topic = Arc::clone(&self.position.topic);
+        let topic = Arc::clone(&self.offset_key.topic);
         StageContext { topic, partition: self.at.partition, now: self.io.clock.now(), offsets, caller: None }
     }
 

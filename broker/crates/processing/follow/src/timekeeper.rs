@@ -112,29 +112,29 @@ impl Timekeeper {
         }
     }
 
-    /// Waits until a transaction has something to do: records to process, windows to close, or a new time to commit. `position` and `committed`
-    /// are those of the last transaction. The future can be dropped at any point.
+    /// Waits until a transaction has something to do: records to process, windows to close, or a new time to commit.
+    /// `offset` and `committed` are those of the last transaction. The future can be dropped at any point.
     pub async fn wait(
         &mut self,
         task: &Task,
         partition: &PartitionHandle,
-        (position, committed): (Offset, Progress),
+        (offset, committed): (Offset, Progress),
         state: Option<&KeyedStore>,
     ) -> Result<(), FollowError> {
         let (waiter, mut images) = (Waiter::new(), task.io.cluster.watch());
         let _waiting = partition.wait(&waiter);
         loop {
             self.follow_lineage(task, committed, state);
-            self.read_upstream(task, partition, position, committed).await?;
-            self.timed_out = self.time_out(task, partition, position).unwrap_or(0);
+            self.read_upstream(task, partition, offset, committed).await?;
+            self.timed_out = self.time_out(task, partition, offset).unwrap_or(0);
             let stable = partition.last_stable_offset();
-            let postponed = self.postponed(position, stable, state);
+            let postponed = self.postponed(offset, stable, state);
             // The time of a plugin that only clients write to changes only with its records.
             let is_news = self.lineage.feeds_aggregate
                 && (committed.lineage != 0 || !self.lineage.feeders.is_empty())
-                && self.progress(position, state) != committed;
-            let is_due = state.is_some_and(|state| state.is_due(self.wake_until(position)));
-            if stable > position && postponed.is_none() || is_news || is_due {
+                && self.progress(offset, state) != committed;
+            let is_due = state.is_some_and(|state| state.is_due(self.wake_until(offset)));
+            if stable > offset && postponed.is_none() || is_news || is_due {
                 return Ok(());
             }
             let may_time_out =
@@ -177,7 +177,7 @@ impl Timekeeper {
         &mut self,
         task: &Task,
         partition: &PartitionHandle,
-        position: Offset,
+        offset: Offset,
         committed: Progress,
     ) -> Result<(), FollowError> {
         let survey = self.watcher.as_mut().and_then(|(_, surveys)| surveys.borrow_and_update().clone());
@@ -187,7 +187,7 @@ impl Timekeeper {
         if !self.lineage.is_mixed {
             return Ok(());
         }
-        self.watermark.pass(position, if committed == self.progress { committed.time } else { 0 });
+        self.watermark.pass(offset, if committed == self.progress { committed.time } else { 0 });
         if let Some((survey, (watcher, _))) = self.survey.as_ref().zip(self.watcher.as_ref()) {
             watcher.note_read(self.progress.read);
             let read = self.progress.read.max(self.last_record.map_or(0, |last| last.timestamp));
@@ -210,10 +210,10 @@ impl Timekeeper {
     }
 
     /// Returns the time up to which `idle-timeout` closes windows now.
-    fn time_out(&self, task: &Task, partition: &PartitionHandle, position: Offset) -> Option<i64> {
+    fn time_out(&self, task: &Task, partition: &PartitionHandle, offset: Offset) -> Option<i64> {
         let timeout = Duration::from_millis(task.attached.follow.time.idle_timeout_ms?);
         let idle = Duration::from_millis(self.clock.monotonic().since(self.last_read).unsigned_abs());
-        if idle < timeout || position < partition.log_end() {
+        if idle < timeout || offset < partition.log_end() {
             return None;
         }
         let upstream = if self.lineage.feeders.is_empty() { None } else { self.survey.as_ref()?.slowest(timeout).0 };
@@ -221,11 +221,11 @@ impl Timekeeper {
         Some(task.io.clock.earliest().get().min(upstream.unwrap_or(i64::MAX)))
     }
 
-    /// Returns the moment until which the records at a position wait for their time, if they do.
-    fn postponed(&self, position: Offset, stable: Offset, state: Option<&KeyedStore>) -> Option<Instant> {
+    /// Returns the moment until which the records at an offset wait for their time, if they do.
+    fn postponed(&self, offset: Offset, stable: Offset, state: Option<&KeyedStore>) -> Option<Instant> {
         let for_survey = self.lineage.is_mixed && state.is_some() && self.survey.is_none();
-        let last = self.last_record.filter(|last| (last.offset, last.stable) == (position, stable));
-        let for_time = last.filter(|last| self.lineage.is_mixed && self.watermark.at(position) < last.timestamp);
+        let last = self.last_record.filter(|last| (last.offset, last.stable) == (offset, stable));
+        let for_time = last.filter(|last| self.lineage.is_mixed && self.watermark.at(offset) < last.timestamp);
         let deadlines = for_survey.then_some(self.first_survey_by).into_iter().chain(for_time.map(|it| it.deadline));
         deadlines.max().filter(|deadline| *deadline > Instant::now())
     }
@@ -235,14 +235,14 @@ impl Timekeeper {
         self.lineage.is_mixed
     }
 
-    /// Returns the stream time for the records from a position on, or 0 if they set it themselves.
-    pub fn stream_time(&self, position: Offset) -> i64 {
-        if self.lineage.is_mixed { self.watermark.at(position) } else { 0 }
+    /// Returns the stream time for the records from an offset on, or 0 if they set it themselves.
+    pub fn stream_time(&self, offset: Offset) -> i64 {
+        if self.lineage.is_mixed { self.watermark.at(offset) } else { 0 }
     }
 
-    /// Returns the time up to which windows close before the record at a position.
-    pub fn wake_until(&self, position: Offset) -> i64 {
-        self.stream_time(position).max(self.timed_out)
+    /// Returns the time up to which windows close before the record at an offset.
+    pub fn wake_until(&self, offset: Offset) -> i64 {
+        self.stream_time(offset).max(self.timed_out)
     }
 
     /// Returns the offset of the last record of the log, if a chunk has it and must end before it. The caller's plugin cannot be woken, so it closes
@@ -281,13 +281,13 @@ impl Timekeeper {
         self.progress.written = self.progress.written.max(results.header().max_timestamp.get());
     }
 
-    /// Returns the progress that is committed with a position.
-    pub fn progress(&self, position: Offset, state: Option<&KeyedStore>) -> Progress {
+    /// Returns the progress that is committed with an offset.
+    pub fn progress(&self, offset: Offset, state: Option<&KeyedStore>) -> Progress {
         let Progress { read, written, time, sets_times, lineage, .. } = self.progress;
         if lineage == 0 {
             return Progress::default();
         }
-        let input = if self.lineage.is_mixed { self.watermark.at(position) } else { read };
+        let input = if self.lineage.is_mixed { self.watermark.at(offset) } else { read };
         let time = match (sets_times, self.lineage.is_mixed) {
             // The results of earlier windows are still to come.
             _ if state.is_some_and(|state| state.is_due(input)) => time,
@@ -314,9 +314,9 @@ impl Timekeeper {
         }
         self.late_records += records;
         let total = self.late_records;
-        let (topic, partition, follow) = (&task.position.topic, task.at.partition, &task.attached.follow);
+        let (topic, partition, follow) = (&task.offset_key.topic, task.at.partition, &task.attached.follow);
         let fate = match follow.dead_letter_topic.as_ref().filter(|_| follow.time.keeps_late) {
-            Some(letters) => format!("they were written to the dead-letter topic {letters}"),
+            Some(dead_letter_topic) => format!("they were written to the dead-letter topic {dead_letter_topic}"),
             None => "they were dropped, because `late` is not \"dead-letter\" in the topic file".to_owned(),
         };
         let cause =

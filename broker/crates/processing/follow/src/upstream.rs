@@ -45,9 +45,9 @@ pub(crate) enum Activity {
 pub(crate) struct UpstreamPartition {
     pub progress: Progress,
     pub activity: Activity,
-    /// The committed position, and the epoch of the partition's leader.
-    position: (Option<i64>, LeaderEpoch),
-    /// Since when it has had this activity and this position.
+    /// The committed offset, and the epoch of the partition's leader.
+    last_commit: (Option<i64>, LeaderEpoch),
+    /// Since when it has had this activity and this offset.
     pub unchanged_since: Instant,
     /// The same by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
     unchanged_ms: Timestamp,
@@ -219,17 +219,17 @@ async fn add(
     let Some(topic) = image.topic_by_id(feeder.topic) else { return Ok(()) };
     let (topic_name, name): (Arc<str>, Arc<str>) = (topic.name.as_str().into(), feeder.follow.name.as_str().into());
     let wanted: Vec<_> = topic.numbered().map(|(index, _)| (Arc::clone(&topic_name), index.get())).collect();
-    let positions =
+    let offsets =
         io.client.group_offsets(&feeder.follow.group(&topic.name), Some(&wanted), PendingOffsets::Ignore).await?;
     let since = topic.followed_since.get(&*name).copied();
-    let positions = positions.into_iter().filter(|it| VersionHistory::parse(&it.metadata).0 == since);
-    let positions: BTreeMap<_, _> = positions.map(|it| (PartitionId::new(it.partition), it)).collect();
-    // The ends are read after the positions, so a partition that has caught up had no records left during the survey.
+    let offsets = offsets.into_iter().filter(|it| VersionHistory::parse(&it.metadata).0 == since);
+    let offsets: BTreeMap<_, _> = offsets.map(|it| (PartitionId::new(it.partition), it)).collect();
+    // The ends are read after the offsets, so a partition that has caught up had no records left during the survey.
     let led: Vec<_> = topic.numbered().filter(|(_, it)| it.leader.get() >= 0).map(|(index, _)| index).collect();
     let ends = io.client.offsets(topic, &led, OffsetSpec::HighWatermark).await.unwrap_or_default();
     let (now, now_ms) = (Instant::now(), io.clock.monotonic());
     for (index, partition) in topic.numbered() {
-        let found = positions.get(&index);
+        let found = offsets.get(&index);
         let progress = feeder.progress(found.map_or("", |it| &it.metadata));
         let activity = match found.zip(ends.get(&index)) {
             _ if topic.control(&name).paused => Activity::Paused,
@@ -240,12 +240,12 @@ async fn add(
         };
         let key = (Arc::clone(&topic_name), Arc::clone(&name), index);
         let before = last.filter(|last| last.lineage == survey.lineage).and_then(|last| last.partitions.get(&key));
-        let position = (found.map(|it| it.offset), partition.leader_epoch);
-        let unchanged = before.filter(|it| (it.position, it.activity) == (position, activity));
+        let last_commit = (found.map(|it| it.offset), partition.leader_epoch);
+        let unchanged = before.filter(|it| (it.last_commit, it.activity) == (last_commit, activity));
         let (unchanged_since, unchanged_ms) =
             unchanged.map_or((now, now_ms), |it| (it.unchanged_since, it.unchanged_ms));
         let time_since = before.filter(|it| it.progress.time == progress.time).map_or(now, |it| it.time_since);
-        let found = UpstreamPartition { progress, activity, position, unchanged_since, unchanged_ms, time_since };
+        let found = UpstreamPartition { progress, activity, last_commit, unchanged_since, unchanged_ms, time_since };
         survey.partitions.insert(key, found);
     }
     Ok(())
@@ -260,11 +260,11 @@ pub(crate) mod tests {
         let began = Instant::now();
         let partition = |(index, (time, activity, seconds)): (i32, &(i64, Activity, u64))| {
             let progress = Progress { time: *time, written: *time, ..Progress::default() };
-            let (since, position) = (began - Duration::from_secs(*seconds), (Some(0), LeaderEpoch::NONE));
+            let (since, last_commit) = (began - Duration::from_secs(*seconds), (Some(0), LeaderEpoch::NONE));
             let partition = UpstreamPartition {
                 progress,
                 activity: *activity,
-                position,
+                last_commit,
                 unchanged_since: since,
                 unchanged_ms: Timestamp::new(-1000 * seconds.cast_signed()),
                 time_since: since,

@@ -1,7 +1,7 @@
 //! The watermark of a partition to which other plugins write: the time before which no further record is expected.
 //!
 //! ```text
-//! survey ─slowest partition that is not idle─▶ mark: (time, end of the log) ─earliest record before that end─▶ watermark at a position
+//! survey ─slowest partition that is not idle─▶ mark: (time, end of the log) ─earliest record before that end─▶ watermark at an offset
 //! ```
 //!
 //! As in Apache Flink, the watermark is the minimum over the upstream partitions that are not idle, and the maximum if all are. There are two
@@ -35,7 +35,7 @@ struct Mark {
 /// What a task knows about the times of its further records.
 #[derive(Debug)]
 pub(crate) struct Watermark {
-    /// The time that holds at the committed position.
+    /// The time that holds at the committed offset.
     reached: i64,
     mark: Mark,
     /// The offset up to which the log was read ahead.
@@ -56,24 +56,24 @@ impl Default for Watermark {
 }
 
 impl Watermark {
-    /// Returns the watermark for the records from a position on.
-    pub fn at(&self, position: Offset) -> i64 {
+    /// Returns the watermark for the records from an offset on.
+    pub fn at(&self, offset: Offset) -> i64 {
         let Mark { time, from } = self.mark;
-        if position >= from {
+        if offset >= from {
             return self.reached.max(time);
         }
         if self.scanned < from {
             return self.reached;
         }
-        let next = self.earliest.get(self.earliest.partition_point(|(end, _)| *end <= position));
+        let next = self.earliest.get(self.earliest.partition_point(|(end, _)| *end <= offset));
         self.reached.max(next.map_or(time, |(_, earliest)| time.min(*earliest)))
     }
 
-    /// Notes a committed position, and a time that is known to hold there.
-    pub fn pass(&mut self, position: Offset, known: i64) {
-        self.reached = self.at(position).max(known);
-        self.scanned = self.scanned.max(position);
-        self.earliest.drain(..self.earliest.partition_point(|(end, _)| *end <= position));
+    /// Notes a committed offset, and a time that is known to hold there.
+    pub fn pass(&mut self, offset: Offset, known: i64) {
+        self.reached = self.at(offset).max(known);
+        self.scanned = self.scanned.max(offset);
+        self.earliest.drain(..self.earliest.partition_point(|(end, _)| *end <= offset));
     }
 
     /// Takes the time from a survey that has ended before the log had this end. `read` is the largest timestamp that the task has read itself,
@@ -100,7 +100,7 @@ impl Watermark {
         }
     }
 
-    /// Returns the offsets that have to be read ahead before the mark says anything about earlier positions.
+    /// Returns the offsets that have to be read ahead before the mark says anything about earlier records.
     pub fn unscanned(&self) -> Range<Offset> {
         self.scanned..self.mark.from
     }

@@ -193,7 +193,7 @@ pub struct Processed {
     /// The positions of the dead letters that an earlier plugin has split, and of which the batch has other parts.
     pub partly_kept: BTreeSet<i32>,
     /// The late records of an aggregate, if they are written to the dead-letter topic.
-    pub late_letters: Vec<RecordRejection>,
+    pub late_dead_letters: Vec<RecordRejection>,
     /// The records whose results do not fit the schema of their output, at the follow stage. The batch does not have them, and the fault policy is
     /// not applied yet.
     pub unfit: Vec<RecordRejection>,
@@ -541,7 +541,7 @@ impl BatchRun<'_> {
                 processed.passed.extend(refusals.into_iter().map(|refusal| (position, refusal)));
             }
             if state.late == Effect::DeadLettered {
-                processed.late_letters = late;
+                processed.late_dead_letters = late;
             }
             // A router is the only plugin of its pipeline.
             processed.routes = std::mem::take(&mut applied.routes);

@@ -154,8 +154,8 @@ fn output(input: &Batch, outcome: Result<Processed, StageOutcome>) -> Result<San
     };
     match outcome {
         Ok(Processed { unfit, .. }) if !unfit.is_empty() => Ok(refused(unfit)),
-        Ok(Processed { batch, dead_letters, refused_by, late_letters, passed, routes, .. }) => {
-            let late = late_letters.into_iter().map(|record| (0, record));
+        Ok(Processed { batch, dead_letters, refused_by, late_dead_letters, passed, routes, .. }) => {
+            let late = late_dead_letters.into_iter().map(|record| (0, record));
             let all = passed.into_iter().chain(refused_by.into_iter().zip(dead_letters)).chain(late);
             let refusals = all.map(|(plugin, record)| (Some(plugin), record)).collect();
             Ok(SandboxOutput { batch: batch.or_else(|| Some(input.clone())), routes, refusals })

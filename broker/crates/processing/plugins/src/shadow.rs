@@ -167,7 +167,7 @@ impl Side {
             Err(_) if types.session.is_some_and(|session| session.is_pending()) => return None,
             Ok(Processed { batch: changed, mut dead_letters, .. }) => {
                 let kept = changed.as_ref().unwrap_or(batch);
-                dead_letters.sort_by_key(|letter| letter.index);
+                dead_letters.sort_by_key(|dead_letter| dead_letter.index);
                 Output {
                     section: rewrite::plain_records(kept, limit).unwrap_or_default(),
                     count: kept.header().records_count,

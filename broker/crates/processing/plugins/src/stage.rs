@@ -191,8 +191,8 @@ impl TopicStage {
     /// Fails if the plugin must not advance.
     pub fn unreadable(&self, reason: &str, context: &StageContext) -> Result<bool, Halt> {
         let refused = vec![RecordRejection { index: 0, reason: reason.to_owned() }];
-        let letters = self.states.first().map(|state| state.refuse(&self.plugins, context, refused, false));
-        Ok(letters.transpose()?.is_some_and(|letters| !letters.is_empty()))
+        let dead_letters = self.states.first().map(|state| state.refuse(&self.plugins, context, refused, false));
+        Ok(dead_letters.transpose()?.is_some_and(|dead_letters| !dead_letters.is_empty()))
     }
 
     /// Runs a batch on this thread. Returns `None` if it needs a guest thread.
@@ -274,7 +274,7 @@ impl TopicStage {
     ///
     /// # Errors
     /// Returns the outcome of the batch if they are not all stored.
-    async fn store_letters(
+    async fn store_dead_letters(
         &self,
         batch: &Batch,
         context: &StageContext,
@@ -291,7 +291,7 @@ impl TopicStage {
             let refused: Arc<[_]> = records.by_ref().take(count).collect();
             let Some(first) = refused.first().cloned() else { continue };
             let topic = dead_letter_topic.clone().ok_or_else(|| unavailable("there is no dead-letter topic"))?;
-            let letters = DeadLetters {
+            let dead_letters = DeadLetters {
                 batch: batch.clone(),
                 context: context.clone(),
                 plugin: plugin.clone(),
@@ -303,7 +303,7 @@ impl TopicStage {
                 let RecordRejection { index, reason: cause } = &first;
                 format!("{plugin} refuses record {index} ({cause}), and the dead letters are not stored: {reason}")
             };
-            match writer.write(letters).await {
+            match writer.write(dead_letters).await {
                 Ok(()) => {}
                 Err(DeadLetterError::Unavailable(reason)) => return Err(unavailable(failed(reason))),
                 // The producer still has the records, as under the policy `reject`.
@@ -482,7 +482,10 @@ impl BatchStage for TopicStage {
                     let stored = match dead_letters.is_empty() {
                         true => Ok(()),
                         false => {
-                            stage.store_letters(&batch, &context, dead_letters, &refused_by, &partly_kept).boxed().await
+                            stage
+                                .store_dead_letters(&batch, &context, dead_letters, &refused_by, &partly_kept)
+                                .boxed()
+                                .await
                         }
                     };
                     if stored.is_ok() {

@@ -4,21 +4,26 @@ use crate::{Authorizer, Caller, Denied, Operation, Right};
 use millrace_config::kafka_keys::{COPIES_RECORD, DEAD_LETTER_TOPIC, declared_topics};
 use millrace_metadata::{Command, Image, MetadataVersion, QueueChange, Settings};
 
-/// Returns the dead-letter topic in the configs of a group, and whether its letters have the records.
-pub fn letters(configs: &Settings) -> Option<(&str, bool)> {
+/// Returns the dead-letter topic in the configs of a group, and whether its dead letters have the records.
+pub fn dead_letter_settings(configs: &Settings) -> Option<(&str, bool)> {
     let topic = configs.get(DEAD_LETTER_TOPIC).map(|name| name.trim()).filter(|name| !name.is_empty())?;
     Some((topic, configs.get(COPIES_RECORD).is_none_or(|flag| !flag.trim().eq_ignore_ascii_case("false"))))
 }
 
-/// Returns the rights to write letters to a topic, with the records of other topics.
-pub fn of_letters<'a>(letters: &str, copied: impl IntoIterator<Item = &'a str>) -> Vec<Right> {
+/// Returns the rights to write dead letters to a topic, with the records of other topics.
+pub fn of_dead_letters<'a>(dead_letter_topic: &str, copied: impl IntoIterator<Item = &'a str>) -> Vec<Right> {
     let read = |topic| Right::topic(Operation::Read, topic).needed_for("the records in dead letters");
-    copied.into_iter().map(read).chain([Right::topic(Operation::Write, letters).needed_for("dead letters")]).collect()
+    copied
+        .into_iter()
+        .map(read)
+        .chain([Right::topic(Operation::Write, dead_letter_topic).needed_for("dead letters")])
+        .collect()
 }
 
 impl Authorizer {
     /// Decides whether the caller may give a group these configs. Returns the command that makes it the owner of the group's dead
-    /// letters, if it changes them. Topics that no config names are checked when a queue has a letter of them.
+    /// letters, if it changes them. Topics that no config names are checked when a queue has a dead letter of
+    /// them.
     ///
     /// # Errors
     /// Fails with the first right that is missing.
@@ -29,10 +34,10 @@ impl Authorizer {
         group: &str,
         configs: &Settings,
     ) -> Result<Option<Command>, Denied> {
-        let Some(wanted @ (topic, copies)) = letters(configs) else { return Ok(None) };
-        let before = image.group_config(group).filter(|before| letters(before) == Some(wanted));
+        let Some(wanted @ (topic, copies)) = dead_letter_settings(configs) else { return Ok(None) };
+        let before = image.group_config(group).filter(|before| dead_letter_settings(before) == Some(wanted));
         let is_new = |name: &&str| before.is_none_or(|before| declared_topics(before).all(|old| old != *name));
-        let mut needed = of_letters(topic, declared_topics(configs).filter(|name| copies && is_new(name)));
+        let mut needed = of_dead_letters(topic, declared_topics(configs).filter(|name| copies && is_new(name)));
         needed.retain(|right| before.is_none() || right.operation == Operation::Read);
         self.require(image, caller, &needed)?;
         let owner = self.owner(image, caller);

@@ -95,7 +95,9 @@ pub fn of_attachment(image: &Image, topic: &str, input: &str, attachment: &Attac
         rights.push(Right::topic(Write, input).needed_for("a plugin at the produce stage"));
     }
     rights.extend(own_outputs(topic, attachment).map(|output| Right::topic(Write, output).needed_for("an output")));
-    rights.extend(attachment.dead_letters().map(|letters| Right::topic(Write, letters).needed_for("dead letters")));
+    rights.extend(
+        attachment.dead_letters().map(|dead_letters| Right::topic(Write, dead_letters).needed_for("dead letters")),
+    );
     if let Some(follow) = &attachment.follow {
         rights.extend(follow.table.as_ref().map(|table| Right::topic(Read, &table.topic).needed_for("a table")));
         if follow.deletes_processed && topic == input {
@@ -138,9 +140,9 @@ pub fn of_settings(settings: &Settings) -> Vec<Right> {
 pub fn of_named_topics(kind: ConnectorKind, settings: &Settings) -> Vec<Right> {
     let (settings, _) = ConnectorSettings::read(kind, settings);
     let operation = if kind == ConnectorKind::Source { Operation::Write } else { Operation::Read };
-    let letters =
+    let dead_letters =
         settings.dead_letter_topic.iter().map(|it| Right::topic(Operation::Write, it).needed_for("dead letters"));
-    named_topics(kind, &settings).iter().map(|name| Right::topic(operation, name)).chain(letters).collect()
+    named_topics(kind, &settings).iter().map(|name| Right::topic(operation, name)).chain(dead_letters).collect()
 }
 
 /// Returns the rights to see what the plugins of a topic have reported: their refusals, logs and problems.

@@ -1,4 +1,4 @@
-//! Groups of all kinds, and changes of their positions.
+//! Groups of all kinds, and changes of their offsets.
 
 use crate::{ConfigInfo, UnansweredBroker};
 use schemars::JsonSchema;

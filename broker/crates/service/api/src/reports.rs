@@ -52,18 +52,18 @@ pub struct Report {
     pub connections: Option<ConnectionsAnswer>,
 }
 
-/// A group with its positions.
+/// A group with its committed offsets.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GroupReport {
     /// Its name, state and protocol.
     pub group: GroupState,
     /// The number of its members.
     pub members: usize,
-    /// Its positions by topic.
+    /// Its offsets by topic.
     pub topics: Vec<PositionsReport>,
 }
 
-/// The positions of a group in a topic.
+/// The offsets of a group in a topic.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PositionsReport {
     /// The topic.

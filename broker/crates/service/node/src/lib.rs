@@ -88,7 +88,7 @@ use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
 use millrace_dead_letters::ProduceStageWriter;
 use millrace_files::NodeOptions;
-use millrace_follow::{FollowStage, Positions, StateFiles};
+use millrace_follow::{FollowStage, StateFiles, TaskStarts};
 use millrace_metadata::{Command, Image};
 use millrace_metrics::Metrics;
 use millrace_model::validate::Rules;
@@ -290,8 +290,8 @@ impl Node {
             options.data_dir.join(PLUGINS_DIR).join("state"),
             options.plugins.state.of_partition,
         );
-        let positions = Positions::default();
-        let follow = FollowStage::new(Arc::clone(&io), plugins.clone(), state_files, positions.clone());
+        let task_starts = TaskStarts::default();
+        let follow = FollowStage::new(Arc::clone(&io), plugins.clone(), state_files, task_starts.clone());
         let following = keep_running("plugins at the follow stage", follow.clone(), FollowStage::run);
         let for_logs = (Arc::clone(&io), plugins.clone());
         tasks.push(keep_running("logs of plugins", for_logs, |(io, plugins)| plugin_logs::store(io, plugins)));
@@ -326,7 +326,7 @@ impl Node {
             plugins,
             cluster: cluster.clone(),
             partitions: partitions.clone(),
-            positions,
+            task_starts,
             offload: Arc::clone(&seams.offload),
             uploads: Arc::default(),
             host_grants: options.plugins.host_grants,

@@ -6,7 +6,7 @@ use futures::future::{BoxFuture, join, join_all, pending, try_join};
 use millrace_api::{RefusalsAnswer, UnansweredBroker};
 use millrace_cluster::{ClusterHandle, NodePlugins, PluginError};
 use millrace_control::PluginStore;
-use millrace_follow::Positions;
+use millrace_follow::TaskStarts;
 use millrace_metadata::{Attachment, ContentHash, HostGrants, Topic};
 use millrace_metrics::PluginUsage;
 use millrace_model::{Offload, TopicId, lock};
@@ -26,7 +26,7 @@ pub(super) struct SharedPlugins {
     pub(super) plugins: Plugins,
     pub(super) cluster: ClusterHandle,
     pub(super) partitions: Partitions,
-    pub(super) positions: Positions,
+    pub(super) task_starts: TaskStarts,
     pub(super) offload: Arc<dyn Offload>,
     pub(super) uploads: Arc<Uploads>,
     /// The grants that this node allows.
@@ -65,7 +65,7 @@ impl SharedPlugins {
         let index = self.cluster.image().index();
         let started = topics.iter().map(|topic| async move {
             self.plugins.ready(*topic).await.map_err(|error| (*topic, PluginError::from(error)))?;
-            self.positions.ready(*topic, index).await.map_err(|reason| (*topic, PluginError::failed(reason)))
+            self.task_starts.ready(*topic, index).await.map_err(|reason| (*topic, PluginError::failed(reason)))
         });
         join_all(started).await.into_iter().filter_map(Result::err).collect()
     }

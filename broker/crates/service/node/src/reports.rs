@@ -140,7 +140,7 @@ impl NodeReporter {
         topics.collect()
     }
 
-    /// Returns the positions of a share group. A topic has no lag unless all its leaders have answered in time.
+    /// Returns the offsets of a share group. A topic has no lag unless all its leaders have answered in time.
     async fn queues(&self, group: &Arc<str>, until: Instant) -> Vec<PositionsReport> {
         let partitions = self.node.groups.share_partitions(group, SharePartitions::List).await.unwrap_or_default();
         let counted = state_keys(group, &partitions).into_iter().map(|key| async move {

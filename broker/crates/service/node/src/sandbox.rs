@@ -34,9 +34,9 @@ impl Node {
         let indexes: Vec<_> = topic.numbered().map(|(index, _)| index).collect();
         let wanted: Vec<_> = indexes.iter().map(|index| (Arc::<str>::from(topic.name.as_str()), index.get())).collect();
         let (client, group) = (&self.io.client, follow.group(&topic.name));
-        let positions = client.group_offsets(&group, Some(&wanted), PendingOffsets::Ignore).await.ok()?;
+        let offsets = client.group_offsets(&group, Some(&wanted), PendingOffsets::Ignore).await.ok()?;
         let ends = client.offsets(topic, &indexes, OffsetSpec::HighWatermark).await.ok()?;
-        let position = |index: PartitionId| positions.iter().find(|it| it.partition == index.get()).map(|it| it.offset);
-        Some(ends.iter().all(|(index, end)| position(*index).unwrap_or(0) >= end.get()))
+        let offset = |index: PartitionId| offsets.iter().find(|it| it.partition == index.get()).map(|it| it.offset);
+        Some(ends.iter().all(|(index, end)| offset(*index).unwrap_or(0) >= end.get()))
     }
 }

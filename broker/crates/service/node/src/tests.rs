@@ -73,12 +73,12 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
     let factors = options.settings.internal_factors();
     let metadata = AppliedMetadata { cluster: cluster.clone(), partitions: partitions.clone(), factors };
     let (offload, (for_cluster, for_partitions)) = (seams.offload, (cluster.clone(), partitions.clone()));
-    let positions = Positions::default();
+    let task_starts = TaskStarts::default();
     let shared = SharedPlugins {
         plugins,
         cluster: for_cluster,
         partitions: for_partitions,
-        positions,
+        task_starts,
         offload,
         uploads: Arc::default(),
         host_grants: millrace_metadata::HostGrants::ALL,

@@ -43,7 +43,8 @@ impl GroupMachine {
         for CommitTopic { name, id, partitions } in commit.topics {
             let mut outcome = Vec::with_capacity(partitions.len());
             for partition in partitions {
-                // The position of a plugin has a bound of its own, and a lower limit for clients must not stop it.
+                // The offset metadata of a plugin has a bound of its own, and a lower limit for clients must not stop
+                // it.
                 if self.is_too_long(partition.metadata.as_deref())
                     && !self.images.image().is_group_of_follower(&commit.group)
                 {
@@ -62,8 +63,8 @@ impl GroupMachine {
         if commit.group.len() > LONGEST {
             return Err(GroupError::InvalidGroupId);
         }
-        // A plugin at the follow stage continues from the position that it knows, so another one would have no effect. It commits its own in
-        // transactions.
+        // A plugin at the follow stage continues from the offset that it knows, so another one would have no effect. It
+        // commits its own in transactions.
         if self.images.image().is_group_of_follower(&commit.group) {
             return Err(GroupError::UnknownMemberId);
         }
@@ -227,8 +228,8 @@ impl GroupMachine {
         self.timers.set(Key::Expiry, now.tick.saturating_add(interval), Due::Expiry);
         let image = self.images.image();
         let mut records = Vec::new();
-        // If the position of a plugin at the follow stage expired, it would begin anew. A redrive would send its letters again.
-        // A share group has no offsets, and stays until it is deleted.
+        // If the offset of a plugin at the follow stage expired, it would begin anew. A redrive would send its dead
+        // letters again. A share group has no offsets, and stays until it is deleted.
         let is_kept = |id: &str| {
             image.is_group_of_follower(id)
                 || image.sink_of_group(id).is_some()

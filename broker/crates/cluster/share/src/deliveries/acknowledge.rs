@@ -152,9 +152,9 @@ impl Deliveries {
     }
 
     pub(super) fn give_up(&mut self, range: Range<Offset>, count: i16, cause: Cause) {
-        let has_letters = self.settings.dead_letters.is_some();
-        self.counts.dead += if has_letters { 0 } else { length(&range) };
-        self.set(range, has_letters.then_some(State::Dying { count, cause }));
+        let has_dead_letters = self.settings.dead_letters.is_some();
+        self.counts.dead += if has_dead_letters { 0 } else { length(&range) };
+        self.set(range, has_dead_letters.then_some(State::Dying { count, cause }));
     }
 
     /// Returns the held records for which `is_meant` is true, given the member and the end of the lock.

@@ -3,7 +3,7 @@
 //! ```text
 //! log ─▶ Available ─acquire─▶ Held ─accept─▶ done with
 //!  │       ▲   ▲               │ │
-//!  │       │   └── Waiting ◀───┘ └─reject, or last attempt─▶ Dying ─letter─▶ done with
+//!  │       │   └── Waiting ◀───┘ └─reject, or last attempt─▶ Dying ─dead letter─▶ done with
 //!  └▶ Timetable    release, or the lock ends
 //! ```
 //! Every record before `end` is either in `open`, or in the timetable, or done with. Records with consecutive offsets and the same
@@ -313,7 +313,8 @@ impl Deliveries {
         waits.fold(self.next_expiry.saturating_sub(now.tick), u64::min)
     }
 
-    /// Forgets the records that retention has deleted, unless they are held or wait for their letter. Returns their number.
+    /// Forgets the records that retention has deleted, unless they are held or wait for their dead letter. Returns
+    /// their number.
     pub fn trim(&mut self, log_start: Offset) -> i64 {
         let mut lost = self.timetable.trim(log_start) + log_start.since(self.end).max(0);
         for (range, state) in self.pieces(&(Offset::ZERO..log_start)) {
@@ -329,7 +330,8 @@ impl Deliveries {
         lost
     }
 
-    /// Returns the first records from an offset on that wait for their letter, with the number of their deliveries.
+    /// Returns the first records from an offset on that wait for their dead letter, with the number of their
+    /// deliveries.
     pub fn next_dying(&self, from: Offset, most: i64) -> Vec<(Range<Offset>, i16, Cause)> {
         let (all, mut room) = (from..self.end.max(from.next()), most);
         let pieces = self.dying.overlapping(&all).flat_map(|range| self.open.overlapping(range));
@@ -342,7 +344,7 @@ impl Deliveries {
         dying.collect()
     }
 
-    /// Notes that the letters of these records are committed.
+    /// Notes that the dead letters of these records are committed.
     pub fn mark_dead_lettered(&mut self, range: &Range<Offset>) {
         for (range, _) in self.pieces(range).into_iter().filter(|(_, state)| matches!(state, State::Dying { .. })) {
             self.counts.dead += length(&range);

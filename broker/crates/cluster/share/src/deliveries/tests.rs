@@ -13,9 +13,9 @@ const WALL: i64 = 1_700_000_000_000;
 const BACKOFF_MS: i64 = 300;
 
 fn settings() -> QueueSettings {
-    let letters =
+    let dead_letters =
         DeadLetterSettings { topic: "dlq".into(), copies_record: true, prefix: String::new(), creates_topic: false };
-    let (lock, dead_letters) = (Duration::from_secs(2), Some(letters));
+    let (lock, dead_letters) = (Duration::from_secs(2), Some(dead_letters));
     QueueSettings { max_locks: 30, lock, backoff_ms: BACKOFF_MS, dead_letters, ..QueueSettings::default() }
 }
 
@@ -24,7 +24,7 @@ enum Fate {
     /// It must not be delivered before this time.
     Open(i64),
     Held(&'static str, Tick),
-    /// It is accepted or has its letter.
+    /// It is accepted or has its dead letter.
     Done,
 }
 
@@ -126,7 +126,7 @@ impl World {
             let (kind, fate) = match if may_fail { self.below(10) } else { 9 } {
                 0 => continue,
                 1..4 => (2, Fate::Open(now.wall.get() + BACKOFF_MS)),
-                // Only its letter ends it, and it must not be delivered again.
+                // Only its dead letter ends it, and it must not be delivered again.
                 4 => (3, Fate::Open(i64::MAX)),
                 _ => (1, Fate::Done),
             };
@@ -136,7 +136,7 @@ impl World {
         }
     }
 
-    fn write_letters(&mut self) {
+    fn write_dead_letters(&mut self) {
         for (offsets, ..) in self.queue.next_dying(Offset::ZERO, 7) {
             self.queue.mark_dead_lettered(&offsets);
             for offset in offsets.start.get()..offsets.end.get() {
@@ -177,7 +177,7 @@ impl World {
             15..35 => self.scan(),
             35..55 => self.fetch(member),
             55..70 => self.acknowledge(member, true),
-            70..75 => self.write_letters(),
+            70..75 => self.write_dead_letters(),
             75..85 => self.store(true, false),
             85..88 => self.store(member == "a", true),
             88 => self.fail_over(),
@@ -199,7 +199,7 @@ impl World {
             self.scan();
             self.fetch("a");
             self.acknowledge("a", false);
-            self.write_letters();
+            self.write_dead_letters();
             self.tick += 100;
             self.queue.advance(self.now());
         }

@@ -1,10 +1,11 @@
 //! The part of a task that processes its inbox: the dead letters that were given back to this plugin alone.
 //!
-//! The position in the inbox is committed with the outputs and the state, as that in the topic is. It remains when the plugin is reset.
+//! The offset in the inbox is committed with the outputs and the state, as that in the topic is. It remains when the
+//! plugin is reset.
 
 use super::{RECORDS_OF_AGGREGATE, Task};
 use crate::changelog::Changelog;
-use crate::claim::{Claim, PositionKey};
+use crate::claim::{Claim, OffsetKey};
 use crate::{FollowError, lag};
 use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
 use millrace_dead_letters::inbox;
@@ -36,17 +37,17 @@ pub(super) struct Arrival {
 pub(super) struct InboxWatch(JoinSet<Arrival>);
 
 impl InboxWatch {
-    /// Returns the records after the committed position. Dropping the future loses nothing.
+    /// Returns the records after the committed offset. Dropping the future loses nothing.
     pub async fn next(&mut self, task: &Task) -> Result<Arrival, FollowError> {
         if self.0.is_empty() {
-            self.0.spawn(watch(Arc::clone(&task.io), task.position.clone()));
+            self.0.spawn(watch(Arc::clone(&task.io), task.offset_key.clone()));
         }
         let ended = self.0.join_next().await.ok_or(FollowError::NotWatched)?;
         ended.map_err(FollowError::InboxWatch)
     }
 }
 
-async fn watch(io: Arc<TopicIo>, key: PositionKey) -> Arrival {
+async fn watch(io: Arc<TopicIo>, key: OffsetKey) -> Arrival {
     let (name, partition) = (inbox::name(&key.topic, &key.group), PartitionId::new(key.partition));
     let find = |image: &Image| image.topic(&name).filter(|inbox| inbox.partition(partition).is_some()).cloned();
     let mut images = io.cluster.watch();
@@ -62,29 +63,29 @@ async fn watch(io: Arc<TopicIo>, key: PositionKey) -> Arrival {
     }
 }
 
-async fn look(io: &TopicIo, inbox: &Arc<Topic>, key: &PositionKey) -> Result<Option<Arrival>, FollowError> {
+async fn look(io: &TopicIo, inbox: &Arc<Topic>, key: &OffsetKey) -> Result<Option<Arrival>, FollowError> {
     let (partition, wanted) = (PartitionId::new(key.partition), [(inbox.name.as_str().into(), key.partition)]);
     let saved = io.client.group_offsets(&key.group, Some(&wanted), PendingOffsets::Fail).await?.pop();
     let saved = saved.filter(|saved| saved.metadata == inbox.id.get().to_string());
-    let position = saved.map_or(Offset::ZERO, |saved| Offset::new(saved.offset));
-    let from = io.client.offset(inbox, partition, OffsetSpec::LogStart).await?.max(position);
+    let offset = saved.map_or(Offset::ZERO, |saved| Offset::new(saved.offset));
+    let from = io.client.offset(inbox, partition, OffsetSpec::LogStart).await?.max(offset);
     let end = io.client.offset(inbox, partition, OffsetSpec::LastStable).await?;
-    let arrival = |chunk| Arrival { inbox: Arc::clone(inbox), deleted: position..from, chunk };
+    let arrival = |chunk| Arrival { inbox: Arc::clone(inbox), deleted: offset..from, chunk };
     if from >= end {
-        return Ok((from != position).then(|| arrival(Chunk::empty(from))));
+        return Ok((from != offset).then(|| arrival(Chunk::empty(from))));
     }
     let chunk = io.fetch(inbox, partition, from..end, RECORDS_OF_AGGREGATE).await?;
     Ok((chunk.next > from).then(|| arrival(chunk)))
 }
 
 impl Task {
-    /// Processes records of the inbox in one transaction. `position` is that in the topic, which does not change.
+    /// Processes records of the inbox in one transaction. `offset` is that in the topic, which does not change.
     pub(super) async fn process_redriven(
         &self,
         Arrival { inbox, deleted, chunk }: Arrival,
         claim: &mut Claim,
         changelog: Option<&Changelog>,
-        position: Offset,
+        offset: Offset,
     ) -> Result<(), FollowError> {
         let _turn = self.attached.turns.acquire().await.map_err(FollowError::Closed)?;
         if !deleted.is_empty() {
@@ -92,7 +93,7 @@ impl Task {
         }
         let (name, start) = (&inbox.name, self.control.reset.map_or(self.attached.follow.from, |(start, _)| start));
         // A plugin that has begun anew since the redrive may read the record from its topic.
-        let is_wanted = |offset, since| since == self.position.since || !claim.history.reads(start, offset);
+        let is_wanted = |offset, since| since == self.offset_key.since || !claim.history.reads(start, offset);
         let (Chunk { records, offsets, codec, mut next, .. }, origins) = inbox::restore(chunk, is_wanted)?;
         let mut balance = RecordBalance::default();
         if let Some(records) = records {
@@ -104,16 +105,17 @@ impl Task {
             let origins = Arc::from(origins);
             let processed = self.call_plugin(&records, &origins, &stores).await.map_err(failed)?;
             next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
-            // The record has retracted its key when it became a letter. Doing so again would delete the values that came after it.
+            // The record has retracted its key when it became a dead letter. Doing so again would delete the values
+            // that came after it.
             let produced = self.produce(&mut claim.producer, (records, origins), processed, codec, false);
             balance = produced.await.map_err(failed)?;
         }
         if let Some(changelog) = changelog {
-            changelog.write(&self.io, &mut claim.producer, position).await?;
+            changelog.write(&self.io, &mut claim.producer, offset).await?;
         }
         let read = GroupOffset::new(name, self.at.partition, next, inbox.id.get().to_string());
-        claim.producer.add_offsets(&self.position.group, &[read]).await?;
-        self.position.commit(claim, position).await?;
+        claim.producer.add_offsets(&self.offset_key.group, &[read]).await?;
+        self.offset_key.commit(claim, offset).await?;
         self.attached.stage.plugin_metrics().inspect(|metrics| metrics.count(balance));
         Ok(())
     }

@@ -27,9 +27,9 @@ impl Task {
     ) -> Result<RecordBalance, FollowError> {
         let partition = self.at.partition;
         let outputs = self.attached.outputs(&self.io)?;
-        let Processed { batch: kept, mut dead_letters, late_letters, unfit, routes, balances, deferred, .. } =
+        let Processed { batch: kept, mut dead_letters, late_dead_letters, unfit, routes, balances, deferred, .. } =
             processed;
-        dead_letters.extend(late_letters);
+        dead_letters.extend(late_dead_letters);
         let mut balance = balances.first().copied().unwrap_or_default();
         let (kept, to) = (kept.unwrap_or_else(|| records.clone()), Arc::clone(&outputs));
         let retracted = retracts.then(|| records.clone());
@@ -53,14 +53,15 @@ impl Task {
         // Several outputs may refuse the same record.
         dead_letters.sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
-        let (now, from, letters) = (self.io.clock.now(), self.origin(Arc::clone(&offsets)), dead_letters.clone());
-        let refused = self.send_dead_letters(producer, codec, move || collect(now, &records, &letters, &from)).await?;
+        let (now, from, rejections) = (self.io.clock.now(), self.origin(Arc::clone(&offsets)), dead_letters.clone());
+        let refused =
+            self.send_dead_letters(producer, codec, move || collect(now, &records, &rejections, &from)).await?;
         for RecordRejection { index, reason } in refused {
-            let Some(letter) = usize::try_from(index).ok().and_then(|it| dead_letters.get(it)) else {
+            let Some(dead_letter) = usize::try_from(index).ok().and_then(|it| dead_letters.get(it)) else {
                 return Err(FollowError::DeadLetterRefused { reason, record: None });
             };
-            let error = FollowError::DeadLetterRefused { reason, record: offset_at(&offsets, letter.index) };
-            self.send_reference(producer, &letter.reason, error).await?;
+            let error = FollowError::DeadLetterRefused { reason, record: offset_at(&offsets, dead_letter.index) };
+            self.send_reference(producer, &dead_letter.reason, error).await?;
         }
         Ok(balance)
     }
@@ -95,8 +96,8 @@ impl Task {
         let is_kept =
             image.topic_by_id(self.at.topic).is_some_and(|it| it.followers().all(|(_, it)| !it.deletes_processed));
         let Some(offset) = error.record().filter(|_| is_kept) else { return Err(error) };
-        let letter = reference(self.io.clock.now(), reason, &self.origin([offset].into()));
-        let refused = self.send_dead_letters(producer, Compression::None, move || letter).await?;
+        let dead_letter = reference(self.io.clock.now(), reason, &self.origin([offset].into()));
+        let refused = self.send_dead_letters(producer, Compression::None, move || dead_letter).await?;
         if refused.is_empty() { Ok(()) } else { Err(error) }
     }
 
@@ -105,18 +106,18 @@ impl Task {
         &self,
         producer: &mut Producer,
         codec: Compression,
-        letters: impl FnOnce() -> Result<Batch, TopicError> + Send + 'static,
+        dead_letters: impl FnOnce() -> Result<Batch, TopicError> + Send + 'static,
     ) -> Result<Vec<RecordRejection>, FollowError> {
         let (partition, output) = (self.at.partition, self.attached.outputs(&self.io)?.dead_letters.clone());
         let output = output.ok_or(FollowError::NoDeadLetterTopic)?;
-        let distribute = move || output::distribute(&letters()?, &[], partition, codec, &[output]);
+        let distribute = move || output::distribute(&dead_letters()?, &[], partition, codec, &[output]);
         Ok(self.io.produce(producer, self.io.compute(distribute).await??).await?)
     }
 
     fn origin(&self, offsets: Arc<[Offset]>) -> Origin {
-        let (topic, plugin) = (Arc::clone(&self.position.topic), self.attached.attachment.plugin.clone());
+        let (topic, plugin) = (Arc::clone(&self.offset_key.topic), self.attached.attachment.plugin.clone());
         let name = self.attached.follow.name.clone();
-        let mark = AttachmentMark { topic: self.at.topic, since: self.position.since, name };
+        let mark = AttachmentMark { topic: self.at.topic, since: self.offset_key.since, name };
         Origin { topic, partition: self.at.partition, offsets, plugin, mark }
     }
 }

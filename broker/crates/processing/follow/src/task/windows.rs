@@ -26,13 +26,13 @@ impl Task {
         timekeeper: &mut Timekeeper,
         stores: &Stores,
     ) -> Result<Chunk, FollowError> {
-        let (position, stable) = (range.start, partition.last_stable_offset());
+        let (offset, stable) = (range.start, partition.last_stable_offset());
         let mut chunk = self.read(partition, range).await?;
         let Some(state) = stores.state.as_ref().filter(|_| timekeeper.is_mixed()) else { return Ok(chunk) };
         if !self.attached.stage.can_wake().await.map_err(stopped)?
             && let Some(last) = timekeeper.hold_back(&chunk, stable, state)?
         {
-            chunk = if last > position { self.read(partition, position..last).await? } else { Chunk::empty(position) };
+            chunk = if last > offset { self.read(partition, offset..last).await? } else { Chunk::empty(offset) };
         }
         // A partition has no time before its first record. So a plugin that was reset does not take the old time of one that is reset next.
         if let Some(first) = chunk.offsets.first() {
@@ -41,16 +41,16 @@ impl Task {
         Ok(chunk)
     }
 
-    /// Lets an aggregate close the windows that end before the record at a position, and produces their results. Returns `None` if there was
-    /// nothing to do. Otherwise the caller must write the changes of the state.
+    /// Lets an aggregate close the windows that end before the record at an offset, and produces their results. Returns
+    /// `None` if there was nothing to do. Otherwise the caller must write the changes of the state.
     pub(super) async fn close_windows(
         &self,
         producer: &mut Producer,
-        (position, codec): (Offset, Compression),
+        (offset, codec): (Offset, Compression),
         timekeeper: &mut Timekeeper,
         stores: &Stores,
     ) -> Result<Option<RecordBalance>, FollowError> {
-        let (stage, until, began) = (&self.attached.stage, timekeeper.wake_until(position), Instant::now());
+        let (stage, until, began) = (&self.attached.stage, timekeeper.wake_until(offset), Instant::now());
         let mut balance = None;
         while stores.state.as_ref().is_some_and(|state| state.is_due(until)) && began.elapsed() < LONGEST_TRANSACTION {
             let woken = stage.wake(stores.clone(), until).await;

@@ -234,7 +234,7 @@ impl ConnectorInstance {
             .await
     }
 
-    /// Opens the task of a sink. Returns the positions that its target has stored.
+    /// Opens the task of a sink. Returns the offsets that its target has stored.
     pub async fn open_sink(&mut self, task: TaskSetup, assigned: Vec<Position>) -> Result<Vec<Position>, Failure> {
         self.ask(SINK, "open", (task, assigned)).await
     }

@@ -5,7 +5,7 @@ use crate::guard::Guard;
 use crate::plan::{Desired, Differences, Plan};
 use crate::{ControlError, Operation, Resource};
 use millrace_access::Caller;
-use millrace_access::queues::of_letters;
+use millrace_access::queues::of_dead_letters;
 use millrace_api::ApplyRequest;
 use millrace_config::kafka_keys::{
     BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, DeadLetterSettings, KeyError, QueueSettings, declared_topics,
@@ -221,7 +221,7 @@ impl Planner<'_> {
             return Ok(());
         }
         guard.authorize(caller, Operation::AlterConfigs, Resource::group(group))?;
-        guard.require(caller, &of_letters(&dead_letters.topic, dead_letters.copies_record.then_some(topic)))?;
+        guard.require(caller, &of_dead_letters(&dead_letters.topic, dead_letters.copies_record.then_some(topic)))?;
         if self.image.version() < MetadataVersion::V12 {
             let reason = "the owner of a queue needs metadata version 12; upgrade the cluster first";
             return Err(refused(queue.group.place.problem(reason)));

@@ -27,12 +27,12 @@ pub(crate) async fn watch_groups(scraper: Scraper, io: Arc<TopicIo>) {
         let sums = sums(&scraper, &io, &image).await;
         watched.retain(|reader, _| sums.contains_key(reader));
         for (reader, sum) in sums {
-            let Some((position, end)) = sum else { continue };
+            let Some((offset, end)) = sum else { continue };
             let (subject, next_step) = describe(&reader, &image);
             let (trend, slot) = watched
                 .entry(reader)
                 .or_insert_with(|| (LagTrend::new(PERIOD), scraper.cluster.problems().slot(Code::LagGrowing, subject)));
-            match trend.observe(position, end) {
+            match trend.observe(offset, end) {
                 Some(lag) => slot.report(
                     format!("the lag has been growing for several minutes, and is now {lag} offsets"),
                     next_step,
@@ -58,8 +58,8 @@ async fn sums(scraper: &Scraper, io: &TopicIo, image: &Image) -> BTreeMap<Reader
         let index = usize::try_from(committed.partition).unwrap_or(usize::MAX);
         let end = ends.get(&topic.id).and_then(|ends| Some(ends.as_ref()?.get(index)?.get()));
         let sum: &mut Option<(i64, i64)> = sums.entry((committed.group, committed.topic)).or_insert(Some((0, 0)));
-        *sum = sum.zip(end).map(|((positions, ends), end)| {
-            (positions.saturating_add(committed.offset.min(end).max(0)), ends.saturating_add(end))
+        *sum = sum.zip(end).map(|((offsets, ends), end)| {
+            (offsets.saturating_add(committed.offset.min(end).max(0)), ends.saturating_add(end))
         });
     }
     sums

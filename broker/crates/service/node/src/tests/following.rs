@@ -283,9 +283,9 @@ async fn the_fault_policy_applies_to_records_that_the_output_refuses() {
     let faults = "[topic]\nname = \"orders-dead-letters\"\npartitions = 1\n";
     bench.apply(&[&format!("{}on-fault = \"dead-letter\"\n", filtered("beginning")), faults]).await;
     assert_eq!(bench.outputs(3).await[partition], keyed(&[&first, &second, &last]));
-    let letters: Vec<_> =
+    let dead_letters: Vec<_> =
         bench.records("orders-dead-letters", 0, 3).await.into_iter().map(|(_, value)| value).collect();
-    assert_eq!(letters, [without_key.clone(), large, without_key]);
+    assert_eq!(dead_letters, [without_key.clone(), large, without_key]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -328,7 +328,7 @@ async fn a_router_writes_each_record_to_the_topic_of_its_region() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_else_changes_the_position_of_a_plugin() {
+async fn nobody_else_changes_the_offset_of_a_plugin() {
     let dir = tempfile::tempdir().unwrap();
     let mut bench = Bench::start(dir.path()).await;
     bench.apply(&[&filtered("beginning"), EU]).await;
@@ -357,7 +357,7 @@ async fn nobody_else_changes_the_position_of_a_plugin() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_client_fences_a_plugin_or_moves_its_position_in_a_transaction() {
+async fn no_client_fences_a_plugin_or_moves_its_offset_in_a_transaction() {
     let dir = tempfile::tempdir().unwrap();
     let mut bench = Bench::start(dir.path()).await;
     bench.apply(&[&filtered("beginning"), EU]).await;

@@ -125,7 +125,7 @@ async fn admission(cx: &RequestContext, request: &TxnOffsetCommitRequest) -> Res
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
-    // Only its task may move the position of a plugin or a sink.
+    // Only its task may move the offset of a plugin or a sink.
     if cx.caller.node().is_none() && cx.server.cluster.image().is_group_of_follower(&request.group_id) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }

@@ -1,7 +1,7 @@
 //! Fetches that concern followers: those of throttled followers (KIP-73), and those of consumers with a follower in their rack (KIP-392).
 //!
 //! The leader answers such a consumer with the id of the follower instead of records. Invariants:
-//! - Only the leader tells a consumer that its position is wrong. A follower that cannot serve the position sends the consumer back.
+//! - Only the leader tells a consumer that its offset is wrong. A follower that cannot serve the offset sends the consumer back.
 //! - A consumer always advances. If it returns to the leader with the offset at which it was sent away, the leader serves it.
 
 use super::{Context, FetchOperation, FetchResults, PartitionResult, topic_of};

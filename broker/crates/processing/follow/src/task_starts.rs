@@ -1,4 +1,4 @@
-//! Which tasks have a position. A change of topic files is in force when all of them have one.
+//! Which tasks have committed their first offset. A change of topic files is in force when all of them have one.
 
 use millrace_model::TopicId;
 use std::collections::BTreeSet;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a change of topic files waits for the positions.
+/// How long a change of topic files waits for the first offsets.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 struct Progress {
     /// The index of the last metadata for which tasks were started.
     index: u64,
-    /// The tasks without a position: their topics and numbers.
+    /// The tasks without an offset: their topics and numbers.
     starting: BTreeSet<(TopicId, u64)>,
     /// The number of the next task.
     next: u64,
@@ -21,11 +21,11 @@ struct Progress {
 
 /// The progress of the tasks of this node. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Positions(Arc<watch::Sender<Progress>>);
+pub struct TaskStarts(Arc<watch::Sender<Progress>>);
 
-impl Positions {
-    /// Waits until the plugins at the follow stage have a position in each partition of the topic that this node leads. They process every
-    /// record that is produced later. Metadata up to this index is taken into account.
+impl TaskStarts {
+    /// Waits until the plugins at the follow stage have an offset in each partition of the topic that this node leads.
+    /// They process every record that is produced later. Metadata up to this index is taken into account.
     ///
     /// # Errors
     /// Fails with the reason if that takes too long.
@@ -46,7 +46,7 @@ impl Positions {
         self.0.send_modify(|progress| progress.index = index);
     }
 
-    /// Adds a task without a position.
+    /// Adds a task without an offset.
     pub(crate) fn start(&self, topic: TopicId) -> StartingTask {
         let mut task = (topic, 0);
         self.0.send_modify(|progress| {
@@ -54,27 +54,27 @@ impl Positions {
             progress.next += 1;
             progress.starting.insert(task);
         });
-        StartingTask { task, positions: self.clone() }
+        StartingTask { task, task_starts: self.clone() }
     }
 }
 
-/// A task that may have no position yet. Nobody waits for it after it was dropped.
+/// A task that may have no offset yet. Nobody waits for it after it was dropped.
 #[derive(Debug)]
 pub(crate) struct StartingTask {
     task: (TopicId, u64),
-    positions: Positions,
+    task_starts: TaskStarts,
 }
 
 impl StartingTask {
-    /// Records that the task has a position.
-    pub fn has_position(&self) {
-        self.positions.0.send_if_modified(|progress| progress.starting.remove(&self.task));
+    /// Records that the task has an offset.
+    pub fn has_offset(&self) {
+        self.task_starts.0.send_if_modified(|progress| progress.starting.remove(&self.task));
     }
 }
 
 impl Drop for StartingTask {
     fn drop(&mut self) {
-        self.has_position();
+        self.has_offset();
     }
 }
 
@@ -84,16 +84,16 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test]
-    async fn a_change_waits_for_the_tasks_of_its_topic_until_they_have_a_position_or_end() {
-        let positions = Positions::default();
+    async fn a_change_waits_for_the_tasks_of_its_topic_until_they_have_an_offset_or_end() {
+        let task_starts = TaskStarts::default();
         let [one, other] = [1, 2].map(|number| TopicId::new(uuid::Uuid::from_u128(number)));
-        assert!(positions.ready(one, 1).now_or_never().is_none(), "the metadata was not applied");
-        let (first, second) = (positions.start(one), positions.start(one));
-        positions.advance(1);
-        assert_eq!(positions.ready(other, 1).now_or_never(), Some(Ok(())));
-        first.has_position();
-        assert!(positions.ready(one, 1).now_or_never().is_none());
+        assert!(task_starts.ready(one, 1).now_or_never().is_none(), "the metadata was not applied");
+        let (first, second) = (task_starts.start(one), task_starts.start(one));
+        task_starts.advance(1);
+        assert_eq!(task_starts.ready(other, 1).now_or_never(), Some(Ok(())));
+        first.has_offset();
+        assert!(task_starts.ready(one, 1).now_or_never().is_none());
         drop(second);
-        assert_eq!(positions.ready(one, 1).now_or_never(), Some(Ok(())));
+        assert_eq!(task_starts.ready(one, 1).now_or_never(), Some(Ok(())));
     }
 }
