@@ -105,8 +105,8 @@ impl InlinePolicy {
         let cpu_before = (now < self.measured_until.load(Ordering::Relaxed)).then(&cpu_clock);
         let result = catch_unwind(AssertUnwindSafe(run)).ok().flatten();
         let took = cpu_before.map_or_else(|| clock().saturating_sub(now), |before| cpu_clock().saturating_sub(before));
-        // A stall of the node must not end inline runs for as long again.
-        let took = took.min(ns(PAUSE));
+        // A tick ends each run well before this. The rest is a stall of the machine, for which no pipeline must pay.
+        let took = took.min(100 * ns(QUICK));
         let charge = |until: u64| Some(until.max(now) + 2 * took);
         _ = budget.used_until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charge);
         let debt = (PENALTY * took.saturating_sub(ns(QUICK))).min(ns(PAUSE));
@@ -174,6 +174,13 @@ mod tests {
         };
         assert_eq!((runs_of(SECOND / 4, MILLISECOND), runs_of(SECOND / 100, MILLISECOND)), (20, 4));
         assert_eq!(runs_of(SECOND / 100, 1), 20);
+    }
+
+    #[test]
+    fn a_stall_of_the_machine_does_not_use_up_the_budget_of_the_time_after_it() {
+        let (policy, budget) = (quick(), InlineBudget::default());
+        assert!(runs(&policy, &budget, 0, [SECOND, 1]));
+        assert!(runs(&quick(), &budget, SECOND, [1; 2]));
     }
 
     #[test]
