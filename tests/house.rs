@@ -279,6 +279,31 @@ fn the_pipeline_does_not_know_the_types_of_the_http_port() {
     assert!(!crates()["plugins"].contains("api"));
 }
 
+/// A module depends on its submodules, and on the modules that it names after `crate::` or `super::`. Any other name
+/// there is an item of the root or of the parent.
+#[test]
+fn the_modules_of_connect_have_no_cycle() {
+    const SRC: &str = "broker/crates/processing/connect/src";
+    let module = |path: &str| path.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib").to_owned();
+    let parent = |name: &str| name.rsplit_once('/').unwrap().0.to_owned();
+    let files: BTreeMap<_, _> = sources(SRC).iter().map(|(path, text)| (module(path), without_tests(text))).collect();
+    assert!(files.contains_key(SRC), "{SRC} has no lib.rs");
+    let mut imports = BTreeMap::new();
+    for (name, text) in &files {
+        let mut used: BTreeSet<String> = files.keys().filter(|other| parent(other) == *name).cloned().collect();
+        for (prefix, base) in [("crate::", SRC.to_owned()), ("super::", parent(name))] {
+            let paths = followers(text, prefix).into_iter().map(|next| format!("{base}/{next}"));
+            used.extend(paths.map(|path| if files.contains_key(&path) { path } else { base.clone() }));
+        }
+        used.remove(name);
+        imports.insert(name.clone(), used);
+    }
+    while let Some(leaf) = imports.keys().find(|it| !imports[*it].iter().any(|to| imports.contains_key(to))).cloned() {
+        imports.remove(&leaf);
+    }
+    assert!(imports.is_empty(), "these modules are in a cycle or depend on one: {:#?}", imports.keys());
+}
+
 #[test]
 fn the_architecture_page_names_each_crate() {
     let page = architecture();

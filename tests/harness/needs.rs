@@ -34,3 +34,18 @@ fn is_campaign() -> bool {
             })
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_fails_if_it_uses_a_program_that_it_has_not_named() {
+        let fails = |name: &'static str| std::panic::catch_unwind(|| check(name)).is_err();
+        // A campaign may use every program.
+        let is_checked = !is_campaign();
+        assert_eq!(fails("java"), is_checked);
+        declare(&["java"]);
+        assert_eq!([fails("java"), fails("kcat")], [false, is_checked]);
+    }
+}
