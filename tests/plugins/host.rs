@@ -58,8 +58,13 @@ fn attach_with(limits: Limits) -> Attachment {
     runtime.attach(plugin, setting("{}", limits), &CancelToken::default()).unwrap()
 }
 
+/// Returns the default limits, with a time limit that only detects hangs.
+fn ample() -> Limits {
+    Limits { time: Duration::from_secs(60), ..Limits::default() }
+}
+
 fn attach() -> Attachment {
-    attach_with(Limits { time: Duration::from_secs(60), ..Limits::default() })
+    attach_with(ample())
 }
 
 const BASE: i64 = 1_700_000_000_000;
@@ -191,18 +196,18 @@ fn faults(limits: Limits, word: &str) -> Fault {
 
 #[test]
 fn a_trap_is_a_fault_and_the_instance_is_replaced() {
-    assert!(matches!(faults(Limits::default(), "trap"), Fault::Trap(_)));
+    assert!(matches!(faults(ample(), "trap"), Fault::Trap(_)));
 }
 
 #[test]
 fn a_panic_is_told_with_its_message() {
-    let Fault::Trap(message) = faults(Limits::default(), "panic out of cheese") else { panic!("no trap") };
+    let Fault::Trap(message) = faults(ample(), "panic out of cheese") else { panic!("no trap") };
     assert!(message.contains("out of cheese"), "{message}");
 }
 
 #[test]
 fn a_loop_ends_at_its_limit() {
-    let limit = Duration::from_millis(30);
+    let limit = Duration::from_millis(500);
     assert_eq!(faults(Limits { time: limit, ..Limits::default() }, "loop"), Fault::Time(limit));
 }
 
@@ -241,12 +246,12 @@ fn a_record_is_not_at_fault_if_a_stall_makes_one_call_exceed_the_time_limit() {
 
 #[test]
 fn a_stack_overflow_is_a_fault() {
-    assert_eq!(faults(Limits::default(), "overflow"), Fault::Stack);
+    assert_eq!(faults(ample(), "overflow"), Fault::Stack);
 }
 
 #[test]
 fn memory_beyond_the_limit_is_a_fault() {
-    let limits = Limits { memory: 4 << 20, ..Limits::default() };
+    let limits = Limits { memory: 4 << 20, ..ample() };
     assert_eq!(faults(limits, "allocate 64"), Fault::Memory(4 << 20));
 }
 
@@ -255,8 +260,8 @@ fn all_plugins_together_stay_within_the_hosts_memory() {
     let runtime = start(RuntimeOptions { memory: 16 << 20, ..options() });
     let plugin = runtime.load(&guest("dynamic")).unwrap();
     let limits = Limits { memory: 16 << 20, time: Duration::from_millis(500) };
-    let attach = || runtime.attach(&plugin, setting("{}", limits), &CancelToken::default()).unwrap();
-    let (attachment, other) = (attach(), attach());
+    let attach = |limits| runtime.attach(&plugin, setting("{}", limits), &CancelToken::default()).unwrap();
+    let (attachment, other) = (attach(Limits { time: ample().time, ..limits }), attach(limits));
     std::thread::scope(|scope| {
         let busy = scope.spawn(|| run(&other, &["loop"], OnRejection::Drop));
         while other.idle_memory() > 0 {
@@ -274,7 +279,7 @@ fn idle_instances_give_memory_and_places_to_other_plugins() {
     for few in [RuntimeOptions { memory: 16 << 20, ..options() }, RuntimeOptions { instances: 4, ..options() }] {
         let runtime = start(few);
         let plugin = runtime.load(&guest("dynamic")).unwrap();
-        let limits = Limits { memory: 16 << 20, time: Duration::from_millis(500) };
+        let limits = Limits { memory: 16 << 20, ..ample() };
         let attach = |_| runtime.attach(&plugin, setting("{}", limits), &CancelToken::default()).unwrap();
         let attachments: Vec<_> = (0..20).map(attach).collect();
         for attachment in &attachments {
@@ -288,7 +293,7 @@ fn idle_instances_give_memory_and_places_to_other_plugins() {
 fn calls_wait_for_the_memory_that_other_calls_use() {
     let runtime = start(RuntimeOptions { memory: 24 << 20, ..options() });
     let plugin = runtime.load(&guest("dynamic")).unwrap();
-    let limits = Limits { memory: 16 << 20, time: Duration::from_secs(2) };
+    let limits = Limits { memory: 16 << 20, ..ample() };
     let attachment = runtime.attach(&plugin, setting("{}", limits), &CancelToken::default()).unwrap();
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -325,7 +330,7 @@ fn a_record_is_not_rejected_because_other_calls_use_the_memory() {
 
 #[test]
 fn an_instance_whose_memory_has_grown_much_is_recycled() {
-    let attachment = attach_with(Limits { memory: 64 << 20, time: Duration::from_millis(500) });
+    let attachment = attach_with(Limits { memory: 64 << 20, ..ample() });
     run(&attachment, &["hold 24"], OnRejection::Drop).unwrap();
     assert_eq!(attachment.idle_memory(), 0);
     assert_eq!(values(&run(&attachment, &["count"], OnRejection::Drop).unwrap()), [some(0, "1")]);
@@ -343,7 +348,7 @@ fn unusable_answers_are_faults() {
         "bad-headers",
         "wild-rejection",
     ] {
-        let fault = faults(Limits::default(), word);
+        let fault = faults(ample(), word);
         assert!(matches!(fault, Fault::Answer(_)), "{word}: {fault}");
     }
 }
@@ -360,7 +365,7 @@ fn answers_that_would_grow_on_the_host_are_cut_off() {
 
 #[test]
 fn what_was_not_granted_traps() {
-    let Fault::Trap(message) = faults(Limits::default(), "connect") else { panic!("no trap") };
+    let Fault::Trap(message) = faults(ample(), "connect") else { panic!("no trap") };
     assert!(message.contains("wasi:sockets/"), "{message}");
 }
 
@@ -406,13 +411,13 @@ fn what_a_guest_prints_goes_to_the_log_line_by_line() {
     });
     assert_eq!(values(&out), [some(0, "print hello"), some(1, "UPPER A")]);
     assert_eq!(*lines.0.lock().unwrap(), [r#""hello""#, r#""and more""#]);
-    let Fault::Trap(message) = faults(Limits::default(), "complain about the weather") else { panic!("no trap") };
+    let Fault::Trap(message) = faults(ample(), "complain about the weather") else { panic!("no trap") };
     assert!(message.contains("about the weather"), "{message}");
 }
 
 #[test]
 fn a_call_that_nobody_waits_for_is_interrupted() {
-    let attachment = attach_with(Limits { time: Duration::from_secs(60), ..Limits::default() });
+    let attachment = attach_with(ample());
     let (records, waiting) = (records(&["loop"]), CancelOnDrop::default());
     let cancel = waiting.token();
     std::thread::scope(|scope| {
@@ -427,7 +432,7 @@ fn a_call_that_nobody_waits_for_is_interrupted() {
 fn more_memory_than_the_node_has_for_plugins_is_refused_with_both_figures() {
     let runtime = start(RuntimeOptions { memory: 32 << 20, ..options() });
     let plugin = runtime.load(&guest("dynamic-filter")).unwrap();
-    let limits = Limits { memory: 64 << 20, ..Limits::default() };
+    let limits = Limits { memory: 64 << 20, ..ample() };
     let error = runtime.attach(&plugin, setting("{}", limits), &CancelToken::default()).unwrap_err();
     assert!(matches!(error, AttachError::Limits(_)), "{error}");
     assert!(error.to_string().contains("64 MiB") && error.to_string().contains("32 MiB"), "{error}");
@@ -459,9 +464,9 @@ fn a_trap_does_not_renew_the_limit_on_log_lines() {
 fn a_granted_directory_that_is_missing_does_not_cost_other_plugins_their_instances() {
     let runtime = start(options());
     let (plugin, cancel) = (runtime.load(&guest("dynamic-filter")).unwrap(), CancelToken::default());
-    let neighbour = runtime.attach(&plugin, setting("{}", Limits::default()), &cancel).unwrap();
+    let neighbour = runtime.attach(&plugin, setting("{}", ample()), &cancel).unwrap();
     let grants = Grants { read: vec!["/no/such/directory".into()], ..Grants::default() };
-    let granted = AttachmentOptions { clock: true, random: true, ..setting("{}", Limits::default()) };
+    let granted = AttachmentOptions { clock: true, random: true, ..setting("{}", ample()) };
     let error = runtime.attach_granted(&plugin, granted, grants, &cancel).unwrap_err();
     assert!(matches!(error, AttachError::Fault(Fault::Instance(_))), "{error}");
     assert!(neighbour.idle_memory() > 0);
@@ -505,7 +510,7 @@ fn plugins_that_were_built_for_an_earlier_interface_still_run() {
     let (runtime, _) = dynamic();
     let pass = |component: &[u8]| {
         let plugin = runtime.load(component).unwrap();
-        let attachment = runtime.attach(&plugin, setting("{}", Limits::default()), &CancelToken::default()).unwrap();
+        let attachment = runtime.attach(&plugin, setting("{}", ample()), &CancelToken::default()).unwrap();
         values(&run(&attachment, &["drop", "reject it", "keep"], OnRejection::Drop).unwrap())
     };
     assert_eq!(pass(include_bytes!("fixtures/filter-0.1.0.wasm")), [some(2, "keep")]);
@@ -520,7 +525,7 @@ fn a_router_gets_its_outputs_and_chooses_among_them() {
     assert_eq!(plugin.kind(), Some(Kind::Router));
     let setting = |routes: &str| {
         let config = format!("{{\"field\":\"region\",\"routes\":{routes}}}");
-        AttachmentOptions { outputs: vec!["eu".to_owned(), "us".to_owned()], ..setting(&config, Limits::default()) }
+        AttachmentOptions { outputs: vec!["eu".to_owned(), "us".to_owned()], ..setting(&config, ample()) }
     };
     let refused = runtime.attach(&plugin, setting(r#"{"1":"asia"}"#), &CancelToken::default()).unwrap_err();
     assert!(refused.to_string().contains("`outputs` does not contain the topic asia"), "{refused}");
@@ -540,7 +545,7 @@ fn a_filter_keeps_drops_and_refuses() {
     let (runtime, _) = dynamic();
     let plugin = runtime.load(&guest("dynamic-filter")).unwrap();
     assert_eq!(plugin.kind(), Some(Kind::Filter));
-    let attachment = runtime.attach(&plugin, setting("{}", Limits::default()), &CancelToken::default()).unwrap();
+    let attachment = runtime.attach(&plugin, setting("{}", ample()), &CancelToken::default()).unwrap();
     let all: Vec<String> = (0..20).map(|i| if i % 3 == 0 { "drop".to_owned() } else { format!("r{i}") }).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     let kept: Vec<_> = (0..20).filter(|i| i % 3 != 0).map(|i| some(i, &format!("r{i}"))).collect();
@@ -658,7 +663,7 @@ fn components_with_several_memories_and_many_instances_run_as_those_of_python_an
     let component = with_instances(&with_instances(&guest("dynamic-filter"), empty, 40), with_memory, 2);
     let runtime = start(options());
     let plugin = runtime.load(&component).unwrap();
-    let attachment = runtime.attach(&plugin, setting("{}", Limits::default()), &CancelToken::default()).unwrap();
+    let attachment = runtime.attach(&plugin, setting("{}", ample()), &CancelToken::default()).unwrap();
     assert_eq!(values(&run(&attachment, &["a", "drop"], OnRejection::Drop).unwrap()), [some(0, "a")]);
 }
 
@@ -680,7 +685,7 @@ fn a_refusal_names_the_limit_and_how_to_build_the_component() {
     }
     let error = LoadError::from(CompileLimit::Memory).to_string();
     assert!(error.contains("more than 1024 MiB of memory; build it smaller"), "{error}");
-    let small = Limits { memory: 1 << 20, ..Limits::default() };
+    let small = Limits { memory: 1 << 20, ..ample() };
     let error = runtime.attach(&dynamic().1, setting("{}", small), &CancelToken::default()).unwrap_err().to_string();
     assert!(error.contains("its limit of 1 MiB; raise limits.memory (in Python"), "{error}");
 }
@@ -708,7 +713,7 @@ fn malformed_sections_are_refused() {
 
 #[test]
 fn a_plugin_gets_only_the_parts_that_it_reads_and_the_others_remain() {
-    let ((runtime, plugin), options) = (dynamic(), setting(r#"{"reads":"keys"}"#, Limits::default()));
+    let ((runtime, plugin), options) = (dynamic(), setting(r#"{"reads":"keys"}"#, ample()));
     let attachment = runtime.attach(plugin, options, &CancelToken::default()).unwrap();
     let (before, large) = (attachment.idle_memory(), "x".repeat(2 << 20));
     let out = run(&attachment, &["trap", "drop", &large, "upper a"], OnRejection::Drop).unwrap();

@@ -121,6 +121,20 @@ impl Counts for Counted {
     }
 }
 
+/// A clock that begins at a timestamp and advances with tokio's clock.
+#[derive(Debug)]
+struct TokioClock(Timestamp, tokio::time::Instant);
+
+impl millrace_model::Clock for TokioClock {
+    fn now(&self) -> Timestamp {
+        Timestamp::new(self.0.get() + self.monotonic().get())
+    }
+
+    fn monotonic_ns(&self) -> u64 {
+        u64::try_from(self.1.elapsed().as_nanos()).unwrap()
+    }
+}
+
 struct Bench {
     disk: SimDisk,
     partitions: Partitions,
@@ -131,6 +145,16 @@ struct Bench {
 impl Bench {
     async fn new(stage: Option<Arc<Obedient>>, configs: &[(&str, &str)]) -> Self {
         Self::with(Arc::new(Stages(stage)), configs).await
+    }
+
+    /// Returns a bench whose records and flushes age while a test sleeps on the paused clock.
+    async fn on_tokio_clock(configs: &[(&str, &str)]) -> Self {
+        let mut bench = Self::new(None, configs).await;
+        let clock = Arc::new(TokioClock(SystemClock::default().now(), tokio::time::Instant::now()));
+        let options = Options { clock, ..bench.partitions.options().clone() };
+        bench.partitions = Partitions::new(NODE, options, Arc::new(Stages(None)));
+        bench.follow().await;
+        bench
     }
 
     fn open(disk: &SimDisk, stages: Arc<dyn StageProvider>) -> Partitions {
@@ -532,14 +556,13 @@ async fn flush_messages_holds_the_ack_until_the_disk_has_it() {
 
 #[tokio::test(start_paused = true)]
 async fn flush_ms_brings_records_to_the_disk_in_time() {
-    let bench = Bench::new(None, &[("flush.ms", "1")]).await;
+    let bench = Bench::on_tokio_clock(&[("flush.ms", "1")]).await;
     let partition = bench.partition();
     let once_a_day = Intervals { retention_check: DAY, checkpoint: DAY, high_watermarks: DAY };
     tokio::spawn(bench.partitions.clone().keep_house(once_a_day));
     for end in [2, 4] {
         bench.append("a").await;
         assert_eq!(partition.inner().flushed(), Offset::new(end - 2));
-        std::thread::sleep(Duration::from_millis(5));
         tokio::time::sleep(Duration::from_millis(1100)).await;
         assert_eq!(partition.inner().flushed(), Offset::new(end));
     }
@@ -588,7 +611,7 @@ async fn what_the_cleaner_is_told_while_it_waits_is_in_force_at_once() {
 #[tokio::test(start_paused = true)]
 async fn what_is_compacted_and_has_a_retention_loses_its_old_segments_whenever_the_cleaner_looks_around() {
     for (policy, start) in [("compact,delete", 2), ("compact", 0), ("delete", 0)] {
-        let bench = Bench::new(None, &[("cleanup.policy", policy), ("retention.ms", "1")]).await;
+        let bench = Bench::on_tokio_clock(&[("cleanup.policy", policy), ("retention.ms", "1")]).await;
         let options = CleanerOptions {
             enabled: true,
             backoff: Duration::from_secs(15),
@@ -599,7 +622,6 @@ async fn what_is_compacted_and_has_a_retention_loses_its_old_segments_whenever_t
         tokio::spawn(bench.partitions.clone().keep_clean(follows));
         tokio::time::sleep(Duration::from_secs(1)).await;
         bench.append("a").await;
-        std::thread::sleep(Duration::from_millis(5));
         tokio::time::sleep(Duration::from_secs(15)).await;
         assert_eq!(bench.partition().reader().start_offset(), Offset::new(start), "{policy}");
     }

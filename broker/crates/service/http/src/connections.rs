@@ -461,8 +461,12 @@ mod tests {
         for _ in 0..MOST_CONNECTIONS {
             others.push(TcpStream::connect(address).await.unwrap());
         }
-        // The last connection gets its place when that of the reader is closed.
-        tokio::time::sleep(2 * CLOSE_AGAIN).await;
+        // To make room for the last connection, the port asks that of the reader to close, and then the next one.
+        assert_eq!(others[0].read(&mut [0]).await.unwrap(), 0);
+        // A paused clock stands still while a blocking task runs, so the reader cannot miss `LAST_RESPONSE`.
+        tokio::time::pause();
+        let (_reading, ended) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || ended.recv());
         reader.read_to_end(&mut answer).await.unwrap();
         assert!(answer.len() > LENGTH, "{} bytes", answer.len());
         serving.abort();

@@ -216,7 +216,7 @@ async fn a_batch_that_came_under_an_earlier_leader_epoch_gets_no_offset() {
     assert_eq!(partition.high_watermark(), Offset::ZERO);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 #[should_panic(expected = "polled after completion")]
 async fn an_append_that_is_polled_after_its_outcome_does_not_wait_for_ever() {
     let bench = Bench::new(None, &[]).await;

@@ -48,6 +48,12 @@ impl Held {
         self.0.lock().unwrap().as_ref().map_or(0, Vec::len)
     }
 
+    async fn wait_for_job(&self) {
+        while self.len() == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     fn let_go(&self) {
         let jobs = self.0.lock().unwrap().replace(Vec::new());
         jobs.into_iter().flatten().for_each(|job| job());
@@ -77,12 +83,7 @@ async fn cold_reads_do_not_stall_hot_ones() {
         let mut request = fetch("orders", id, &[(0, 1000)]);
         request.isolation_level = isolation;
         let sent = cold.send_version(12, &request).await.unwrap();
-        let left_to_others = async {
-            while held.len() == 0 {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, left_to_others).await.unwrap();
+        tokio::time::timeout(PATIENCE, held.wait_for_job()).await.unwrap();
         for _ in 0..10 {
             append(&mut hot, "orders", id, 0, &values).await;
             let at = append(&mut hot, "orders", id, 1, &values).await;
@@ -181,8 +182,10 @@ async fn a_follower_gets_its_hot_partitions_while_a_cold_one_is_read_from_the_di
     let test = async {
         assert_eq!(have_records(follower.ask(&request(0)).await.unwrap()), [false, true]);
         assert_eq!(disk.waits(), 0);
+        let received = node.next_fetches(1);
         let sent = follower.send(&request(1)).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        received.await;
+        held.wait_for_job().await;
         held.let_go();
         assert_eq!(have_records(follower.receive(sent).await.unwrap()), [true, false]);
 

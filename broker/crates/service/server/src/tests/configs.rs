@@ -197,19 +197,3 @@ async fn an_address_may_have_more_or_fewer_connections_than_the_others() {
     assert!(connect(&node, "127.0.0.3").await.1, "limits hold for connections to come");
     assert!(!connect(&node, "127.0.0.2").await.1);
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_beyond_all_that_there_may_be_waits_until_there_is_room() {
-    let limits = Arc::new(Limits::new(2, usize::MAX, BTreeMap::new()));
-    let options = Options { limits: Arc::clone(&limits), ..Options::default() };
-    let node = Node::with(&[], options, Stages::default()).await;
-    let (first, _second) = (node.client().await, node.client().await);
-    let mut third = Box::pin(Peer::connect(node.address, "third"));
-    assert!(tokio::time::timeout(Duration::from_millis(300), &mut third).await.is_err());
-    drop(first);
-    let _third = third.await.unwrap();
-    let mut fourth = Box::pin(Peer::connect(node.address, "fourth"));
-    assert!(tokio::time::timeout(Duration::from_millis(300), &mut fourth).await.is_err());
-    limits.set_as(&Limits::new(3, usize::MAX, BTreeMap::new()));
-    fourth.await.unwrap();
-}

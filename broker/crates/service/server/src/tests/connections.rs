@@ -7,7 +7,7 @@
 use super::node::PATIENCE;
 use crate::net::{Listener, Stream, Tcp};
 use crate::service::{Answer, Call, Outcome, Reply, Service};
-use crate::{Options, serve};
+use crate::{Limits, Options, serve};
 use bytes::{BufMut, BytesMut};
 use millrace_protocol::ApiKey;
 use millrace_protocol::header::{begin_response, end_response};
@@ -336,6 +336,36 @@ async fn a_client_that_is_gone_is_noticed_behind_a_request_that_waits() {
     tokio::time::timeout(PATIENCE, is_closed).await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_connection_beyond_all_that_there_may_be_waits_until_there_is_room() {
+    let limits = Arc::new(Limits::new(2, usize::MAX, BTreeMap::new()));
+    let options = Options { limits: Arc::clone(&limits), ..Options::default() };
+    let (streams, accepted) = mpsc::channel(4);
+    let (_stop, stopped) = watch::channel(false);
+    let service = Arc::new(Obedient::default());
+    tokio::spawn(serve(vec![(Given(accepted), Arc::default())], Arc::clone(&service), options, stopped));
+    let mut clients = Vec::new();
+    for correlation in 1..=4 {
+        let (mut client, server) = tokio::io::duplex(1 << 10);
+        client.write_all(&request(METADATA, correlation, "now", 0)).await.unwrap();
+        streams.send(server).await.unwrap();
+        clients.push(client);
+    }
+    // The paused clock advances only when the server has nothing left to do.
+    let served = async || {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        service.started()
+    };
+    assert_eq!(served().await, [1, 2]);
+    drop(clients.remove(0));
+    assert_eq!(served().await, [1, 2, 3]);
+    limits.set_as(&Limits::new(3, usize::MAX, BTreeMap::new()));
+    assert_eq!(served().await, [1, 2, 3, 4]);
+    for client in &mut clients {
+        assert!(client.read_u32().await.is_ok(), "a connection that has waited gets its response");
+    }
+}
+
 /// Connections that share 4 MiB for their large frames.
 async fn sharing_memory(count: usize) -> (Arc<Obedient>, Vec<DuplexStream>, watch::Sender<bool>) {
     let options = Options { request_max_bytes: 4 << 20, request_memory: 4 << 20, ..Options::default() };
@@ -464,8 +494,11 @@ fn a_large_write_that_blocks_its_thread_does_not_stop_other_connections() {
     let listeners = vec![(Tcp::new(listener, None, None), Arc::default())];
     runtime.spawn(serve(listeners, Arc::clone(&service), Options::default(), stopped));
     let [mut writer, mut other] = [(); 2].map(|()| std::net::TcpStream::connect(address).unwrap());
-    // Both threads go to sleep, and only one of them watches the sockets.
-    std::thread::sleep(Duration::from_millis(200));
+    // Both threads go to sleep, and only one of them watches the sockets. The count of a parked thread is odd.
+    let is_parked = |worker| runtime.metrics().worker_park_unpark_count(worker) % 2 == 1;
+    while service.open.load(Ordering::Relaxed) < 2 || !(0..2).all(is_parked) {
+        std::thread::sleep(Duration::from_millis(1));
+    }
     writer.write_all(&request(PRODUCE, 1, "block", 40_000)).unwrap();
     while service.started().is_empty() {
         std::thread::sleep(Duration::from_millis(1));
