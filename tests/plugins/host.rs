@@ -545,7 +545,8 @@ fn a_filter_keeps_drops_and_refuses() {
     let (runtime, _) = dynamic();
     let plugin = runtime.load(&guest("dynamic-filter")).unwrap();
     assert_eq!(plugin.kind(), Some(Kind::Filter));
-    let attachment = runtime.attach(&plugin, setting("{}", ample()), &CancelToken::default()).unwrap();
+    let limits = Limits { time: Duration::from_millis(500), ..Limits::default() };
+    let attachment = runtime.attach(&plugin, setting("{}", limits), &CancelToken::default()).unwrap();
     let all: Vec<String> = (0..20).map(|i| if i % 3 == 0 { "drop".to_owned() } else { format!("r{i}") }).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     let kept: Vec<_> = (0..20).filter(|i| i % 3 != 0).map(|i| some(i, &format!("r{i}"))).collect();
