@@ -239,7 +239,7 @@ fn only_a_table_that_is_younger_than_the_connector_is_read_with_no_data_and_its_
     server.sql("a", "BEGIN; DELETE FROM excluded; PREPARE TRANSACTION 'open'");
     create("running");
     let problems = || rest(http, "GET", "/v1/problems", None).1.to_string();
-    until(problems, |all| all.contains("public.running is read when the transactions"));
+    until(problems, |all| all.contains("public.running is waiting for open write transactions"));
     server.sql("a", "DELETE FROM old");
     until(|| topic("old"), |found| found == "d-");
     server.sql("a", "ROLLBACK PREPARED 'open'");

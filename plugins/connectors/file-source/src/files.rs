@@ -30,8 +30,8 @@ const BLOCK: u64 = 4096;
 const MISSING: &str = "a line feed or a closing quote is missing";
 const COMPLETE: &str =
     "complete the record in the file, or set last.line.wait.ms so that the end of a file also ends a line";
-const WITHOUT_TOTALS: &str = "export the table without that row, and have consumers skip its record; this entry ends when the file is \
-    replaced or removed, or the task restarts";
+const WITHOUT_TOTALS: &str = "export the table without that row, and have consumers skip its record; this problem \
+    is listed until the file is replaced or removed, or the task restarts";
 
 pub struct Files {
     selection: Selection,

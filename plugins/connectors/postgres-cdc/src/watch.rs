@@ -132,7 +132,7 @@ impl Watch {
 /// Lists the problem that a table cannot be read yet.
 pub fn report_wait(capture: &Capture, polled: &mut Polled) {
     if let Some(table) = capture.watch.catalog.published().find(|table| capture.is_unread(table)) {
-        let cause = format!("the table {} is read when the transactions that are writing have ended", table.name);
+        let cause = format!("the snapshot of the table {} is waiting for open write transactions to end", table.name);
         polled.report_waiting(&cause, "if this lasts, look for an open transaction in pg_stat_activity");
     }
 }
