@@ -96,6 +96,8 @@ fn offsets_deletions_and_other_topics_of_a_sink_are_counted_first() {
     );
     assert_eq!(position(http, "out"), 3);
 
+    let (is_done, printed) = command(http, &["connector", "offsets", "out", "--set", "in/0=999"]);
+    assert!(!is_done && printed.contains("before the offset 999") && !printed.contains("repeats"), "{printed}");
     says(http, "connector offsets out --set in/0=1", true, "warning: the sink out of in repeats 2 records");
     says(http, "dead-letters redrive dead", false, "the sink out was set back before the record");
     says(http, "dead-letters redrive dead --skip", true, "1 left out");

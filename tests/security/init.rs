@@ -264,7 +264,7 @@ fn the_secure_quickstart_shows_two_users_different_fields_also_when_it_runs_agai
         let (billing, support) = shown.split_once("billing reads").unwrap().1.split_once("support reads").unwrap();
         assert_eq!(billing.matches("4111111111111111").count(), 1, "{shown}");
         assert!(support.contains("1111\"") && !support.contains("41111") && !support.contains("one@"), "{shown}");
-        assert!(support.contains("TOPIC_AUTHORIZATION_FAILED") || support.contains("no right"), "{shown}");
+        assert!(support.contains("TOPIC_AUTHORIZATION_FAILED: no right on the topic "), "{shown}");
         terminal.stop(1);
     }
 }

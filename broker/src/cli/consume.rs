@@ -159,7 +159,7 @@ fn start_position(text: &str) -> Result<StartPosition, String> {
 
 /// `millrace consume TOPIC`
 pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError> {
-    options.connection.run(async |mut kafka| {
+    options.connection.run_on(&options.topic, async |mut kafka| {
         if options.follow {
             await_topic(&mut kafka, &options.topic, output).await;
         }

@@ -1,4 +1,4 @@
-//! Says how many records a command would repeat or skip, before it acts.
+//! Says how many records a command repeats or skips. They are counted before it acts.
 
 use super::client::{Client, Connection};
 use super::error::CliError;
@@ -15,20 +15,21 @@ pub struct DryRun {
 }
 
 impl DryRun {
-    /// Prints what a command would do. Returns true if the command is to act, which it also does if the records cannot be counted.
+    /// Counts what a command would do. A dry run prints that and returns `None`. Otherwise the command is to act, also
+    /// if the records cannot be counted, and prints the returned impacts with [`warn_if_changed`].
     ///
     /// # Errors
     /// Only a dry run fails, with the error that the command would have.
-    pub fn announce(
+    pub fn count(
         self,
         request: &PreviewRequest,
         connection: &Connection,
         output: &mut Output,
-    ) -> Result<bool, CliError> {
+    ) -> Result<Option<Vec<Impact>>, CliError> {
         let answer = Client::new(connection).and_then(|client| client.post::<PlanAnswer>("/v1/preview", request));
         if !self.dry_run {
             match answer {
-                Ok(answer) => warn(&answer.impacts, output),
+                Ok(answer) => return Ok(Some(answer.impacts)),
                 // The command itself reports all other errors.
                 Err(error) if error.kind == Some(ErrorKind::NotFound) && error.error.contains("path") => {
                     output.note(
@@ -37,22 +38,30 @@ impl DryRun {
                 }
                 Err(_) => {}
             }
-            return Ok(true);
+            return Ok(Some(Vec::new()));
         }
         let answer = answer?;
         if connection.json {
-            return output.json(&answer).map(|()| false);
+            return output.json(&answer).map(|()| None);
         }
         output.differences(&answer.differences);
         answer.impacts.iter().for_each(|impact| output.line(describe(impact)));
         answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
         let none = if answer.impacts.is_empty() { "no plugin or sink would repeat or skip a record; " } else { "" };
         output.line(format!("{none}this was a dry run, and nothing has changed"));
-        Ok(false)
+        Ok(None)
     }
 }
 
-/// Prints the impacts of a command that is about to act.
+/// Prints the impacts of a command if its outcome says that the change is stored, or may still be.
+pub fn warn_if_changed<T>(impacts: &[Impact], outcome: &Result<T, CliError>, output: &mut Output) {
+    use ErrorKind::{ConnectorsDoNotRun, NotInForce, TimedOut};
+    if matches!(outcome, Ok(_) | Err(CliError { kind: Some(TimedOut | NotInForce | ConnectorsDoNotRun), .. })) {
+        warn(impacts, output);
+    }
+}
+
+/// Prints the impacts of a command that has acted.
 pub fn warn(impacts: &[Impact], output: &mut Output) {
     for impact in impacts {
         let kind = if impact.is_nothing() { "note" } else { "warning" };

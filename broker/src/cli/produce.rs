@@ -25,6 +25,8 @@ use std::io::StdinLock;
 const BATCH_BYTES: usize = 256 << 10;
 /// The most bytes of a line, unless the topic accepts larger batches. A line above `max.message.bytes` can still fit when it is compressed.
 const LONGEST_LINE: usize = 64 << 20;
+/// The start of the list of reasons in Kafka's message for a batch with invalid records.
+const RAW_REASONS: &str = ", and only showing the first three errors";
 
 /// `millrace produce`
 #[derive(Clone, Debug, Args)]
@@ -107,7 +109,7 @@ impl NewRecord {
 
 /// `millrace produce TOPIC [VALUE]`
 pub fn run(options: &ProduceOptions, output: &mut Output) -> Result<(), CliError> {
-    options.connection.run(async |kafka| {
+    options.connection.run_on(&options.topic, async |kafka| {
         let mut producer = Producer::new(kafka, options).await?;
         if options.value.is_some() || options.tombstone {
             let value = options.value.clone().map(String::into_bytes);
@@ -236,8 +238,13 @@ impl<'a> Producer<'a> {
             problems.extend(outcome.err().map(|reason| record.place().problem(reason)));
         }
         let error = CliError::new(format!("not all records fit the schema of {}", self.options.topic));
-        let error =
-            error.of_class(INVALID_INPUT).next(format!("{}; none of the lines after those is sent", stored(self.sent)));
+        let next = match (self.options.connection.http.json, self.sent) {
+            // Scripts may compare the JSON, so it keeps its released text.
+            (true, sent) => format!("{}; none of the lines after those is sent", stored(sent)),
+            (false, 0) => "nothing is stored; correct the input and run the command again".to_owned(),
+            (false, sent) => format!("{}; correct the rest of the input and send only that", stored(sent)),
+        };
+        let error = error.of_class(INVALID_INPUT).next(next);
         if problems.is_empty() { Ok(()) } else { Err(CliError { problems, ..error }) }
     }
 
@@ -269,7 +276,7 @@ impl<'a> Producer<'a> {
             let size = batch.bytes().len();
             if size <= self.limit {
                 let produced = self.kafka.produce(&self.options.topic, partition, &batch).await;
-                produced.map_err(|error| refused(error, records, self.sent))?;
+                produced.map_err(|error| refused(error, records, self.sent, self.options.connection.http.json))?;
                 self.sent += records.len();
             } else if let [record] = records {
                 return Err(self.too_large(record, size));
@@ -339,7 +346,7 @@ pub fn batch<'a>(
 }
 
 /// Returns the error for a refused batch, with a problem for each invalid record and its line.
-fn refused(error: ClientError, records: &[&NewRecord], sent: usize) -> CliError {
+fn refused(error: ClientError, records: &[&NewRecord], sent: usize, json: bool) -> CliError {
     let is_unknown = |code| matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend);
     let faulty = match error.response() {
         Some(response) if !response.code().is_some_and(is_unknown) => &response.records,
@@ -366,7 +373,12 @@ fn refused(error: ClientError, records: &[&NewRecord], sent: usize) -> CliError 
     if error.response().is_some_and(|it| it.code() == Some(ErrorCode::InvalidTopicException) && it.message.is_none()) {
         next.push_str("; clients cannot write to internal topics, so choose another topic");
     }
-    let error = CliError::from(error);
+    // The message ends with the first reasons, which the problems show, too. Kafka's is a raw list.
+    let repeated = faulty.first().filter(|_| !json).map(|(index, _)| format!("; record {index}: "));
+    let mut error = CliError::from(error);
+    if let Some(at) = repeated.and_then(|first| error.error.find(RAW_REASONS).or_else(|| error.error.find(&first))) {
+        error.error.truncate(at);
+    }
     CliError { problems, next: error.next.or(Some(next)), ..error }
 }
 
@@ -383,5 +395,24 @@ mod tests {
         assert_eq!(split(b"a::\xff::b", b"::"), Some((&b"a"[..], &b"\xff::b"[..])));
         assert_eq!(split(b"\xfe\t", b"\t"), Some((&b"\xfe"[..], &b""[..])));
         assert_eq!(split(b"a", b"::"), None);
+    }
+
+    #[test]
+    fn the_reason_of_an_invalid_record_is_printed_once_and_json_keeps_the_message_of_the_broker() {
+        let head = "One or more records have been rejected due to 1 record errors in total";
+        let message = format!("{head}{RAW_REASONS} at most: [RecordError(batchIndex=0, message='no key')]");
+        let error = |message: &str, json| {
+            let response = millrace_client::ErrorResponse {
+                error_code: ErrorCode::InvalidRecord.code(),
+                message: Some(message.to_owned()),
+                records: vec![(0, Some("no key".to_owned()))],
+            };
+            refused(ClientError::Refused { request: "Produce", response }, &[], 0, json)
+        };
+        assert_eq!(error(&message, false).error, format!("INVALID_RECORD: {head}"));
+        let of_plugin = error("check refuses 1 of 1 records; record 0: no key", false);
+        assert_eq!(of_plugin.error, "INVALID_RECORD: check refuses 1 of 1 records");
+        assert_eq!(error(&message, false).problems, [FileLocation::file("record").problem("no key")]);
+        assert_eq!(error(&message, true).error, format!("INVALID_RECORD: {message}"));
     }
 }

@@ -89,8 +89,9 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
     let answer = ask(&paths, &connection, output, |client, request, working, output| {
         // The apply reports the errors of the files.
         let impacts = client.post::<PlanAnswer>("/v1/plan", request).map(|plan| plan.impacts).unwrap_or_default();
-        working.suspend(|| preview::warn(&impacts, output));
-        Ok(PlanAnswer { impacts, ..client.post("/v1/apply", request)? })
+        let outcome = client.post::<PlanAnswer>("/v1/apply", request);
+        working.suspend(|| preview::warn_if_changed(&impacts, &outcome, output));
+        Ok(PlanAnswer { impacts, ..outcome? })
     })?;
     if options.connection.json {
         return output.json(&answer);

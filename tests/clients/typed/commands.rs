@@ -14,6 +14,7 @@ fn produce_and_the_http_port_encode_json_and_name_what_does_not_fit() {
     let (code, _, err) = run(&broker, &["produce", "orders"], &format!("{good}\n{bad}\n"));
     assert_eq!(code, 1);
     has(&err, "stdin:2: the value cannot be encoded: it does not match the schema 1: field id: expected a long");
+    has(&run(&broker, &["produce", "orders", bad], "").2, "next: nothing is stored; correct the input");
     has(&run(&broker, &["produce", "empty", &good], "").2, "no schema under the subject empty-value");
 
     let send = |topic: &str, body: &str| {

@@ -42,7 +42,7 @@ Examples:
 /// Runs one of the commands.
 pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
-        DeadLettersCommand::List(of) => of.connection.run(async |mut kafka| {
+        DeadLettersCommand::List(of) => of.connection.run_on(&of.topic, async |mut kafka| {
             kafka.read_committed();
             of.list(&mut kafka, output).await
         }),

@@ -4,7 +4,7 @@ use super::{FollowerName, find_topic, note_repartition};
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::preview::DryRun;
+use crate::cli::preview::{DryRun, warn_if_changed};
 use clap::{Args, Subcommand};
 use millrace_api::{ErrorKind, PlanAnswer, PreviewRequest};
 use millrace_files::follow::start_at;
@@ -78,10 +78,11 @@ pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError
 fn reset(of: &FollowerOptions, to: StartAt, preview: DryRun, output: &mut Output) -> Result<(), CliError> {
     let topic = find_topic(&of.plugin.topic, &of.connection)?;
     let name = of.plugin.find(&topic.plugins, "at the follow stage", |_| true)?.name;
-    if !preview.announce(&PreviewRequest::Reset { topic: topic.name, name, to }, &of.connection, output)? {
-        return Ok(());
-    }
-    control(of, FollowAction::Reset(to), &format!("is reset to {to}"), output)
+    let request = PreviewRequest::Reset { topic: topic.name, name, to };
+    let Some(impacts) = preview.count(&request, &of.connection, output)? else { return Ok(()) };
+    let outcome = control(of, FollowAction::Reset(to), &format!("is reset to {to}"), output);
+    warn_if_changed(&impacts, &outcome, output);
+    outcome
 }
 
 fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mut Output) -> Result<(), CliError> {
@@ -101,11 +102,12 @@ fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mu
 
 fn roll_back(topic: &str, preview: DryRun, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
     let topic = find_topic(topic, connection)?;
-    if !preview.announce(&PreviewRequest::Rollback(topic.name.clone()), connection, output)? {
-        return Ok(());
-    }
+    let request = PreviewRequest::Rollback(topic.name.clone());
+    let Some(impacts) = preview.count(&request, connection, output)? else { return Ok(()) };
     let path = format!("/v1/topics/{}/rollback", topic.name);
-    let answer: PlanAnswer = Client::new(connection)?.post(&path, &json!({}))?;
+    let outcome = Client::new(connection)?.post::<PlanAnswer>(&path, &json!({}));
+    warn_if_changed(&impacts, &outcome, output);
+    let answer = outcome?;
     if connection.json {
         return output.json(&answer);
     }

@@ -4,7 +4,7 @@ use super::rest::{ConnectorOptions, RemoteConnector, saved, sink_offset};
 use super::status::{Status, word};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::preview::DryRun;
+use crate::cli::preview::{DryRun, warn_if_changed};
 use clap::Args;
 use millrace_api::PreviewRequest;
 use millrace_metadata::{ConnectorKind, RunState};
@@ -56,13 +56,13 @@ pub(super) fn run(options: &OffsetsOptions, output: &mut Output) -> Result<(), C
         let offsets =
             (!options.reset).then(|| options.set.iter().map(|(_, offset)| offset.clone()).collect::<Vec<_>>());
         let request = PreviewRequest::Offsets { connector: name.clone(), offsets: offsets.clone() };
-        if !options.preview.announce(&request, connection, output)? {
-            return Ok(());
-        }
-        match offsets {
-            Some(offsets) => connector.send("PATCH", "/offsets", Some(&json!({"offsets": offsets})))?,
-            None => connector.send("DELETE", "/offsets", None)?,
-        }
+        let Some(impacts) = options.preview.count(&request, connection, output)? else { return Ok(()) };
+        let outcome = match offsets {
+            Some(offsets) => connector.send("PATCH", "/offsets", Some(&json!({"offsets": offsets}))),
+            None => connector.send("DELETE", "/offsets", None),
+        };
+        warn_if_changed(&impacts, &outcome, output);
+        outcome?;
     }
     let saved = saved(&connector)?;
     if connection.json {

@@ -4,7 +4,7 @@ use super::rest::{ConnectorOptions, RemoteConnector};
 use super::status::{RunStatus, Status, advice, painted};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, printable};
-use crate::cli::preview::DryRun;
+use crate::cli::preview::{DryRun, warn_if_changed};
 use clap::Args;
 use millrace_api::PreviewRequest;
 use millrace_metadata::RunState;
@@ -53,10 +53,11 @@ pub(super) fn restart(options: &RestartOptions, output: &mut Output) -> Result<(
 
 pub(super) fn delete(of: &ConnectorOptions, preview: DryRun, output: &mut Output) -> Result<(), CliError> {
     let connector = RemoteConnector::new(&of.name, &of.connection)?;
-    if !preview.announce(&PreviewRequest::DeleteConnector(of.name.clone()), &of.connection, output)? {
-        return Ok(());
-    }
-    connector.send("DELETE", "", None)?;
+    let request = PreviewRequest::DeleteConnector(of.name.clone());
+    let Some(impacts) = preview.count(&request, &of.connection, output)? else { return Ok(()) };
+    let outcome = connector.send("DELETE", "", None);
+    warn_if_changed(&impacts, &outcome, output);
+    outcome?;
     let line = format!("deleted {}; its topics and its offsets remain", of.name);
     output.result(of.connection.json, &json!({"deleted": of.name}), line)
 }

@@ -8,6 +8,7 @@ use millrace_api::{CallerProof, ErrorKind, RelayInfo, StatusAnswer};
 use millrace_client::{ClientError, HttpPort, TransportError};
 use millrace_config::client::ClientSecurity;
 use millrace_peer::PeerError;
+use millrace_protocol::ErrorCode;
 
 enum Way {
     Http(Box<HttpPort>),
@@ -35,6 +36,20 @@ impl KafkaConnection {
                 Way::Kafka(addresses) => Kafka::connect_with(&addresses, security).await.map_err(not_connected)?,
             };
             work(kafka).await
+        })
+    }
+
+    /// Like [`Self::run`], for work on one topic. Fetch and Produce responses refuse a topic with only an error code,
+    /// so this adds its name to the text for people. Scripts may compare the JSON, which keeps the bare code.
+    ///
+    /// # Errors
+    /// Fails if no broker answers, or with the error of `work`.
+    pub fn run_on<T>(&self, topic: &str, work: impl AsyncFnOnce(Kafka) -> Result<T, CliError>) -> Result<T, CliError> {
+        self.run(work).map_err(|mut error| {
+            if !self.http.json && error.error == ErrorCode::TopicAuthorizationFailed.to_string() {
+                error.error = format!("{}: no right on the topic {topic}", error.error);
+            }
+            error
         })
     }
 

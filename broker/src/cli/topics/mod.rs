@@ -9,7 +9,7 @@ use super::client::{Client, Connection, KafkaConnection};
 use super::error::CliError;
 use super::kafka::{self, TIMEOUT_MS, check};
 use super::output::{Output, counted, joined};
-use super::preview::DryRun;
+use super::preview::{DryRun, warn, warn_if_changed};
 use super::produce::pair;
 use super::remote;
 use clap::{Args, Subcommand};
@@ -177,12 +177,14 @@ fn not_created(error: ClientError, name: &str) -> CliError {
 }
 
 fn promote(names: &[String], preview: DryRun, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
-    if !preview.announce(&PreviewRequest::Promote(names.to_vec()), connection, output)? {
-        return Ok(());
-    }
+    let request = PreviewRequest::Promote(names.to_vec());
+    let Some(mut impacts) = preview.count(&request, connection, output)? else { return Ok(()) };
     let client = Client::new(connection)?;
     for name in names {
-        client.order("POST", &format!("/v1/topics/{}/promote", path_segment(name)), Some(&json!({})))?;
+        let outcome = client.order("POST", &format!("/v1/topics/{}/promote", path_segment(name)), Some(&json!({})));
+        // The impacts are those of all topics, so they are printed only once.
+        warn_if_changed(&std::mem::take(&mut impacts), &outcome, output);
+        outcome?;
         if !connection.json {
             output.line(format!("promoted {name}; producers can now write to it"));
         }
@@ -192,13 +194,10 @@ fn promote(names: &[String], preview: DryRun, connection: &Connection, output: &
 
 /// Deletes topics. Some can fail while others are deleted, so each result is reported.
 fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode, CliError> {
-    if !options.preview.announce(
-        &PreviewRequest::DeleteTopics(options.names.clone()),
-        &options.connection.http,
-        output,
-    )? {
+    let request = PreviewRequest::DeleteTopics(options.names.clone());
+    let Some(impacts) = options.preview.count(&request, &options.connection.http, output)? else {
         return Ok(ExitCode::SUCCESS);
-    }
+    };
     let names = options.names.iter().map(|topic| topic_name(topic)).collect();
     let request = DeleteTopicsRequest::default().with_topic_names(names).with_timeout_ms(TIMEOUT_MS);
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
@@ -212,6 +211,9 @@ fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode,
         }
         Ok(())
     })?;
+    if !deleted.is_empty() || failed.iter().any(|(_, error)| error.class == "timed-out") {
+        warn(&impacts, output);
+    }
     let code = if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if options.connection.http.json {
         output.json(&deletion_as_json(&deleted, &failed))?;
