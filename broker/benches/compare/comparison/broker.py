@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -42,6 +42,10 @@ class Broker:
         """Empties the directory, and prepares it for a first start."""
         shutil.rmtree(self.dir, ignore_errors=True)
         self.dir.mkdir(parents=True)
+
+    def configure(self, settings: Mapping[str, int]) -> None:
+        """Adds Kafka's broker configs to the files that `format` has written."""
+        raise Failure(f"{self.name} is started by a command, so its configs cannot be set")
 
     def start(self, *client: object, workload: str | None = None) -> Report:
         """Starts the nodes, and waits for a command of loadgen; by default until they answer Metadata.

@@ -25,7 +25,7 @@ def parser() -> argparse.ArgumentParser:
     p.add_argument(
         "--workloads",
         default=",".join(workloads.ANY_BROKER),
-        help=f"default: %(default)s. Further ones: {', '.join(workloads.MILLRACE_ONLY)}. goals: all that have a goal",
+        help=f"default: %(default)s. Further ones: {', '.join(workloads.FURTHER)}. goals: all that have a goal",
     )
     p.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     p.add_argument("--scale", type=float, default=1.0, help="multiplies the amounts of data")
@@ -41,7 +41,7 @@ def parser() -> argparse.ArgumentParser:
     baseline = p.add_mutually_exclusive_group()
     baseline.add_argument("--before", metavar="BINARY", type=Path, help="another Millrace binary in place of Kafka")
     baseline.add_argument("--no-kafka", action="store_true", help="ours and the limit only")
-    baseline.add_argument("--kafka-cluster", action="store_true", help="replication also runs on three nodes of Kafka")
+    baseline.add_argument("--kafka-cluster", action="store_true", help="the loads of clusters also run on Kafka")
     p.add_argument("--perf", metavar="FILE", type=Path, help="profile ours with perf record -g, into FILE.WORKLOAD")
     p.add_argument("--ours-port", type=int, default=27192, help="default: %(default)s")
     p.add_argument("--kafka-port", type=int, default=27092, help="also that of --before (default: %(default)s)")
@@ -55,9 +55,9 @@ def parse() -> argparse.Namespace:
     o = p.parse_args()
     o.workloads = [name for word in o.workloads.split(",") for name in (workloads.GOALS if word == "goals" else [word])]
     o.binary = None if o.ours or o.twin else Path(os.environ.get("MILLRACE_BIN", programs.TARGET / "release/millrace"))
-    if unknown := [name for name in o.workloads if name not in workloads.ANY_BROKER + workloads.MILLRACE_ONLY]:
+    if unknown := [name for name in o.workloads if name not in workloads.ANY_BROKER + workloads.FURTHER]:
         p.error(f"unknown workloads: {', '.join(unknown)}; --help lists them")
-    if not o.binary and (special := [name for name in o.workloads if name in workloads.MILLRACE_ONLY]):
+    if not o.binary and (special := [name for name in o.workloads if name in workloads.FURTHER]):
         p.error(f"--ours and --twin cannot run {', '.join(special)}; name a Millrace binary with MILLRACE_BIN instead")
     if o.twin and (o.no_kafka or o.before):
         p.error("--twin compares Kafka with Kafka, so it excludes --no-kafka and --before")
@@ -91,8 +91,8 @@ def contenders(o: argparse.Namespace, scratch: Path, nodes: int, with_kafka: boo
 
 
 def measure(o: argparse.Namespace, run: Run) -> None:
-    singles = contenders(o, run.scratch, 1, run.wanted(*workloads.ANY_BROKER) and not o.no_kafka)
-    clusters = contenders(o, run.scratch, 3, o.kafka_cluster) if run.wanted("replication") else []
+    singles = contenders(o, run.scratch, 1, run.wanted(*workloads.ANY_BROKER, *workloads.ON_DISK) and not o.no_kafka)
+    clusters = contenders(o, run.scratch, 3, o.kafka_cluster) if run.wanted(*workloads.ON_CLUSTERS) else []
     try:
         programs.build()
         if any(isinstance(broker, Kafka) for broker in singles + clusters):

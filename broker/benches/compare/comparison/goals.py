@@ -1,4 +1,4 @@
-"""The goals for small batches, replication and the start."""
+"""The goals for small batches, replication, loads that reach the disk, idle nodes, the start and the stop."""
 
 from typing import NamedTuple
 
@@ -6,11 +6,29 @@ from typing import NamedTuple
 class Goal(NamedTuple):
     workload: str
     metric: str
-    # "kafka" or "limit" in the same workload, or another workload on the same broker.
+    # "kafka" or "limit" in the same workload, or another workload on the same broker. It is empty if there is none.
     reference: str
     # The greatest ratio to the reference that meets the goal, or with `is_absolute` the greatest value.
-    most: float
+    bound: float
     is_absolute: bool = False
+    # The bound is the least ratio or value instead.
+    is_minimum: bool = False
+    # The worst round must meet an absolute goal, and not only the median.
+    in_every_round: bool = False
+
+    def is_met(self, outcome: float) -> bool:
+        return outcome >= self.bound if self.is_minimum else outcome <= self.bound
+
+
+def sustained(workload: str) -> list[Goal]:
+    return [
+        # A broker must not meet the other goals by taking less than the load.
+        Goal(workload, "mb_s", "limit", 190, is_absolute=True, is_minimum=True),
+        Goal(workload, "p99_ms", "kafka", 0.1),
+        # This goal holds only on a machine whose limit meets it.
+        Goal(workload, "p99_ms", "limit", 20, is_absolute=True),
+        Goal(workload, "cpu_gb", "kafka", 1 / 3),
+    ]
 
 
 GOALS = [
@@ -25,4 +43,13 @@ GOALS = [
     Goal("large-start-killed", "start_s", "large-start-empty", 2, is_absolute=True),
     Goal("large-start-killed", "fetched_s", "large-start-empty", 2, is_absolute=True),
     Goal("first-start", "acked_s", "first-start-plain", 1, is_absolute=True),
+    *sustained("sustained"),
+    *sustained("sustained-cold"),
+    *sustained("sustained-cleaner"),
+    Goal("synced-100", "mb_s", "synced-1", 0.7, is_minimum=True),
+    Goal("synced-100", "mb_s", "kafka", 5, is_minimum=True),
+    Goal("sustained-cluster", "leader_changes", "kafka", 0, is_absolute=True, in_every_round=True),
+    Goal("sustained-cluster", "shrinks", "kafka", 0, is_absolute=True, in_every_round=True),
+    Goal("idle", "idle_cores", "", 0.02, is_absolute=True),
+    Goal("large-stop", "wall_s", "", 10, is_absolute=True),
 ]

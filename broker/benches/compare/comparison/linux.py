@@ -2,6 +2,7 @@
 
 import os
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -44,6 +45,16 @@ def memory_bytes(pids: list[int], field: str) -> int:
     return total
 
 
+def read_bytes(pids: list[int]) -> int:
+    """Returns the bytes that were read from a disk, and not from the page cache."""
+    total = 0
+    for pid in pids:
+        with suppress(OSError):
+            lines = Path(f"/proc/{pid}/io").read_text().splitlines()
+            total += sum(int(line.split()[1]) for line in lines if line.startswith("read_bytes:"))
+    return total
+
+
 def busy_seconds() -> float:
     """Returns the CPU seconds that all processes of the machine have used, and that its host has taken."""
     with open("/proc/stat") as file:
@@ -74,8 +85,20 @@ def owns_port(pids: list[int], port: int) -> bool:
 def disk_bytes(directory: Path) -> int:
     """Returns the bytes on disk, without holes."""
     total = 0
-    for folder, _, files in os.walk(directory):
-        for name in files:
+    for folder, _, names in os.walk(directory):
+        for name in names:
             with suppress(OSError):  # The file was deleted meanwhile.
                 total += os.lstat(os.path.join(folder, name)).st_blocks * 512
     return total
+
+
+def files(directory: Path) -> set[Path]:
+    return {Path(folder, name) for folder, _, names in os.walk(directory) for name in names}
+
+
+def evict(paths: Iterable[Path]) -> None:
+    """Drops these files from the page cache. They are synced first, because the kernel keeps dirty pages."""
+    for path in paths:
+        with suppress(FileNotFoundError), path.open("rb") as file:
+            os.fdatasync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

@@ -37,6 +37,8 @@ METRICS = {
     "wall_s": Metric("wall time", "s", False, 1.35),
     "write_ms": Metric("longest write", "ms", False, 2),
     "stopped_ms": Metric("machine stopped", "ms", False, 2),
+    "leader_changes": Metric("leader changes", "", False, 2),
+    "shrinks": Metric("in-sync shrinks", "", False, 2),
 }
 
 

@@ -6,6 +6,7 @@ Node N, counted from 0, has the port P + N for clients, and those 1,000 and 2,00
 import json
 import shlex
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 
 from .broker import Broker
@@ -31,6 +32,12 @@ class Kafka(Broker):
         command = [KAFKA, "format", len(self.commands), "--port", self.ports[0], "--scratch", self.dir]
         subprocess.run(list(map(str, command)), check=True, stdout=subprocess.DEVNULL)
 
+    def configure(self, settings: Mapping[str, int]) -> None:
+        # Kafka otherwise applies no retention in its first 30 s.
+        settings = {"log.initial.task.delay.ms": 1000, **settings}
+        for file in self.dir.glob("kafka/node*/server.properties"):
+            file.write_text(file.read_text() + "".join(f"{key}={value}\n" for key, value in settings.items()))
+
 
 class Millrace(Broker):
     def __init__(self, name: str, port: int, directory: Path, nodes: int, binary: Path) -> None:
@@ -43,6 +50,11 @@ class Millrace(Broker):
         super().format()
         for node in range(len(self.commands)):
             (self.dir / f"node-{node}.toml").write_text(self.node_file(node))
+
+    def configure(self, settings: Mapping[str, int]) -> None:
+        # The table `config` is the last one of a node file.
+        for file in self.dir.glob("node-*.toml"):
+            file.write_text(file.read_text() + "".join(f'"{key}" = {value}\n' for key, value in settings.items()))
 
     def address(self, above: int) -> str:
         return f"127.0.0.1:{self.ports[0] + above}"

@@ -52,10 +52,10 @@ def background(*command: object) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def finish(process: subprocess.Popen[str], job: str) -> Report:
+def finish(process: subprocess.Popen[str], job: str, timeout: float = 60, accepted: tuple[int, ...] = (0,)) -> Report:
     """Waits for a command in the background, and returns its last line of JSON."""
-    output, errors = process.communicate(timeout=60)
-    if process.returncode != 0:
+    output, errors = process.communicate(timeout=timeout)
+    if process.returncode not in accepted:
         raise Failure(f"{job} failed: {(errors.strip() or output.strip())[-300:]}")
     report: Report = json.loads(output.splitlines()[-1])
     return report

@@ -64,11 +64,13 @@ def goal_row(summary: Summary, goal: Goal, who: str) -> list[str] | None:
     workload, other = (goal.workload, goal.reference) if goal.reference in ("kafka", "limit") else (goal.reference, who)
     reference = summary.get((workload, goal.metric), {}).get(other)
     factor, metric = ratio(series, reference), METRICS[goal.metric]
-    outcome = median(series) if goal.is_absolute else factor and factor.median
+    value = (min if goal.is_minimum else max)(series.values()) if goal.in_every_round else median(series)
+    outcome = value if goal.is_absolute else factor and factor.median
+    bound = f"{'at least ' if goal.is_minimum else ''}{number(goal.bound)}"
     return [
-        *(goal.workload, metric.label, metric.unit, who, cell(series), goal.reference, cell(reference)),
-        *(str(factor or ""), f"{goal.most} {metric.unit if goal.is_absolute else 'times'}"),
-        "not measured" if outcome is None else "met" if outcome <= goal.most else "missed",
+        *(goal.workload, metric.label, metric.unit, who, number(value), goal.reference, cell(reference)),
+        *(str(factor or ""), f"{bound} {metric.unit if goal.is_absolute else 'times'}"),
+        "not measured" if outcome is None else "met" if goal.is_met(outcome) else "missed",
     ]
 
 

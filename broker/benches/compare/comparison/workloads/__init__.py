@@ -1,21 +1,27 @@
 """The workloads, and the order in which a run takes them."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 
 from ..broker import Broker
 from ..products import Millrace
 from ..programs import note
 from ..run import Run
-from . import capacity, growth, latency, plugins, replication, starts, streams
+from . import capacity, growth, latency, plugins, replication, starts, streams, sustained, synced
 
 ON_WARM_BROKERS = ["produce", "consume", "fanout", "latency", "latency-load", "partitions", "connections"]
 ANY_BROKER = ["startup", "restart", *ON_WARM_BROKERS]
-MILLRACE_ONLY = ["headers", "view", "replication", "large-start", "first-start", "growth"]
+MILLRACE_ONLY = ["headers", "view", "replication", "large-start", "first-start", "growth", "idle", "large-stop"]
+ON_DISK = [*sustained.VARIANTS, "synced"]
+ON_CLUSTERS = ["replication", "sustained-cluster"]
+FURTHER = [*ON_DISK, "sustained-cluster", *MILLRACE_ONLY]
 GOALS = ["headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
+GOALS += [*ON_DISK, "sustained-cluster", "idle", "large-stop"]
 
 
 def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
-    """Runs the chosen workloads on single nodes, and `replication` on the clusters."""
+    """Runs the chosen workloads on single nodes, or on the clusters."""
     if run.wanted("startup", "restart"):
         for _ in run.rounds("start and restart"):
             run.each(singles, "startup", partial(starts.start_and_restart, run))
@@ -30,9 +36,48 @@ def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
         replication.measure(run, clusters)
     if run.wanted("growth"):
         growth.measure(run, millraces)
-    # This comes last, because the kernel is still busy with its many files afterwards.
+    if run.wanted(*ON_DISK):
+        on_disk(run, singles)
+    if run.wanted("sustained-cluster"):
+        with retaining(run, clusters) as running:
+            for _ in run.rounds("sustained-cluster"):
+                run.each(running, "sustained-cluster", partial(sustained.on_cluster, run))
+                run.attempt("sustained-cluster", "limit", partial(sustained.cluster_floor, run), "sustained-cluster")
+    # These come last, because the kernel is still busy with their many files afterwards.
     if run.wanted("large-start"):
         starts.large_start(run, millraces)
+    for name, step in [("large-stop", starts.large_stop), ("idle", starts.idle)]:
+        if run.wanted(name):
+            for _ in run.rounds(name):
+                run.each(millraces, name, partial(step, run))
+
+
+@contextmanager
+def retaining(run: Run, brokers: list[Broker]) -> Iterator[list[Broker]]:
+    """Gives the block warm brokers that apply retention and compaction every second."""
+
+    def prepare(broker: Broker) -> None:
+        broker.format()
+        broker.configure(sustained.SETTINGS)
+        broker.start()
+        streams.warm(run, broker)
+        latency.warm(run, broker)
+
+    note("starting and warming up")
+    run.each(brokers, "warm-up", prepare)
+    yield [broker for broker in brokers if broker.is_running()]
+    for broker in brokers:
+        broker.discard()
+
+
+def on_disk(run: Run, brokers: list[Broker]) -> None:
+    with retaining(run, brokers) as running:
+        for _ in run.rounds("loads that reach the disk"):
+            for name in filter(run.wanted, sustained.VARIANTS):
+                run.each(running, name, partial(sustained.on_node, run, name))
+                run.attempt(name, "limit", partial(sustained.node_floor, run), name)
+            if run.wanted("synced"):
+                synced.measure(run, running)
 
 
 def on_warm_brokers(run: Run, brokers: list[Broker]) -> None:

@@ -1,6 +1,10 @@
-"""`startup`, `restart`, `first-start` and `large-start`: the time from the start of a process until it serves."""
+"""`startup`, `restart`, `first-start` and `large-start`: the time from the start of a process until it serves.
+
+`large-stop` and `idle` have as many partitions as `large-start`, or more.
+"""
 
 import signal
+import time
 from functools import partial
 
 from ..broker import Broker
@@ -119,3 +123,30 @@ def large_start(run: Run, brokers: list[Millrace]) -> None:
         run.each(prepared, "large-start", partial(restart_twice, run, last_topics))
     for broker in brokers:
         broker.discard()
+
+
+def large_stop(run: Run, broker: Millrace) -> None:
+    with broker.fresh():
+        broker.start()
+        count = run.scaled(100_000)
+        # The first records may be on the disk by the time the last topic exists, so all partitions get a new one.
+        for n, topic in enumerate(create_partitions(broker, count)):
+            broker.load(
+                "fill", "--topic", topic, "--records", min(PARTITIONS_OF_TOPIC, count - n * PARTITIONS_OF_TOPIC)
+            )
+        began = time.monotonic()
+        stop_cleanly(broker)
+        run.record("large-stop", broker.name, {"partitions": count}, wall_s=time.monotonic() - began)
+
+
+def idle(run: Run, broker: Millrace) -> None:
+    count, seconds = run.scaled(200_000), max(60 * run.scale, 2)
+    with broker.fresh():
+        broker.start()
+        create_partitions(broker, count)
+        # `settle` would fail on a broker that is never idle, which is the one that this workload must report.
+        time.sleep(seconds / 2)
+        with broker.metered("idle") as usage:
+            time.sleep(seconds)
+        cores = usage.cpu_s / usage.wall_s
+        run.record("idle", broker.name, {"partitions": count}, idle_cores=cores, rss_mb=broker.memory())

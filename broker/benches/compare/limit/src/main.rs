@@ -6,20 +6,23 @@
 //! * replicate: produce, but forward each frame to two servers that do the same, and answer when both have.
 //! * relay: append small records, and send each to a consumer.
 //! * stall: the latency of a server that only answers, beside a process that only writes.
+//! * append: the latency of `produce` for small frames at a fixed rate.
 
 mod crc;
+mod log;
 mod relay;
 mod server;
 mod stall;
 mod transfer;
 
+use log::Policy;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const USAGE: &str = "\
 usage: limit [--only produce|fetch|replicate] [--frames 16k,64k,1m] [--bytes 2g] [--connections 4] [--in-flight 5]
-             [--scratch DIR]
-       limit --only relay|stall [--seconds 10] [--scratch DIR]
+             [--rate-mb R] [--sync true] [--segment-bytes X] [--retention-bytes X] [--scratch DIR]
+       limit --only relay|stall|append [--seconds 10] [--scratch DIR]
 ";
 
 type Res<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -28,7 +31,9 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let outcome = match words[..] {
-        ["serve", kind, dir, ..] => server::serve(kind, Path::new(dir), &args[3..]),
+        ["serve", kind, dir, sync, segment, retention, ..] => {
+            policy(sync, segment, retention).and_then(|policy| server::serve(kind, Path::new(dir), policy, &args[6..]))
+        }
         ["write", dir, seconds] => seconds.parse().map_err(Into::into).and_then(|s| stall::write(Path::new(dir), s)),
         _ => Options::parse(&args).and_then(|o| measure_all(&o)),
     };
@@ -41,6 +46,10 @@ fn main() -> ExitCode {
     }
 }
 
+fn policy(sync: &str, segment: &str, retention: &str) -> Res<Policy> {
+    Ok(Policy { sync: sync.parse()?, segment_bytes: segment.parse()?, retention_bytes: retention.parse()? })
+}
+
 struct Options {
     frames: Vec<u64>,
     bytes: u64,
@@ -49,6 +58,8 @@ struct Options {
     scratch: PathBuf,
     only: Option<String>,
     seconds: f64,
+    rate_mb: f64,
+    policy: Policy,
 }
 
 impl Options {
@@ -61,6 +72,8 @@ impl Options {
             scratch: std::env::temp_dir(),
             only: None,
             seconds: 10.0,
+            rate_mb: f64::INFINITY,
+            policy: Policy::PLAIN,
         };
         for pair in args.chunks(2) {
             let [name, value] = pair else {
@@ -74,6 +87,10 @@ impl Options {
                 "--scratch" => o.scratch = value.into(),
                 "--only" => o.only = Some(value.clone()),
                 "--seconds" => o.seconds = value.parse()?,
+                "--rate-mb" => o.rate_mb = value.parse::<f64>()?.max(1e-3),
+                "--sync" => o.policy.sync = value.parse()?,
+                "--segment-bytes" => o.policy.segment_bytes = size(value)?.max(1),
+                "--retention-bytes" => o.policy.retention_bytes = size(value)?,
                 _ => return Err(USAGE.into()),
             }
         }
@@ -100,6 +117,7 @@ fn measure_all(o: &Options) -> Res<()> {
         Some(kind @ ("produce" | "fetch" | "replicate")) => transfers(kind),
         Some("relay") => relay::measure(&dir, o.seconds),
         Some("stall") => stall::measure(&dir, o.seconds),
+        Some("append") => stall::measure_appends(&dir, o.seconds),
         Some(_) => Err(USAGE.into()),
     };
     std::fs::remove_dir_all(&dir)?;

@@ -4,6 +4,7 @@
 //! the consumer's next request. It decodes nothing, and never asks whether the consumer waits.
 
 use crate::Res;
+use crate::log::Policy;
 use crate::server::{self, ACK, Server};
 use std::fs::File;
 use std::io::{Read, Write};
@@ -50,7 +51,7 @@ pub fn serve(listener: &TcpListener, dir: &Path) -> Res<()> {
 pub fn measure(dir: &Path, seconds: f64) -> Res<()> {
     // Sleep as exactly as `loadgen latency` does, where that is allowed.
     let _ = std::fs::write("/proc/self/timerslack_ns", "1");
-    let server = Server::start("relay", dir, &[])?;
+    let server = Server::start("relay", dir, Policy::PLAIN, &[])?;
     let connect = || server::connect(&server.address);
     let pairs = (0..PAIRS).map(|_| Ok((connect()?, connect()?))).collect::<Res<Vec<_>>>()?;
     let (each, start) = ((seconds / INTERVAL.as_secs_f64()) as u32 / PAIRS, Instant::now());

@@ -1,7 +1,8 @@
 //! The servers, each in a process of its own, with a thread for each connection and blocking calls.
 
+use crate::log::{Log, Policy};
 use crate::{Res, crc, relay};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
@@ -35,9 +36,11 @@ pub struct Server {
 
 impl Server {
     /// Starts this program as a server. One of the kind `produce` forwards each frame to its `followers`.
-    pub fn start(kind: &str, dir: &Path, followers: &[Server]) -> Res<Server> {
+    pub fn start(kind: &str, dir: &Path, policy: Policy, followers: &[Server]) -> Res<Server> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["serve", kind]).arg(dir).args(followers.iter().map(|follower| &follower.address));
+        command.args(["serve", kind]).arg(dir).arg(policy.sync.to_string());
+        command.args([policy.segment_bytes, policy.retention_bytes].map(|bytes| bytes.to_string()));
+        command.args(followers.iter().map(|follower| &follower.address));
         let process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let mut server = Server { process, address: String::new() };
         let stdout = server.process.stdout.take().ok_or("the server has no output")?;
@@ -70,7 +73,7 @@ pub fn connect(address: &str) -> Res<TcpStream> {
 }
 
 /// Prints its port, then serves until its input ends, which happens when its parent ends.
-pub fn serve(kind: &str, dir: &Path, followers: &[String]) -> Res<()> {
+pub fn serve(kind: &str, dir: &Path, policy: Policy, followers: &[String]) -> Res<()> {
     std::thread::spawn(|| {
         let _ = std::io::stdin().read(&mut [0]);
         std::process::exit(0);
@@ -86,7 +89,7 @@ pub fn serve(kind: &str, dir: &Path, followers: &[String]) -> Res<()> {
         let (kind, dir, followers) = (kind.to_owned(), dir.to_owned(), followers.to_vec());
         std::thread::spawn(move || {
             let outcome = match kind.as_str() {
-                "produce" => serve_produce(stream, &dir, n, &followers),
+                "produce" => serve_produce(stream, &dir, n, policy, &followers),
                 "fetch" => serve_fetch(stream, &dir),
                 _ => serve_answers(stream),
             };
@@ -106,10 +109,9 @@ fn serve_answers(mut stream: TcpStream) -> Res<()> {
     Ok(())
 }
 
-fn serve_produce(mut stream: TcpStream, dir: &Path, n: usize, followers: &[String]) -> Res<()> {
+fn serve_produce(mut stream: TcpStream, dir: &Path, n: usize, policy: Policy, followers: &[String]) -> Res<()> {
     let mut followers = followers.iter().map(|address| connect(address)).collect::<Res<Vec<_>>>()?;
-    let mut log =
-        OpenOptions::new().create(true).append(true).open(dir.join(format!("log-{}-{n}", std::process::id())))?;
+    let mut log = Log::create(dir.join(format!("log-{}-{n}", std::process::id())), policy)?;
     let crc = crc::Crc32c::new();
     let mut buffer = Vec::new();
     let mut have = 0;
@@ -137,7 +139,7 @@ fn serve_produce(mut stream: TcpStream, dir: &Path, n: usize, followers: &[Strin
         let mut ack = [0; 4 + ACK];
         ack[3] = ACK as u8;
         ack[4..8].copy_from_slice(&crc.sum(frame).to_be_bytes());
-        log.write_all(frame)?;
+        log.append(frame)?;
         for follower in &mut followers {
             follower.write_all(&buffer[..end])?;
         }

@@ -1,5 +1,6 @@
 //! Loads the servers over loopback, and prints a line of JSON with their CPU seconds per GB (10^9 bytes).
 
+use crate::log::Policy;
 use crate::server::{self, ACK, ASK, Server};
 use crate::{Options, Res};
 use std::fs::File;
@@ -7,18 +8,19 @@ use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The file that is fetched from; it stays in the page cache.
 const FETCH_FILE: u64 = 512 << 20;
 
 /// Measures `produce`, `fetch` or `replicate` with frames of this size.
 pub fn measure(o: &Options, dir: &Path, kind: &str, frame: u64) -> Res<()> {
-    let servers = start(kind, dir)?;
+    let servers = start(kind, dir, o.policy)?;
     let leader = servers.last().ok_or("no server")?;
     let streams = (0..o.connections).map(|_| server::connect(&leader.address)).collect::<Res<Vec<_>>>()?;
     let frames = AtomicI64::new((o.bytes / frame) as i64);
     let total = frames.load(Ordering::Relaxed) as f64 * frame as f64;
+    let pace = Duration::from_secs_f64(frame as f64 * o.connections as f64 / (o.rate_mb * 1e6));
     let (user0, sys0) = cpu_seconds(&servers)?;
     let began = Instant::now();
     std::thread::scope(|s| {
@@ -28,7 +30,7 @@ pub fn measure(o: &Options, dir: &Path, kind: &str, frame: u64) -> Res<()> {
                 let frames = &frames;
                 s.spawn(move || match kind {
                     "produce" | "replicate" => {
-                        client(stream, frames, o.in_flight, &request(frame as usize, frame), ACK)
+                        client(stream, frames, o.in_flight, pace, &request(frame as usize, frame), ACK)
                     }
                     _ => fetch_client(stream, frames, frame),
                 })
@@ -56,7 +58,7 @@ pub fn measure(o: &Options, dir: &Path, kind: &str, frame: u64) -> Res<()> {
 }
 
 /// Starts the servers. The clients connect to the last one.
-fn start(kind: &str, dir: &Path) -> Res<Vec<Server>> {
+fn start(kind: &str, dir: &Path, policy: Policy) -> Res<Vec<Server>> {
     if kind == "fetch" && !dir.join("data").exists() {
         let block = vec![b'.'; 1 << 20];
         let mut file = File::create(dir.join("data"))?;
@@ -65,10 +67,10 @@ fn start(kind: &str, dir: &Path) -> Res<Vec<Server>> {
         }
     }
     if kind != "replicate" {
-        return Ok(vec![Server::start(kind, dir, &[])?]);
+        return Ok(vec![Server::start(kind, dir, policy, &[])?]);
     }
-    let mut servers = vec![Server::start("produce", dir, &[])?, Server::start("produce", dir, &[])?];
-    servers.push(Server::start("produce", dir, &servers)?);
+    let mut servers = vec![Server::start("produce", dir, policy, &[])?, Server::start("produce", dir, policy, &[])?];
+    servers.push(Server::start("produce", dir, policy, &servers)?);
     Ok(servers)
 }
 
@@ -80,24 +82,34 @@ fn cpu_seconds(servers: &[Server]) -> Res<(f64, f64)> {
 }
 
 /// A frame of `len` bytes after the prefix, which starts with `word`.
-fn request(len: usize, word: u64) -> Vec<u8> {
+pub fn request(len: usize, word: u64) -> Vec<u8> {
     let mut frame: Vec<u8> = (0..len + 4).map(|i| (i * 7) as u8).collect();
     frame[..4].copy_from_slice(&(len as u32).to_be_bytes());
     frame[4..12].copy_from_slice(&word.to_be_bytes());
     frame
 }
 
-/// Sends the same frame over and over, at most `in_flight` unanswered.
-fn client(stream: TcpStream, frames: &AtomicI64, in_flight: usize, frame: &[u8], answer: usize) -> Res<()> {
+/// Sends the same frame over and over, one for each `pace` and at most `in_flight` unanswered.
+fn client(
+    stream: TcpStream,
+    frames: &AtomicI64,
+    in_flight: usize,
+    pace: Duration,
+    frame: &[u8],
+    answer: usize,
+) -> Res<()> {
     let mut answers = BufReader::new(stream.try_clone()?);
     let mut sink = vec![0; 4 + answer];
     let mut stream = stream;
     let mut pending = 0;
     let mut more = true;
+    let mut due = Instant::now();
     while more || pending > 0 {
         while more && pending < in_flight {
             more = frames.fetch_sub(1, Ordering::Relaxed) > 0;
             if more {
+                std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                due += pace;
                 stream.write_all(frame)?;
                 pending += 1;
             }

@@ -18,6 +18,7 @@ mod latency;
 mod probe;
 mod produce;
 mod report;
+mod watch;
 mod wire;
 
 use std::process::ExitCode;
@@ -42,6 +43,7 @@ usage: loadgen COMMAND --bootstrap HOST:PORT [options]     sizes take k, m, g (p
   probe        --topic T [--timeout 60]        until the last partition takes and returns a record
   wait         [--brokers 1] [--topic T [--records N]] [--timeout 60] [--every-ms 2]
                until the server answers Metadata, and the end offsets add up to N
+  watch        --topic T --seconds S           counts changes of leaders and shrinks of in-sync sets
 ";
 
 fn main() -> ExitCode {
@@ -64,6 +66,7 @@ fn main() -> ExitCode {
         "fill" => fill::run(args),
         "groups" => groups::run(args),
         "probe" => probe::run(args),
+        "watch" => watch::run(args),
         "wait" => admin::wait(args),
         other => Err(format!("unknown command '{other}'\n{USAGE}").into()),
     });
