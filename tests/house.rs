@@ -63,6 +63,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "src/cli/runtime.rs",
             "src/cli/sandbox/node.rs",
             "node/src/watchdog.rs",
+            "storage/src/io/handover.rs",
             "storage/src/io/os.rs",
         ],
     ),
@@ -395,7 +396,7 @@ fn time_randomness_threads_and_files_come_through_seams() {
                 wrong.push(format!("{path} uses {prefix}{used:?}"));
             }
         }
-        if text.contains("spawn_blocking") && short != "node/src/seams.rs" {
+        if text.contains("spawn_blocking") && !matches!(short, "node/src/seams.rs" | "storage/src/io/handover.rs") {
             wrong.push(format!("{path} uses spawn_blocking: take model::Offload"));
         }
         for (_, branches) in text.match_indices("select!").map(|(at, word)| text.split_at(at + word.len())) {

@@ -252,7 +252,6 @@ fn move_to_volume(dir: &Path) -> Volume {
 
 /// Freezes the volume with a topic that only node 1 has, and writes to the topic. Returns when other nodes lead and node 1 has logged the directory.
 fn block_a_write(cluster: &mut Cluster, (dir, volume): (&Path, &Volume), topic: &str) -> Frozen {
-    // After a plugin, the write usually blocks a thread that does not poll the sockets, so the heartbeats continue.
     let file = cluster.file(1).with_file_name("t.toml");
     let plugin = "[[plugin]]\nuse = 'add-headers'\nstage = 'produce'\nconfig.texts.x = 'y'\nlimits.time = '5s'";
     let config = "replica-assignment = [[1]]\nconfig = { 'min.insync.replicas' = 1 }";
@@ -286,7 +285,7 @@ fn a_node_whose_disk_blocks_a_write_gives_up_its_leaderships_until_the_disk_resp
     let dirs = [cluster.data_dir(1), cluster.second_dir(1)];
     let [first, second] = dirs.each_ref().map(|dir| move_to_volume(dir));
     cluster.edit(1, "[config]\n", "[config]\n'log.dir.failure.timeout.ms' = 3000\n");
-    cluster.spawn_with_threads(1, 16);
+    cluster.spawn_with_threads(1, 1);
 
     let frozen = block_a_write(&mut cluster, (&dirs[0], &first), "third");
     let ready = rest::call(cluster.http(1), "GET", "/readyz", None);
@@ -298,4 +297,37 @@ fn a_node_whose_disk_blocks_a_write_gives_up_its_leaderships_until_the_disk_resp
     drop(frozen);
     cluster.wait_until_in_sync();
     assert_eq!(keys(&cluster, "copied"), "abc");
+}
+
+#[needs(loop_devices)]
+#[test]
+fn blocked_writes_hold_up_neither_other_topics_nor_changes_of_the_metadata() {
+    let Some(mut cluster) = start() else { return };
+    cluster.stop(1);
+    let volume = move_to_volume(&cluster.second_dir(1));
+    cluster.edit(1, "[config]\n", "[config]\n'log.dir.failure.timeout.ms' = 600000\n");
+    cluster.spawn_with_threads(1, 1);
+    cluster.wait_until_in_sync();
+    write(&cluster, "only", "b");
+
+    let mut batch = BatchBuilder::new();
+    batch.append(SystemClock::default().now(), Some(b"c"), Some(b"value"), HeaderSource::None).unwrap();
+    let frame = produce_frame("only", 0, batch.build().unwrap().into_bytes());
+    let mut wires = [(); 8].map(|()| Wire::connect(cluster.port(1), Duration::from_secs(60)).unwrap());
+    let frozen = volume.freeze();
+    wires.iter_mut().for_each(|wire| wire.send_frame(&frame).unwrap());
+    write(&cluster, "third", "b");
+    assert_eq!((keys(&cluster, "third"), keys(&cluster, "only")), ("ab".to_owned(), "ab".to_owned()));
+
+    // The change of the blocked partition has to wait, and the next change must not wait behind it.
+    let file = cluster.file(1).with_file_name("t.toml");
+    for (topic, config) in [("only", "'retention.bytes' = 999999"), ("third", "'max.message.bytes' = 200")] {
+        let config = format!("config = {{ 'min.insync.replicas' = 1, {config} }}");
+        fs::write(&file, format!("[topic]\nname = '{topic}'\nreplica-assignment = [[1]]\n{config}")).unwrap();
+        run(&cluster, 2, &["apply", file.to_str().unwrap()]);
+    }
+    let mut large = millrace_at(&cluster, 1, &["produce", "third", &"x".repeat(500)]);
+    until(|| large.output().unwrap(), |output| String::from_utf8_lossy(&output.stderr).contains("max.message.bytes"));
+    drop(frozen);
+    until(|| keys(&cluster, "only"), |keys| keys == "abcccccccc");
 }

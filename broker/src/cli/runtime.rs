@@ -4,7 +4,7 @@ use super::error::CliError;
 use super::escape::for_terminal;
 use futures::FutureExt;
 use millrace_http::{LogLevels, log_filter};
-use millrace_node::new_runtime;
+use millrace_node::new_process_runtime;
 use std::future::Future;
 use std::io::{IsTerminal, Write};
 use tracing_subscriber::EnvFilter;
@@ -48,7 +48,8 @@ pub(super) fn start_log(default: &str) {
 
 /// Runs a future in a new runtime.
 pub(super) fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
-    let runtime = new_runtime().map_err(|error| CliError::new(format!("no threads can be started: {error}")))?;
+    let runtime =
+        new_process_runtime().map_err(|error| CliError::new(format!("no threads can be started: {error}")))?;
     // Without the box, rustc compiles the whole future once for each way in which tokio can poll it.
     runtime.block_on(work.boxed_local())
 }

@@ -21,6 +21,7 @@ use futures::future::{BoxFuture, join};
 use millrace_access::Identity;
 use millrace_metadata::Assignment;
 use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicPartition};
+use millrace_storage::io::handover;
 use millrace_storage::{ClosedLog, GenerationStart, Log, LogReader, ProducerFacts, StorageError};
 use std::fmt;
 use std::future::{self, Future};
@@ -313,9 +314,9 @@ impl PartitionHandle {
 }
 
 impl Partition {
-    /// Locks the log. Hold the guard for microseconds only.
+    /// Locks the log. Hold the guard for microseconds only, unless the disk blocks.
     pub(super) fn lock(&self) -> MutexGuard<'_, Writer> {
-        millrace_model::lock(&self.log)
+        handover::lock(&self.log)
     }
 
     /// Returns true if the log is locked.

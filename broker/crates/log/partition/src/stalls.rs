@@ -20,7 +20,7 @@ const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
 /// An operation that does not return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StalledOperation {
-    /// It holds the log's lock. It blocks a thread that serves requests, and each further one that needs the log, for example for a metadata change.
+    /// It holds the log's lock. It holds up the task that makes it, and each further one that needs the log.
     Write,
     /// It runs on a thread that may block, and holds up only its own log.
     Sync,

@@ -15,7 +15,7 @@
 //! clone and never waits for the writer. [`data_dir::DataDir`] holds what all partitions of a node share. All of it
 //! accesses the disk through [`io::Disk`], which tests and the simulation replace.
 //!
-//! This crate does not depend on requests, sockets, plugins or threads. It does not know the high watermark: callers pass the offset up
+//! This crate does not depend on requests, sockets or plugins. It does not know the high watermark: callers pass the offset up
 //! to which they can read.
 //!
 //! Invariants:
@@ -23,6 +23,8 @@
 //!   truncated. If that fails too, the log accepts no more writes (`storage/log/mod.rs`).
 //! - A follower stores exactly the bytes that its leader sent, and refuses batches with a wrong checksum, offset or
 //!   epoch.
+//! - A call that blocks on the disk holds up only its caller, because another thread takes over the other work of a
+//!   serving thread (`storage/io/handover.rs`).
 //! - A killed process loses no acknowledged record, because the records are in the page cache. After a power loss, the
 //!   logs are checked from their recovery points on. The file `boot-id` tells the two cases apart
 //!   (`storage/data_dir/`).

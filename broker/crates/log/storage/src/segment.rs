@@ -18,11 +18,12 @@ use crate::StorageError;
 use crate::index::{
     INDEX_ENTRY, IndexBuilder, MaxTimestamp, TIME_ENTRY, padded, parse_index, parse_time, partition_point,
 };
+use crate::io::handover::lock;
 use crate::io::{Disk, DiskFile, Open, Resident, with_suffix};
 use crate::walk::{HEADER_ONLY, LOOKUP, SCAN, Walk, WalkStep};
 use mapped::MappedIndex;
 use millrace_model::batch::crc;
-use millrace_model::{BatchHeader, Offset, Timestamp, lock};
+use millrace_model::{BatchHeader, Offset, Timestamp};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};

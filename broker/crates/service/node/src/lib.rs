@@ -68,7 +68,7 @@ pub use error::StartError;
 pub use millrace_server::faults;
 pub use plugin_logs::PluginLog;
 pub use running::Running;
-pub use seams::{Seams, new_runtime};
+pub use seams::{Seams, new_process_runtime, new_runtime};
 
 use futures::future::join_all;
 use metadata::AppliedMetadata;

@@ -6,7 +6,7 @@ use millrace_peer::{Dial, TcpDial};
 use millrace_plugin_host::allocator::trim_heap_if_due;
 use millrace_plugin_host::{Compiler, GuestThreads, Interruption, OsThreads, RuntimeOptions};
 use millrace_server::faults::Faults;
-use millrace_storage::io::{Disk, OsDisk};
+use millrace_storage::io::{Disk, OsDisk, handover};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -79,11 +79,25 @@ impl Seams {
 /// # Errors
 /// Fails if the system refuses the threads.
 pub fn new_runtime() -> io::Result<Runtime> {
+    build_runtime(false)
+}
+
+/// Like [`new_runtime`], for a node that is the whole process. A worker that blocks on a disk is continued by another
+/// thread ([`handover`]). The end of the runtime does not wait for such threads, so no other node may follow in the process.
+///
+/// # Errors
+/// Fails if the system refuses the threads.
+pub fn new_process_runtime() -> io::Result<Runtime> {
+    build_runtime(true)
+}
+
+fn build_runtime(hands_over: bool) -> io::Result<Runtime> {
     let runtime = Builder::new_multi_thread()
         .enable_all()
         .thread_name("millrace-io")
         .thread_keep_alive(Duration::MAX)
         .max_blocking_threads(BLOCKING_THREADS)
+        .on_thread_start(move || handover::set_serving(hands_over))
         .on_thread_park(trim_heap_if_due)
         .build()?;
     runtime.block_on(runtime.spawn_blocking(|| {})).map_err(io::Error::other)?;
@@ -97,6 +111,7 @@ struct BlockingThreads(Handle);
 impl Offload for BlockingThreads {
     fn run(&self, job: Box<dyn FnOnce() + Send>) {
         drop(self.0.spawn_blocking(|| {
+            handover::set_serving(false);
             job();
             trim_heap_if_due();
         }));

@@ -1,8 +1,7 @@
 //! Watches for disks that block, so that the node does not keep leaderships for which it takes no writes.
 //!
-//! The watchdog has a thread of its own, because one blocked write can stop the whole runtime: that happens if its thread was the one that polls the sockets
-//! and timers, and no other thread wakes up. The heartbeats then end, and the controller fences the broker. Otherwise they continue, and the node has to ask for it.
-//! Once a write counts as stalled, the watchdog wakes another thread, so that the node answers health checks as long as it has one.
+//! The heartbeats of such a node continue, so it has to ask the controller to fence it. The watchdog has a thread of its
+//! own, because a blocked write stops a worker of the runtime if the system refuses the thread that would take over.
 
 use super::disks;
 use millrace_cluster::ClusterHandle;
@@ -12,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{Builder, JoinHandle};
-use tokio::runtime::Handle;
 
 const NEXT_STEP: &str = "check the disk, its free space and the kernel log; the node \
      recovers automatically when the disk works again";
@@ -27,8 +25,7 @@ pub(super) struct Watchdog {
 impl Watchdog {
     pub(super) fn start(cluster: ClusterHandle, partitions: Partitions) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
-        let runtime = Handle::current();
-        let run = move || watch(&cluster, StallDetector::new(partitions), &runtime, &stopped);
+        let run = move || watch(&cluster, StallDetector::new(partitions), &stopped);
         Ok(Self { stop, thread: Some(Builder::new().name("millrace-disks".to_owned()).spawn(run)?) })
     }
 }
@@ -41,21 +38,17 @@ impl Drop for Watchdog {
     }
 }
 
-fn watch(cluster: &ClusterHandle, mut detector: StallDetector, runtime: &Handle, stopped: &Receiver<()>) {
+fn watch(cluster: &ClusterHandle, mut detector: StallDetector, stopped: &Receiver<()>) {
     let (mut known, mut was_stuck) = (BTreeSet::new(), false);
     let mut listed = BTreeMap::new();
     let metadata = cluster.problems().slot(Code::DiskFailed, format!("node {}, metadata log", cluster.node_id()));
     while stopped.recv_timeout(detector.interval()) == Err(RecvTimeoutError::Timeout) {
         let stalled = detector.sample();
-        // A stalled write keeps the node from applying metadata changes to any partition, so it is not enough to take one directory offline.
+        // A stalled write also stops the fetcher or the coordinator that makes it, so it is not enough to take one directory offline.
         let has_stalled_write = stalled.iter().any(|(_, operation)| *operation == StalledOperation::Write);
         let is_stuck = cluster.is_stuck();
         // This comes before the log lines, which may go to the same disk.
         cluster.set_blocked(has_stalled_write || is_stuck);
-        if has_stalled_write {
-            // The thread that runs this task polls the sockets afterwards (tokio-rs/tokio#4730).
-            drop(runtime.spawn(async {}));
-        }
         listed.retain(|stall, _| stalled.contains(stall));
         for stall in stalled.difference(&known) {
             let slot = cluster.problems().slot(Code::DiskFailed, disks::subject(cluster.node_id(), &stall.0));

@@ -4,6 +4,7 @@
 //! [`AsyncWrite`]; the default methods read from the file and write to the stream.
 
 use millrace_storage::io::DiskFile;
+use millrace_storage::io::handover::may_block;
 use rustix::net::SendFlags;
 use std::future::Future;
 use std::io;
@@ -167,7 +168,8 @@ impl Stream for TcpStream {
         let Some(source) = file.as_fd() else { return copy_from_file(self, cx, file, position, len) };
         attempt(self, cx, len, |stream| {
             let mut position = position;
-            Ok(rustix::fs::sendfile(stream, source, Some(&mut position), len)?)
+            // The region was in the page cache when it was found, but a slow client can ask for it much later.
+            Ok(may_block(|| rustix::fs::sendfile(stream, source, Some(&mut position), len))?)
         })
     }
 }

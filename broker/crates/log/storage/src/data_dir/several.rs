@@ -10,9 +10,10 @@
 
 use super::checkpoints::{LIMIT, read_text};
 use super::{DELETED, DataDir, STRAY, decode_uuid, encode_uuid, free_name, set_aside};
+use crate::io::handover::lock;
 use crate::io::{Disk, overlapped};
 use crate::{DeletedDir, StorageError, checkpoint_text};
-use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
+use millrace_model::{PartitionId, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

@@ -5,6 +5,7 @@
 //! - After `sync_data` returns, the bytes of a file survive a power loss. After `sync_dir`, the names in a directory do.
 //! - A failed write may have written any prefix of its bytes.
 
+pub mod handover;
 mod mapping;
 mod os;
 mod reserve;

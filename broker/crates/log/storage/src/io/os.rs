@@ -1,5 +1,6 @@
-//! The file system of the operating system.
+//! The file system of the operating system. Each call that can wait for the disk goes through [`may_block`].
 
+use super::handover::may_block;
 use super::mapping::OsMapping;
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat};
 use rustix::fs::{FallocateFlags, FileType, FlockOperation, Mode, OFlags};
@@ -51,38 +52,38 @@ fn open_regular(path: &Path, how: Open) -> io::Result<File> {
 
 impl Disk for OsDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(OsFile(open_regular(path, how)?)))
+        Ok(Arc::new(OsFile(may_block(|| open_regular(path, how))?)))
     }
 
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
-        let volume = rustix::fs::statvfs(path)?;
+        let volume = may_block(|| rustix::fs::statvfs(path))?;
         Ok((volume.f_blocks.saturating_mul(volume.f_frsize), volume.f_bavail.saturating_mul(volume.f_frsize)))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        DirBuilder::new().mode(0o700).create(path)
+        may_block(|| DirBuilder::new().mode(0o700).create(path))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)
+        may_block(|| DirBuilder::new().recursive(true).mode(0o700).create(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to)
+        may_block(|| std::fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_file(path)
+        may_block(|| std::fs::remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_dir_all(path)
+        may_block(|| std::fs::remove_dir_all(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
         // Names that are not UTF-8 do not belong to the broker.
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(path)? {
+        for entry in may_block(|| std::fs::read_dir(path).map(Vec::from_iter))? {
             names.extend(entry?.file_name().into_string());
         }
         names.sort_unstable();
@@ -90,7 +91,7 @@ impl Disk for OsDisk {
     }
 
     fn stat(&self, path: &Path) -> io::Result<Stat> {
-        let stat = rustix::fs::stat(path)?;
+        let stat = may_block(|| rustix::fs::stat(path))?;
         Ok(Stat {
             is_dir: FileType::from_raw_mode(stat.st_mode).is_dir(),
             len: u64::try_from(stat.st_size).unwrap_or(0),
@@ -102,11 +103,11 @@ impl Disk for OsDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        may_block(|| File::open(path)?.sync_all())
     }
 
     fn sync_volume(&self, dir: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(File::open(dir)?)?)
+        may_block(|| Ok(rustix::fs::syncfs(File::open(dir)?)?))
     }
 
     fn open_files_limit(&self) -> usize {
@@ -171,7 +172,7 @@ fn fill(
 
 impl DiskFile for OsFile {
     fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
-        fill(position, into, |at, into| rustix::io::pread(&self.0, into, at))
+        may_block(|| fill(position, into, |at, into| rustix::io::pread(&self.0, into, at)))
     }
 
     fn read_resident_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
@@ -190,7 +191,7 @@ impl DiskFile for OsFile {
         IoSlice::advance_slices(&mut left, 0);
         while !left.is_empty() {
             let now = left.get(..left.len().min(IOV_MAX)).unwrap_or_default();
-            match rustix::io::pwritev(&self.0, now, position) {
+            match may_block(|| rustix::io::pwritev(&self.0, now, position)) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     position += written as u64;
@@ -208,22 +209,22 @@ impl DiskFile for OsFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        may_block(|| self.0.set_len(len))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         loop {
-            return match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, len) {
+            return match may_block(|| rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, len)) {
                 Err(Errno::INTR) => continue,
                 // A sparse file has the same content.
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.0.set_len(len),
+                Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.set_len(len),
                 done => Ok(done?),
             };
         }
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        may_block(|| self.0.sync_data())
     }
 
     fn is_resident(&self, position: u64, len: u64) -> bool {

@@ -7,8 +7,8 @@
 //! - Records get nothing from the reserve. They are refused while a part of it is in use, so they do not take what other writes have left over.
 //! - A write leaves the share of all higher priorities.
 
+use super::handover::lock;
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat, is_full};
-use millrace_model::lock;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
