@@ -336,6 +336,11 @@ impl Producers {
         self.0.get(&id).map(|producer| producer.coordinator_epoch)
     }
 
+    /// Returns the smallest size that a snapshot can have, without a look at each producer.
+    pub(crate) fn least_snapshot_bytes(&self) -> u64 {
+        (self.0.len() * ENTRY_LEN) as u64
+    }
+
     /// Encodes a snapshot.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let count: usize = self.0.values().map(|producer| producer.written().len().max(1)).sum();

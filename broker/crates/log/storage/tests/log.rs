@@ -499,3 +499,20 @@ fn a_reader_that_must_not_block_fails_with_cold_until_the_data_is_in_the_page_ca
         assert_eq!((again.position(), again.len()), (slice.position(), slice.len()), "{from}");
     }
 }
+
+#[test]
+fn many_producers_make_snapshots_rare_so_that_they_stay_a_small_part_of_the_writes() {
+    let bench = Bench::new();
+    let mut log = bench.open(LogConfig::default(), OpenContext::default());
+    for id in 0..20_000 {
+        let first = batch(1, 10).producer(ProducerId::new(id), ProducerEpoch::new(0), 0).build();
+        log.append(&[first], LeaderEpoch::new(0)).unwrap();
+    }
+    let (before, next) = (bench.names(".snapshot"), [batch(1, 900).build()]);
+    let mut append = |count| (0..count).for_each(|_| assert!(log.append(&next, LeaderEpoch::new(0)).is_ok()));
+    // A snapshot has 0.9 MB.
+    append(9_000);
+    assert_eq!(bench.names(".snapshot"), before);
+    append(9_000);
+    assert_ne!(bench.names(".snapshot"), before);
+}

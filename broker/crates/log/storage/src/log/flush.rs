@@ -234,7 +234,9 @@ impl Log {
     }
 
     pub(super) fn snapshot_if_due(&mut self) {
-        if self.since_snapshot >= super::SNAPSHOT_EVERY || self.batches_since_snapshot >= super::SNAPSHOT_BATCHES {
+        let is_old =
+            self.since_snapshot >= super::SNAPSHOT_EVERY || self.batches_since_snapshot >= super::SNAPSHOT_BATCHES;
+        if is_old && self.since_snapshot >= super::SNAPSHOT_RATIO * self.producers.least_snapshot_bytes() {
             self.try_snapshot();
         }
     }

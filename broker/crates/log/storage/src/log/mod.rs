@@ -5,7 +5,8 @@
 //!   fails too, the log rejects writes.
 //! - Log bytes are written before the time-index entries, and these before the index entries that describe them; leader epochs are written
 //!   before a snapshot. So after a process crash every entry describes bytes that exist. What is missing is rebuilt by reading from the last
-//!   index entry (at most [`INDEX_EVERY`] bytes and one append) and from the newest snapshot (at most [`SNAPSHOT_EVERY`] bytes and one append).
+//!   index entry (at most [`INDEX_EVERY`] bytes and one append) and from the newest snapshot (at most [`SNAPSHOT_EVERY`] bytes and one append,
+//!   or [`SNAPSHOT_RATIO`] times the size of a snapshot).
 //! - Files are created by the first write to them. A partition without records is an empty directory.
 //! - Only the active segment's log file can have zeros after the last batch (`preallocate`). It is truncated before the next segment's file
 //!   is created, so a process crash leaves at most one such file, the last one.
@@ -53,6 +54,8 @@ const INDEX_WAITING: usize = 16 * INDEX_ENTRY as usize;
 const SNAPSHOT_EVERY: u64 = 16 << 20;
 /// … or of batches, because the time of the next start depends on the number of batches after the snapshot.
 const SNAPSHOT_BATCHES: u32 = 4096;
+/// … but not before the log has grown by this multiple of the snapshot's size, which many producers can make large.
+const SNAPSHOT_RATIO: u64 = 16;
 /// The number of batches in an append whose slices fit on the stack.
 const ON_STACK: usize = 8;
 

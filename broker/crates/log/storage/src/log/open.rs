@@ -543,7 +543,7 @@ impl Log {
                 self.producers.forget_transactions();
                 // Otherwise the start after a crash would find the records of these transactions in the segments, and they would hold back the last
                 // stable offset again.
-                self.batches_since_snapshot = super::SNAPSHOT_BATCHES;
+                self.since_snapshot = u64::MAX / 2;
             }
         }
         self.end_cleaned_transactions(&segments, from)
