@@ -65,7 +65,7 @@ impl Flusher {
         self.began.store(partition.options.clock.now().get(), Ordering::Relaxed);
         let task = lock(writer).log()?.flush_task();
         let Some(task) = task else {
-            partition.set_flushed(upto);
+            partition.flushed_to(upto);
             return Ok(());
         };
         let job = move || (task.run(), files);
@@ -88,7 +88,7 @@ impl Flusher {
             }
         };
         lock(writer).log()?.flushed(flushed);
-        partition.set_flushed(flushed);
+        partition.flushed_to(flushed);
         Ok(())
     }
 }

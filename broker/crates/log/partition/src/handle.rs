@@ -331,7 +331,7 @@ impl Partition {
 
     /// Applies the rules of the topic and the assignment, between two batches. A batch that waits for a stage that was replaced
     /// stops waiting.
-    pub(super) fn reconfigure(&self, rules: &Arc<TopicRules>, assignment: Assignment) {
+    pub(super) fn reconfigure(self: &Arc<Self>, rules: &Arc<TopicRules>, assignment: Assignment) {
         let mut writer = self.lock();
         let Ok(log) = writer.log() else { return };
         log.set_config(log_config(&rules.settings));
@@ -347,6 +347,7 @@ impl Partition {
             self.interrupt.notify_waiters();
         }
         self.wake();
+        self.flush_hidden();
     }
 
     /// Removes the log from the partition. Waiting and later appends fail with `NotLeader`.
@@ -454,13 +455,21 @@ impl Partition {
         done.map(drop)
     }
 
-    /// Syncs a closed segment in the background.
+    /// Syncs the log in the background.
     pub(super) fn flush_behind(self: &Arc<Self>) {
         let (partition, end) = (Arc::clone(self), self.log_end());
         tokio::spawn(async move {
             // A failure is logged by the callee, and the log then rejects writes.
             let _ = partition.flush_to(end).await;
         });
+    }
+
+    /// Starts the flush for which readers wait, unless one is under way. Usually the append has done that, but its client
+    /// may have gone, the disk may have been full, or `flush.messages` may be new.
+    pub(super) fn flush_hidden(self: &Arc<Self>) {
+        if self.hides_unflushed() && !self.flusher.is_waiting(self.flushed()) {
+            self.flush_behind();
+        }
     }
 
     async fn finish(self: Arc<Self>, written: Written) -> Result<Appended, AppendError> {

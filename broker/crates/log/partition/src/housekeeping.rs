@@ -4,6 +4,7 @@
 
 use super::handle::{Partition, PartitionHandle};
 use super::partitions::Partitions;
+use super::state::syncs_each_record;
 use millrace_model::{Offset, Timestamp};
 use millrace_storage::data_dir::Checkpoint;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ impl Partitions {
             since_checkpoint += TICK;
             since_closing += TICK;
             since_watermarks += TICK;
+            self.with_settings(syncs_each_record).iter().for_each(|partition| partition.inner().flush_hidden());
             let retention_due = since_retention >= intervals.retention_check;
             for partition in self.with_settings(|it| retention_due || it.flush_interval.is_some()) {
                 let dir = partition.location().dir;

@@ -11,6 +11,8 @@
 //! - The batches of a producer are appended in order. If one is refused with a retriable error, later ones are refused
 //!   too, until the producer has sent it again or 30 seconds have passed since the last refusal (`partition/gate.rs`).
 //!   As in Kafka, a leader accepts any sequence from a producer that it does not know.
+//! - With `flush.messages=1`, the high watermark does not pass the synced records, on leaders and on followers. So no
+//!   reader sees a record that a power loss could remove (`partition/state.rs`).
 //! - Only the producers of the same partition wait for a plugin. Everything else needs only the log's lock, which is
 //!   held for microseconds (`partition/handle.rs`).
 //! - The threads that serve clients never decompress many records. Other threads do that, a few at a time, and the

@@ -19,12 +19,12 @@ use super::log_config::log_config;
 use super::opening_queue::{OpeningQueue, names_of};
 use super::parallel::in_parallel;
 use super::partitions::{JOBS, Partitions};
-use super::state::Start;
+use super::state::{Start, syncs_each_record};
 use futures::future::{join, join_all};
 use millrace_metadata::{Assignment, Image};
 use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
 use millrace_storage::data_dir::{Checkpoint, DirIndex};
-use millrace_storage::{Log, OpenContext};
+use millrace_storage::{FlushTask, Log, OpenContext};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -351,7 +351,14 @@ fn open(options: &Arc<Options>, mut start: Start, dir: Option<DirIndex>) -> Opti
             };
             start.high_watermark = high_watermark;
             let (disk, clock) = (Arc::clone(&options.disk), Arc::clone(&options.clock));
-            let log = Log::open(disk, clock, dir, log_config(&start.rules.settings), context)?;
+            let mut log = Log::open(disk, clock, dir, log_config(&start.rules.settings), context)?;
+            // The checkpoint of a killed node is behind. Without this flush, readers would not see what they saw before.
+            if syncs_each_record(&start.rules.settings) && log.recovery_point() < log.end_offset() {
+                match log.flush_task().map(FlushTask::run) {
+                    Some(Ok(upto)) => log.flushed(upto),
+                    _ => log.not_flushed(),
+                }
+            }
             Ok((log, clean))
         });
     match opened {

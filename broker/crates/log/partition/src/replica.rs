@@ -409,7 +409,9 @@ impl PartitionHandle {
         })?;
         let end = log.end_offset();
         let current = self.high_watermark().min(end);
-        partition.commit(current.max(committed.min(end)), &partition.update_tail(log));
+        let mut tail = partition.update_tail(log);
+        tail.confirmed = committed.min(end);
+        partition.commit(current.max(partition.readable(tail.confirmed)), &tail);
         Ok(())
     }
 }

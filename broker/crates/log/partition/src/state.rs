@@ -141,6 +141,8 @@ pub(super) struct PartitionState {
 #[derive(Debug)]
 pub(super) struct LogTail {
     end: Offset,
+    /// The leader's high watermark as a follower has last heard it, within this log.
+    pub(super) confirmed: Offset,
     /// See [`Log::undecided`].
     undecided: Vec<(Offset, Option<Offset>)>,
 }
@@ -166,6 +168,7 @@ impl PartitionState {
         let min_insync = start.rules.settings.min_insync_replicas;
         // If this is the last in-sync replica, all of its records are committed.
         let committed = next_high_watermark(&start.assignment, &leadership, known, end, min_insync);
+        let committed = readable(committed, &start.rules.settings, log.recovery_point()).max(known);
         let stable = log.first_unstable(committed).unwrap_or(committed);
         let gate = Gate::default();
         gate.begin(log.producers());
@@ -184,7 +187,7 @@ impl PartitionState {
             reader,
             location: Mutex::new(Location { dir: start.dir, ..Location::default() }),
             assignment: ArcSwap::from_pointee(start.assignment.clone()),
-            tail: Mutex::new(LogTail { end, undecided: log.undecided(committed).collect() }),
+            tail: Mutex::new(LogTail { end, confirmed: Offset::ZERO, undecided: log.undecided(committed).collect() }),
             high_watermark: AtomicI64::new(committed.get()),
             last_stable: AtomicI64::new(stable.get()),
             flushed: AtomicI64::new(log.recovery_point().get()),
@@ -230,12 +233,9 @@ impl PartitionState {
             // Followers do not maintain the gate.
             self.gate.begin(log.producers());
         }
-        let is_leader = assignment.is_leader();
         self.assignment.store(Arc::new(assignment));
-        if is_leader {
-            // The in-sync set may have become smaller.
-            self.advance(&tail);
-        }
+        // The in-sync set may have become smaller, or readers need not wait for a sync any more.
+        self.advance(&tail);
     }
 
     pub(super) fn reader(&self) -> &LogReader {
@@ -288,6 +288,14 @@ impl PartitionState {
         self.flushed.fetch_max(upto.get(), Ordering::AcqRel);
     }
 
+    /// Records a flush of an open log, and shows readers the records that have waited for it.
+    pub(super) fn flushed_to(&self, upto: Offset) {
+        self.set_flushed(upto);
+        if syncs_each_record(&self.settings()) {
+            self.advance(&self.tail());
+        }
+    }
+
     /// Records that the log will be truncated. The caller must have stopped flushes.
     pub(super) fn prepare_truncation(&self, end: Offset) {
         self.flushed.fetch_min(end.get(), Ordering::AcqRel);
@@ -313,12 +321,23 @@ impl PartitionState {
         tail
     }
 
-    /// Advances the high watermark and the last stable offset after an append or a follower's fetch, and completes waiting appends and fetches.
+    /// Advances the high watermark and the last stable offset after an append, a flush or a follower's fetch, and completes waiting appends and
+    /// fetches.
     pub(super) fn advance(&self, tail: &LogTail) {
-        let min_insync = self.settings().min_insync_replicas;
-        let next =
-            next_high_watermark(&self.assignment(), &self.leadership, self.high_watermark(), tail.end, min_insync);
-        self.commit(next, tail);
+        let (current, min_insync) = (self.high_watermark(), self.settings().min_insync_replicas);
+        let next = next_high_watermark(&self.assignment(), &self.leadership, current, tail.end, min_insync);
+        self.commit(self.readable(next.max(tail.confirmed)).max(current), tail);
+    }
+
+    /// Returns how far readers may see the records that are committed up to this offset.
+    pub(super) fn readable(&self, committed: Offset) -> Offset {
+        readable(committed, &self.settings(), self.flushed())
+    }
+
+    /// Returns true if records are hidden from readers until a flush.
+    pub(super) fn hides_unflushed(&self) -> bool {
+        let end = self.log_end();
+        self.readable(end) < end && !self.reader.is_failed()
     }
 
     /// Sets the high watermark.
@@ -375,6 +394,15 @@ impl PartitionState {
             self.report(Incident::Refused(reason), error, now);
         }
     }
+}
+
+/// With `flush.messages=1`, nobody reads a record that a power loss could remove.
+fn readable(committed: Offset, settings: &TopicSettings, flushed: Offset) -> Offset {
+    if syncs_each_record(settings) { committed.min(flushed) } else { committed }
+}
+
+pub(super) fn syncs_each_record(settings: &TopicSettings) -> bool {
+    settings.flush_messages == Some(1)
 }
 
 /// Returns the high watermark, which was `current`, if the log ends at `end`. Only a leader advances it by itself.

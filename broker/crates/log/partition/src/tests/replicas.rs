@@ -415,6 +415,18 @@ async fn a_follower_has_synced_what_flush_messages_requires_before_it_fetches_th
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_shows_committed_records_when_it_has_synced_them() {
+    let mut cluster = Cluster::new(2, &[("flush.messages", "1"), ("min.insync.replicas", "1")]).await;
+    cluster.elect(1, &[1]);
+    append(cluster.replica(1), "a").await;
+    cluster.fetch(2).await;
+    let follower = cluster.replica(2);
+    assert_eq!((follower.log_end().get(), follower.high_watermark().get()), (1, 0));
+    follower.flush_before_fetch().await.unwrap();
+    assert_eq!(follower.high_watermark().get(), 1, "the leader does not repeat its high watermark");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_follower_syncs_closed_segments() {
     let cluster = Cluster::new(2, &[("segment.bytes", "1048576")]).await;
     for _ in 0..3 {

@@ -278,13 +278,58 @@ async fn a_job_that_nobody_waits_for_any_more_is_done_before_the_partitions_dire
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn no_metadata_change_waits_until_the_log_of_another_topic_is_open() {
-    let mut bench = bench(&[], &[]).await;
+/// Gives a bench threads whose jobs a test can hold back.
+async fn with_later(bench: &mut Bench) -> Arc<Later> {
     let later = Arc::<Later>::default();
     let options = Options { offload: Arc::clone(&later) as _, ..bench.partitions.options().clone() };
     bench.partitions = Partitions::new(NODE, options, Arc::new(ByName(Vec::new())));
     bench.follow().await;
+    later
+}
+
+impl Later {
+    /// Runs the jobs that wait, and later ones at once.
+    fn release(&self) {
+        self.closed.store(false, Relaxed);
+        let jobs = std::mem::take(&mut *self.jobs.lock().unwrap());
+        jobs.into_iter().for_each(|Job(job)| job());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_see_a_record_when_it_is_synced_even_if_its_producer_has_gone() {
+    let mut bench = bench(&[], &[("flush.messages", "1")]).await;
+    let (later, partition) = (with_later(&mut bench).await, bench.partition());
+    let visible = || (partition.high_watermark().get(), partition.last_stable_offset().get());
+    later.closed.store(true, Relaxed);
+    let append = partition.append(batch(&["a"], None), Origin::Client);
+    assert_eq!((partition.log_end().get(), visible()), (1, (0, 0)));
+    later.release();
+    append.await.unwrap();
+    assert_eq!(visible(), (1, 1));
+
+    later.closed.store(true, Relaxed);
+    drop(partition.append(batch(&["b"], None), Origin::Client));
+    later.release();
+    let once_a_day = Intervals { retention_check: DAY, checkpoint: DAY, high_watermarks: DAY };
+    tokio::spawn(bench.partitions.clone().keep_house(once_a_day));
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    assert_eq!(visible(), (2, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_see_after_a_kill_what_they_saw_before_it() {
+    let mut bench = bench(&[], &[("flush.messages", "1")]).await;
+    bench.append("a").await;
+    bench.restart(Crash::Process, Arc::new(ByName(Vec::new()))).await;
+    let partition = bench.partition();
+    assert_eq!((partition.inner().flushed().get(), partition.high_watermark().get()), (2, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_metadata_change_waits_until_the_log_of_another_topic_is_open() {
+    let mut bench = bench(&[], &[]).await;
+    let later = with_later(&mut bench).await;
     let apply = async |bench: &Bench, topic| {
         bench.partitions.apply(&Arc::new(bench.image.clone())).await;
         bench.partitions.opened(bench.image.index(), &[topic]).await;
@@ -318,10 +363,7 @@ async fn no_metadata_change_waits_until_the_log_of_another_topic_is_open() {
 #[tokio::test(start_paused = true)]
 async fn a_topic_that_is_created_again_does_not_wait_for_the_batch_that_opens_its_old_logs() {
     let mut bench = bench(&[], &[]).await;
-    let later = Arc::<Later>::default();
-    let options = Options { offload: Arc::clone(&later) as _, ..bench.partitions.options().clone() };
-    bench.partitions = Partitions::new(NODE, options, Arc::new(ByName(Vec::new())));
-    bench.follow().await;
+    let later = with_later(&mut bench).await;
     let run_first_job = async || {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let Job(job) = later.jobs.lock().unwrap().remove(0);
@@ -377,10 +419,7 @@ async fn no_append_waits_while_retention_syncs_renames_and_removes_files() {
 #[tokio::test(start_paused = true)]
 async fn a_directory_is_not_writable_while_a_sync_or_a_write_does_not_return() {
     let mut bench = bench(&[], &[("flush.messages", "1")]).await;
-    let later = Arc::<Later>::default();
-    let options = Options { offload: Arc::clone(&later) as _, ..bench.partitions.options().clone() };
-    bench.partitions = Partitions::new(NODE, options, Arc::new(ByName(Vec::new())));
-    bench.follow().await;
+    let later = with_later(&mut bench).await;
     let (partition, mut detector) = (bench.partition(), StallDetector::new(bench.partitions.clone()));
     assert_eq!(detector.interval(), Duration::from_secs(1));
     let mut sample = |count| Vec::from_iter((0..count).flat_map(|_| detector.sample()));
