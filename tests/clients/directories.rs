@@ -2,12 +2,12 @@
 
 use crate::aggregates::read;
 use crate::cluster_admin::{run, tool};
-use crate::hostile::produce_frame;
+use crate::hostile::{produce_batch, produce_frame};
 use crate::operate::command;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Clock as _, SystemClock};
-use millrace_protocol::messages::DescribeLogDirsRequest;
+use millrace_protocol::messages::{DescribeLogDirsRequest, FindCoordinatorRequest};
 use millrace_tests::broker::{Options, millrace, skipped_on_kafka};
 use millrace_tests::cluster::{Cluster, Layout};
 use millrace_tests::delay;
@@ -309,10 +309,16 @@ fn blocked_writes_hold_up_neither_other_topics_nor_changes_of_the_metadata() {
     cluster.spawn_with_threads(1, 1);
     cluster.wait_until_in_sync();
     write(&cluster, "only", "b");
+    // Consumers need the topic of the groups, which could not be created on a frozen disk.
+    ask(cluster.address(1), &FindCoordinatorRequest::default().with_coordinator_keys(vec!["group".into()])).unwrap();
+    cluster.wait_until_in_sync();
 
-    let mut batch = BatchBuilder::new();
-    batch.append(SystemClock::default().now(), Some(b"c"), Some(b"value"), HeaderSource::None).unwrap();
-    let frame = produce_frame("only", 0, batch.build().unwrap().into_bytes());
+    let batch = |value: &[u8]| {
+        let mut batch = BatchBuilder::new();
+        batch.append(SystemClock::default().now(), Some(b"c"), Some(value), HeaderSource::None).unwrap();
+        batch.build().unwrap().into_bytes()
+    };
+    let frame = produce_frame("only", 0, batch(b"value"));
     let mut wires = [(); 8].map(|()| Wire::connect(cluster.port(1), Duration::from_secs(60)).unwrap());
     let frozen = volume.freeze();
     wires.iter_mut().for_each(|wire| wire.send_frame(&frame).unwrap());
@@ -326,8 +332,8 @@ fn blocked_writes_hold_up_neither_other_topics_nor_changes_of_the_metadata() {
         fs::write(&file, format!("[topic]\nname = '{topic}'\nreplica-assignment = [[1]]\n{config}")).unwrap();
         run(&cluster, 2, &["apply", file.to_str().unwrap()]);
     }
-    let mut large = millrace_at(&cluster, 1, &["produce", "third", &"x".repeat(500)]);
-    until(|| large.output().unwrap(), |output| String::from_utf8_lossy(&output.stderr).contains("max.message.bytes"));
+    let large = produce_batch(cluster.port(1), "third", 0, batch(&[0; 500]));
+    assert_eq!(large.error, 10, "MESSAGE_TOO_LARGE: {}", large.message);
     drop(frozen);
     until(|| keys(&cluster, "only"), |keys| keys == "abcccccccc");
 }

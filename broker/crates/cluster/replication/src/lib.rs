@@ -90,7 +90,8 @@ async fn follow(cluster: ClusterHandle, partitions: Partitions, options: Replica
     let mut known = Arc::<Image>::default();
     loop {
         let image = Arc::clone(&images.borrow_and_update());
-        partitions.in_line_with(image.index()).await;
+        // A fetcher asks again for a partition that has not changed yet.
+        partitions.nearly_in_line_with(image.index()).await;
         for (leader, changes) in changes_by_leader(cluster.node_id(), &Delta::between(&known, &image).topics) {
             let running = fetchers.entry(leader).or_insert_with(|| start(leader));
             running.partitions += changes.iter().map(|(_, begins)| if *begins { 1 } else { -1 }).sum::<i64>();

@@ -5,11 +5,9 @@
 //! appends from then on (Kafka takes the directory offline).
 
 use super::error::AppendError;
+use super::handle::Partition;
 use super::options::Phase;
-use super::state::PartitionState;
-use super::writer::Writer;
 use millrace_model::{Offset, Timestamp};
-use millrace_storage::io::handover::lock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -47,12 +45,7 @@ impl Flusher {
     }
 
     /// Returns when everything before `upto` is on the disk.
-    pub(super) async fn flush_to(
-        &self,
-        partition: &PartitionState,
-        writer: &std::sync::Mutex<Writer>,
-        upto: Offset,
-    ) -> Result<(), AppendError> {
+    pub(super) async fn flush_to(&self, partition: &Partition, upto: Offset) -> Result<(), AppendError> {
         if partition.flushed() >= upto {
             return Ok(());
         }
@@ -63,7 +56,7 @@ impl Flusher {
             return Ok(());
         }
         self.began.store(partition.options.clock.now().get(), Ordering::Relaxed);
-        let task = lock(writer).log()?.flush_task();
+        let task = partition.lock().log()?.flush_task();
         let Some(task) = task else {
             partition.flushed_to(upto);
             return Ok(());
@@ -82,12 +75,12 @@ impl Flusher {
                     tracing::error!(partition = %partition.name, %error, "the flush failed; the partition rejects appends until a restart");
                 } else {
                     tracing::warn!(partition = %partition.name, %error, "the log could not be flushed; the next flush tries again");
-                    lock(writer).log()?.not_flushed();
+                    partition.lock().log()?.not_flushed();
                 }
                 return Err(error.into());
             }
         };
-        lock(writer).log()?.flushed(flushed);
+        partition.lock().log()?.flushed(flushed);
         partition.flushed_to(flushed);
         Ok(())
     }

@@ -27,7 +27,7 @@ use std::fmt;
 use std::future::{self, Future};
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, MutexGuard, TryLockError};
 use std::task::{Context, Poll};
 use tokio::sync::{Mutex, Notify};
 
@@ -42,11 +42,16 @@ pub(super) struct Partition {
     /// Determines the order of producers' batches. It is fair, and must be locked before the log.
     order: Mutex<()>,
     log: std::sync::Mutex<Writer>,
+    /// The change that found the log locked. Whoever locks the log next applies it.
+    next: std::sync::Mutex<Option<Box<Reconfiguration>>>,
     /// Wakes the batch that waits for the stage if another stage or leader epoch comes into force or the log is closed.
     interrupt: Notify,
     pub(super) flusher: Flusher,
     pub(super) cleaning: Cleaning,
 }
+
+/// The rules of the topic and the assignment, as of one image.
+type Reconfiguration = (Arc<TopicRules>, Assignment);
 
 impl Deref for Partition {
     type Target = PartitionState;
@@ -62,6 +67,7 @@ impl PartitionHandle {
             state: PartitionState::new(options, &start, &mut log),
             order: Mutex::default(),
             log: Writer { log: Some(log) }.into(),
+            next: std::sync::Mutex::default(),
             interrupt: Notify::new(),
             flusher: Flusher::default(),
             cleaning: Cleaning::default(),
@@ -316,38 +322,74 @@ impl PartitionHandle {
 impl Partition {
     /// Locks the log. Hold the guard for microseconds only, unless the disk blocks.
     pub(super) fn lock(&self) -> MutexGuard<'_, Writer> {
-        handover::lock(&self.log)
+        let mut writer = handover::lock(&self.log);
+        let next = millrace_model::lock(&self.next).take();
+        if let Some((rules, assignment)) = next.map(|next| *next) {
+            self.change(&mut writer, rules, assignment);
+        }
+        writer
     }
 
     /// Returns true if the log is locked.
     pub(super) fn is_locked(&self) -> bool {
-        matches!(self.log.try_lock(), Err(std::sync::TryLockError::WouldBlock))
+        matches!(self.log.try_lock(), Err(TryLockError::WouldBlock))
     }
 
     /// Returns when everything before `upto` is on the disk.
     pub(super) async fn flush_to(&self, upto: Offset) -> Result<(), AppendError> {
-        self.flusher.flush_to(&self.state, &self.log, upto).await
+        self.flusher.flush_to(self, upto).await
     }
 
     /// Applies the rules of the topic and the assignment, between two batches. A batch that waits for a stage that was replaced
     /// stops waiting.
     pub(super) fn reconfigure(self: &Arc<Self>, rules: &Arc<TopicRules>, assignment: Assignment) {
-        let mut writer = self.lock();
+        if !self.try_reconfigure(rules, assignment) {
+            self.finish_reconfiguring();
+        }
+    }
+
+    /// Does the same without waiting for the log. If that is locked, this returns false, and the caller must have
+    /// [`Self::finish_reconfiguring`] called. No later batch is written before the change.
+    pub(super) fn try_reconfigure(self: &Arc<Self>, rules: &Arc<TopicRules>, assignment: Assignment) -> bool {
+        let mut next = millrace_model::lock(&self.next);
+        let mut writer = match self.log.try_lock() {
+            Ok(writer) => writer,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => {
+                // The holder may be applying an earlier change, but a partition never returns to the state before that.
+                let is_same = next.is_none() && Arc::ptr_eq(rules, &self.rules()) && **self.assignment() == assignment;
+                *next = (!is_same).then(|| Box::new((Arc::clone(rules), assignment)));
+                return is_same;
+            }
+        };
+        *next = None;
+        drop(next);
+        self.change(&mut writer, Arc::clone(rules), assignment);
+        drop(writer);
+        self.flush_hidden();
+        true
+    }
+
+    /// Returns when the partition has taken its last change. Blocks.
+    pub(super) fn finish_reconfiguring(self: &Arc<Self>) {
+        drop(self.lock());
+        self.flush_hidden();
+    }
+
+    fn change(&self, writer: &mut Writer, rules: Arc<TopicRules>, assignment: Assignment) {
         let Ok(log) = writer.log() else { return };
         log.set_config(log_config(&rules.settings));
         let is_other_leadership = !assignment.has_same_leadership(&self.assignment());
         let is_other_generation = self.rules().generation.number != rules.generation.number;
-        self.state.assign(Arc::clone(rules), assignment, log);
+        self.state.assign(rules, assignment, log);
         if is_other_leadership {
             // Before the log can change, because the high watermark of another leadership says nothing about these appends.
             self.commits.abandon();
         }
-        drop(writer);
         if is_other_leadership || is_other_generation {
             self.interrupt.notify_waiters();
         }
         self.wake();
-        self.flush_hidden();
     }
 
     /// Removes the log from the partition. Waiting and later appends fail with `NotLeader`.

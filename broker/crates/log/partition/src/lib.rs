@@ -30,8 +30,9 @@
 //! # Following the metadata
 //!
 //! For each new image, `partition/partitions.rs` reconfigures or removes the partitions that have changed, and gives
-//! each its role: leader at an epoch, follower, or offline. New logs are opened in the background, so that no change
-//! waits for the log of another partition (`partition/opening.rs`). A node with more than 2,000 logs that have no other
+//! each its role: leader at an epoch, follower, or offline. Logs are opened and removed in the background, and a
+//! partition whose write is blocked takes its change later. So no change waits for the log of another partition
+//! (`partition/opening.rs`, `partition/removal.rs`, `partition/applied.rs`). A node with more than 2,000 logs that have no other
 //! replica also serves while it opens those at its start. A shutdown waits until they are open.
 //!
 //! # Batches that plugins enlarge
@@ -41,6 +42,7 @@
 //! responses of about 50 MB. The bound is therefore 32 MiB, or `max.message.bytes` if that is larger
 //! (`partition/validate.rs`).
 
+mod applied;
 mod checkpoints;
 mod cleaner;
 mod cleaning;
@@ -62,6 +64,7 @@ mod options;
 mod parallel;
 mod partitions;
 mod read;
+mod removal;
 mod replica;
 pub mod stage;
 mod stalls;

@@ -61,6 +61,7 @@ impl Partitions {
     /// if all partitions are open.
     pub async fn follow(&self, image: &Arc<Image>) -> bool {
         self.apply(image).await;
+        self.in_line_with(image.index()).await;
         self.open_failed();
         self.until_none(|state| state != State::Failed).await;
         self.local().openings.states.borrow().is_empty()
@@ -150,7 +151,7 @@ impl Partitions {
     /// Waits until the metadata up to this index has been applied and the partitions of these topics are open, except for those that could not be
     /// opened.
     pub async fn opened(&self, index: u64, topics: &[&str]) {
-        self.in_line_with(index).await;
+        self.nearly_in_line_with(index).await;
         for topic in topics {
             self.prioritize(topic, PartitionId::new(0));
             let range = names_of(topic);
@@ -185,31 +186,36 @@ impl Partitions {
     }
 
     /// Begins to open partitions, except for those that are being opened.
-    pub(super) fn open(&self, mut names: Vec<PartitionName>) {
-        if names.is_empty() {
-            return;
+    pub(super) fn open(&self, names: Vec<PartitionName>) {
+        if !names.is_empty() {
+            OpeningBatch::claim(self, names).spawn();
         }
-        self.local().openings.states.send_modify(|openings| {
-            names.retain(|partition_name| openings.get(partition_name).is_none_or(|state| *state == State::Failed));
-            openings.extend(names.iter().map(|partition_name| (partition_name.clone(), State::Opening)));
-        });
-        OpeningBatch { partitions: self.clone(), names: names.into_iter().collect(), is_deferred: false }.spawn();
     }
 }
 
 /// Partitions that are opened together. Those that remain when it is dropped have failed.
-struct OpeningBatch {
+pub(super) struct OpeningBatch {
     partitions: Partitions,
     names: BTreeSet<PartitionName>,
     is_deferred: bool,
 }
 
 impl OpeningBatch {
+    /// Marks partitions as being opened, except for those of another batch.
+    pub(super) fn claim(partitions: &Partitions, mut names: Vec<PartitionName>) -> Self {
+        partitions.local().openings.states.send_modify(|openings| {
+            names.retain(|partition_name| openings.get(partition_name).is_none_or(|state| *state == State::Failed));
+            openings.extend(names.iter().map(|partition_name| (partition_name.clone(), State::Opening)));
+        });
+        Self { partitions: partitions.clone(), names: names.into_iter().collect(), is_deferred: false }
+    }
+
     fn spawn(self) {
         tokio::spawn(self.open());
     }
 
-    async fn open(mut self) {
+    /// Opens those of the partitions that this node has now.
+    pub(super) async fn open(mut self) {
         let starts = self.begin().await;
         if starts.is_empty() {
             return;
@@ -280,8 +286,8 @@ impl OpeningBatch {
         starts
     }
 
-    /// Adds an opened partition to the table, or removes it if its topic was deleted meanwhile. Returns its place
-    /// if a new topic has the same name.
+    /// Adds an opened partition to the table, or removes it if its topic was deleted meanwhile. Returns its name
+    /// if a new topic may have the same one.
     async fn settle(
         &mut self,
         topic: Arc<str>,
@@ -291,7 +297,7 @@ impl OpeningBatch {
         let partitions = self.partitions.clone();
         let local = partitions.local();
         let partition_name = (topic, id.partition);
-        let _turn = local.turn.lock().await;
+        let turn = local.turn.lock().await;
         match (local.start(&partition_name), opened) {
             (Some(start), None) if start.id == id => self.finish(partition_name, Some(State::Failed)),
             (Some(start), Some(handle)) if start.id == id => {
@@ -300,12 +306,11 @@ impl OpeningBatch {
                 local.add(handle);
                 self.finish(partition_name, None);
             }
-            (start, opened) => {
+            (None, None) => self.finish(partition_name, None),
+            (_, opened) => {
+                drop(turn);
                 local.remove(opened.into_iter().collect()).await;
-                if start.is_some() {
-                    return Some(partition_name);
-                }
-                self.finish(partition_name, None);
+                return Some(partition_name);
             }
         }
         None

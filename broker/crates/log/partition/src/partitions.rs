@@ -1,12 +1,15 @@
 //! All partitions of this node. They follow the metadata of the cluster.
 //!
 //! Lookups take no lock, because the table is replaced as a whole when topics are created or deleted. A metadata change affects only
-//! the partitions that it changes. Logs are opened in the background (`opening`), so no change waits for the log of another partition.
+//! the partitions that it changes. Logs are opened and removed in the background (`opening`, `removal`), so no change waits for the log
+//! of another partition.
 
+use super::applied::Applied;
 use super::handle::PartitionHandle;
 use super::heavy::HeavyWork;
 use super::opening::{Openings, PartitionName};
 use super::parallel::in_parallel;
+use super::removal::Removal;
 use super::replica::JoinRequests;
 use super::stage::{BatchStage, Generation, View};
 use super::state::{Start, TopicRules};
@@ -16,8 +19,8 @@ use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
 use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_storage::data_dir::DirIndex;
-use millrace_storage::{ClosedLog, DeletedDir, Log, StorageError};
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_storage::{ClosedLog, StorageError};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -134,9 +137,11 @@ pub(super) struct LocalPartitions {
     pub(super) stalled: ArcSwap<BTreeSet<DirIndex>>,
     /// `log.dir.failure.timeout.ms`.
     pub(super) directory_timeout: Duration,
-    /// The topics of partitions that were removed since the checkpoints were written.
-    removed: Mutex<BTreeSet<Arc<str>>>,
-    applied: watch::Sender<u64>,
+    /// The topics of partitions that were removed since the checkpoints were last begun.
+    pub(super) removed: std::sync::Mutex<BTreeSet<Arc<str>>>,
+    /// The same for the checkpoints that are being written, or could not be written. Locked during the write.
+    unwritten: Mutex<BTreeSet<Arc<str>>>,
+    pub(super) applied: Applied,
 }
 
 impl Partitions {
@@ -156,8 +161,9 @@ impl Partitions {
             moves: Mutex::default(),
             hung: watch::Sender::default(),
             stalled: ArcSwap::default(),
-            removed: Mutex::default(),
-            applied: watch::Sender::new(0),
+            removed: std::sync::Mutex::default(),
+            unwritten: Mutex::default(),
+            applied: Applied::default(),
         }))
     }
 
@@ -229,13 +235,8 @@ impl Partitions {
         topics.flat_map(|topic| topic.iter().cloned()).collect()
     }
 
-    /// Returns when the metadata up to this index has been applied to the partitions that are open. See [`Self::opened`] for the others.
-    pub async fn in_line_with(&self, index: u64) {
-        // The sender lives as long as the partitions.
-        let _ = self.0.applied.subscribe().wait_for(|applied| *applied >= index).await;
-    }
-
-    /// Applies an image: reconfigures and removes the partitions that have changed since the last image, and begins to open new ones.
+    /// Applies an image: reconfigures the partitions that have changed since the last image, and begins to remove old
+    /// ones and to open new ones. It waits for no log.
     pub async fn apply(&self, image: &Arc<Image>) {
         let _turn = self.0.turn.lock().await;
         let before = self.0.table.load_full();
@@ -244,38 +245,31 @@ impl Partitions {
         }
         let delta = Delta::between(&before.image, image);
         let mut topics = before.topics.clone();
-        // Deleted topics come first, because a new topic of the same name needs the names of their directories.
         let deleted = delta.topics.iter().filter(|change| change.after().is_none()).filter_map(Change::before);
         let deleted: Vec<_> = deleted.filter_map(|topic| topics.remove(&topic.id)).collect();
-        if !deleted.is_empty() {
-            self.0.remove(deleted.iter().flat_map(|topic| topic.iter()).cloned().collect()).await;
-            self.0.table.store(Arc::new(Table { image: Arc::clone(&before.image), topics: topics.clone() }));
-            self.0.removed.lock().await.extend(deleted.iter().map(|topic| Arc::clone(&topic.name)));
-        }
+        let mut gone = Vec::from_iter(deleted.iter().flat_map(|topic| topic.iter()).cloned());
         let has_new_keys = self.0.take_keys(image);
         let changed: Vec<_> = match has_new_keys {
             true => image.topics().collect(),
             false => delta.topics.iter().filter_map(Change::after).collect(),
         };
-        let (mut moved, mut missing) = (Vec::new(), Vec::new());
+        let mut missing = Vec::new();
         for topic in changed {
             let known = topics.get(&topic.id).cloned();
             let entry = self.0.reconfigured((&before.image, image), has_new_keys, topic, known.as_deref());
             // Replicas that other nodes have now.
             let known = known.iter().flat_map(|known| known.iter());
-            moved.extend(known.filter(|handle| entry.replica(handle.index()).is_none()).cloned());
+            gone.extend(known.filter(|handle| entry.replica(handle.index()).is_none()).cloned());
             let closed = self.0.assigned(topic).filter(|(at, _)| entry.replica(at.partition).is_none());
             missing.extend(closed.map(|(at, _)| (Arc::clone(&entry.name), at.partition)));
             topics.insert(Arc::new(entry));
         }
         self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics }));
-        if !moved.is_empty() {
-            self.0.removed.lock().await.extend(moved.iter().map(|partition| Arc::clone(partition.topic())));
-            self.0.remove(moved).await;
-        }
-        self.0.forget_directories(&delta.topics);
+        let (names, lost) = (deleted.iter().map(|topic| Arc::clone(&topic.name)).collect(), self.0.lost(&delta.topics));
+        // This comes first, because a new topic of the same name needs the names of the directories.
+        self.begin_removal(Removal { partitions: gone, topics: names, replicas: lost }, image.index());
         self.open(missing);
-        self.0.applied.send_replace(image.index());
+        self.0.applied.reach(image.index());
     }
 
     /// Closes and syncs the partitions of a data directory, for a clean shutdown. Later appends fail.
@@ -318,7 +312,7 @@ impl Partitions {
     /// Writes the checkpoints if they may have entries of removed partitions of these topics. After a crash, the entries would be taken for those of the
     /// new partitions.
     pub(super) async fn forget_removed(&self, opening: &[Start]) {
-        let removed = self.0.removed.lock().await;
+        let removed = self.removed_topics().await;
         if opening.iter().any(|start| removed.contains(&start.topic)) {
             self.keep_checkpoints(removed).await;
         }
@@ -326,7 +320,14 @@ impl Partitions {
 
     /// Writes the checkpoints on a thread that may block.
     pub(super) async fn checkpoint(&self) {
-        self.keep_checkpoints(self.0.removed.lock().await).await;
+        self.keep_checkpoints(self.removed_topics().await).await;
+    }
+
+    /// Returns the topics of removed partitions that the checkpoints may still list.
+    async fn removed_topics(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
+        let mut unwritten = self.0.unwritten.lock().await;
+        unwritten.append(&mut millrace_model::lock(&self.0.removed));
+        unwritten
     }
 
     async fn keep_checkpoints(&self, mut removed: MutexGuard<'_, BTreeSet<Arc<str>>>) {
@@ -352,16 +353,18 @@ impl LocalPartitions {
         changed
     }
 
-    /// Forgets where the replicas were that this node does not have any more.
-    fn forget_directories(&self, changes: &[Change<Arc<Topic>>]) {
+    /// Returns the replicas that this node does not have any more, whether they are open or not.
+    fn lost(&self, changes: &[Change<Arc<Topic>>]) -> Vec<TopicPartition> {
+        let mut lost = Vec::new();
         for change in changes {
             for (at, _) in change.before().into_iter().flat_map(|topic| self.assigned(topic)) {
                 let now = change.after().and_then(|topic| topic.partition(at.partition));
                 if now.is_none_or(|partition| !partition.replicas.contains(&self.node)) {
-                    self.options.dirs.forget(at);
+                    lost.push(at);
                 }
             }
         }
+        lost
     }
 
     /// Returns the rules of a topic. If its configs are not valid any more, because this version is stricter than the one that accepted
@@ -414,7 +417,13 @@ impl LocalPartitions {
         entry.partitions.resize_with(topic.partitions.len(), OnceLock::new);
         for (at, partition) in self.assigned(topic) {
             if let Some(handle) = known.and_then(|known| known.replica(at.partition)) {
-                handle.inner().reconfigure(&rules, Assignment::new(partition, self.node));
+                if !handle.inner().try_reconfigure(&rules, Assignment::new(partition, self.node)) {
+                    let (partition, unfinished) = (Arc::clone(handle.inner()), self.applied.postpone(image.index()));
+                    self.options.offload.run(Box::new(move || {
+                        partition.finish_reconfiguring();
+                        drop(unfinished);
+                    }));
+                }
                 entry.add(handle.clone());
             }
         }
@@ -445,57 +454,6 @@ impl LocalPartitions {
         if let Some(topic) = self.table.load().topics.get(&handle.id().topic) {
             topic.add(handle);
         }
-    }
-
-    /// Closes partitions and deletes their directories, the latter after `file.delete.delay.ms`.
-    pub(super) async fn remove(&self, partitions: Vec<PartitionHandle>) {
-        let mut closed = Vec::new();
-        for handle in partitions {
-            let inner = Arc::clone(handle.inner());
-            let Some(log) = inner.take_log() else { continue };
-            // Running jobs use files by name. They must not find those of a later topic.
-            inner.cleaning.stop().await;
-            closed.push((inner.flusher.files().await, inner, log));
-        }
-        if closed.is_empty() {
-            return;
-        }
-        let delete = |(_files, partition, log): (_, Arc<super::handle::Partition>, Log)| {
-            let deleted = log.delete();
-            (partition, deleted)
-        };
-        let mut renamed = BTreeMap::<_, Vec<_>>::new();
-        for (partition, deleted) in in_parallel(&*self.options.offload, JOBS, closed, delete).await {
-            match deleted {
-                Ok(deleted) => {
-                    let (dir, delay) = (partition.location().dir, partition.settings().file_delete_delay);
-                    renamed.entry((dir, delay)).or_default().push(deleted);
-                }
-                Err(error) => {
-                    tracing::error!(partition = %partition.name, %error, "a deleted partition remains on the disk");
-                }
-            }
-        }
-        renamed.into_iter().for_each(|((dir, delay), logs)| self.remove_later(dir, delay, logs));
-    }
-
-    /// Removes the renamed logs of a data directory after a delay, or as soon as it is full.
-    fn remove_later(&self, dir: DirIndex, delay: Duration, logs: Vec<DeletedDir>) {
-        // The task must not keep the directories locked after a shutdown.
-        let (dirs, offload) = (Arc::downgrade(&self.options.dirs), Arc::clone(&self.options.offload));
-        let fills = async move {
-            while !dirs.upgrade().is_some_and(|dirs| dirs.get(dir).is_full()) {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-        };
-        tokio::spawn(async move {
-            drop(tokio::time::timeout(delay, fills).await);
-            offload.run(Box::new(move || {
-                for error in logs.into_iter().filter_map(|log| log.remove().err()) {
-                    tracing::warn!(%error, "a deleted partition remains on the disk");
-                }
-            }));
-        });
     }
 }
 

@@ -138,7 +138,8 @@ impl FollowStage {
             let mut deletion = Instant::now();
             loop {
                 let image = Arc::clone(&images.borrow_and_update());
-                self.io.partitions.in_line_with(image.index()).await;
+                // A task tries again if its partition has not changed yet.
+                self.io.partitions.nearly_in_line_with(image.index()).await;
                 for change in Delta::between(&known, &image).topics {
                     self.apply(&mut topics, &change);
                 }

@@ -190,7 +190,8 @@ impl NodePlugins for SharedPlugins {
 
     fn in_force(&self, topics: Vec<TopicId>, index: u64) -> BoxFuture<'_, Vec<(TopicId, PluginError)>> {
         async move {
-            self.partitions.in_line_with(index).await;
+            // A partition that has not changed yet does so before it writes its next batch.
+            self.partitions.nearly_in_line_with(index).await;
             let image = self.cluster.image();
             let names = topics.iter().filter_map(|topic| Some(image.topic_by_id(*topic)?.name.as_str()));
             self.partitions.opened(index, &names.collect::<Vec<_>>()).await;

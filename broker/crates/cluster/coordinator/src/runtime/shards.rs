@@ -53,7 +53,10 @@ impl NodeContext {
         if let Some(partition) = find() {
             return Some((partition, epoch));
         }
-        self.partitions.in_line_with(image.index()).await;
+        self.partitions.nearly_in_line_with(image.index()).await;
+        if find().is_none() {
+            self.partitions.in_line_with(image.index()).await;
+        }
         Some((find()?, epoch))
     }
 }

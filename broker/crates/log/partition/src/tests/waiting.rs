@@ -327,6 +327,49 @@ async fn readers_see_after_a_kill_what_they_saw_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_metadata_change_waits_for_the_removal_of_a_log_whose_sync_does_not_return() {
+    let mut bench = bench(&[], &[("flush.messages", "1")]).await;
+    let id = |number| TopicId::new(uuid::Uuid::from_u128(number));
+    bench.create(id(8), "other", 1, &[]);
+    let later = with_later(&mut bench).await;
+    later.closed.store(true, Relaxed);
+    let append = bench.partition().append(batch(&["a"], None), Origin::Client);
+    later.closed.store(false, Relaxed);
+    bench.apply(Command::DeleteTopics { topics: vec![bench.topic] });
+    at_once("the deletion", bench.partitions.apply(&Arc::new(bench.image.clone()))).await;
+    bench.topic = id(9);
+    bench.create(bench.topic, "t", 1, &[]);
+    bench.apply(config(id(8), "retention.ms", "5000"));
+    at_once("the next change", bench.partitions.apply(&Arc::new(bench.image.clone()))).await;
+    let first = |topic| bench.partitions.topic_named(topic).unwrap().get(PartitionId::new(0)).cloned();
+    assert_eq!(first("other").unwrap().settings().retention, Some(Duration::from_secs(5)));
+    tokio::time::sleep(DAY).await;
+    assert!(first("t").is_none(), "the old log still has the directory");
+    drop(append);
+    later.release();
+    at_once("the new topic", bench.partitions.opened(bench.image.index(), &["t"])).await;
+    assert_eq!(bench.partition().log_end(), Offset::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_does_not_wait_for_a_locked_log_and_holds_for_the_next_batch() {
+    let mut bench = bench(&[], &[]).await;
+    let (later, partition) = (with_later(&mut bench).await, bench.partition());
+    later.closed.store(true, Relaxed);
+    bench.apply(config(bench.topic, "max.message.bytes", "100"));
+    let image = Arc::new(bench.image.clone());
+    let writer = partition.inner().lock();
+    futures::FutureExt::now_or_never(bench.partitions.apply(&image)).unwrap();
+    drop(writer);
+    at_once("a fetcher", bench.partitions.nearly_in_line_with(image.index())).await;
+    assert!(tokio::time::timeout(DAY, bench.partitions.in_line_with(image.index())).await.is_err());
+    let refused = partition.append(batch(&[&"x".repeat(200)], None), Origin::Client).await;
+    assert!(matches!(refused, Err(AppendError::TooLarge { .. })), "{refused:?}");
+    later.release();
+    at_once("the change", bench.partitions.in_line_with(image.index())).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_metadata_change_waits_until_the_log_of_another_topic_is_open() {
     let mut bench = bench(&[], &[]).await;
     let later = with_later(&mut bench).await;

@@ -68,7 +68,7 @@ pub(super) async fn handle(
             }
         }
     };
-    context.partitions.in_line_with(context.cluster.image().index()).await;
+    context.partitions.nearly_in_line_with(context.cluster.image().index()).await;
     let mut failures = wanted.into_iter().map(|wanted| match wanted {
         Err(reason) => Some((ErrorCode::UnknownTopicOrPartition, text(reason))),
         Ok(_) => outcomes.next()?.err().map(|error| (errors::apply(&error), text(error.to_string()))),

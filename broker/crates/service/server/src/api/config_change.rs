@@ -126,7 +126,7 @@ async fn make(cx: &RequestContext, changes: &[Change], validate_only: bool) -> V
     });
     let outcomes = join_all(proposed).await;
     if !validate_only && outcomes.iter().any(Result::is_ok) {
-        context.partitions.in_line_with(context.cluster.image().index()).await;
+        context.partitions.nearly_in_line_with(context.cluster.image().index()).await;
     }
     outcomes
 }

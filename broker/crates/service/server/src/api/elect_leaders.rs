@@ -60,7 +60,7 @@ pub(super) async fn handle(cx: RequestContext, request: ElectLeadersRequest) -> 
         let topic = image.topic_by_id(at.topic).map_or("", |topic| &topic.name);
         cx.changed(&format!("leader of partition {topic}-{}", at.partition));
     }
-    context.partitions.in_line_with(context.cluster.image().index()).await;
+    context.partitions.nearly_in_line_with(context.cluster.image().index()).await;
     let topics = match wanted {
         Some(wanted) => wanted.into_iter().map(|(topic, indexes)| named(&image, &results, topic, &indexes)).collect(),
         None => all(&context.cluster.image(), &results),
