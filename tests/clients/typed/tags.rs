@@ -218,7 +218,7 @@ fn a_mask_by_tags_is_refused_after_a_plugin_that_may_take_a_tagged_field_elsewhe
         ),
         (first("set-key", "field = 'email'"), TYPED, "set-key copies the field email"),
         (first("add-headers", "fields = { to = 'email' }"), TYPED, "add-headers copies the field email"),
-        (view(format!("[[plugin]]\npath = {:?}\nstage = 'fetch'\n", own.path())), TYPED, "that declares its effects"),
+        (view(format!("[[plugin]]\npath = {:?}\nstage = 'fetch'\n", own.path())), TYPED, "that declares which fields"),
         (TYPED.to_owned(), &steps, "which flatten may move"),
     ] {
         let (code, printed) = plan(&broker, &[("orders", orders), ("view", &view)]);

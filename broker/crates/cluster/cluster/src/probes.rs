@@ -205,7 +205,7 @@ impl Prober {
         }
         if let Some((_, slot)) = &self.fault {
             slot.report(
-                format!("node {} reports a connection problem with this node: {error}", self.quorum.me),
+                format!("node {} reports a connection problem with node {node}: {error}", self.quorum.me),
                 next_step,
             );
         }

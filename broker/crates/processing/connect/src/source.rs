@@ -387,7 +387,7 @@ impl SourceTask<'_> {
         };
         let key = match granted {
             Topics::Prefix(_) => "a valid name that begins with topic.prefix",
-            _ => "the setting topic",
+            _ => "the topic that the config key `topic` names",
         };
         let name = format!("{name:.250}");
         Err(Failure::fatal(format!("the source may not write to {name:?}, which is not {key}")))

@@ -202,7 +202,7 @@ impl Findings {
         let may_fit = Root::all(schema).iter().any(|root| root.has(path) && !refuses_text(&root.fields(), path, text));
         let is_replaced = |it: &&Type| **it != Type::Null && !(text.is_for_each && matches!(it, Type::Array(_)));
         let of = match fields.declared(path).into_iter().find(is_replaced) {
-            Some(Type::Text) | None => "a string of another form",
+            Some(Type::Text) | None => "a string with constraints that the result does not meet",
             Some(other) => other.name(),
         };
         let zero = if name == "mask-fields" { "mask it with { zero = true }, " } else { "" };
@@ -222,7 +222,7 @@ impl Findings {
         let found = FieldTypes::new(&schema.registered.schema, schema.root).described(path, &texts);
         if found.iter().any(|it| it.of == Named::Unknown && !it.refuses.is_empty()) {
             self.refusals.push(format!(
-                "mask-fields finds no value that meets the rules of the field {} in the schema {}; name the field with a text that does, \
+                "mask-fields finds no value that meets the rules of the field {} in the schema {}; give the field a replacement text that the schema allows, \
                  or write to a view or an output with \"millrace.value.format\" = \"json\"",
                 path.join("."),
                 schema.registered.id

@@ -43,7 +43,7 @@ impl SchemaService {
             if let Some(path) = tagged.iter().find(|path| exposed.iter().any(|it| overlap(it, path))) {
                 let (earlier, field) = (earlier.name, path.join("."));
                 return Some(format!(
-                    "{earlier} copies the field {field}, whose tag {name} hides; hide it before that"
+                    "{earlier} copies the field {field} before {name} hides it by its tag; put {name} before {earlier}"
                 ));
             }
             if let Some(hidden) = effects.hides.filter(|_| is_stored) {
@@ -60,7 +60,7 @@ fn loses_tags(image: &Image, attachment: &Attachment, effects: Option<&Effects>,
     let (name, mut tables) = (&attachment.plugin.name, attachment.follow.iter().flat_map(|it| &it.table));
     let moves = format!("a tag names a field of the stored record, which {name} may move; put {later} before it");
     match (effects, tables.find(|table| image.topic(&table.topic).is_some_and(|it| is_typed(it)))) {
-        (None, _) => Some(format!("{moves}, or use a version of {name} that declares its effects")),
+        (None, _) => Some(format!("{moves}, or use a version of {name} that declares which fields it changes")),
         (Some(effects), _) if !effects.in_place => Some(moves),
         (_, Some(table)) => Some(format!(
             "{name} adds fields of the table {} without their tags; put {later} before it, and hide those fields in the table or by their paths",
