@@ -93,5 +93,5 @@ fn a_new_file_hides_neither_a_truncation_nor_a_time_without_the_log() {
 
     // No row is left that could tell what has happened.
     server.sql("a", "ALTER TABLE z SET UNLOGGED; DELETE FROM z; ALTER TABLE z SET LOGGED");
-    wait_for_problem(http, "the table public.z may be missing: it has a new file");
+    wait_for_problem(http, "the table public.z may be missing: PostgreSQL has replaced its data file");
 }

@@ -149,7 +149,7 @@ fn file_drift(
             suspect(capture, table, "it was rewritten, perhaps after being unlogged")
         }
         (None, Rows::Unknown(xid)) if !rewrite.is_truncated => {
-            let cause = "it has a new file with none of its former rows, so the connector cannot tell if it was unlogged meanwhile";
+            let cause = "PostgreSQL has replaced its data file with one that has none of its former rows, so the connector cannot tell if it was unlogged meanwhile";
             doubt(capture, &table.name, cause, Some((table.oid, xid)));
             None
         }
@@ -170,7 +170,7 @@ fn suspect(capture: &mut Capture, table: &Table, cause: &str) -> Option<Drift> {
 fn doubt(capture: &mut Capture, name: &TableName, cause: &str, unless_truncated: Option<(Oid, u32)>) {
     let cause = format!("changes of the table {name} may be missing: {cause}");
     let repair = match capture.config.snapshot_mode {
-        SnapshotMode::NoData => "compare the copies with the table".to_owned(),
+        SnapshotMode::NoData => "compare the table with its copies in downstream systems".to_owned(),
         _ => format!("to have the table read again, {RESET}"),
     };
     let next_step = format!("if rows have changed in that time, {repair}; a restart of the task ends this problem");

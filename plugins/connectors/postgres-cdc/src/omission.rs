@@ -82,7 +82,9 @@ pub fn tables(
         let cause = format!("the publication {} has no table that the config includes", publications.main.name);
         all.push(Omission {
             cause,
-            next_step: "check it and `table.include.list`, with names such as public.orders".into(),
+            next_step: "check which tables the publication has, and that `table.include.list` names them with their \
+                schema, such as public.orders"
+                .into(),
         });
     }
     all

@@ -115,12 +115,12 @@ impl Survey {
                 ),
             };
             let lag = match slowest {
-                0 => "it has no event time yet".to_owned(),
-                _ => format!("its event time is {} ms behind the newest record", latest - slowest),
+                0 => "it has no stream time yet".to_owned(),
+                _ => format!("its stream time is {} ms behind the newest record", latest - slowest),
             };
             Some((
                 format!(
-                    "windows cannot close, because an upstream plugin holds back the event time: \
+                    "windows cannot close, because an upstream plugin holds back the stream time: \
                      {name} in partition {partition} of {topic} {state}, and {lag}"
                 ),
                 next_step,
@@ -193,7 +193,7 @@ async fn run(
             }
             Err(error) => (succeeded.elapsed() >= HELD.0).then(|| {
                 let cause = format!(
-                    "windows cannot close, because the event times of the upstream plugins cannot be read: {error}"
+                    "windows cannot close, because the stream times of the upstream plugins cannot be read: {error}"
                 );
                 (cause, "fix the listed problems of the nodes and of the topic __consumer_offsets".to_owned())
             }),
@@ -285,10 +285,10 @@ pub(crate) mod tests {
             let survey = survey(&[(900, Activity::CaughtUp, 0), slow]);
             survey.holder(Duration::from_secs(2), 0).map(|(cause, _)| cause)
         };
-        let paused = "windows cannot close, because an upstream plugin holds back the event time: p in partition 1 of \
-             in is paused, and its event time is 800 ms behind the newest record";
+        let paused = "windows cannot close, because an upstream plugin holds back the stream time: p in partition 1 \
+             of in is paused, and its stream time is 800 ms behind the newest record";
         assert_eq!(cause((100, Activity::Paused, 6)).as_deref(), Some(paused));
-        assert!(cause((0, Activity::Leaderless, 6)).unwrap().ends_with("has no leader, and it has no event time yet"));
+        assert!(cause((0, Activity::Leaderless, 6)).unwrap().ends_with("has no leader, and it has no stream time yet"));
         assert!(cause((100, Activity::Reading, 6)).unwrap().contains("is not processing its records"));
         for harmless in [(100, Activity::Reading, 1), (900, Activity::Paused, 6), (100, Activity::CaughtUp, 90)] {
             assert_eq!(cause(harmless), None, "{harmless:?}");
