@@ -191,9 +191,19 @@ fn a_view_judges_each_record_alike_in_batches_of_any_size() {
     apply_all(&broker, &Vec::from_iter(cases.iter().map(view).chain(sources)));
     SIZES.into_iter().for_each(|size| drop(produce(&broker, &format!("source-{size}"), &records, size)));
     let mut client = session::open(Library::Librdkafka, &broker.bootstrap());
-    for (name, policy, _) in cases {
-        if policy != "halt" {
+    for (name, policy, size) in cases {
+        if policy != "halt" && size == RECORDS {
             expect_all(&broker, (&name, &name), &records, policy);
+            continue;
+        }
+        if policy != "halt" {
+            // Small batches are merged from where a fetch begins, which depends on time. So a record can run, and count, twice.
+            expect_topic(&broker, &name, &results(&records, policy));
+            let usage = usage(&broker, &name);
+            for (count, is_refusal) in [("failed", false), ("refused", true)] {
+                let faulty = records.iter().filter(|it| reason(it).is_some() && (*it == REJECTED) == is_refusal);
+                assert!(usage[count].as_u64() >= Some(faulty.count() as u64), "{name}: {usage}");
+            }
             continue;
         }
         let mut values = |from: usize, count| {
