@@ -73,6 +73,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
         &[
             "storage/src/io/os.rs",
             "storage/src/io/mapping.rs",
+            "storage/src/io/handover.rs",
             "plugin-host/src/cache.rs",
             "plugin-host/src/compiler.rs",
             "config/src/kafka_keys/oauth.rs",

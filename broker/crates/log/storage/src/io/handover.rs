@@ -4,36 +4,36 @@
 //! than they do. So the serving thread makes the call itself. If the call does not return soon, a *standby* thread takes
 //! over the other tasks, sockets and timers, and only the calling task waits.
 //!
-//! Tokio's `block_in_place` does such a handover, but for every call: it queues a job that continues the worker, on the
-//! blocking threads of the current runtime. Here the current runtime is that of the standby, whose only thread is busy
-//! with [`watch`]. The job therefore waits in the queue, and the caller takes its worker back. The watch ends when it
-//! finds a blocked call, and then the job runs.
+//! Tokio's `block_in_place` does such a handover, but for every call: it offers its worker until the call returns, and
+//! gives the blocking threads of the current runtime a job that takes it. For the first call, the current runtime is
+//! that of the standby, whose only thread is busy with [`watch`]. The job therefore waits in the queue, and the caller
+//! takes its worker back. One such job is enough, so later calls give theirs to a runtime that has shut down. The watch
+//! ends when it finds a blocked call, and then the job runs.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 use std::time::Duration;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 /// A call counts as blocked if the watch finds it twice, this far apart.
-const INTERVAL: Duration = Duration::from_millis(3);
+const INTERVAL: Duration = Duration::from_millis(4);
 /// The same while another call is blocked. Many are likely to follow, and their delays would add up.
 const SHORT_INTERVAL: Duration = Duration::from_micros(100);
 /// After this many intervals without a call, the watch sleeps until the next one.
 const QUIET_INTERVALS: u32 = 32;
-/// Each call leaves a job in the queue of the standby, which is emptied after this many.
-const QUEUED_JOBS: u64 = 1024;
 /// The value of [`Calls::edges`] after the watch has ended.
 const HANDED_OVER: u64 = u64::MAX;
 
-/// The calls that were found blocked with the long interval, and have not returned.
+/// The calls that were found blocked and have not returned.
 static BLOCKED: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     static IS_SERVING: Cell<bool> = const { Cell::new(false) };
-    static STANDBY: Cell<Option<Standby>> = const { Cell::new(None) };
+    static STANDBY: Cell<Option<Box<Standby>>> = const { Cell::new(None) };
 }
 
 /// Declares whether this thread runs tasks of a multi-threaded tokio runtime. Other threads need no handover.
@@ -48,17 +48,15 @@ pub fn may_block<T>(call: impl FnOnce() -> T) -> T {
     if !IS_SERVING.get() {
         return call();
     }
-    let Some(standby) = STANDBY.take().and_then(Standby::prepared).or_else(Standby::start) else { return call() };
-    let Some(runtime) = &standby.runtime else { return call() };
-    let begun = standby.begin_call();
+    let Some(standby) = STANDBY.take().or_else(Standby::start) else { return call() };
+    let (begun, runtime) = standby.begin_call();
     let entered = runtime.enter();
     let result = tokio::task::block_in_place(|| {
         drop(entered);
         call()
     });
-    if standby.calls.edges.swap(begun + 1, SeqCst) != HANDED_OVER {
-        STANDBY.set(Some(standby));
-    }
+    let is_watched = standby.calls.edges.swap(begun + 1, SeqCst) != HANDED_OVER;
+    STANDBY.set(is_watched.then_some(standby));
     result
 }
 
@@ -100,49 +98,37 @@ impl Drop for Blocked {
 struct Standby {
     /// Only its blocking thread is used. `None` while this is dropped.
     runtime: Option<Runtime>,
+    /// A runtime that has shut down, and drops every job.
+    closed: Handle,
     calls: Arc<Calls>,
     /// A message wakes the watch, and dropping this ends it.
     wake: Sender<()>,
 }
 
 impl Standby {
-    fn start() -> Option<Self> {
+    fn start() -> Option<Box<Self>> {
         // Tokio panics if the system refuses the thread, so this finds out quietly first.
         std::thread::Builder::new().spawn(|| {}).ok()?.join().ok()?;
         let mut builder = Builder::new_current_thread();
         builder.max_blocking_threads(1).thread_name("millrace-io").on_thread_start(|| set_serving(true));
-        let mut standby = Self { runtime: Some(builder.build().ok()?), calls: Arc::default(), wake: mpsc::channel().0 };
-        catch_unwind(AssertUnwindSafe(|| standby.queue_watch())).ok()?;
-        Some(standby)
+        let runtime = builder.build().ok()?;
+        let closed = runtime.handle().clone();
+        runtime.shutdown_background();
+        let (wake, woken) = mpsc::channel();
+        let standby = Self { runtime: Some(builder.build().ok()?), closed, calls: Arc::default(), wake };
+        let (runtime, calls) = (standby.runtime.as_ref()?, Arc::clone(&standby.calls));
+        let stat = std::fs::canonicalize("/proc/thread-self/stat").unwrap_or_default();
+        catch_unwind(AssertUnwindSafe(|| drop(runtime.spawn_blocking(move || watch(&calls, &woken, &stat))))).ok()?;
+        Some(Box::new(standby))
     }
 
-    /// Ends the watch, and queues a new one behind the waiting jobs. Returns a receiver that learns when it begins.
-    fn queue_watch(&mut self) -> Option<Receiver<()>> {
-        let ((wake, woken), (begin, begun)) = (mpsc::channel(), mpsc::channel());
-        (self.calls, self.wake) = (Arc::default(), wake);
-        let calls = Arc::clone(&self.calls);
-        drop(self.runtime.as_ref()?.spawn_blocking(move || {
-            _ = begin.send(());
-            watch(&calls, &woken);
-        }));
-        Some(begun)
-    }
-
-    /// Empties the queue if it is long. That is awaited, because its jobs would take over the worker during the next call.
-    fn prepared(mut self) -> Option<Self> {
-        if self.calls.edges.load(SeqCst) >= 2 * QUEUED_JOBS {
-            self.queue_watch()?.recv_timeout(INTERVAL).ok()?;
-        }
-        Some(self)
-    }
-
-    /// Returns the number of edges during the call.
-    fn begin_call(&self) -> u64 {
+    /// Returns the number of edges during the call, and the runtime for its job.
+    fn begin_call(&self) -> (u64, &Handle) {
         let edges = self.calls.edges.fetch_add(1, SeqCst) + 1;
         if self.calls.is_watch_asleep.load(SeqCst) && self.calls.is_watch_asleep.swap(false, SeqCst) {
             _ = self.wake.send(());
         }
-        edges
+        (edges, self.runtime.as_ref().filter(|_| edges == 1).map_or(&self.closed, Runtime::handle))
     }
 }
 
@@ -155,8 +141,13 @@ impl Drop for Standby {
     }
 }
 
+/// Returns true if the thread with this `stat` file computes or waits for a processor. Another thread would fare no better.
+fn is_runnable(stat: &Path) -> bool {
+    std::fs::read_to_string(stat).is_ok_and(|stat| stat.rsplit_once(") ").is_some_and(|it| it.1.starts_with('R')))
+}
+
 /// Returns when a call is blocked, or when the standby is dropped.
-fn watch(calls: &Calls, woken: &Receiver<()>) {
+fn watch(calls: &Calls, woken: &Receiver<()>, stat: &Path) {
     let mut quiet = 0;
     loop {
         let seen = calls.edges.load(SeqCst);
@@ -166,14 +157,13 @@ fn watch(calls: &Calls, woken: &Receiver<()>) {
             Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {}
         }
-        if seen % 2 == 1 && calls.edges.compare_exchange(seen, HANDED_OVER, SeqCst, SeqCst).is_ok() {
-            // Large writes outlast the short interval. If they counted, they could keep it in force for ever.
-            if interval == INTERVAL {
-                calls.blocked.get_or_init(Blocked::new);
-            }
+        let (is_same, is_in_call) = (calls.edges.load(SeqCst) == seen, seen % 2 == 1);
+        let is_blocked = is_same && is_in_call && !is_runnable(stat);
+        if is_blocked && calls.edges.compare_exchange(seen, HANDED_OVER, SeqCst, SeqCst).is_ok() {
+            calls.blocked.get_or_init(Blocked::new);
             return;
         }
-        quiet = if calls.edges.load(SeqCst) == seen { quiet + 1 } else { 0 };
+        quiet = if is_same && !is_in_call { quiet + 1 } else { 0 };
         if quiet == QUIET_INTERVALS {
             quiet = 0;
             calls.is_watch_asleep.store(true, SeqCst);
@@ -217,7 +207,7 @@ mod tests {
     #[test]
     fn a_task_that_the_caller_has_woken_runs_during_the_call_whatever_calls_came_before() {
         let runtime = one_worker();
-        for earlier in [0, 1, QUEUED_JOBS - 1, QUEUED_JOBS, 3 * QUEUED_JOBS] {
+        for earlier in [0, 1, 2, 3000] {
             let task = runtime.spawn(async move {
                 (0..earlier).for_each(|_| may_block(|| ()));
                 let (done, is_done) = mpsc::channel();
@@ -255,7 +245,7 @@ mod tests {
         let (runtime, (send, threads)) = (one_worker(), oneshot::channel());
         runtime.spawn(async move {
             let mut threads = Vec::new();
-            for _ in 0..10 * QUEUED_JOBS {
+            for _ in 0..10_000 {
                 may_block(|| (0..200).for_each(|_| std::hint::spin_loop()));
                 tokio::task::yield_now().await;
                 threads.push(format!("{:?}", std::thread::current().id()));
@@ -263,7 +253,7 @@ mod tests {
             send.send(threads)
         });
         let threads = runtime.block_on(threads).unwrap();
-        // A busy machine can pause a call, which then counts as blocked.
+        // A call can wait for a page or for a lock of the allocator, and then counts as blocked.
         let changes = threads.windows(2).filter(|pair| pair[0] != pair[1]).count();
         assert!(
             changes < threads.len() / 20,

@@ -172,7 +172,13 @@ fn fill(
 
 impl DiskFile for OsFile {
     fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
-        may_block(|| fill(position, into, |at, into| rustix::io::pread(&self.0, into, at)))
+        fill(position, into, |at, into| {
+            // Most reads find the page cache, and need no standby. Some kernels return 0 here before the end of the file.
+            match rustix::io::preadv2(&self.0, &mut [IoSliceMut::new(into)], at, ReadWriteFlags::NOWAIT) {
+                Ok(0) | Err(_) => may_block(|| rustix::io::pread(&self.0, into, at)),
+                read => read,
+            }
+        })
     }
 
     fn read_resident_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
