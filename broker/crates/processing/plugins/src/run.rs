@@ -475,8 +475,9 @@ impl<'a> AttachmentRun<'a> {
             }
             Some(Stop::Outgrown(fault)) => {
                 let fitting = self.handled;
-                let message =
-                    format!("{name}: {fault}; those of {fitting} of {of} records fit, so send smaller batches");
+                let message = format!(
+                    "{name}: {fault}; the results of only {fitting} of {of} records fit within that limit, so send smaller batches"
+                );
                 return Err(StageOutcome::Outgrown { message });
             }
             Some(Stop::Deferred) => self.records.offset_delta(self.handled),

@@ -134,7 +134,8 @@ impl BatchRun<'_> {
 
     fn check_passes(&self, faults: &KnownFaults) -> Result<(), StageOutcome> {
         if faults.pass > 2 * self.pipeline.attachments.len() + SPARE_PASSES {
-            let message = "other results do not fit their schemas in each pass over the batch".to_owned();
+            let message = "each rerun of the plugins on this batch has made more results that do not fit their schemas"
+                .to_owned();
             return Err(StageOutcome::Unavailable { message });
         }
         Ok(())
