@@ -150,8 +150,11 @@ impl Image {
         let deleted = topics.iter().filter(|id| !used.contains_key(id)).filter_map(|id| self.topic_by_id(*id));
         let links = deleted.flat_map(|topic| self.links_of_topic(topic)).collect();
         self.keep_links(links, &BTreeSet::new());
+        let inputs = Vec::from_iter(topics.iter().filter_map(|id| self.topic_by_id(*id)).flat_map(|it| it.fed_by()));
         let delete = |id: &TopicId| used.get(id).cloned().map_or_else(|| self.delete_topic(*id), Err);
-        Response::Deleted(topics.iter().map(delete).collect())
+        let deleted = topics.iter().map(delete).collect();
+        self.derive_feeds(inputs);
+        Response::Deleted(deleted)
     }
 
     fn delete_topic(&mut self, id: TopicId) -> Result<DeletedTopic, ApplyError> {
@@ -224,13 +227,14 @@ impl Image {
         topic.check_mirror_attachments(attachments)?;
         // The same plugins in the same order keep their generation, so that pipelines are not replaced.
         if topic.attachments != attachments {
-            let (links, mut topic) = (self.links_of_topic(topic), Topic::clone(topic));
+            let (links, inputs, mut topic) = (self.links_of_topic(topic), topic.fed_by(), Topic::clone(topic));
             if self.version >= MetadataVersion::V2 {
                 topic.previous_attachments = std::mem::take(&mut topic.attachments);
             }
             topic.set_attachments(attachments, self.index);
             self.keep_links(links, &self.links_of_topic(&topic));
             self.put_topic(Arc::new(topic));
+            self.derive_feeds(inputs);
         }
         Ok(Response::Done)
     }

@@ -3,7 +3,7 @@
 
 use crate::names::CHANGELOGS;
 use crate::security::Owner;
-use crate::{Image, MetadataVersion};
+use crate::{Feed, Image, Input, MetadataVersion, is_merged};
 use millrace_model::ContentHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -172,7 +172,7 @@ pub struct Attachment {
     /// What it has access to.
     #[serde(default)]
     pub grants: Grants,
-    /// The topics to which it writes records, if its stage is [`Stage::Follow`].
+    /// The topics to which it writes records, if its stage is [`Stage::Follow`]. Without any, the next attachment at that stage gets them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<String>,
     /// The other options of the stage [`Stage::Follow`].
@@ -194,7 +194,9 @@ impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if self.owner.is_some() {
+        if self.passes_on() || has(|it| !it.inputs.is_empty()) || self.outputs.iter().any(|it| is_merged(it)) {
+            (MetadataVersion::V12, "inputs, partitions, and plugins without outputs")
+        } else if self.owner.is_some() {
             (MetadataVersion::V10, "owners")
         } else if has(|it| it.retracts) {
             (MetadataVersion::V9, "tombstones from retract")
@@ -264,6 +266,12 @@ pub struct Follow {
     /// Whether each output that does not get a record gets a tombstone for its key (`retract = true`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retracts: bool,
+    /// The topics whose records the broker copies into the plugin's own, which is internal.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<Input>,
+    /// It is there if the attachment only copies its topic for an aggregate with `inputs`, and runs no plugin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feed: Option<Feed>,
 }
 
 /// The options of an aggregate for its stream time and for late records.
@@ -301,6 +309,24 @@ pub struct LookupTable {
 const GROUPS: &str = "millrace-follow/";
 
 impl Follow {
+    /// Returns the options of an attachment that sets none but its name.
+    pub fn named(name: String) -> Self {
+        Self {
+            name,
+            from: StartAt::Beginning,
+            dead_letter_topic: None,
+            state_bytes: None,
+            table: None,
+            deletes_processed: false,
+            rate: None,
+            standby: false,
+            time: TimeOptions::default(),
+            retracts: false,
+            inputs: Vec::new(),
+            feed: None,
+        }
+    }
+
     /// Returns the consumer group that has the offset of the attachment to this topic. A topic name contains no slash.
     pub fn group(&self, topic: &str) -> String {
         format!("{GROUPS}{topic}/{}", self.name)

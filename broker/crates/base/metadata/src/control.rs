@@ -30,9 +30,16 @@ pub struct FollowControl {
 }
 
 impl Topic {
-    /// Returns what operators have set for the attachment with this name.
+    /// Returns what operators have set for the attachment with this name, or for another step of its chain.
     pub fn control(&self, name: &str) -> FollowControl {
-        self.controls.get(name).copied().unwrap_or_default()
+        if self.controls.is_empty() {
+            return FollowControl::default();
+        }
+        let steps = self.chain_of(name).into_iter().filter_map(|step| self.controls.get(&step.follow.as_ref()?.name));
+        steps.fold(FollowControl::default(), |all, step| FollowControl {
+            paused: all.paused || step.paused,
+            reset: all.reset.or(step.reset),
+        })
     }
 }
 
@@ -44,19 +51,27 @@ impl Image {
         action: FollowAction,
     ) -> Result<Response, ApplyError> {
         let mut topic = Topic::clone(self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?);
-        let Some(since) = topic.followed_since.get_mut(name) else {
+        // The steps of a chain share their transactions, so they stop and begin anew together.
+        let steps = topic.chain_of(name).into_iter().filter_map(|step| Some(step.follow.as_ref()?.name.clone()));
+        let steps = Vec::from_iter(steps.filter(|step| step == name || !matches!(action, FollowAction::Continue(_))));
+        if steps.is_empty() {
             return Err(ApplyError::Request {
                 reason: format!("{} has no plugin {name:.64} at the follow stage", topic.name),
             });
-        };
-        let control = topic.controls.entry(name.to_owned()).or_default();
-        match action {
-            FollowAction::Pause => control.paused = true,
-            FollowAction::Resume => control.paused = false,
-            FollowAction::Reset(start) => (control.reset, *since) = (Some((start, topic.partitions.len())), self.index),
-            FollowAction::Continue(earlier) => {
-                self.require(MetadataVersion::V9)?;
-                *since = earlier.min(*since);
+        }
+        for step in steps {
+            let since = topic.followed_since.entry(step.clone()).or_insert(self.index);
+            let control = topic.controls.entry(step).or_default();
+            match action {
+                FollowAction::Pause => control.paused = true,
+                FollowAction::Resume => control.paused = false,
+                FollowAction::Reset(start) => {
+                    (control.reset, *since) = (Some((start, topic.partitions.len())), self.index);
+                }
+                FollowAction::Continue(earlier) => {
+                    self.require(MetadataVersion::V9)?;
+                    *since = earlier.min(*since);
+                }
             }
         }
         self.put_topic(Arc::new(topic));

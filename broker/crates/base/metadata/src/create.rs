@@ -18,7 +18,9 @@ impl Image {
     pub(crate) fn create_topics(&mut self, topics: &[NewTopic]) -> Result<Response, ApplyError> {
         bound(topics.iter().map(|topic| topic.placement.partitions()))?;
         let mut create = |topic| self.new_topic(topic).map(|topic| self.put(topic));
-        Ok(Response::Created(topics.iter().map(&mut create).collect()))
+        let created = topics.iter().map(&mut create).collect();
+        self.derive_feeds([]);
+        Ok(Response::Created(created))
     }
 
     pub(crate) fn create_partitions(&mut self, topics: &[NewPartitions]) -> Result<Response, ApplyError> {
@@ -66,6 +68,7 @@ impl Image {
             generation: 0,
             followed_since: BTreeMap::new(),
             controls: BTreeMap::new(),
+            feeds: Vec::new(),
             previous_attachments: Vec::new(),
             internal: is_internal_topic(name),
         };

@@ -80,7 +80,7 @@ impl Image {
         let is_short =
             |(topic, factor): &(&Topic, usize)| topic.partitions.iter().any(|it| it.target().len() < *factor);
         let outputs = self.topics().flat_map(|source| {
-            let names = source.attachments.iter().flat_map(|attachment| &attachment.outputs);
+            let names = source.followers().flat_map(|(attachment, _)| &attachment.outputs);
             let internal = names.filter(|name| name.starts_with(REPARTITION_PREFIX));
             internal.filter_map(|name| Some((&**self.topic(name)?, source.replication_factor())))
         });

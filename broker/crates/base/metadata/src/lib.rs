@@ -48,6 +48,7 @@ mod assign;
 mod assignment;
 mod attachment;
 mod broker;
+mod chain;
 mod changelogs;
 mod command;
 mod connector;
@@ -63,6 +64,7 @@ mod goal;
 mod group_configs;
 mod growth;
 mod image;
+mod inputs;
 mod internal;
 mod leadership;
 mod lineage;
@@ -90,6 +92,7 @@ pub use attachment::{
     TimeOptions,
 };
 pub use broker::{Address, Broker, BrokerEpoch, BrokerRegistration};
+pub use chain::{Chain, chain_of, chains};
 pub use command::{
     AlterPartition, Command, ConfigOf, CreatedTopic, DeletedTopic, ElectionKind, Move, NewPartitions, NewTopic,
     Placement, ProducerIds, Reassignment, Response,
@@ -106,6 +109,7 @@ pub use formats::VIEW_KEYS;
 pub use goal::{Goal, MovePlan};
 pub use growth::InternalFactors;
 pub use image::Image;
+pub use inputs::{Feed, Input, is_merged, merged_topic};
 pub use internal::{ConfigLimit, InternalTopic, NAME_IN_INBOX, inbox_name};
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use lineage::{DEAD_LETTER_TOPIC, Relation, topic_of_file};

@@ -63,9 +63,10 @@ pub fn topic_of_file(name: &str) -> &str {
 }
 
 impl Attachment {
-    /// Returns the outputs of this attachment to a topic that are repartition topics of the same file. They need no right of their own.
+    /// Returns the outputs of this attachment to a topic that are repartition topics of the same file, or that it feeds. They need no right of their own.
     pub fn next_steps<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a str> {
-        let is_step = move |it: &&str| it.starts_with(REPARTITION_PREFIX) && topic_of_file(it) == topic_of_file(topic);
+        let is_own = move |it: &str| self.is_feed() || topic_of_file(it) == topic_of_file(topic);
+        let is_step = move |it: &&str| it.starts_with(REPARTITION_PREFIX) && is_own(it);
         self.outputs.iter().map(String::as_str).filter(is_step)
     }
 
@@ -91,6 +92,23 @@ impl Attachment {
         }
         links
     }
+}
+
+/// Returns the links through which the table and the state of a step reach the later steps of its chain, and those of their inputs.
+fn links_of_chains(topic: &str, attachments: &[Attachment]) -> Vec<Link> {
+    let mut links = Vec::new();
+    for chain in crate::chains(attachments) {
+        let mut earlier = Vec::<String>::new();
+        for (step, follow) in chain.into_iter().filter_map(|step| Some((step, step.follow.as_ref()?))) {
+            links.extend(follow.inputs.iter().map(|it| (Relation::CopiedInto(topic.to_owned()), it.topic.clone())));
+            let state = follow.state_bytes.map(|_| follow.changelog(topic));
+            for holder in step.next_steps(topic).chain(state.as_deref()) {
+                links.extend(earlier.iter().map(|input| (Relation::CopiedInto(holder.to_owned()), input.clone())));
+            }
+            earlier.extend(follow.table.iter().map(|table| table.topic.clone()).chain(state));
+        }
+    }
+    links
 }
 
 impl Connector {
@@ -143,7 +161,9 @@ impl Image {
     pub(crate) fn links_of_topic(&self, topic: &Topic) -> BTreeSet<Link> {
         let source = topic.view_of.map(|_| (Relation::SourceOf(topic.name.clone()), self.source(topic).name.clone()));
         let attachments = topic.attachments.iter().chain(&topic.previous_attachments);
-        attachments.flat_map(|attachment| attachment.links(&topic.name)).chain(source).collect()
+        let of_chains = [&topic.attachments, &topic.previous_attachments].map(|it| links_of_chains(&topic.name, it));
+        let links = attachments.flat_map(|attachment| attachment.links(&topic.name));
+        links.chain(of_chains.into_iter().flatten()).chain(source).collect()
     }
 
     pub(crate) fn links_of_group(&self, group: &str) -> BTreeSet<Link> {

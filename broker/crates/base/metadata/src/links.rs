@@ -64,6 +64,7 @@ impl Image {
         self.check_produce_stage(topic, attachment)?;
         let Some(follow) = &attachment.follow else { return Ok(()) };
         self.check_deletion(topic, follow)?;
+        follow.open_inputs().try_for_each(|input| self.check_input(topic, &input.topic))?;
         follow.table.as_ref().map_or(Ok(()), |table| self.check_table(&table.topic))
     }
 
@@ -76,6 +77,21 @@ impl Image {
             Some(_) if self.leads_to(output, topic) => {
                 Err(format!("records would return from {output} to this topic without end"))
             }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Checks that an aggregate of a topic can read an input.
+    pub fn check_input(&self, topic: &str, input: &str) -> Result<(), String> {
+        match self.topic(input) {
+            None => Err(missing(input)),
+            Some(it) if it.view_of.is_some() => Err(format!(
+                "{input} is a view, which has no log; copy it to a topic at the follow stage of its source"
+            )),
+            Some(_) if input.starts_with("__") => Err(format!("{input} is an internal topic; name one of your own")),
+            Some(_) if self.leads_to(topic, input) => Err(format!(
+                "the results of this plugin reach {input}, so they would return to it without end; write them to another topic"
+            )),
             Some(_) => Ok(()),
         }
     }
@@ -180,7 +196,7 @@ impl Image {
             if name == to {
                 return true;
             }
-            let attachments = self.topic(name).into_iter().flat_map(|topic| &topic.attachments);
+            let attachments = self.topic(name).into_iter().flat_map(|it| it.attachments.iter().chain(&it.feeds));
             next.extend(attachments.flat_map(Attachment::targets).filter(|output| reached.insert(output)));
         }
         false
@@ -194,6 +210,7 @@ fn links(topic: &str, attachment: &Attachment) -> std::vec::IntoIter<(String, &'
     all.extend(attachment.dead_letters().map(|target| (target.to_owned(), "the dead-letter topic")));
     all.extend(follow.and_then(|it| it.table.as_ref()).map(|table| (table.topic.clone(), "the table")));
     all.extend(follow.filter(|it| it.state_bytes.is_some()).map(|it| (it.changelog(topic), "the state")));
+    all.extend(follow.into_iter().flat_map(Follow::open_inputs).map(|input| (input.topic.clone(), "an input")));
     all.into_iter()
 }
 

@@ -70,6 +70,9 @@ pub struct Topic {
     /// Its attachments, in the order in which they run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attachments: Vec<Attachment>,
+    /// The attachments that copy it for aggregates which have it among their `inputs`. From metadata version 12 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub feeds: Vec<Attachment>,
     /// The generation of its pipeline: the index of the command that set the attachments.
     #[serde(default)]
     pub generation: u64,
@@ -99,15 +102,21 @@ impl Topic {
         (0..).map(PartitionId::new).zip(&self.partitions)
     }
 
-    /// Returns the attachments at the follow stage with their options.
+    /// Returns the attachments at the follow stage with their options, and then the feeds.
     pub fn followers(&self) -> impl Iterator<Item = (&Attachment, &Follow)> {
-        self.attachments.iter().filter_map(|attachment| Some((attachment, attachment.follow.as_ref()?)))
+        let all = self.attachments.iter().chain(&self.feeds);
+        all.filter_map(|attachment| Some((attachment, attachment.follow.as_ref()?)))
     }
 
     /// Sets the attachments with the command of this index.
     pub(crate) fn set_attachments(&mut self, attachments: &[Attachment], index: u64) {
         self.attachments = attachments.to_vec();
         self.generation = index;
+        self.note_followers(index);
+    }
+
+    /// Gives this index to the new attachments at the follow stage, and forgets those that are gone.
+    pub(crate) fn note_followers(&mut self, index: u64) {
         let names = self.followers().map(|(_, follow)| &follow.name);
         let since = |name: &String| (name.clone(), self.followed_since.get(name).copied().unwrap_or(index));
         self.followed_since = names.map(since).collect();

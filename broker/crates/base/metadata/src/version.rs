@@ -49,7 +49,8 @@ pub enum MetadataVersion {
     /// cordoned. It has a schema registry, and ACLs for its subjects.
     V11 = 11,
     /// The image keeps the topics that plugins, connectors and queues have had, and the removals of users. Queues have owners. Internal
-    /// topics that are in use cannot be deleted. Schemas can have Protobuf's editions.
+    /// topics that are in use cannot be deleted. Schemas can have Protobuf's editions. Plugins at the follow stage form chains, and
+    /// aggregates can have several inputs.
     V12 = 12,
 }
 

@@ -131,6 +131,7 @@ fn topic(attachments: Vec<Attachment>) -> Topic {
         pinned: std::collections::BTreeSet::new(),
         followed_since: BTreeMap::new(),
         controls: BTreeMap::new(),
+        feeds: Vec::new(),
         previous_attachments: Vec::new(),
         internal: false,
     }

@@ -1,7 +1,7 @@
 //! Batches that take much more memory than their size suggests.
 
 use super::*;
-use millrace_metadata::{Follow, StartAt};
+use millrace_metadata::Follow;
 use millrace_model::Offset;
 use millrace_partition::RecordOffsets;
 
@@ -26,18 +26,7 @@ fn a_producers_batch_is_refused_if_its_results_are_too_large_together() {
 #[test]
 fn the_stage_follow_gets_the_records_later_for_whose_results_there_is_no_room() {
     let (plugin, stored) = enlarged(FaultPolicy::Drop);
-    let follow = Follow {
-        name: "copy".to_owned(),
-        from: StartAt::Beginning,
-        dead_letter_topic: None,
-        state_bytes: None,
-        table: None,
-        deletes_processed: false,
-        rate: None,
-        standby: false,
-        time: millrace_metadata::TimeOptions::default(),
-        retracts: false,
-    };
+    let follow = Follow::named("copy".to_owned());
     let plugin = Attachment { stage: Stage::Follow, follow: Some(follow), ..plugin };
     let run =
         async { room().plugins.lone_stage("orders", &plugin, &[]).follow(stored, context(), Stores::default()).await };

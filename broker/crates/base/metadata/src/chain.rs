@@ -1,0 +1,49 @@
+//! Chains at the follow stage: an attachment without outputs passes its records to the next one, in the same task and the same transaction.
+//!
+//! Each step has its own name, offset, state and fault policy. A chain has at most one step with state. A single attachment with outputs is
+//! a chain of one step.
+
+use crate::{Attachment, Topic};
+
+/// The steps of a chain, in order. There is at least one.
+pub type Chain<'a> = Vec<&'a Attachment>;
+
+impl Attachment {
+    /// Returns true if the next attachment at the follow stage gets its records.
+    pub const fn passes_on(&self) -> bool {
+        self.follow.is_some() && self.outputs.is_empty()
+    }
+
+    /// Returns true if it runs at the follow stage under this name.
+    pub fn is_step(&self, name: &str) -> bool {
+        self.follow.as_ref().is_some_and(|follow| follow.name == name)
+    }
+}
+
+/// Returns the chains among the attachments of a topic.
+pub fn chains<'a>(attachments: impl IntoIterator<Item = &'a Attachment>) -> Vec<Chain<'a>> {
+    let steps = Vec::from_iter(attachments.into_iter().filter(|it| it.follow.is_some()));
+    steps.split_inclusive(|step| !step.passes_on()).map(<[_]>::to_vec).collect()
+}
+
+/// Returns the chain that has the step with this name, or no steps.
+pub fn chain_of<'a>(attachments: impl IntoIterator<Item = &'a Attachment>, name: &str) -> Chain<'a> {
+    chains(attachments).into_iter().find(|chain| chain.iter().any(|step| step.is_step(name))).unwrap_or_default()
+}
+
+impl Topic {
+    /// Returns its chains. Each feed is one.
+    pub fn chains(&self) -> Vec<Chain<'_>> {
+        chains(self.attachments.iter().chain(&self.feeds))
+    }
+
+    /// Returns the chain that has the step with this name, or no steps.
+    pub fn chain_of(&self, name: &str) -> Chain<'_> {
+        chain_of(self.attachments.iter().chain(&self.feeds), name)
+    }
+
+    /// Returns the topics that get the records of the step with this name in the end.
+    pub fn outputs_after(&self, name: &str) -> &[String] {
+        self.chain_of(name).pop().map_or(&[], |last| &last.outputs)
+    }
+}
