@@ -157,6 +157,16 @@ impl<'s, 'a> Section<'s, 'a> {
         self.get(key).is_some()
     }
 
+    /// Returns true if the key has the value `false`. Another type is no problem.
+    pub fn is_false(&self, key: &'static str) -> bool {
+        self.get(key).is_some_and(|(_, value)| value.as_bool() == Some(false))
+    }
+
+    /// Returns true if the key has this string. It does not count as read.
+    pub fn is_text(&self, key: &str, text: &str) -> bool {
+        self.find(key).is_some_and(|(_, value)| value.as_str() == Some(text))
+    }
+
     /// Adds a problem if the key does not exist.
     pub fn require(&self, key: &'static str, reason: impl Into<String>) {
         if !self.has(key) {

@@ -4,13 +4,15 @@
 //! [[plugin]]
 //! use = "filter-fields@1"
 //! stage = "follow"
-//! outputs = ["orders-eu"]              # several for a router; or repartition = 6
+//! outputs = ["orders-eu"]              # or repartition = 6; without both, the next plugin gets the records
 //! from = "beginning"                   # or "now", an offset, a date
 //! keep = false                         # deletes processed records
 //! name = "eu"                          # the default is the name of the plugin
 //! on-fault = "dead-letter"
 //! dead-letter-topic = "orders-faults"  # the default is the topic's name with "-dead-letters"
 //! state = "64MiB"                      # for an aggregate: the limit for each partition
+//! inputs = ["payments"]                # further topics that an aggregate reads; or broadcast = ["rates"]
+//! partitions = 6                       # of the topic that the broker puts before an aggregate
 //! standby = true                       # followers keep a copy of the state
 //! late = "dead-letter"                 # for windows; or "drop"
 //! idle-timeout = "1m"                  # closes the windows of a partition without records
@@ -24,7 +26,7 @@ use super::document::{Located, Section};
 use super::topic::check_plugin_name;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::units;
-use millrace_metadata::{LookupTable, StartAt, TimeOptions};
+use millrace_metadata::{Input, LookupTable, StartAt, TimeOptions};
 use std::collections::BTreeSet;
 
 /// The keys that only plugins at the follow stage have.
@@ -32,16 +34,26 @@ const KEYS: [&str; 10] =
     ["outputs", "repartition", "from", "name", "state", "table", "keep", "rate", "standby", "retract"];
 /// Those that only aggregates have.
 const TIME_KEYS: [&str; 3] = ["late", "idle-timeout", "upstream-idle"];
+/// Those with which an aggregate reads an internal topic.
+const INPUT_KEYS: [&str; 3] = ["inputs", "broadcast", "partitions"];
+/// The most topics that an aggregate reads besides that of its file.
+const MOST_INPUTS: usize = 16;
 /// The memory of a table if the file does not set it.
 const TABLE_MEMORY: u64 = 64 << 20;
 
 /// The options of a plugin at the follow stage in a topic file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowOptions {
-    /// The topics to which it writes.
+    /// The topics to which it writes. Without any, the next plugin gets its records.
     pub outputs: Located<Vec<String>>,
     /// The number of partitions of the internal topic that is its output, if it has one.
     pub repartition: Option<Located<i64>>,
+    /// Whether the file says that it changes no keys (`repartition = false`).
+    pub keeps_keys: bool,
+    /// The topics that the broker copies for it.
+    pub inputs: Located<Vec<Input>>,
+    /// The number of partitions among which the broker divides its records, if the file has one.
+    pub partitions: Option<Located<i64>>,
     /// Where it begins.
     pub from: StartAt,
     /// Its name, if it is not that of the plugin.
@@ -64,23 +76,29 @@ pub struct FollowOptions {
 
 /// Adds a problem for each key that has no effect, because the plugin runs at another stage.
 pub(super) fn refuse(section: &Section<'_, '_>) {
-    for key in KEYS.into_iter().chain(TIME_KEYS).filter(|key| section.has(key)) {
+    for key in KEYS.into_iter().chain(TIME_KEYS).chain(INPUT_KEYS).filter(|key| section.has(key)) {
         section.complain(key, format!("{key} is for plugins at the follow stage"));
     }
 }
 
-/// Reads the options of a plugin at the follow stage.
-pub(super) fn read(section: &Section<'_, '_>) -> Option<FollowOptions> {
+/// Reads the options of a plugin at the follow stage. `has_next` says whether another one comes directly after it.
+pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOptions> {
     let outputs = section.texts("outputs");
-    let repartition = section.integer("repartition", 1, 10_000);
+    let keeps_keys = section.is_false("repartition");
+    let repartition = if keeps_keys { None } else { section.integer("repartition", 1, 10_000) };
     match &outputs {
         Some(_) if section.has("repartition") => {
             section
                 .complain("outputs", "with repartition, the next plugin gets the records: remove one of the two keys");
         }
-        None if section.has("repartition") => {}
-        None if !section.has("outputs") => {
-            section.complain("outputs", "missing: name the topic that gets the records, as in outputs = [\"TOPIC\"]");
+        None if section.has("outputs") || section.has("repartition") && !keeps_keys => {}
+        None if !has_next => section.complain(
+            "outputs",
+            "missing: name the topic that gets the records, as in outputs = [\"TOPIC\"], or add a next plugin at this stage",
+        ),
+        None if section.has("retract") => {
+            let reason = "the tombstones need a topic; give this plugin outputs, or repartition = N for the next one";
+            section.complain("retract", reason);
         }
         Some(outputs) if outputs.value.is_empty() => {
             section.complain("outputs", "empty: name the topic that gets the records, as in outputs = [\"TOPIC\"]");
@@ -110,9 +128,46 @@ pub(super) fn read(section: &Section<'_, '_>) -> Option<FollowOptions> {
         section.complain("standby", "a standby is a copy of the state, so it is for plugins with state");
     }
     let time = read_time(section);
-    let outputs = outputs.or(repartition.as_ref().map(|it| Located { value: Vec::new(), place: it.place.clone() }))?;
-    let retracts = section.flag("retract").is_some_and(|it| it.value);
-    Some(FollowOptions { outputs, repartition, from, name, state, table, keep, rate, standby, time, retracts })
+    let place = repartition.as_ref().map_or_else(|| section.place_of("outputs"), |it| it.place.clone());
+    let (inputs, partitions) = (read_inputs(section, from), section.integer("partitions", 1, 10_000));
+    Some(FollowOptions {
+        outputs: outputs.unwrap_or(Located { value: Vec::new(), place }),
+        repartition,
+        keeps_keys,
+        inputs,
+        partitions,
+        from,
+        name,
+        state,
+        table,
+        keep,
+        rate,
+        standby,
+        time,
+        retracts: section.flag("retract").is_some_and(|it| it.value),
+    })
+}
+
+/// Reads the topics that an aggregate reads besides that of its file.
+fn read_inputs(section: &Section<'_, '_>, from: StartAt) -> Located<Vec<Input>> {
+    for key in INPUT_KEYS.into_iter().filter(|key| section.has(key) && !section.has("state")) {
+        section.complain(key, format!("{key} is for aggregates, which have a limit such as state = \"64MiB\""));
+    }
+    let mut inputs = Vec::<Input>::new();
+    for (key, broadcast) in [("inputs", false), ("broadcast", true)] {
+        for topic in section.texts(key).map(|it| it.value).unwrap_or_default() {
+            if let Err(reason) = check_topic_name(&topic) {
+                section.complain(key, reason);
+            } else if inputs.iter().any(|other| other.topic == topic) {
+                section.complain(key, format!("{topic} is there twice"));
+            } else if inputs.len() == MOST_INPUTS {
+                section.complain(key, format!("a plugin reads at most {MOST_INPUTS} further topics"));
+                break;
+            }
+            inputs.push(Input { topic, from, broadcast, closed: false });
+        }
+    }
+    Located { value: inputs, place: section.place_of(if section.has("inputs") { "inputs" } else { "broadcast" }) }
 }
 
 fn read_time(section: &Section<'_, '_>) -> TimeOptions {

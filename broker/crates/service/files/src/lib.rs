@@ -20,7 +20,7 @@ pub mod owner;
 pub mod paths;
 pub mod queue;
 pub mod registries;
-mod repartition;
+pub mod repartition;
 pub mod schema_file;
 mod security;
 pub mod serde_text;

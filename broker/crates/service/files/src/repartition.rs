@@ -1,14 +1,37 @@
-//! `repartition = N` in place of `outputs`: a plugin that changes keys writes to an internal topic with N partitions, and the next plugin of the file
-//! reads that topic. So an aggregate gets all records of a key in one partition.
+//! The internal topics between the plugins at the follow stage of one file.
 //!
-//! This is only a notation. The file stands for several topics, and the rest of the broker treats them like any others.
+//! A plugin without `outputs` passes its records to the next one, usually in the same task. A topic lies between the two:
+//! - if the first has `repartition = N`. The topic is named after that plugin.
+//! - if the second is an aggregate that needs all records of a key in one partition, and may not get them otherwise. The topic is named
+//!   after the aggregate, so its state stays when the steps before it change.
+//!
+//! Only the file decides this, so a new version of a component never moves a state. The file then stands for several topics, and the rest
+//! of the broker treats them like any others.
 
 use super::document::Located;
+use super::follow::FollowOptions;
 use super::topic::{Component, PluginUse, TopicFile};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::{FileLocation, Problem};
-use millrace_metadata::{REPARTITION_PREFIX, VIEW_KEYS};
+use millrace_metadata::{Input, REPARTITION_PREFIX, StartAt, VIEW_KEYS, merged_topic};
 
+/// The first-party plugins that change no key with any config. The broker checks that, as it does for `repartition = false`.
+const KEEP_KEYS: [&str; 14] = [
+    "add-headers",
+    "cast-fields",
+    "encrypt-fields",
+    "enrich",
+    "filter-fields",
+    "flatten",
+    "mask-fields",
+    "project-fields",
+    "rename-fields",
+    "sample",
+    "split",
+    "timestamp",
+    "unwrap-debezium",
+    "validate-json",
+];
 /// Records stay until they are processed, and keep their timestamps.
 const CONFIG: [(&str, &str); 5] = [
     ("cleanup.policy", "delete"),
@@ -23,47 +46,137 @@ const INHERITED: [&str; 5] =
 /// The configs that say where the schemas of a typed topic are.
 const SCHEMA_SOURCES: [&str; 2] = ["millrace.schema.registry", "confluent.schema.validation.context.name"];
 
+/// Returns true if the plugin with this name in the plugin store needs no `repartition = false`.
+pub fn is_known_to_keep_keys(name: &str) -> bool {
+    KEEP_KEYS.contains(&name)
+}
+
 /// Returns the topic of a file, and then its internal topics.
 pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {
-    let (mut internal, mut source) = (Vec::new(), None::<TopicFile>);
-    for mut plugin in std::mem::take(&mut file.plugins) {
-        let (output, has_dead_letters) = (output(&file, &mut plugin)?, plugin.has_dead_letters());
-        match (std::mem::replace(&mut source, output), &mut plugin.follow) {
-            (None, _) => file.plugins.push(plugin),
-            (Some(topic), None) => return Err(without_reader(&topic)),
-            (Some(topic), Some(follow)) => {
-                let place = &plugin.component.place;
-                follow.keep.get_or_insert_with(|| at(place, false));
-                if has_dead_letters {
-                    plugin
-                        .dead_letter_topic
-                        .get_or_insert_with(|| at(place, format!("{}-dead-letters", file.name.value)));
-                }
-                internal.push(TopicFile { plugins: vec![plugin], ..topic });
-            }
+    let (plugins, mut topics) = (std::mem::take(&mut file.plugins), vec![file.clone()]);
+    // The steps whose records no topic has got yet, and the position of the topic that they read.
+    let (mut steps, mut source) = (Vec::<PluginUse>::new(), 0);
+    for mut plugin in plugins {
+        let Some(follow) = &plugin.follow else {
+            check_end(&topics, source)?;
+            add(&mut topics, 0, vec![plugin]);
+            continue;
+        };
+        if source > 0 && steps.is_empty() {
+            check_behind_repartition(follow)?;
+        }
+        if needs_merged_topic(&steps, follow) {
+            let merged = merge_before(&file, &mut plugin, &mut steps, source > 0)?;
+            add(&mut topics, source, std::mem::take(&mut steps));
+            source = topics.len();
+            topics.push(merged);
+        }
+        if source > 0 {
+            read_internal_topic(&file, &mut plugin, steps.is_empty());
+        }
+        let output = output(&file, &mut plugin)?;
+        let is_last = plugin.follow.as_ref().is_some_and(|follow| !follow.outputs.value.is_empty());
+        steps.push(plugin);
+        if is_last {
+            add(&mut topics, source, std::mem::take(&mut steps));
+            source = if output.is_some() { topics.len() } else { 0 };
+            topics.extend(output);
         }
     }
-    internal.insert(0, file);
-    source.map_or(Ok(internal), |topic| Err(without_reader(&topic)))
+    check_end(&topics, source)?;
+    Ok(topics)
+}
+
+fn add(topics: &mut [TopicFile], position: usize, plugins: Vec<PluginUse>) {
+    if let Some(topic) = topics.get_mut(position) {
+        topic.plugins.extend(plugins);
+    }
 }
 
 fn at<T>(place: &FileLocation, value: T) -> Located<T> {
     Located { value, place: place.clone() }
 }
 
-fn without_reader(topic: &TopicFile) -> Problem {
-    topic.name.place.problem("the next [[plugin]] gets these records, so there must be one with stage = \"follow\"")
+/// Refuses the end of the plugins at the follow stage if the topic at the position `source` is internal, and so has no reader.
+fn check_end(topics: &[TopicFile], source: usize) -> Result<(), Problem> {
+    let reason = "the next [[plugin]] gets these records, so there must be one with stage = \"follow\"";
+    topics.get(source).filter(|_| source > 0).map_or(Ok(()), |topic| Err(topic.name.place.problem(reason)))
 }
 
-/// Returns the internal topic of a plugin, if it has one, and makes that its output.
+/// Refuses the keys with which an aggregate would get a second internal topic directly behind that of a `repartition`.
+fn check_behind_repartition(follow: &FollowOptions) -> Result<(), Problem> {
+    let inputs = Some(&follow.inputs.place).filter(|_| !follow.inputs.value.is_empty());
+    inputs.or(follow.partitions.as_ref().map(|count| &count.place)).map_or(Ok(()), |place| {
+        Err(place
+            .problem("the broker divides the records of this plugin; remove repartition from the plugin before it"))
+    })
+}
+
+/// Returns true if the broker must divide the records of a plugin by their keys. `steps` precede it in its chain.
+fn needs_merged_topic(steps: &[PluginUse], follow: &FollowOptions) -> bool {
+    let keeps_keys = |step: &PluginUse| {
+        let is_known =
+            matches!(&step.component.value, Component::Registered { name, .. } if is_known_to_keep_keys(name));
+        step.follow.as_ref().is_some_and(|it| it.state.is_none() && (it.keeps_keys || is_known))
+    };
+    let is_asked = !follow.inputs.value.is_empty() || follow.partitions.is_some();
+    follow.state.is_some() && (is_asked || !steps.iter().all(keeps_keys))
+}
+
+/// Returns the merged topic of an aggregate, and makes that the output of the steps before it, or else a copy of the file's topic.
+fn merge_before(
+    file: &TopicFile,
+    plugin: &mut PluginUse,
+    steps: &mut [PluginUse],
+    is_repartitioned: bool,
+) -> Result<TopicFile, Problem> {
+    let (own, place) = (&file.name.value, plugin.component.place.clone());
+    let name = merged_topic(own, &plugin.step_name());
+    let Some(follow) = &mut plugin.follow else { return Err(place.problem("it is not at the follow stage")) };
+    if follow.inputs.value.iter().any(|input| input.topic == *own) {
+        return Err(follow.inputs.place.problem(format!("the plugin already reads {own}; name only the other topics")));
+    }
+    // `from` is about the topics that people have named. The internal one is read from its beginning.
+    let from = std::mem::replace(&mut follow.from, StartAt::Beginning);
+    match steps.last_mut().and_then(|last| last.follow.as_mut()) {
+        Some(last) => {
+            last.outputs = at(&place, vec![name.clone()]);
+            if last.from == StartAt::Beginning && !is_repartitioned {
+                last.from = from;
+            }
+        }
+        None => follow.inputs.value.insert(0, Input { topic: own.clone(), from, broadcast: false, closed: false }),
+    }
+    let partitions = follow.partitions.as_ref().map(|count| at(&count.place, count.value));
+    Ok(internal_topic(file, at(&place, name), partitions))
+}
+
+/// Sets the defaults of a plugin that reads an internal topic.
+fn read_internal_topic(file: &TopicFile, plugin: &mut PluginUse, is_first: bool) {
+    let place = &plugin.component.place;
+    if plugin.has_dead_letters() {
+        plugin.dead_letter_topic.get_or_insert_with(|| at(place, format!("{}-dead-letters", file.name.value)));
+    }
+    if let Some(follow) = plugin.follow.as_mut().filter(|_| is_first) {
+        follow.keep.get_or_insert_with(|| at(place, false));
+    }
+}
+
+/// Returns the internal topic of a plugin with `repartition`, and makes that its output.
 fn output(file: &TopicFile, plugin: &mut PluginUse) -> Result<Option<TopicFile>, Problem> {
     let Some(follow) = &mut plugin.follow else { return Ok(None) };
-    let Some(Located { value: partitions, place }) = &follow.repartition else { return Ok(None) };
+    let Some(partitions @ Located { place, .. }) = &follow.repartition else { return Ok(None) };
     let ((Some(name), _) | (None, Component::Registered { name, .. })) = (&follow.name, &plugin.component.value) else {
         return Err(place.problem("the internal topic is named after the plugin; give it a name = \"…\""));
     };
     let name = format!("{REPARTITION_PREFIX}{}.{name}", file.name.value);
     follow.outputs = at(place, vec![name.clone()]);
+    Ok(Some(internal_topic(file, at(place, name), Some(partitions.clone()))))
+}
+
+/// Returns an internal topic of a file. Without a number of partitions, it is created with that of the file's topic.
+fn internal_topic(file: &TopicFile, name: Located<String>, partitions: Option<Located<i64>>) -> TopicFile {
+    let place = &name.place.clone();
     let mut config = file.config.clone();
     config.retain(|key, _| INHERITED.contains(&key.as_str()));
     let types = TopicSchemas::of(&file.name.value, &file.configs());
@@ -81,9 +194,9 @@ fn output(file: &TopicFile, plugin: &mut PluginUse) -> Result<Option<TopicFile>,
     }
     config.extend(CONFIG.map(|(key, value)| (key.to_owned(), at(place, value.to_owned()))));
     let assigned = file.replica_assignment.as_ref().and_then(|lists| i16::try_from(lists.value.first()?.len()).ok());
-    Ok(Some(TopicFile {
-        name: at(place, name),
-        partitions: Some(at(place, i32::try_from(*partitions).unwrap_or(i32::MAX))),
+    TopicFile {
+        name,
+        partitions: partitions.map(|count| at(&count.place, i32::try_from(count.value).unwrap_or(i32::MAX))),
         replication_factor: file.replication_factor.clone().or(assigned.map(|factor| at(place, factor))),
         replica_assignment: None,
         view_of: None,
@@ -91,5 +204,5 @@ fn output(file: &TopicFile, plugin: &mut PluginUse) -> Result<Option<TopicFile>,
         plugins: Vec::new(),
         queues: Vec::new(),
         schemas: Vec::new(),
-    }))
+    }
 }

@@ -109,7 +109,26 @@ pub struct PluginUse {
     pub owner: Option<NamedOwner>,
 }
 
+impl Component {
+    /// Returns the name of its plugin. That of a component in a file is made from the file's name.
+    pub fn name(&self) -> String {
+        let path = match self {
+            Self::Registered { name, .. } => return name.clone(),
+            Self::File(path) => path,
+        };
+        let stem = path.rsplit(['/', '\\']).next().unwrap_or(path).trim_end_matches(".wasm").to_lowercase();
+        let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+        let name: String = stem.chars().map(legal).take(64).collect();
+        if name.is_empty() { "plugin".to_owned() } else { name }
+    }
+}
+
 impl PluginUse {
+    /// Returns its name at the follow stage. The offset is stored under it, so it does not depend on what else is in the plugin store.
+    pub fn step_name(&self) -> String {
+        self.follow.as_ref().and_then(|follow| follow.name.clone()).unwrap_or_else(|| self.component.value.name())
+    }
+
     /// Returns true if it writes records at fault, or late ones, to a dead-letter topic.
     pub fn has_dead_letters(&self) -> bool {
         self.on_fault == FaultPolicy::DeadLetter || self.follow.as_ref().is_some_and(|follow| follow.time.keeps_late)
@@ -337,20 +356,21 @@ fn plugins(root: &Section<'_, '_>, is_view: bool) -> Vec<PluginUse> {
     if sections.len() > MAX_PLUGINS {
         root.complain("plugin", format!("the file attaches {} plugins; the maximum is {MAX_PLUGINS}", sections.len()));
     }
-    let read = |section: Section<'_, '_>| {
-        let plugin = plugin(&section, is_view);
+    let follows = Vec::from_iter(sections.iter().map(|section| section.is_text("stage", "follow")));
+    let read = |(at, section): (usize, Section<'_, '_>)| {
+        let plugin = plugin(&section, is_view, follows.get(at + 1) == Some(&true));
         section.finish();
         plugin
     };
-    sections.into_iter().filter_map(read).collect()
+    sections.into_iter().enumerate().filter_map(read).collect()
 }
 
-fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
+fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<PluginUse> {
     let component = component(section);
     let stage = stage(section, is_view);
     let on_fault = on_fault(section, stage.unwrap_or(if is_view { Stage::Fetch } else { Stage::Produce }));
     let follow = match stage {
-        Some(Stage::Follow) => follow::read(section).map(Some),
+        Some(Stage::Follow) => follow::read(section, has_next).map(Some),
         _ => {
             follow::refuse(section);
             Some(None)

@@ -107,7 +107,7 @@ pub(crate) fn component(
                 .iter()
                 .find(|upload| upload.file == place.file && upload.path == *path)
                 .ok_or_else(|| place.problem(format!("the component {path} was not uploaded")))?;
-            let entry = entry_for(path, upload);
+            let entry = entry_for(component.value.name(), upload);
             let same = image.plugins().filter(|known| known.hash == entry.hash);
             match same.min_by_key(|known| known.name != entry.name) {
                 Some(known) => Ok((known.reference(), None)),
@@ -117,23 +117,10 @@ pub(crate) fn component(
     }
 }
 
-/// Returns the name of the plugin in a file.
-fn name_of_file(path: &str) -> String {
-    let stem = path.rsplit(['/', '\\']).next().unwrap_or(path).trim_end_matches(".wasm").to_lowercase();
-    let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
-    let name: String = stem.chars().map(legal).take(64).collect();
-    if name.is_empty() { "plugin".to_owned() } else { name }
-}
-
 /// A component from a file gets the name of the file, and a version made from the hash of its content.
-fn entry_for(path: &str, upload: &Upload) -> Plugin {
+fn entry_for(name: String, upload: &Upload) -> Plugin {
     let content: String = upload.hash.to_string().chars().take(12).collect();
-    Plugin {
-        name: name_of_file(path),
-        version: format!("{FILE_VERSION}{content}"),
-        hash: upload.hash,
-        size: upload.size,
-    }
+    Plugin { name, version: format!("{FILE_VERSION}{content}"), hash: upload.hash, size: upload.size }
 }
 
 fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, version: MetadataVersion) -> Attachment {
@@ -142,11 +129,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         None => format!("{topic}-dead-letters"),
     });
     let follow = plugin.follow.as_ref().map(|options| Follow {
-        // The offset is stored under this name, so it must not depend on what else is in the store.
-        name: options.name.clone().unwrap_or_else(|| match &plugin.component.value {
-            Component::Registered { name, .. } => name.clone(),
-            Component::File(path) => name_of_file(path),
-        }),
+        name: plugin.step_name(),
         from: options.from,
         dead_letter_topic: dead_letter_topic.take(),
         state_bytes: options.state.as_ref().map(|state| state.value),
@@ -156,6 +139,8 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         standby: options.standby,
         time: options.time,
         retracts: options.retracts,
+        inputs: options.inputs.value.clone(),
+        feed: None,
     });
     Attachment {
         plugin: reference,
