@@ -162,6 +162,8 @@ fn attach(runtime: &Runtime, name: &str, component: &[u8], config: &str) -> Atta
         topic: "bench".into(),
         stage: "produce",
         outputs: Vec::new(),
+        inputs: Vec::new(),
+        broadcast: Vec::new(),
         config: config.to_owned(),
         secrets: Vec::new(),
         limits: Limits { time: Duration::from_secs(1), ..Limits::default() },

@@ -47,6 +47,8 @@ impl Pair {
                 topic: "clicks".into(),
                 stage: "follow",
                 outputs: vec!["counts".to_owned()],
+                inputs: Vec::new(),
+                broadcast: Vec::new(),
                 config: config.to_string(),
                 secrets: Vec::new(),
                 limits: Limits { memory: 64 << 20, time: Duration::from_secs(10) },

@@ -45,6 +45,8 @@ fn setting(config: &str, limits: Limits) -> AttachmentOptions {
         topic: "orders".into(),
         stage: "produce",
         outputs: Vec::new(),
+        inputs: Vec::new(),
+        broadcast: Vec::new(),
         config: config.to_owned(),
         secrets: Vec::new(),
         limits,

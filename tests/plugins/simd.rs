@@ -41,6 +41,8 @@ fn attach() -> Attachment {
         topic: "texts".into(),
         stage: "produce",
         outputs: Vec::new(),
+        inputs: Vec::new(),
+        broadcast: Vec::new(),
         config: "{}".to_owned(),
         secrets: Vec::new(),
         // The time that a call takes is not the subject here.

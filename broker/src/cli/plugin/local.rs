@@ -13,8 +13,8 @@ use millrace_metadata::Stage;
 use millrace_model::record::Records as RecordViews;
 use millrace_model::{ContentHash, SystemClock, SystemRandom};
 use millrace_plugin_host::{
-    Applied, Attachment, CancelToken, Compiler, KeyedStore, Kind, LoadError, OnRejection, Plugin, Records, Route,
-    RoutePartition, Runtime, RuntimeOptions, StoredValue, Stores,
+    Applied, Attachment, CancelToken, Compiler, KeyedStore, Kind, LoadError, OnRejection, Plugin, RecordOrigin,
+    RecordOrigins, Records, Route, RoutePartition, Runtime, RuntimeOptions, StoredValue, Stores,
 };
 use millrace_plugin_types::{AttachmentOptions, Fault, Limits};
 use millrace_toolchains::cache;
@@ -56,11 +56,19 @@ pub(super) fn attach_with(project: &Project, runtime: RuntimeOptions) -> Result<
     let refused = |reason: String| CliError::from(Problems::from(use_of.config.place.problem(reason)));
     let (runtime, plugin) = load_with(&bytes, runtime)?;
     let plugin = plugin.map_err(|error| refused(format!("{}: {error}", path.display())))?;
+    let others = use_of.follow.iter().flat_map(|follow| &follow.inputs.value);
+    let broadcast = others.clone().filter(|input| input.broadcast).map(|input| input.topic.clone()).collect();
+    let mut inputs: Vec<String> = others.map(|input| input.topic.clone()).collect();
+    if !inputs.is_empty() {
+        inputs.insert(0, project.topic.clone());
+    }
     let mut options = AttachmentOptions {
         name: project.sources.component.as_str().into(),
         topic: project.topic.as_str().into(),
         stage: use_of.stage.name(),
         outputs: use_of.follow.as_ref().map(|follow| follow.outputs.value.clone()).unwrap_or_default(),
+        inputs,
+        broadcast,
         config: use_of.config.value.clone(),
         secrets: Vec::new(),
         limits: Limits { memory: use_of.memory, time: use_of.time },
@@ -94,7 +102,7 @@ pub(super) fn stores(project: &Project) -> Result<Stores, CliError> {
             ));
         }
     }
-    Ok(Stores { state: follow.state.as_ref().map(|state| KeyedStore::new(state.value)), table, caller })
+    Ok(Stores { state: follow.state.as_ref().map(|state| KeyedStore::new(state.value)), table, caller, origins: None })
 }
 
 /// Reads a file with JSON in each line.
@@ -124,6 +132,7 @@ pub(super) fn run_in_calls(
     call_bytes: usize,
 ) -> Result<(Vec<Value>, Duration), CliError> {
     let (records, outputs) = (encode(input)?, &attached.options().outputs);
+    let stores = Stores { origins: origins(attached.options(), input)?, ..stores.clone() };
     let mut results = vec![json!({"dropped": true}); input.len()];
     let mut set = |at: usize, result: Value| {
         if let Some(place) = results.get_mut(at) {
@@ -190,6 +199,26 @@ pub(super) fn run_in_calls(
         }
     }
     Ok((results, time))
+}
+
+/// Returns the origins of records at the follow stage. Fails if a record names a topic that the plugin does not read.
+fn origins(options: &AttachmentOptions, input: &[JsonRecord]) -> Result<Option<Arc<RecordOrigins>>, CliError> {
+    let mut topics: Vec<Arc<str>> = options.inputs.iter().map(|topic| topic.as_str().into()).collect();
+    if topics.is_empty() {
+        topics.push(Arc::clone(&options.topic));
+    }
+    let mut records = Vec::with_capacity(input.len());
+    for (position, record) in (0_i64..).zip(input) {
+        let is_its = |name: &Arc<str>| record.topic.as_deref().is_none_or(|topic| *topic == **name);
+        let Some(topic) = topics.iter().position(is_its).and_then(|at| u32::try_from(at).ok()) else {
+            let (line, named) = (position + 1, record.topic.as_deref().unwrap_or_default());
+            let reason = format!("record {line} has the topic {named}, but the plugin reads {}", topics.join(", "));
+            return Err(CliError::new(reason).next("correct the record, or add its topic to `inputs` in topic.toml"));
+        };
+        let offset = record.offset.unwrap_or(position);
+        records.push(RecordOrigin { topic, partition: record.partition, offset, time: 0 });
+    }
+    Ok((options.stage == Stage::Follow.name()).then(|| Arc::new(RecordOrigins { topics, records })))
 }
 
 fn destination(route: &Route, outputs: &[String]) -> Option<String> {

@@ -25,23 +25,32 @@ pub struct JsonRecord {
     /// The timestamp in milliseconds since 1970.
     #[serde(skip_serializing_if = "is_zero")]
     pub timestamp: i64,
-    /// The topics to which a router writes the record.
+    /// The topics to which a router writes the record, or that of a result of an aggregate with several outputs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub to: Vec<String>,
     /// Who produces or consumes it, if that is not the caller of the command line.
     #[serde(skip_serializing)]
     pub caller: Option<JsonCaller>,
-    /// Where the record was. Plugins do not get this.
+    /// The input from which it was read, if that is not the topic of the file.
     #[serde(skip_serializing)]
-    partition: i32,
+    pub topic: Option<String>,
+    /// The partition from which it was read.
     #[serde(skip_serializing)]
-    offset: i64,
+    pub partition: i32,
+    /// Its offset, if that is not its position among the records.
+    #[serde(skip_serializing)]
+    pub offset: Option<i64>,
 }
 
 impl JsonRecord {
     /// Returns it with a caller.
     pub fn with_caller(self, caller: Option<JsonCaller>) -> Self {
         Self { caller, ..self }
+    }
+
+    /// Returns it with the topic, the partition and the offset of another record.
+    pub fn with_origin_of(self, other: &Self) -> Self {
+        Self { topic: other.topic.clone(), partition: other.partition, offset: other.offset, ..self }
     }
 
     /// Appends it to the records of a batch whose timestamp is 0.
@@ -117,6 +126,8 @@ impl From<Record> for JsonRecord {
             value: record.value.map(Bytes),
             headers: headers.collect(),
             timestamp: record.timestamp.get(),
+            partition: record.partition,
+            offset: Some(record.offset.get()),
             ..Self::default()
         }
     }

@@ -79,7 +79,9 @@ impl Catalog for SchemaFiles {
 pub(super) fn encode_input(project: &Project, records: &mut [JsonRecord]) -> Result<Option<Types>, CliError> {
     let configs = project.file.configs();
     let settings = TopicSchemas::of(&project.topic, &configs);
-    if project.file.schemas.is_empty() || !settings.is_typed() {
+    // The records of several inputs arrive as JSON, and the file has only the schemas of one.
+    let has_inputs = project.plugin.follow.as_ref().is_some_and(|follow| !follow.inputs.value.is_empty());
+    if has_inputs || project.file.schemas.is_empty() || !settings.is_typed() {
         return Ok(None);
     }
     let files = Arc::new(SchemaFiles::read(project)?);

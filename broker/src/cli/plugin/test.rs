@@ -4,6 +4,7 @@
 //! `{"rejected": "REASON"}`. The record of a router also has the topics to which it is written: `"to": ["TOPIC"]`. If it
 //! chooses the partition, that follows: `"TOPIC/3"` or `"TOPIC/same"`.
 //! The result of an aggregate is `{"emitted": [RECORD]}`, unless it emits nothing. So is that of a transform with several records.
+//! If an aggregate has several outputs, each of its results has `"to"`. At the follow stage, an input can have `"topic"`, `"partition"` and `"offset"`.
 //! `test/table.jsonl` has the records of a plugin's table. An input can name its caller: `"caller": {"name": "alice", "groups": ["sales"]}`.
 
 use super::caller::CallerOptions;

@@ -57,11 +57,18 @@ impl Trial<'_> {
             None => load(&self.client.get_bytes(&format!("/v1/components/{}", plugin.hash))?)?,
         };
         let HostGrants { clock, random } = plugin.host_grants.unwrap_or(HostGrants::ALL);
+        let (mut inputs, mut broadcast) = (Vec::new(), Vec::new());
+        if let Some(follow) = plugin.follow.as_ref().filter(|follow| !follow.inputs.is_empty()) {
+            inputs.extend(follow.input_names(self.topic).map(str::to_owned));
+            broadcast.extend(follow.inputs.iter().filter(|input| input.broadcast).map(|input| input.topic.clone()));
+        }
         let mut options = AttachmentOptions {
             name: plugin.plugin.as_str().into(),
             topic: self.topic.into(),
             stage: plugin.stage.name(),
             outputs: plugin.outputs.clone(),
+            inputs,
+            broadcast,
             config: config.to_string(),
             secrets: Vec::new(),
             limits: Limits {
@@ -128,7 +135,7 @@ impl LocalPlugin {
         let state = self
             .state_bytes
             .map(|limit| self.states.entry(partition).or_insert_with(|| KeyedStore::new(limit)).clone());
-        let stores = Stores { state, table: self.table.clone(), caller: self.caller.identity() };
+        let stores = Stores { state, table: self.table.clone(), caller: self.caller.identity(), origins: None };
         // An instance that fails is discarded, so there may be none to measure afterwards.
         let memory_before = self.attached.idle_memory();
         let (results, time) = outside_task(|| local::run(&self.attached, &stores, input))?;

@@ -120,7 +120,7 @@ impl Types {
             Ok(Vec::from_iter(records.map(|(record, stored)| {
                 match unreadable.next_if(|it| it.index == record.offset_delta()) {
                     Some(unreadable) => Err(unreadable.reason.clone()),
-                    None => Ok(JsonRecord::from(&record).with_caller(stored.caller.clone())),
+                    None => Ok(JsonRecord::from(&record).with_caller(stored.caller.clone()).with_origin_of(stored)),
                 }
             })))
         })

@@ -82,8 +82,12 @@ pub struct AttachmentOptions {
     pub topic: Arc<str>,
     /// The name of the stage, for the guest.
     pub stage: &'static str,
-    /// The topics to which the attachment writes. A router chooses among them.
+    /// The topics to which the attachment writes. A router or an aggregate chooses among them.
     pub outputs: Vec<String>,
+    /// The topics of an aggregate with several inputs, beginning with that of its file. Otherwise it is empty.
+    pub inputs: Vec<String>,
+    /// Those of them whose records every partition gets.
+    pub broadcast: Vec<String>,
     /// The config of the plugin as JSON.
     pub config: String,
     /// The texts that are removed from the log lines and the reasons of the plugin.

@@ -57,7 +57,8 @@ pub(crate) enum AnswerContent {
     Selection(Selection),
     Changes(Changes),
     Routes(Routes),
-    Emitted(Emitted),
+    /// The results of an aggregate, and their outputs if it has chosen them.
+    Emitted(Emitted, Option<Vec<u32>>),
 }
 
 impl Answer {
@@ -90,12 +91,20 @@ impl Answer {
         matches!(self.0, AnswerContent::Unchanged)
     }
 
+    /// Adds the outputs that an aggregate has chosen for its results.
+    pub(crate) fn with_outputs(mut self, chosen: Option<Vec<u32>>) -> Self {
+        if let AnswerContent::Emitted(_, outputs) = &mut self.0 {
+            *outputs = chosen;
+        }
+        self
+    }
+
     /// Replaces the reason of each rejection.
     pub(crate) fn map_reasons(mut self, map: impl Fn(String) -> String) -> Self {
         if let AnswerContent::Selection(Selection { rejected, .. })
         | AnswerContent::Changes(Changes { rejected, .. })
         | AnswerContent::Routes(Routes { rejected, .. })
-        | AnswerContent::Emitted(Emitted { rejected, .. }) = &mut self.0
+        | AnswerContent::Emitted(Emitted { rejected, .. }, _) = &mut self.0
         {
             rejected.iter_mut().for_each(|it| it.reason = map(std::mem::take(&mut it.reason)));
         }
@@ -109,7 +118,7 @@ impl Answer {
             AnswerContent::Selection(selection) => &selection.rejected,
             AnswerContent::Changes(changes) => &changes.rejected,
             AnswerContent::Routes(routes) => &routes.rejected,
-            AnswerContent::Emitted(emitted) => &emitted.rejected,
+            AnswerContent::Emitted(emitted, _) => &emitted.rejected,
         }
     }
 }
@@ -152,6 +161,6 @@ impl From<Routes> for Answer {
 impl From<Emitted> for Answer {
     fn from(mut emitted: Emitted) -> Self {
         emitted.rejected.iter_mut().for_each(|rejection| cut(&mut rejection.reason, REASON));
-        Self(AnswerContent::Emitted(emitted))
+        Self(AnswerContent::Emitted(emitted, None))
     }
 }

@@ -40,7 +40,7 @@ pub enum OnRejection {
     Pass,
 }
 
-/// A copy of a record that a router writes.
+/// A copy of a record that a router writes, or a result of an aggregate with several outputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The position of the record among the resulting records.
@@ -79,11 +79,11 @@ pub struct Applied {
     pub changed: bool,
     /// Whether a transform may return several records for one. They get its offset delta.
     pub may_add: bool,
-    /// The number of topics to which a router can write.
+    /// The number of topics to which a router or an aggregate can write.
     pub outputs: usize,
     /// Where the batch runs. The results of an inline run must be small.
     pub mode: RunMode,
-    /// The copies of the records that a router writes, in the order of the records.
+    /// The copies that a router writes, or the results of an aggregate with several outputs, in their order.
     pub routes: Vec<Route>,
 }
 
@@ -127,6 +127,24 @@ impl Applied {
         self.bytes
     }
 
+    /// Adds a route for each result of an aggregate from the position `first` on. A single output needs no routes.
+    fn route_results(&mut self, first: i32, chosen: Option<&[u32]>) -> Result<(), Fault> {
+        let results = usize::try_from(first).unwrap_or(0)..usize::try_from(self.count).unwrap_or(0);
+        if let Some(chosen) = chosen.filter(|chosen| chosen.len() != results.len()) {
+            return Err(fault(format!("it chooses {} outputs for {} results", chosen.len(), results.len())));
+        }
+        let (chosen, outputs) = (chosen.unwrap_or_default(), self.outputs.max(1));
+        if let Some(output) = chosen.iter().find(|output| **output as usize >= outputs) {
+            return Err(fault(format!("a result has the output {output} of {outputs}")));
+        }
+        if outputs > 1 {
+            let chosen = chosen.iter().map(|output| *output as usize).chain(std::iter::repeat(0));
+            let route = |(record, output)| Route { record, output, partition: RoutePartition::ByKey };
+            self.routes.extend(results.zip(chosen).map(route));
+        }
+        Ok(())
+    }
+
     fn count_in(&mut self, timestamp: i64) {
         self.count += 1;
         self.max_timestamp = self.max_timestamp.max(timestamp);
@@ -166,7 +184,9 @@ impl Records {
             AnswerContent::Selection(selection) => self.select(range, selection, on_rejection, out),
             AnswerContent::Changes(changes) => self.change(range, changes, on_rejection, out),
             AnswerContent::Routes(routes) => self.route(range, routes, out),
-            AnswerContent::Emitted(emitted) => self.emit(range, emitted, out),
+            AnswerContent::Emitted(emitted, outputs) => {
+                self.emit(range, emitted, out).and_then(|()| out.route_results(before.1, outputs.as_deref()))
+            }
         };
         if done.is_err() {
             out.bytes.truncate(before.0);
@@ -411,7 +431,7 @@ impl Records {
                 .sum::<usize>()
         };
         match answer {
-            AnswerContent::Emitted(Emitted { data, spans, .. }) => {
+            AnswerContent::Emitted(Emitted { data, spans, .. }, _) => {
                 let records = spans.as_chunks::<{ WORDS + 1 }>().0.iter();
                 records.map(|[index, new @ ..]| Some(of_record(new, sources.get(*index as usize)?, data))).sum()
             }
@@ -641,6 +661,22 @@ mod tests {
         }
         let emitted = millrace_model::record::Records::new(out.section(), out.count);
         assert_eq!(emitted.map(|record| record.unwrap().offset_delta()).collect::<Vec<_>>(), [1, 3, 3, 3]);
+    }
+
+    #[test]
+    fn each_result_of_an_aggregate_with_several_outputs_has_one_route() {
+        let (records, mut out) = (empty_records(2), Applied::with_capacity(0));
+        out.outputs = 3;
+        let mut apply = |range: Range<usize>, chosen: Option<Vec<u32>>| {
+            let answer = Answer::emitted(Vec::new(), [0, 0, NULL, 0, NULL, 0, AS_IT_WAS, 0, 0].repeat(2), Vec::new());
+            records.apply(range, &answer.with_outputs(chosen), OnRejection::Drop, &mut out)
+        };
+        assert_eq!(apply(0..1, None), Ok(()));
+        assert_eq!(apply(1..2, Some(vec![1])), Err(fault("it chooses 1 outputs for 2 results".to_owned())));
+        assert_eq!(apply(1..2, Some(vec![1, 3])), Err(fault("a result has the output 3 of 3".to_owned())));
+        assert_eq!(apply(1..2, Some(vec![2, 1])), Ok(()));
+        let routes: Vec<_> = out.routes.iter().map(|route| (route.record, route.output)).collect();
+        assert_eq!((out.count, routes), (4, vec![(0, 0), (1, 0), (2, 2), (3, 1)]));
     }
 
     /// An answer of 1 MiB could otherwise result in gigabytes, and the size of the batch was checked only afterwards.

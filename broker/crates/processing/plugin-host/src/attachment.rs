@@ -10,6 +10,7 @@ use crate::field_reports::FieldReports;
 use crate::host::Host;
 use crate::idle::{IdleInstance, IdleInstances};
 use crate::inline::{self, RunMode};
+use crate::inputs::ResultOrdering;
 use crate::instance::{CallOptions, Instance};
 use crate::keyed::Stores;
 use crate::logs::SharedLog;
@@ -36,6 +37,7 @@ pub struct Attachment {
     idle: Arc<IdleInstances>,
     shared_log: Arc<SharedLog>,
     can_wake: bool,
+    ordering: ResultOrdering,
     uses_caller: bool,
     /// The bytes of memory that a new instance needs.
     start_memory: u64,
@@ -83,12 +85,14 @@ impl Attachment {
             idle,
             shared_log: Arc::default(),
             can_wake: false,
+            ordering: ResultOrdering::default(),
             uses_caller: false,
         };
         let mut first = attachment.start(None, false, &mut attachment.waiter(cancel))?;
         first.instance.end_reservation();
         attachment.start_memory = first.instance.memory();
         attachment.can_wake = first.instance.can_wake();
+        attachment.ordering = first.instance.ordering();
         attachment.uses_caller = first.instance.uses_caller;
         attachment.shared_log.wanted_types.get_or_init(|| None);
         attachment.shared_log.effects.get_or_init(|| None);
@@ -124,6 +128,11 @@ impl Attachment {
     /// Returns true if the plugin accepts calls without records. See [`Self::wake`].
     pub const fn can_wake(&self) -> bool {
         self.can_wake
+    }
+
+    /// Returns what the plugin has declared about its results while it was configured.
+    pub const fn ordering(&self) -> ResultOrdering {
+        self.ordering
     }
 
     /// Returns true if the plugin gets [`Stores::caller`]. Each caller then has instances of its own.
@@ -195,7 +204,12 @@ impl Attachment {
         }
         let (mut waiter, mut wants_new, mut has_timed_out) = (self.waiter(cancel), false, false);
         let caller = stores.caller.as_ref().filter(|_| self.uses_caller);
-        let call = CallOptions { stores, time, cancel, mode: RunMode::GuestThread };
+        // An instance finds the origin of a record by its position in the call.
+        let of_call = stores
+            .origins
+            .as_ref()
+            .map(|all| Stores { origins: all.of_call(records, range.clone()).map(Arc::new), ..stores.clone() });
+        let call = CallOptions { stores: of_call.as_ref().unwrap_or(stores), time, cancel, mode: RunMode::GuestThread };
         loop {
             let mut checked_out = self.check_out(caller, wants_new, &mut waiter)?;
             let (may_repeat, is_used) = (range.len() == 1 && !has_timed_out, checked_out.instance.is_used);

@@ -94,7 +94,7 @@ impl KeyedStore {
 
     /// Returns the late records of the last call, which had this many records and this answer.
     pub fn take_late(&self, records: usize, answer: &Answer) -> Vec<LateRecord> {
-        let AnswerContent::Emitted(emitted) = &answer.0 else { return Vec::new() };
+        let AnswerContent::Emitted(emitted, _) = &answer.0 else { return Vec::new() };
         let results = emitted.spans.as_chunks::<{ WORDS + 1 }>().0;
         let is_rejected = |index: &u32| emitted.rejected.binary_search_by_key(index, |it| it.index).is_ok();
         let late = std::mem::take(&mut self.lock().event_time.late).into_iter();
@@ -125,6 +125,9 @@ impl Attachment {
     pub fn wake(&self, stores: &Stores, until: i64, cancel: &CancelToken) -> Result<Woken, Fault> {
         let mut woken = Woken { emitted: Applied::with_capacity(0), base_timestamp: 0, calls: 0 };
         let (Some(state), mut record) = (&stores.state, Records::default()) else { return Ok(woken) };
+        woken.emitted.outputs = self.options().outputs.len();
+        // These calls have no records, so no origin may advance their time.
+        let stores = &Stores { origins: None, ..stores.clone() };
         if !self.can_wake() {
             state.lock().event_time.wake_at = None;
         }

@@ -4,7 +4,7 @@
 use crate::error::LoadError;
 use crate::keyed::{Entries, KeyedStore};
 use crate::state::{Level, State};
-use crate::{wasi, windows};
+use crate::{inputs, wasi, windows};
 use millrace_plugin_types::Fault;
 use std::sync::MutexGuard;
 use wasmtime::component::{Component, ComponentNamedList, Lift, Linker, LinkerInstance, Lower, WasmList};
@@ -39,7 +39,7 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 13] = [
+pub(crate) const OURS: [&str; 16] = [
     "types",
     "connector-types",
     "logging",
@@ -50,6 +50,9 @@ pub(crate) const OURS: [&str; 13] = [
     "state",
     "event-time",
     "windows",
+    "inputs",
+    "outputs",
+    "ordering",
     "table",
     "waiting",
     // Its functions trap, except in the engine of the connectors.
@@ -80,6 +83,9 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         "state" => define_state(instance),
         "event-time" => define_event_time(instance),
         "windows" => windows::define(instance),
+        "inputs" => inputs::define_inputs(instance),
+        "outputs" => inputs::define_outputs(instance),
+        "ordering" => inputs::define_ordering(instance),
         "table" => define_function(instance, "get", |host, (key,): (Vec<u8>,)| {
             Ok((granted(host.stores.table.as_ref(), "table")?.lock().get(&key)?,))
         }),
@@ -106,8 +112,9 @@ where
 
 fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
     define_function(instance, "begin-record", |host, (time,): (i64,)| {
+        let origin_time = host.next_record_time();
         let mut state = state(host)?;
-        let stream_time = state.begin_record(time);
+        let stream_time = state.begin_record_at(time, origin_time);
         Ok((if host.can_close_windows { stream_time } else { state.record_time() },))
     })?;
     define_function(instance, "undo-record", |host, ()| state(host).map(|mut state| state.undo_record()))?;
@@ -138,8 +145,11 @@ fn define_event_time<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_
     })?;
     define_function(instance, "wake-at", |host, (time,): (i64,)| state(host).map(|mut state| state.wake_at(time)))?;
     define_function(instance, "late", |host, (index,): (u32,)| Ok(state(host)?.report_late(index)?))?;
-    define_function(instance, "keep", |host, (key, value, until): (Vec<u8>, Vec<u8>, i64)| {
-        Ok(state(host)?.put(&key, &value, Some(until))?)
+    type Keep = (WasmList<u8>, WasmList<u8>, i64);
+    instance.func_wrap("keep", |mut store: StoreContextMut<'_, T>, (key, value, until): Keep| {
+        let state = shared_state(store.data_mut().as_mut())?;
+        let mut state = state.lock();
+        Ok(state.put(key.as_le_slice(&store), value.as_le_slice(&store), Some(until))?)
     })?;
     define_function(instance, "kept", |host, (key,): (Vec<u8>,)| Ok((state(host)?.kept(&key)?,)))
 }

@@ -8,6 +8,7 @@ use crate::connector::store::ConnectorState;
 use crate::error::AttachError;
 use crate::host::Host;
 use crate::inline::{self, RunMode};
+use crate::inputs::{CallProgress, ResultOrdering};
 use crate::keyed::Stores;
 use crate::logs::SharedLog;
 use crate::plugin::{Kind, Linked, Plugin};
@@ -165,6 +166,11 @@ impl Instance {
         self.state().can_wake
     }
 
+    /// Returns what the guest has declared about its results.
+    pub(crate) fn ordering(&self) -> ResultOrdering {
+        self.state().ordering
+    }
+
     /// Returns the bytes of linear memory that the instance uses.
     pub(crate) fn memory(&self) -> u64 {
         self.state().memory.used
@@ -221,16 +227,15 @@ fn start<T: Mode>(
         Kind::Aggregate => func.typed::<(BatchArgument<'_>,), (Emitted,)>(&store).map(drop),
     }
     .map_err(|error| signature(name, &error))?;
-    let outputs = options.outputs.join(",");
+    let topics = [("outputs", &options.outputs), ("inputs", &options.inputs), ("broadcast", &options.broadcast)];
+    let topics = topics.map(|(name, topics)| (name, topics.join(",")));
     let mut context = vec![
         ("host", runtime.host.as_str()),
         ("plugin", &options.name),
         ("topic", &options.topic),
         ("stage", options.stage),
     ];
-    if !outputs.is_empty() {
-        context.push(("outputs", &outputs));
-    }
+    context.extend(topics.iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (*name, list.as_str())));
     let exports_caller = instance.get_export_index(&mut store, None, caller::INTERFACE).is_some();
     context.extend(exports_caller.then_some(("caller", "true")));
     context.extend(runtime.shows_exceptions.then_some(("exceptions", "true")));
@@ -254,6 +259,7 @@ fn call<T: Mode>(
 ) -> Result<Answer, Fault> {
     let state = store.data_mut().as_mut();
     (state.time, state.cancel, state.stores, state.memory.mode) = setting;
+    state.call = Some(CallProgress::default());
     arm(store, interrupt);
     // SAFETY: `start` has checked that the function of this kind has exactly these types.
     #[expect(
@@ -276,11 +282,12 @@ fn call<T: Mode>(
     };
     let state = store.data_mut().as_mut();
     (state.stores, state.memory.reservation) = (Stores::default(), None);
+    let outputs = state.call.take().and_then(|call| call.outputs);
     state.end_lines();
     let answer: Answer = answer.map_err(|error| fault(state, &error))?;
     // A guest that survives a failed allocation may have rejected a valid record because of it.
     state.memory.check_budget()?;
-    Ok(answer.map_reasons(|reason| state.without_secrets(reason)))
+    Ok(answer.with_outputs(outputs).map_reasons(|reason| state.without_secrets(reason)))
 }
 
 /// Sets the limits of the next call.

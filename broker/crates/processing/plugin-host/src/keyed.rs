@@ -44,6 +44,8 @@ pub struct Stores {
     pub table: Option<KeyedStore>,
     /// The client that produces or consumes the records. Only a plugin that uses the caller gets it.
     pub caller: Option<Arc<crate::CallerIdentity>>,
+    /// Where the records were read, at the follow stage.
+    pub origins: Option<Arc<crate::RecordOrigins>>,
 }
 
 /// A key with its value.
@@ -220,6 +222,12 @@ impl Entries {
         if !self.event_time.is_held {
             self.time = self.record_time();
         }
+        self.time
+    }
+
+    /// Like [`Self::begin_record`], and advances the stream time to `time`, also if it is held.
+    pub(crate) fn begin_record_at(&mut self, timestamp: i64, time: i64) -> i64 {
+        self.time = self.begin_record(timestamp).max(time);
         self.time
     }
 

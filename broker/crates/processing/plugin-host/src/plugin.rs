@@ -133,6 +133,11 @@ impl Plugin {
         self.0.uses_table
     }
 
+    /// Returns true if the plugin can choose the outputs of its results, as an aggregate does.
+    pub fn chooses_outputs(&self) -> bool {
+        self.0.imports.iter().any(|name| name.starts_with("millrace:plugin/outputs@"))
+    }
+
     /// Checks that a compiled component is a plugin.
     pub(crate) fn inspect(component: &Component, hash: ContentHash) -> Result<Self, LoadError> {
         let engine = component.engine();

@@ -5,6 +5,7 @@ use crate::budget::{Budget, Reservation};
 use crate::cancel::CancelToken;
 use crate::host::Host;
 use crate::inline::{self, RunMode};
+use crate::inputs::{CallProgress, ResultOrdering};
 use crate::keyed::Stores;
 use crate::layout::is_out_of_address_space;
 use crate::limits::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
@@ -45,6 +46,10 @@ pub(crate) struct State {
     pub(crate) memory: Memory,
     /// The state and the table of the current call.
     pub(crate) stores: Stores,
+    /// `None` outside of a call with records.
+    pub(crate) call: Option<CallProgress>,
+    /// What the guest has declared about its results.
+    pub(crate) ordering: ResultOrdering,
     /// Whether the guest reads keys, values and headers.
     pub(crate) reads: [bool; 3],
     /// Whether the guest gets the index as a part of the data.
@@ -181,6 +186,8 @@ impl State {
                 needed: None,
             },
             stores: Stores::default(),
+            call: None,
+            ordering: ResultOrdering::default(),
             reads: [true; 3],
             is_packed: false,
             can_wake: false,

@@ -57,7 +57,8 @@ pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
 
 pub use millrace_plugin_host::{
-    KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores, Values, window_lifetime,
+    KeyChange, KeyedStore, RecordOrigin, RecordOrigins, ResultOrdering, Route, RoutePartition, StoredValue, Stores,
+    Values, window_lifetime,
 };
 
 use futures::FutureExt;
@@ -407,7 +408,12 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
         }
         (Kind::Router, Stage::Follow) => Ok(()),
         (Kind::Router, _) => Err("this plugin is a router, which needs stage = \"follow\" and outputs"),
-        _ if attachment.outputs.len() > 1 => Err("only a router can have several outputs"),
+        (Kind::Aggregate, _) if attachment.outputs.len() > 1 && !plugin.chooses_outputs() => {
+            Err("this aggregate does not choose the outputs of its results, so it can have only one")
+        }
+        (Kind::Filter | Kind::Transform, _) if attachment.outputs.len() > 1 => {
+            Err("only a router can have several outputs, or an aggregate that chooses among them")
+        }
         _ => Ok(()),
     }
 }
@@ -432,11 +438,18 @@ impl PluginsInner {
         check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
         let HostGrants { clock, random } =
             narrowed(attachment.host_grants, self.options.host_grants).map_err(failed)?;
+        let (mut inputs, mut broadcast) = (Vec::new(), Vec::new());
+        if let Some(follow) = attachment.follow.as_ref().filter(|follow| !follow.inputs.is_empty()) {
+            inputs.extend(follow.input_names(&topic).map(str::to_owned));
+            broadcast.extend(follow.inputs.iter().filter(|input| input.broadcast).map(|input| input.topic.clone()));
+        }
         let mut options = AttachmentOptions {
             name: attachment.plugin.to_string().into(),
             topic,
             stage: attachment.stage.name(),
             outputs: attachment.outputs.clone(),
+            inputs,
+            broadcast,
             config: attachment.config.clone(),
             secrets: millrace_secrets::written_in(&attachment.config),
             limits: Limits {

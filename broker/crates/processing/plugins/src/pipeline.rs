@@ -197,7 +197,7 @@ pub struct Processed {
     /// The records whose results do not fit the schema of their output, at the follow stage. The batch does not have them, and the fault policy is
     /// not applied yet.
     pub unfit: Vec<RecordRejection>,
-    /// The outputs of each record, if the plugin is a router.
+    /// The outputs of each record, if the plugin is a router, or an aggregate with several outputs.
     pub routes: Vec<Route>,
     /// The offset delta of the first record that is left for the next run. It is never that of the first record.
     pub deferred: Option<usize>,
@@ -543,7 +543,7 @@ impl BatchRun<'_> {
             if state.late == Effect::DeadLettered {
                 processed.late_dead_letters = late;
             }
-            // A router is the only plugin of its pipeline.
+            // A plugin that chooses outputs is the only one of its pipeline.
             processed.routes = std::mem::take(&mut applied.routes);
             if applied.changed {
                 changed = Some(replace(records, applied, self.base)?);

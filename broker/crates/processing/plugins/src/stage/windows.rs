@@ -2,14 +2,14 @@
 
 use super::{Halt, TopicStage, halt};
 use crate::job;
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, Processed};
 use crate::typed::{Encoded, Session, TypedError};
 use millrace_model::builder::{BatchBuilder, Section};
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Batch, Timestamp, rewrite};
+use millrace_model::{Timestamp, rewrite};
 use millrace_partition::RecordRejection;
-use millrace_plugin_host::{CancelToken, Stores, Woken};
+use millrace_plugin_host::{CancelToken, ResultOrdering, Stores, Woken};
 use std::time::Duration;
 
 impl TopicStage {
@@ -21,12 +21,21 @@ impl TopicStage {
         Ok(self.started().await.map_err(halt)?.attachments.iter().any(|(attached, _)| attached.can_wake()))
     }
 
-    /// Calls an aggregate at the times up to `until` for which it has asked, or at the first ones if there are many. Returns what it emits, and the results
-    /// that do not fit the schema of its output.
+    /// Returns what an aggregate has declared about its results.
+    ///
+    /// # Errors
+    /// Fails if the plugin does not start.
+    pub async fn ordering(&self) -> Result<ResultOrdering, Halt> {
+        let pipeline = self.started().await.map_err(halt)?;
+        Ok(pipeline.attachments.first().map(|(attached, _)| attached.ordering()).unwrap_or_default())
+    }
+
+    /// Calls an aggregate at the times up to `until` for which it has asked, or at the first ones if there are many. Returns what it emits, the routes
+    /// of that, and the results that do not fit the schema of their output. There is no batch if it emits nothing.
     ///
     /// # Errors
     /// Fails under every fault policy if a call fails, because there is no record to leave out. The state must then be restored.
-    pub async fn wake(&self, stores: Stores, until: i64) -> Result<(Option<Batch>, Vec<RecordRejection>), Halt> {
+    pub async fn wake(&self, stores: Stores, until: i64) -> Result<Processed, Halt> {
         let pipeline = self.started().await.map_err(halt)?;
         let mut session = self.batch_types().map_err(halt)?.session;
         // The schema of the output is fetched first, because the calls cannot be repeated.
@@ -46,11 +55,11 @@ fn wake(
     (stores, session): (&Stores, Option<Session>),
     until: i64,
     cancel: &CancelToken,
-) -> Result<(Option<Batch>, Vec<RecordRejection>), Halt> {
-    let Some((attached, state)) = pipeline.attachments.first() else { return Ok((None, Vec::new())) };
+) -> Result<Processed, Halt> {
+    let Some((attached, state)) = pipeline.attachments.first() else { return Ok(Processed::default()) };
     let (clock, metrics) = (&pipeline.plugins.clock, &state.metrics);
     let began = clock.monotonic_ns();
-    let Woken { emitted, base_timestamp, calls } = attached.wake(stores, until, cancel).map_err(|fault| {
+    let Woken { mut emitted, base_timestamp, calls } = attached.wake(stores, until, cancel).map_err(|fault| {
         metrics.fault(fault.kind());
         halt(format!("{} cannot close its windows: {fault}", attached.options().name))
     })?;
@@ -58,25 +67,26 @@ fn wake(
     metrics.seconds.observe(Duration::from_nanos(clock.monotonic_ns().saturating_sub(began)));
     metrics.returned_bytes.inc_by(emitted.section().len() as u64);
     if emitted.count == 0 {
-        return Ok((None, Vec::new()));
+        return Ok(Processed::default());
     }
     // The results take the place of the record that the calls stand for.
     let mut original = BatchBuilder::new();
     original.append(Timestamp::new(base_timestamp), None, None, HeaderSource::None).map_err(halt)?;
     let (count, latest) = (emitted.count, emitted.max_timestamp.saturating_sub(base_timestamp));
-    let (section, unfit) = match session {
+    let routes = std::mem::take(&mut emitted.routes);
+    let (section, routes, unfit) = match session {
         Some(mut session) => {
             let mut none = session.decode(&[], 0, 0).map_err(halt)?;
-            let Encoded { bytes, count, latest, unfit, .. } =
-                none.encode(&mut session, emitted.section(), count, &[]).map_err(halt)?;
-            (Section::encoded(bytes, count, latest), unfit)
+            let Encoded { bytes, count, latest, routes, unfit } =
+                none.encode(&mut session, emitted.section(), count, &routes).map_err(halt)?;
+            (Section::encoded(bytes, count, latest), routes, unfit)
         }
-        None => (Section::encoded(emitted.into_bytes(), count, Some(latest)), Vec::new()),
+        None => (Section::encoded(emitted.into_bytes(), count, Some(latest)), routes, Vec::new()),
     };
     let unfit = unfit.into_iter().map(|it| RecordRejection { index: it.index, reason: it.reason }).collect();
     if section.is_empty() {
-        return Ok((None, unfit));
+        return Ok(Processed { unfit, ..Processed::default() });
     }
     let results = rewrite::replace_records(original.build().map_err(halt)?.header(), section, Compression::None, None);
-    Ok((Some(results.map_err(halt)?), unfit))
+    Ok(Processed { batch: Some(results.map_err(halt)?), routes, unfit, ..Processed::default() })
 }

@@ -156,7 +156,7 @@ impl Pipeline {
         let limit = self.attachments.first().and_then(|attachment| attachment.follow.as_ref()?.state_bytes);
         let new = |limit: u64| KeyedStore::new(limit.min(STORE_BYTES.saturating_sub(used)));
         let state = limit.map(|limit| self.states.entry(partition).or_insert_with(|| new(limit)).clone());
-        Stores { state, table: self.table.clone(), caller: None }
+        Stores { state, table: self.table.clone(), ..Stores::default() }
     }
 }
 
