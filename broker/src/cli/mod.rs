@@ -18,6 +18,7 @@ mod format;
 mod groups;
 mod kafka;
 mod lines;
+mod oci;
 mod output;
 mod plugin;
 mod preview;

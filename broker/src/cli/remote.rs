@@ -2,6 +2,7 @@
 
 use super::client::{Client, Connection};
 use super::error::CliError;
+use super::oci::{self, Pulled};
 use super::output::{Output, Paint, counted, joined};
 use super::topics::ListOptions;
 use super::{preview, problems, rebuilt};
@@ -13,6 +14,7 @@ use millrace_config::units::{show_age, show_bytes};
 use millrace_control::bundle::Bundle;
 use millrace_files::component::read_component;
 use millrace_files::directory::near_misses;
+use millrace_files::oci::OciReference;
 use millrace_files::topic::check_plugin_version;
 use millrace_model::{Clock, SystemClock, Timestamp};
 use millrace_plugin_host::Interfaces;
@@ -39,13 +41,22 @@ pub struct PlanOptions {
     pub connection: Connection,
 }
 
+/// What `plan` and `apply` print as JSON.
+#[derive(serde::Serialize)]
+struct WithPulled<'a> {
+    #[serde(flatten)]
+    answer: &'a PlanAnswer,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pulled: Vec<Pulled>,
+}
+
 /// `millrace plan PATH`
 pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliError> {
-    let answer =
+    let (answer, pulled) =
         ask(&options.paths, &options.connection, output, |client, request, _, _| client.post("/v1/plan", request))?;
     let differs = !answer.differences.is_empty();
     if options.connection.json {
-        output.json(&answer)?;
+        output.json(&WithPulled { answer: &answer, pulled })?;
     } else if differs {
         output.differences(&answer.differences);
         for start in &answer.starts {
@@ -86,7 +97,7 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
     if dry_run {
         return plan(&PlanOptions { paths, exit_code: false, connection }, output).map(drop);
     }
-    let answer = ask(&paths, &connection, output, |client, request, working, output| {
+    let (answer, pulled) = ask(&paths, &connection, output, |client, request, working, output| {
         // The apply reports the errors of the files.
         let impacts = client.post::<PlanAnswer>("/v1/plan", request).map(|plan| plan.impacts).unwrap_or_default();
         let outcome = client.post::<PlanAnswer>("/v1/apply", request);
@@ -94,7 +105,7 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
         Ok(PlanAnswer { impacts, ..outcome? })
     })?;
     if options.connection.json {
-        return output.json(&answer);
+        return output.json(&WithPulled { answer: &answer, pulled });
     }
     if answer.differences.is_empty() {
         output.line("no differences");
@@ -132,6 +143,9 @@ fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
 pub struct PushOptions {
     /// The component
     pub file: PathBuf,
+    /// Push to oci://HOST/REPOSITORY:TAG with Docker's credentials, and not to a broker
+    #[arg(conflicts_with_all = ["name", "plugin_version"])]
+    pub reference: Option<OciReference>,
     /// The plugin's name [default: the name of the file, with dashes]
     #[arg(long)]
     pub name: Option<String>,
@@ -150,14 +164,20 @@ fn version(text: &str) -> Result<String, String> {
 
 /// `millrace plugin push FILE`
 pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> {
+    let read = || {
+        read_component(&options.file)
+            .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))
+    };
+    if let Some(reference) = &options.reference {
+        return oci::push(&read()?, reference, options.connection.json, output);
+    }
     let name = match &options.name {
         Some(name) => name.clone(),
         None => name_of(&options.file)?,
     };
     millrace_files::topic::check_plugin_name(&name)
         .map_err(|reason| CliError::new(reason).next("give one with --name NAME"))?;
-    let bytes = read_component(&options.file)
-        .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
+    let bytes = read()?;
     let client = Client::new(&options.connection)?;
     let purpose = match Interfaces::of(&bytes).direction() {
         Some(_) => "deploy it in a connector file",
@@ -354,22 +374,22 @@ pub fn status(connection: &Connection, output: &mut Output) -> Result<(), CliErr
     Ok(())
 }
 
-/// Uploads the components that the files name by path, and then sends the files.
+/// Uploads the components that the files name by path or in a registry, and then sends the files.
 fn ask(
     from: &[PathBuf],
     connection: &Connection,
     output: &mut Output,
     send: impl FnOnce(&Client, &ApplyRequest, &ProgressBar, &mut Output) -> Result<PlanAnswer, CliError>,
-) -> Result<PlanAnswer, CliError> {
+) -> Result<(PlanAnswer, Vec<Pulled>), CliError> {
     near_misses(from).iter().for_each(|warning| output.note(format!("warning: {warning}")));
-    let mut bundle = Bundle::read(from)?;
+    let (mut bundle, pulled) = oci::read_bundle(from, output)?;
     let client = Client::new(connection)?;
     rebuilt::keep_attached_builds(&mut bundle, &client);
     let text = "compiling plugins on the broker";
     let working = if bundle.components.is_empty() { progress(text.to_owned()) } else { compiling(text, output) };
     let answer = upload(&bundle, &client).and_then(|()| send(&client, &bundle.request, &working, output));
     working.finish_and_clear();
-    answer
+    Ok((answer?, pulled))
 }
 
 /// Uploads the components that files name by path.

@@ -81,11 +81,12 @@ Examples:
     Dev(DevPluginOptions),
     /// Show the world, the imports, the size and the hash of a component, the grants that it needs, and why a broker refuses it.
     Inspect(InspectPluginOptions),
-    /// Add a plugin to the plugin store, so that topic files or connector files can use it.
+    /// Add a plugin to the plugin store or to an OCI registry, so that topic files or connector files can use it.
     #[command(after_help = "\
 Examples:
   millrace plugin push target/wasm32-wasip2/release/mask_cards.wasm --version 1.0.0
-  millrace plugin push plugin.wasm --name mask-cards --version 1.0.1")]
+  millrace plugin push plugin.wasm --name mask-cards --version 1.0.1
+  millrace plugin push plugin.wasm oci://registry.example.com/team/mask-cards:1.0.1")]
     Push(PushOptions),
     /// List the plugins in the plugin store, with the topics that use them.
     List(Connection),

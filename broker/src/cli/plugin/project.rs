@@ -70,7 +70,7 @@ impl Project {
         let (file, place) = (topic.clone(), topic.name.place);
         let of_file = |plugin: PluginUse| match &plugin.component.value {
             Component::File(path) => Some((path.clone(), plugin)),
-            Component::Registered { .. } => None,
+            Component::Registered { .. } | Component::Oci(_) => None,
         };
         let mut plugins = topic.plugins.into_iter().filter_map(of_file);
         match (plugins.next(), plugins.next()) {

@@ -15,6 +15,7 @@ use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::consume::last;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
+use crate::cli::oci::read_bundle;
 use crate::cli::output::{Output, Paint, counted, printable};
 use crate::cli::remote::{progress, upload};
 use clap::Args;
@@ -95,7 +96,8 @@ struct Example {
 /// `millrace plugin shadow`
 pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliError> {
     let http = &options.connection.http;
-    let (bundle, client) = (Bundle::read(&[&options.file])?, Client::new(http)?);
+    let (bundle, _) = read_bundle(std::slice::from_ref(&options.file), output)?;
+    let client = Client::new(http)?;
     let mut desired = resolve(&bundle, &client)?;
     let mut topic = find_topic(&desired.file.name.value, http)?;
     if topic.plugins.is_empty() && desired.attachments.is_empty() {

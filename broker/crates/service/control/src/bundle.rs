@@ -6,11 +6,15 @@ use millrace_files::Located;
 use millrace_files::access::parse_access;
 use millrace_files::component::read_component;
 use millrace_files::connector::parse_connectors;
+use millrace_files::oci::OciReference;
 use millrace_files::paths::check_topics;
 use millrace_files::schema_file::{SchemaFile, parse_schemas, read_schema};
 use millrace_files::topic::{Component, SourceFile, parse_all, read_files};
 use millrace_metadata::ContentHash;
 use std::path::{Path, PathBuf};
+
+/// Downloads a component from an OCI registry, or fails with the reason.
+pub type Pull<'a> = &'a mut dyn FnMut(&OciReference) -> Result<Vec<u8>, String>;
 
 /// Topic files with the content of their components.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +25,7 @@ pub struct Bundle {
     pub components: Vec<ComponentFile>,
 }
 
-/// A component that a topic file names by its path.
+/// A component that a topic file names by its path, or in an OCI registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ComponentFile {
     /// The hash of its bytes.
@@ -30,7 +34,7 @@ pub struct ComponentFile {
     pub bytes: Vec<u8>,
     /// The place that names the component first.
     pub place: FileLocation,
-    /// The path as written in the topic file.
+    /// The path or the reference as written in the topic file.
     pub path: String,
 }
 
@@ -46,21 +50,23 @@ impl Bundle {
     ///
     /// # Errors
     /// Fails with all problems of the files, with components that cannot be read, and if there are no topic files.
-    pub fn read(paths: &[impl AsRef<Path>]) -> Result<Self, Problems> {
+    pub fn read(paths: &[impl AsRef<Path>], pull: Pull<'_>) -> Result<Self, Problems> {
         let shown: Vec<String> = paths.iter().map(|path| path.as_ref().display().to_string()).collect();
-        Self::new(read_files(paths)?, &FileLocation::file(shown.join(" ")))
+        Self::new(read_files(paths)?, &FileLocation::file(shown.join(" ")), pull)
     }
 
     /// Reads the topic files of a node. If the directory cannot be read, the problem names the option that contains it.
     ///
     /// # Errors
-    /// Fails like [`Bundle::read`].
+    /// Fails like [`Bundle::read`], and for each component in an OCI registry.
     pub fn of_node(topics: &Located<PathBuf>) -> Result<Self, Problems> {
         check_topics(&topics.value).map_err(|reason| topics.place.problem(reason))?;
-        Self::new(read_files(&[&topics.value])?, &topics.place)
+        Self::new(read_files(&[&topics.value])?, &topics.place, &mut |reference: &OciReference| {
+            Err(reference.not_pulled())
+        })
     }
 
-    fn new(files: Vec<SourceFile>, source: &FileLocation) -> Result<Self, Problems> {
+    fn new(files: Vec<SourceFile>, source: &FileLocation, pull: Pull<'_>) -> Result<Self, Problems> {
         if files.is_empty() {
             let reason = "there are no topic files or connector files; such a file is a *.toml that begins with [topic] or [connector]";
             return Err(source.problem(reason).into());
@@ -75,7 +81,9 @@ impl Bundle {
         let mut bundle = Self { request: ApplyRequest { files, ..ApplyRequest::default() }, components: Vec::new() };
         let of_topics = topics.iter().flat_map(|topic| &topic.plugins).map(|plugin| &plugin.component);
         let components = of_topics.chain(connectors.iter().flat_map(|connector| connector.components.values()));
-        Problems::check(components.filter_map(|component| bundle.add_component(component).err()).collect())?;
+        Problems::check(
+            components.filter_map(|component| bundle.add_component(component, &mut *pull).err()).collect(),
+        )?;
         Problems::check(schemas?.iter().filter_map(|schema| bundle.add_schema(schema).err()).collect())?;
         Ok(bundle)
     }
@@ -94,17 +102,21 @@ impl Bundle {
     }
 
     /// The path of a component is relative to the file that names it.
-    fn add_component(&mut self, Located { value, place }: &Located<Component>) -> Result<(), Problem> {
-        let Component::File(path) = value else { return Ok(()) };
+    fn add_component(&mut self, Located { value, place }: &Located<Component>, pull: Pull<'_>) -> Result<(), Problem> {
         let dir = Path::new(&place.file).parent().unwrap_or(Path::new(""));
-        let bytes = read_component(&dir.join(path)).map_err(|reason| place.problem(reason))?;
+        let (path, bytes) = match value {
+            Component::Registered { .. } => return Ok(()),
+            Component::File(path) => (path.clone(), read_component(&dir.join(path))),
+            Component::Oci(reference) => (reference.to_string(), pull(reference)),
+        };
+        let bytes = bytes.map_err(|reason| place.problem(reason))?;
         let hash = ContentHash::of(&bytes);
-        let upload = Upload { file: place.file.clone(), path: path.to_owned(), hash, size: bytes.len() as u64 };
+        let upload = Upload { file: place.file.clone(), path: path.clone(), hash, size: bytes.len() as u64 };
         if !self.request.components.contains(&upload) {
             self.request.components.push(upload);
         }
         if !self.components.iter().any(|known| known.hash == hash) {
-            self.components.push(ComponentFile { hash, bytes, place: place.clone(), path: path.to_owned() });
+            self.components.push(ComponentFile { hash, bytes, place: place.clone(), path });
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ mod environment;
 pub mod follow;
 pub mod http_port;
 pub mod node;
+pub mod oci;
 pub mod owner;
 pub mod paths;
 pub mod queue;

@@ -37,6 +37,7 @@ use super::access::describes_access;
 use super::connector::describes_connector;
 use super::document::{Document, Located, Section};
 use super::follow::{self, FollowOptions};
+use super::oci::{self, OciReference};
 use super::owner::NamedOwner;
 use super::queue::{self, Queue};
 use super::repartition;
@@ -74,6 +75,8 @@ pub enum Component {
     },
     /// A file (`path`), relative to the topic file.
     File(String),
+    /// An artifact in an OCI registry (`use`), which the command line downloads.
+    Oci(OciReference),
 }
 
 /// One `[[plugin]]` of a topic file.
@@ -110,16 +113,23 @@ pub struct PluginUse {
 }
 
 impl Component {
-    /// Returns the name of its plugin. That of a component in a file is made from the file's name.
+    /// Returns the name of its plugin. It is made from the name of a file, or from the last part of a repository, so
+    /// it stays when a tag or a digest changes.
     pub fn name(&self) -> String {
         let path = match self {
             Self::Registered { name, .. } => return name.clone(),
             Self::File(path) => path,
+            Self::Oci(reference) => &reference.repository,
         };
         let stem = path.rsplit(['/', '\\']).next().unwrap_or(path).trim_end_matches(".wasm").to_lowercase();
         let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
         let name: String = stem.chars().map(legal).take(64).collect();
         if name.is_empty() { "plugin".to_owned() } else { name }
+    }
+
+    /// Returns true if its bytes come with the files, and not from the plugin store.
+    pub const fn is_uploaded(&self) -> bool {
+        !matches!(self, Self::Registered { .. })
     }
 }
 
@@ -424,7 +434,14 @@ pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>>
             section.complain("path", "use and path are both set: a plugin is in the plugin store or in a file");
             None
         }
+        (Some(named), None) if named.value.starts_with(oci::SCHEME) => {
+            section.parsed("use", |text| text.parse().map(Component::Oci))
+        }
         (Some(_), None) => section.parsed("use", registered),
+        (None, Some(path)) if path.value.starts_with(oci::SCHEME) => {
+            section.complain("path", "is for files: for a component in a registry, write use = \"oci://…\"");
+            None
+        }
         (None, Some(path)) if path.value.is_empty() => {
             section.complain("path", "is empty: write the path of a component");
             None

@@ -252,7 +252,7 @@ fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random)
 fn check_names(topic: &Desired, existing: &Topic) -> Result<(), Problem> {
     let is_kept = |name: &str| topic.attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.name == name);
     for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
-        let (Component::File(_), Some(options), Some(Follow { name, .. })) =
+        let (Component::File(_) | Component::Oci(_), Some(options), Some(Follow { name, .. })) =
             (&plugin.component.value, &plugin.follow, &attachment.follow)
         else {
             continue;

@@ -62,7 +62,7 @@ fn resolved(
     let name = &desired.file.name.value;
     let present = image.topic(name).map_or(&[][..], |topic| &topic.attachments);
     let (mut reference, register) = component(&plugin.component, image, uploads)?;
-    if let Component::File(_) = plugin.component.value {
+    if plugin.component.value.is_uploaded() {
         // The store can have one component under several versions.
         let attached = present.iter().find(|it| it.plugin.hash == reference.hash && it.plugin.name == reference.name);
         reference = attached.map_or(reference, |it| it.plugin.clone());
@@ -96,24 +96,22 @@ pub(crate) fn component(
     uploads: &[Upload],
 ) -> Result<(PluginReference, Option<Plugin>), Problem> {
     let place = &component.place;
-    match &component.value {
+    let (path, missing) = match &component.value {
         Component::Registered { name, version } => {
             let found = newest(image, name, version.as_deref());
             let found = found.or_else(|reason| successor(image, name, version.as_deref()).ok_or(reason));
-            Ok((found.map_err(|reason| place.problem(reason))?.reference(), None))
+            return Ok((found.map_err(|reason| place.problem(reason))?.reference(), None));
         }
-        Component::File(path) => {
-            let upload = uploads
-                .iter()
-                .find(|upload| upload.file == place.file && upload.path == *path)
-                .ok_or_else(|| place.problem(format!("the component {path} was not uploaded")))?;
-            let entry = entry_for(component.value.name(), upload);
-            let same = image.plugins().filter(|known| known.hash == entry.hash);
-            match same.min_by_key(|known| known.name != entry.name) {
-                Some(known) => Ok((known.reference(), None)),
-                None => Ok((entry.reference(), Some(entry))),
-            }
-        }
+        Component::File(path) => (path.clone(), format!("the component {path} was not uploaded")),
+        Component::Oci(reference) => (reference.to_string(), reference.not_pulled()),
+    };
+    let upload = uploads.iter().find(|upload| upload.file == place.file && upload.path == path);
+    let upload = upload.ok_or_else(|| place.problem(missing))?;
+    let entry = entry_for(component.value.name(), upload);
+    let same = image.plugins().filter(|known| known.hash == entry.hash);
+    match same.min_by_key(|known| known.name != entry.name) {
+        Some(known) => Ok((known.reference(), None)),
+        None => Ok((entry.reference(), Some(entry))),
     }
 }
 
