@@ -20,6 +20,7 @@ mod environment;
 mod export;
 mod flow;
 mod groups;
+mod oci;
 mod port;
 mod records;
 mod records_cost;

@@ -1,0 +1,320 @@
+//! Components in OCI registries: Debian's `docker-registry` with a password, and mocks for tokens and wrong answers.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex};
+
+use millrace_model::ContentHash;
+use millrace_tests::broker::{Broker, millrace};
+use millrace_tests::leash::Leashed;
+use millrace_tests::{patience, ports, rest, tools};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::admin::{ask, broker, bundle};
+
+/// The user `ada` with the password `se:cret`, in Base64 and as a line of `htpasswd -B`.
+const AUTH: &str = "YWRhOnNlOmNyZXQ=";
+const HTPASSWD: &str = "ada:$2y$04$Ck482Q7V0wyECI8tBcqKoOXOltNR6c81bPEdTLNYCX12YFx6x7Jw6\n";
+
+/// A broker, and a directory that is the working directory, `DOCKER_CONFIG` and `PATH` of the commands.
+struct Author {
+    broker: Broker,
+    dir: TempDir,
+}
+
+impl Author {
+    /// The directory has two builds of a filter, `1.wasm` and `2.wasm`.
+    fn new() -> Self {
+        let author = Self { broker: broker(&[]), dir: tempfile::tempdir().unwrap() };
+        author.write("1.wasm", build(b'1'));
+        author.write("2.wasm", build(b'2'));
+        author
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.dir.path().join(name), content).unwrap();
+    }
+
+    fn docker_config(&self, config: &Value) {
+        self.write("config.json", config.to_string());
+    }
+
+    /// Writes `in.toml` with a step from a registry, and `out.toml`.
+    fn topic_files(&self, reference: &str) {
+        self.write("in.toml", topic_file(reference));
+        self.write("out.toml", "[topic]\nname = 'out'\npartitions = 1");
+    }
+
+    /// Returns whether a command has succeeded, and its stdout and stderr.
+    fn run(&self, line: &str) -> (bool, String) {
+        let mut command = Command::new(millrace());
+        command.args(line.split(' ')).current_dir(self.dir.path());
+        command.env("MILLRACE_BROKER", format!("127.0.0.1:{}", self.broker.http()));
+        let output = command.env("DOCKER_CONFIG", self.dir.path()).env("PATH", self.dir.path()).output().unwrap();
+        (output.status.success(), tools::everything(&output))
+    }
+
+    #[track_caller]
+    fn done(&self, line: &str) -> String {
+        let (succeeded, said) = self.run(line);
+        assert!(succeeded, "{line}: {said}");
+        said
+    }
+
+    /// Returns the JSON at the beginning of what a command prints. Notes may follow it.
+    #[track_caller]
+    fn json(&self, line: &str) -> Value {
+        let said = self.done(&format!("{line} --json"));
+        serde_json::Deserializer::from_str(&said).into_iter::<Value>().next().unwrap().unwrap()
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, expected: &str) {
+        let (succeeded, said) = self.run(line);
+        assert!(!succeeded && said.contains(expected) && !said.contains(AUTH), "{line}: {said}");
+    }
+}
+
+/// Returns a built-in filter with a custom section, so that it has another hash.
+fn build(mark: u8) -> Vec<u8> {
+    let builtin = millrace_builtins::builtins().iter().find(|it| it.name == "filter-fields").unwrap();
+    [builtin.component, &[0, 2, 1, mark][..]].concat()
+}
+
+fn topic_file(reference: &str) -> String {
+    format!(
+        "[topic]\nname = 'in'\npartitions = 1\n[[plugin]]\nuse = '{reference}'\nstage = 'follow'\noutputs = ['out']\n\
+         config = {{ where = 'id == 1' }}"
+    )
+}
+
+#[needs(docker_registry)]
+#[test]
+fn a_pushed_plugin_is_pinned_at_apply_and_a_moved_tag_is_a_change() {
+    let (author, port) = (Author::new(), ports::free());
+    let host = format!("127.0.0.1:{port}");
+    author.write("htpasswd", HTPASSWD);
+    author.write(
+        "registry.yml",
+        format!(
+            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: '{0}/blobs'}}}}\nhttp: {{addr: '{host}'}}\n\
+             auth: {{htpasswd: {{realm: test, path: '{0}/htpasswd'}}}}\n",
+            author.dir.path().display()
+        ),
+    );
+    let mut command = Command::new(tools::program("docker_registry", "docker-registry"));
+    command.arg("serve").arg(author.dir.path().join("registry.yml")).stdout(Stdio::null()).stderr(Stdio::null());
+    let mut registry = Leashed::spawn(&mut command);
+    patience::until(|| rest::call(port, "GET", "/v2/", None), Option::is_some);
+
+    let tagged = format!("oci://{host}/team/only_one:stable");
+    let push = |file: &str| format!("plugin push {file} {tagged}");
+    author.fails(&push("1.wasm"), "Docker has no credentials");
+    author.docker_config(&json!({"auths": {&host: {"username": "ada", "password": "wrong"}}}));
+    author.fails(&push("1.wasm"), "check the repository and your rights");
+    author.docker_config(&json!({"auths": {&host: {"auth": AUTH}}}));
+    let first = author.json(&push("1.wasm"));
+    assert_eq!(author.json(&push("1.wasm")), first);
+    author.topic_files(&tagged);
+    let said = author.done("apply in.toml out.toml");
+    assert!(said.contains(first["digest"].as_str().unwrap()), "{said}");
+    assert_eq!(author.json("plan in.toml")["differences"], json!([]));
+
+    // The name of the step is no part of the change.
+    let second = author.json(&push("2.wasm"));
+    let version = |pushed: &Value| json!(format!("only-one@0.0.0+{:.12}", pushed["hash"].as_str().unwrap()));
+    let plan = author.json("plan in.toml");
+    let [change] = plan["differences"].as_array().unwrap().as_slice() else { panic!("{plan}") };
+    assert_eq!([&change["before"], &change["after"]], [&version(&first), &version(&second)]);
+    assert_eq!(plan["pulled"], json!([{"reference": tagged, "digest": second["digest"], "hash": second["hash"]}]));
+
+    author.topic_files(first["reference"].as_str().unwrap());
+    assert_eq!(author.json("plan in.toml")["differences"], json!([]));
+    author.topic_files(&tagged.replace("stable", "missing"));
+    author.fails("plan in.toml", "404 Not Found (manifest unknown)");
+
+    registry.kill();
+    author.done("export copy");
+    assert_eq!(author.json("plan copy")["differences"], json!([]));
+}
+
+/// A request that a mock has got.
+struct Asked {
+    method: String,
+    target: String,
+    authorization: String,
+    body: Vec<u8>,
+}
+
+/// The status, further lines of the header, and the body.
+type Answer = (u16, String, Vec<u8>);
+
+/// Serves HTTP on loopback until the tests end. Returns the address.
+fn mock(mut answer: impl FnMut(Asked) -> Answer + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let (status, lines, body) = answer(read_request(&stream));
+            let head =
+                format!("HTTP/1.1 {status} Mock\r\n{lines}Connection: close\r\nContent-Length: {}\r\n\r\n", body.len());
+            // The command closes the connection if the body is too large.
+            drop(stream.write_all(&[head.into_bytes(), body].concat()));
+        }
+    });
+    address
+}
+
+fn read_request(mut stream: &TcpStream) -> Asked {
+    let mut reader = BufReader::new(stream);
+    let head: Vec<String> = reader.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+    let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name)).unwrap_or_default().to_owned();
+    if !header("expect: ").is_empty() {
+        stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap();
+    }
+    let mut body = vec![0; header("content-length: ").parse().unwrap_or(0)];
+    reader.read_exact(&mut body).unwrap();
+    let words: Vec<&str> = head[0].split(' ').collect();
+    Asked { method: words[0].to_owned(), target: words[1].to_owned(), authorization: header("authorization: "), body }
+}
+
+/// Blobs by their digest, and one manifest under the key `manifest`.
+type Stored = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
+
+/// Starts a registry that needs a token, its token service, and a server for blobs that refuses all credentials.
+fn registry_with_tokens(stored: &Stored) -> String {
+    let tokens = mock(|asked| {
+        let parameters = format!("{}{}", asked.target, String::from_utf8_lossy(&asked.body));
+        let is_known = asked.authorization == format!("Basic {AUTH}") || parameters.contains("refresh_token=fresh");
+        let is_complete = parameters.contains("service=mock") && parameters.contains("scope=repository%3Aa%3Apull");
+        let token = if is_known && parameters.contains("pull%2Cpush") { "write" } else { "read" };
+        let field = if asked.method == "POST" { "access_token" } else { "token" };
+        (if is_complete { 200 } else { 400 }, String::new(), json!({field: token}).to_string().into_bytes())
+    });
+    let blobs = Arc::clone(stored);
+    let storage = mock(move |asked| {
+        let mut blobs = blobs.lock().unwrap();
+        match (asked.method.as_str(), asked.authorization.as_str()) {
+            ("PUT", "") => {
+                blobs.insert(asked.target.replace("/upload?state=1&digest=sha256%3A", "sha256:"), asked.body);
+                (201, String::new(), Vec::new())
+            }
+            ("GET", "") => (200, String::new(), blobs[&asked.target[1..]].clone()),
+            _ => (400, String::new(), Vec::new()),
+        }
+    });
+    let stored = Arc::clone(stored);
+    mock(move |asked| {
+        let empty = |status: u16, line: String| (status, line + "\r\n", Vec::new());
+        match (asked.authorization.as_str(), asked.method.as_str(), asked.target.strip_prefix("/v2/a/blobs/")) {
+            ("Bearer write", "POST", _) => empty(202, format!("Location: http://{storage}/upload?state=1")),
+            ("Bearer write", "PUT", _) => {
+                stored.lock().unwrap().insert("manifest".to_owned(), asked.body);
+                (201, String::new(), Vec::new())
+            }
+            ("Bearer write" | "Bearer read", "HEAD", _) => (404, String::new(), Vec::new()),
+            ("Bearer read", "GET", Some(digest)) => empty(307, format!("Location: http://{storage}/{digest}")),
+            ("Bearer read", "GET", None) => (200, String::new(), stored.lock().unwrap()["manifest"].clone()),
+            _ => empty(401, format!("WWW-Authenticate: Bearer realm=\"http://{tokens}/token\",service=\"mock\"")),
+        }
+    })
+}
+
+#[test]
+fn tokens_come_from_dockers_credentials_and_do_not_follow_a_redirect() {
+    let (author, stored) = (Author::new(), Stored::default());
+    let host = registry_with_tokens(&stored);
+    let push = format!("plugin push 1.wasm oci://{host}/a:1");
+    let helper = format!(
+        "#!/bin/sh\nread -r server\nif [ \"$1 $server\" = 'get {host}' ]; then echo '{}'; else exit 1; fi\n",
+        json!({"Username": "ada", "Secret": "se:cret"})
+    );
+    let unknown = "#!/bin/sh\necho 'credentials not found in native keychain'; exit 1\n";
+    for (name, script) in [("docker-credential-full", helper.as_str()), ("docker-credential-empty", unknown)] {
+        author.write(name, script);
+        fs::set_permissions(author.dir.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    author.docker_config(&json!({"credsStore": "absent"}));
+    author.fails(&push, "docker-credential-absent cannot be run");
+    author.docker_config(&json!({"credsStore": "empty"}));
+    author.fails(&push, "Docker has no credentials");
+    for config in [
+        json!({"credsStore": "full"}),
+        json!({"credsStore": "empty", "credHelpers": {&host: "full"}}),
+        json!({"auths": {&host: {"identitytoken": "fresh"}}}),
+    ] {
+        author.docker_config(&config);
+        author.done(&push);
+    }
+
+    let blobs = stored.lock().unwrap().clone();
+    let manifest: Value = serde_json::from_slice(&blobs["manifest"]).unwrap();
+    let config: Value = serde_json::from_slice(&blobs[manifest["config"]["digest"].as_str().unwrap()]).unwrap();
+    let layer = format!("sha256:{}", ContentHash::of(&build(b'1')));
+    assert_eq!(manifest["config"]["mediaType"], "application/vnd.wasm.config.v0+json");
+    assert_eq!(
+        manifest["layers"],
+        json!([{"mediaType": "application/wasm", "digest": layer, "size": build(b'1').len()}])
+    );
+    assert_eq!(
+        json!([config["architecture"], config["os"], config["layerDigests"]]),
+        json!(["wasm", "wasip2", [layer]])
+    );
+    assert!(config["component"]["exports"].to_string().contains("millrace:plugin/filter"), "{config}");
+
+    // An anonymous token is enough to pull, also for the transform of a connector.
+    author.docker_config(&json!({}));
+    author.topic_files(&format!("oci://{host}/a:1"));
+    author.write(
+        "sink.toml",
+        format!(
+            "[connector]\nname = 'sink'\nuse = 'file-sink'\n[connector.config]\ntopics = 'out'\nfile = '{0}/out'\n\
+             [connector.grants]\nwrite = ['{0}']\n[[transform]]\nuse = 'oci://{host}/a:1'\n\
+             config = {{ where = 'id == 1' }}",
+            author.dir.path().display()
+        ),
+    );
+    let plan = author.json("plan in.toml out.toml sink.toml");
+    let named = plan["differences"].as_array().unwrap().iter().filter(|it| it.to_string().contains("\"a@0.0.0+"));
+    assert_eq!((named.count(), plan["pulled"].as_array().unwrap().len()), (2, 1), "{plan}");
+}
+
+#[test]
+fn what_differs_from_its_digest_or_is_too_large_is_refused() {
+    let (author, stored) = (Author::new(), Stored::default());
+    let host = registry_with_tokens(&stored);
+    author.docker_config(&json!({"auths": {&host: {"auth": AUTH}}}));
+    let pushed = author.json(&format!("plugin push 1.wasm oci://{host}/a:1"));
+    let pinned = pushed["reference"].as_str().unwrap();
+    author.fails(&format!("plugin push 2.wasm {pinned}"), "this component has the digest");
+    author.write("module.wasm", b"\0asm\x01\0\0\0");
+    author.fails(&format!("plugin push module.wasm oci://{host}/a:1"), "exports an interface of millrace:plugin");
+
+    author.topic_files(pinned);
+    let layer = format!("sha256:{}", pushed["hash"].as_str().unwrap());
+    for (key, content, expected) in [
+        (layer.as_str(), build(b'2'), "the layer has the digest"),
+        (layer.as_str(), vec![0; 5 << 20], "has more than 4194304 bytes"),
+        ("manifest", b"{}".to_vec(), "the manifest has the digest"),
+    ] {
+        stored.lock().unwrap().insert(key.to_owned(), content);
+        author.fails("apply in.toml out.toml", expected);
+    }
+    let looping = mock(|asked| match asked.target.as_str() {
+        "/v2/" => (200, String::new(), Vec::new()),
+        _ => (307, "Location: /again\r\n".to_owned(), Vec::new()),
+    });
+    author.topic_files(&format!("oci://{looping}/a:1"));
+    author.fails("apply in.toml out.toml", "more than 5 times");
+
+    // A node refuses the reference in a request, and in its directory.
+    let expected = "a node does not contact registries; apply this file with `millrace apply`";
+    let (status, answer) = ask(author.broker.http(), "POST /v1/apply", &bundle(&[&topic_file(pinned)]));
+    assert!(status >= 400 && answer.to_string().contains(expected), "{status} {answer}");
+    author.fails("sandbox --topics .", expected);
+}
