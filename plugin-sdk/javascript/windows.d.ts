@@ -3,7 +3,13 @@
 import type { Content, Record, Results } from "./millrace.js";
 
 /** How records are grouped by time: the table `window` of the config. A period is a text such as `500ms`, `10s`, `5m`, `1h` or `7d`. */
-export type WindowTable = ({ tumbling: string } | { hopping: string; every: string } | { sliding: string } | { session: string }) & {
+export type WindowTable = (
+  | { tumbling: string }
+  | { hopping: string; every: string }
+  | { sliding: string }
+  | { session: string }
+  | { calendar: "day" | "week" | "month" | "year"; zone?: string }
+) & {
   grace?: string;
   late?: "drop" | "reject";
 };

@@ -34,6 +34,7 @@ fn prepare(context: &[(String, String)]) {
     let outputs = context.iter().filter(|(name, _)| name == "outputs");
     crate::route::set_outputs(outputs.flat_map(|(_, topics)| topics.split(',').map(str::to_owned)));
     context.iter().filter(|(name, _)| name == "stage").for_each(|(_, stage)| crate::host::set_stage(stage));
+    crate::window::zones::set_zones(context);
     std::panic::set_hook(Box::new(|info| crate::log(crate::Level::Error, &info.to_string())));
 }
 

@@ -39,7 +39,11 @@
 //! | `sessions/KEY` | start and end of the key's open sessions |
 //! | `times/LENGTH/KEY/TIME` | for sliding windows, the value of the key's records with this timestamp |
 
+mod calendar;
+pub(crate) mod zones;
+
 use crate::{NewRecord, State};
+use calendar::{Calendar, Unit};
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -85,6 +89,9 @@ impl<'de> Deserialize<'de> for Period {
 /// | `hopping = "5m", every = "1m"` | of this size, which begin at this interval |
 /// | `sliding = "1m"` | of this size, one for each timestamp of a key, which is its last millisecond |
 /// | `session = "30m"` | from a key's first record until it has had none for this time |
+/// | `calendar = "day", zone = "Europe/Berlin"` | each `day`, `week` (from Monday), `month` or `year` of this time zone; the default is UTC |
+///
+/// In a broker, the table must be part of the plugin's config if it has a `zone`, because the broker passes only the rules of those zones.
 ///
 /// `grace` is the time for which a window accepts records after its end; the default is 0. `late` is `"drop"`, the default, or `"reject"`.
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -100,6 +107,7 @@ enum Shape {
     Hopping { size: i64, every: i64 },
     Sliding { size: i64 },
     Session { gap: i64 },
+    Calendar(Calendar),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
@@ -118,6 +126,8 @@ struct WindowsConfig {
     every: Option<Period>,
     sliding: Option<Period>,
     session: Option<Period>,
+    calendar: Option<Unit>,
+    zone: Option<String>,
     grace: Period,
     late: Late,
 }
@@ -127,18 +137,28 @@ impl TryFrom<WindowsConfig> for Windows {
 
     fn try_from(config: WindowsConfig) -> Result<Self, String> {
         let periods = [config.tumbling, config.hopping, config.every, config.sliding, config.session];
-        let shape = match periods.map(|period| period.map(|period| period.0)) {
-            periods if periods.contains(&Some(0)) => return Err("only `grace` can be 0".to_owned()),
-            [Some(size), None, None, None, None] => Shape::Hopping { size, every: size },
-            [None, Some(size), Some(every), None, None] => {
+        if config.zone.is_some() && config.calendar.is_none() {
+            return Err("only `calendar` windows have a `zone`; write calendar = \"day\", for example".to_owned());
+        }
+        let shape = match (periods.map(|period| period.map(|period| period.0)), config.calendar) {
+            (periods, _) if periods.contains(&Some(0)) => return Err("only `grace` can be 0".to_owned()),
+            ([Some(size), None, None, None, None], None) => Shape::Hopping { size, every: size },
+            ([None, Some(size), Some(every), None, None], None) => {
                 if every > size || every.saturating_mul(MOST_OVERLAPPING) < size {
                     return Err(format!("`hopping` must be 1 to {MOST_OVERLAPPING} times as long as `every`"));
                 }
                 Shape::Hopping { size, every }
             }
-            [None, None, None, Some(size), None] => Shape::Sliding { size },
-            [None, None, None, None, Some(gap)] => Shape::Session { gap },
-            _ => return Err("set one of `tumbling`, `hopping` with `every`, `sliding` and `session`".to_owned()),
+            ([None, None, None, Some(size), None], None) => Shape::Sliding { size },
+            ([None, None, None, None, Some(gap)], None) => Shape::Session { gap },
+            ([None, None, None, None, None], Some(unit)) => {
+                Shape::Calendar(Calendar::new(unit, config.zone.as_deref().map(zones::rules).transpose()?)?)
+            }
+            _ => {
+                return Err(
+                    "set one of `tumbling`, `hopping` with `every`, `sliding`, `session` and `calendar`".to_owned()
+                );
+            }
         };
         Ok(Self { shape, grace: config.grace.0, late: config.late })
     }
@@ -193,6 +213,7 @@ impl Windows {
             Shape::Hopping { size, every } => addition.hopping(size, every)?,
             Shape::Sliding { size } => addition.sliding(size)?,
             Shape::Session { gap } => addition.session(gap)?,
+            Shape::Calendar(calendar) => addition.calendar(&calendar)?,
         };
         if !is_counted && self.late == Late::Reject {
             let behind = addition.state.time() - time;
@@ -260,6 +281,12 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
         for number in (self.time - size + every).max(0) / every..=self.time / every {
             self.update(number * every, number * every + size)?;
         }
+        Ok(!self.changed.is_empty())
+    }
+
+    fn calendar(&mut self, calendar: &Calendar) -> Result<bool, String> {
+        let (start, end) = calendar.window(self.time);
+        self.update(start, end)?;
         Ok(!self.changed.is_empty())
     }
 

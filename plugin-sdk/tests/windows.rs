@@ -104,6 +104,18 @@ fn windows_close_as_fast_as_they_open() {
 }
 
 #[test]
+fn calendar_windows_are_those_of_pythons_zoneinfo() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/plugins/calendar/windows.txt");
+    for line in std::fs::read_to_string(path).unwrap().lines() {
+        let [zone, unit, times @ ..] = <[&str; 5]>::try_from(Vec::from_iter(line.split(' '))).unwrap();
+        let [time, start, end] = times.map(|time| time.parse::<i64>().unwrap());
+        let config = if zone == "UTC" { json!({"calendar": unit}) } else { json!({"calendar": unit, "zone": zone}) };
+        let records = [start, time, end - 1, end].map(|time| ("k", time));
+        assert_eq!(count(config, &records).0, [(end, start, "k".to_owned(), 3)], "{line}");
+    }
+}
+
+#[test]
 fn invalid_configs_are_refused_with_the_reason() {
     for (config, reason) in [
         (json!({"tumbling": "0s"}), "only `grace` can be 0"),
@@ -111,6 +123,10 @@ fn invalid_configs_are_refused_with_the_reason() {
         (json!({"tumbling": "1s", "session": "1s"}), "set one of"),
         (json!({"hopping": "1s"}), "set one of"),
         (json!({"hopping": "1h", "every": "1s"}), "1 to 100 times"),
+        (json!({"calendar": "hour"}), "expected one of `day`, `week`, `month`, `year`"),
+        (json!({"calendar": "day", "tumbling": "1d"}), "set one of"),
+        (json!({"tumbling": "1d", "zone": "Europe/Berlin"}), "only `calendar` windows have a `zone`"),
+        (json!({"calendar": "day", "zone": "Berlin"}), "unknown time zone `Berlin`"),
     ] {
         let error = serde_json::from_value::<Windows>(config).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");

@@ -24,6 +24,7 @@ mod agreement;
 mod attached;
 mod balances;
 mod batching;
+mod calendar;
 mod client_metrics;
 mod clocks;
 mod cluster;

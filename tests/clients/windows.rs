@@ -182,6 +182,28 @@ fn compare_shapes(pair: &Pair) {
     }
 }
 
+/// Compares calendar windows around a day of 23 hours, a skipped day, a repeated midnight and a day after 2037.
+fn compare_calendars(pair: &Pair) {
+    for (zone, first) in [
+        ("Europe/Berlin", 1_711_753_200_000_i64),
+        ("Pacific/Apia", 1_325_152_800_000),
+        ("America/Havana", 1_730_520_000_000),
+        ("Europe/Berlin", 4_109_785_200_000),
+    ] {
+        let hours = (0..80).chain([0]).map(|hour| first + hour * 3_600_000);
+        let inputs = Vec::from_iter(hours.map(|time| Input { key: None, time, is_refused: false }));
+        for unit in ["day", "week", "month", "year"] {
+            let config = json!({"window": {"calendar": unit, "zone": zone, "grace": "1h"}});
+            let [expected, found] = pair
+                .attach(&config)
+                .map(Result::unwrap)
+                .map(|counter| [counter.call(&inputs, true), counter.advance(first + 400 * 86_400_000)].concat());
+            assert_eq!(found, expected, "{config}");
+            assert!(found.iter().any(|line| line.starts_with("woken")), "{config}: {found:?}");
+        }
+    }
+}
+
 fn compare_errors(pair: &Pair) {
     let wrong = [
         json!({}),
@@ -193,6 +215,10 @@ fn compare_errors(pair: &Pair) {
         json!({"hopping": "101s", "every": "1s"}),
         json!({"sliding": "1m", "late": "keep"}),
         json!({"sliding": "1m", "size": "1m"}),
+        json!({"calendar": "hour"}),
+        json!({"calendar": "day", "tumbling": "1d"}),
+        json!({"calendar": "day", "zone": "Asia/Tokio"}),
+        json!({"tumbling": "1d", "zone": "Asia/Tokyo"}),
     ];
     for config in wrong.iter().map(|window| json!({"window": window})).chain([json!({})]) {
         let [expected, found] = pair.attach(&config).map(|counter| counter.err().expect("an error").to_string());
@@ -265,6 +291,13 @@ fn run_example(author: &Author, project: &Path) {
     author.types("millrace produce try-totals 'a click' --key ada", project);
     let shown = author.types("timeout 120 millrace consume totals-counts --follow --max 1", project);
     assert!(shown.ends_with("\tada\t7\n"), "{shown}");
+
+    // The first day of 1970 ends in Berlin after 23 hours in UTC.
+    let calendar = "config.window = { calendar = 'day', zone = 'Europe/Berlin' }";
+    edit(&project.join("topic.toml"), "config.window.tumbling = '1s'", calendar);
+    edit(&project.join("test/input.jsonl"), "1000", "82800000");
+    edit(&project.join("test/expected.jsonl"), "999", "82799999");
+    author.types("millrace plugin test", project);
 }
 
 /// `lint` checks the example's use of the types of its SDK.
@@ -273,6 +306,7 @@ fn check(language: &str, lint: &str) {
     let (project, extension) = (author.creates("totals", language, "aggregate"), language.replace("python", "py"));
     let pair = Pair::new(&build_guest(&author, &project, &extension));
     compare_shapes(&pair);
+    compare_calendars(&pair);
     compare_errors(&pair);
     compare_many(&pair, language);
     fs::write(project.join(format!("plugin.{extension}")), example(language)).unwrap();

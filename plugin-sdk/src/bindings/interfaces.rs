@@ -2137,6 +2137,10 @@ pub mod exports {
                     /// `plugin` (name@version), `topic` and `stage`; at the stage `follow` also `outputs`, the topics to which the
                     /// attachment writes, separated by commas; and `caller` if the broker will call that interface. Later versions may add
                     /// names, so a plugin ignores unknown ones.
+                    ///
+                    /// An aggregate also gets the time zone of each table in its config that has the keys `calendar` and `zone`. The name
+                    /// is `zone:` followed by the value of `zone`, and the value is a TZif file (RFC 8536) in hexadecimal digits. If the
+                    /// broker does not know the zone, the name begins with `unknown-zone:`, and the value is an error for the operator.
                     pub context: _rt::Vec<(_rt::String, _rt::String)>,
                 }
                 impl ::core::fmt::Debug for Setup {

@@ -16,6 +16,7 @@ use crate::runtime::Interruption;
 use crate::shortage::Waiter;
 use crate::state::{Mode, State};
 use crate::ticker;
+use crate::windows::zones_for_guest;
 use millrace_plugin_types::{AttachmentOptions, Fault};
 use std::fmt;
 use std::sync::Arc;
@@ -229,6 +230,7 @@ fn start<T: Mode>(
     .map_err(|error| signature(name, &error))?;
     let topics = [("outputs", &options.outputs), ("inputs", &options.inputs), ("broadcast", &options.broadcast)];
     let topics = topics.map(|(name, topics)| (name, topics.join(",")));
+    let zones = if matches!(kind, Kind::Aggregate) { zones_for_guest(&options.config) } else { Vec::new() };
     let mut context = vec![
         ("host", runtime.host.as_str()),
         ("plugin", &options.name),
@@ -239,6 +241,7 @@ fn start<T: Mode>(
     let exports_caller = instance.get_export_index(&mut store, None, caller::INTERFACE).is_some();
     context.extend(exports_caller.then_some(("caller", "true")));
     context.extend(runtime.shows_exceptions.then_some(("exceptions", "true")));
+    context.extend(zones.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     arm(&mut store, interrupt);
     let configured = T::call(configure, &mut store, (Setup { config: &options.config, context: &context },));
     let state = store.data_mut().as_mut();

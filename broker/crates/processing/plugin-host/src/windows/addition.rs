@@ -62,6 +62,7 @@ impl Windows {
             Shape::Hopping { size, every } => search.hopping(size, every)?,
             Shape::Sliding { size } => search.sliding(size)?,
             Shape::Session { gap } => search.session(gap)?,
+            Shape::Calendar(calendar) => search.update(calendar.window(time))?,
         }
         let Search { addition, merges, .. } = search;
         if merges.is_empty() && self.late == Late::Reject {

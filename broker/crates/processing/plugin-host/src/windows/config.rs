@@ -1,5 +1,7 @@
 //! The table `window` of a config. Its keys and errors are those of the Rust SDK.
 
+use super::calendar::{Calendar, Unit};
+use super::zones::zone_rules;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -21,6 +23,7 @@ pub(super) enum Shape {
     Hopping { size: i64, every: i64 },
     Sliding { size: i64 },
     Session { gap: i64 },
+    Calendar(Calendar),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
@@ -42,6 +45,8 @@ struct WindowsConfig {
     every: Option<Period>,
     sliding: Option<Period>,
     session: Option<Period>,
+    calendar: Option<Unit>,
+    zone: Option<String>,
     grace: Period,
     late: Late,
 }
@@ -68,7 +73,10 @@ impl Windows {
 /// a plugin has a valid table `window`.
 pub fn window_lifetime(config: &str) -> Option<i64> {
     let Windows { shape, grace, .. } = Windows::parse(config).ok()?;
-    let (Shape::Hopping { size, .. } | Shape::Sliding { size } | Shape::Session { gap: size }) = shape;
+    let size = match shape {
+        Shape::Hopping { size, .. } | Shape::Sliding { size } | Shape::Session { gap: size } => size,
+        Shape::Calendar(calendar) => calendar.longest(),
+    };
     Some(size + grace)
 }
 
@@ -87,18 +95,28 @@ impl TryFrom<WindowsConfig> for Windows {
 
     fn try_from(config: WindowsConfig) -> Result<Self, String> {
         let periods = [config.tumbling, config.hopping, config.every, config.sliding, config.session];
-        let shape = match periods.map(|period| period.map(|period| period.0)) {
-            periods if periods.contains(&Some(0)) => return Err("only `grace` can be 0".to_owned()),
-            [Some(size), None, None, None, None] => Shape::Hopping { size, every: size },
-            [None, Some(size), Some(every), None, None] => {
+        if config.zone.is_some() && config.calendar.is_none() {
+            return Err("only `calendar` windows have a `zone`; write calendar = \"day\", for example".to_owned());
+        }
+        let shape = match (periods.map(|period| period.map(|period| period.0)), config.calendar) {
+            (periods, _) if periods.contains(&Some(0)) => return Err("only `grace` can be 0".to_owned()),
+            ([Some(size), None, None, None, None], None) => Shape::Hopping { size, every: size },
+            ([None, Some(size), Some(every), None, None], None) => {
                 if every > size || every.saturating_mul(MOST_OVERLAPPING) < size {
                     return Err(format!("`hopping` must be 1 to {MOST_OVERLAPPING} times as long as `every`"));
                 }
                 Shape::Hopping { size, every }
             }
-            [None, None, None, Some(size), None] => Shape::Sliding { size },
-            [None, None, None, None, Some(gap)] => Shape::Session { gap },
-            _ => return Err("set one of `tumbling`, `hopping` with `every`, `sliding` and `session`".to_owned()),
+            ([None, None, None, Some(size), None], None) => Shape::Sliding { size },
+            ([None, None, None, None, Some(gap)], None) => Shape::Session { gap },
+            ([None, None, None, None, None], Some(unit)) => {
+                Shape::Calendar(Calendar::new(unit, config.zone.as_deref().map(zone_rules).transpose()?)?)
+            }
+            _ => {
+                return Err(
+                    "set one of `tumbling`, `hopping` with `every`, `sliding`, `session` and `calendar`".to_owned()
+                );
+            }
         };
         Ok(Self { shape, grace: config.grace.0, late: config.late })
     }

@@ -10,14 +10,19 @@
 //!   compares the two.
 
 mod addition;
+#[path = "../../../../../../plugin-sdk/src/window/calendar.rs"]
+mod calendar;
 mod config;
 mod keys;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 pub(crate) use addition::Addition;
 pub(crate) use config::Windows;
 pub use config::window_lifetime;
+pub use zones::zone_rules;
+pub(crate) use zones::zones_for_guest;
 
 use crate::imports::{define_function, state};
 use crate::keyed::{Entries, KeyedStore};

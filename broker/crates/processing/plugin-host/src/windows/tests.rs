@@ -99,3 +99,45 @@ fn the_first_window_is_that_of_the_accepted_state() {
     assert_eq!(store.first_window_end(), Some(3000));
     assert_eq!([r#"{"window":{"session":"1s","grace":"5ms"}}"#, "{}"].map(window_lifetime), [Some(1005), None]);
 }
+
+#[test]
+fn calendar_windows_are_those_of_pythons_zoneinfo() {
+    let store = KeyedStore::new(MEMORY);
+    for line in include_str!("../../../../../../tests/plugins/calendar/windows.txt").lines() {
+        let [zone, unit, times @ ..] = <[&str; 5]>::try_from(Vec::from_iter(line.split(' '))).unwrap();
+        let [time, start, end] = times.map(|time| time.parse::<i64>().unwrap());
+        let windows = windows(&format!(r#""calendar":"{unit}","zone":"{zone}""#));
+        for time in [time, start, end - 1] {
+            let merges = windows.begin_add(&mut store.lock(), (Vec::new(), time, 0), MEMORY).unwrap();
+            assert_eq!(Vec::from_iter(merges.iter().map(|it| it.bounds)), [Some((start, end))], "{line}");
+        }
+    }
+}
+
+#[test]
+fn the_lifetime_of_calendar_windows_is_that_of_the_longest_one() {
+    let hours = |(unit, zone): (&str, &str)| {
+        let config = format!(r#"{{"window":{{"calendar":"{unit}","zone":"{zone}","grace":"2h"}}}}"#);
+        window_lifetime(&config).map(|lifetime| lifetime / 3_600_000 - 2)
+    };
+    let calendars = [("day", "UTC"), ("day", "Europe/Berlin"), ("month", "Pacific/Apia"), ("day", "Nowhere")];
+    assert_eq!(calendars.map(hours), [Some(24), Some(25), Some(31 * 24 + 1), None]);
+}
+
+#[test]
+fn an_unknown_zone_gets_a_similar_one_as_its_example() {
+    for (name, example) in [("Asia/Tokio", "Asia/Tokyo"), ("new york", "America/New_York"), ("GMT+1", "Europe/Berlin")]
+    {
+        let expected = format!("unknown time zone `{name}`; write a name of the IANA database, such as {example}");
+        assert_eq!(zone_rules(name), Err(expected));
+    }
+    assert!(zone_rules(&"x".repeat(10_000)).unwrap_err().len() < 200);
+}
+
+#[test]
+fn a_guest_gets_the_zones_beside_a_calendar_anywhere_in_its_config() {
+    let config = r#"{"zone":"Japan","a":[{"calendar":"day","zone":"utc"}],"b":{"calendar":"day","zone":"x"}}"#;
+    let [known, unknown] = <[(String, String); 2]>::try_from(zones_for_guest(config)).unwrap();
+    assert!(known.0 == "zone:utc" && known.1.starts_with("545a6966"), "{known:?}");
+    assert_eq!(unknown, ("unknown-zone:x".to_owned(), zone_rules("x").unwrap_err()));
+}

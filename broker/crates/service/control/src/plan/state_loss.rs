@@ -7,6 +7,7 @@ use super::Desired;
 use millrace_builtins::builtins;
 use millrace_config::units;
 use millrace_metadata::{Attachment, Follow, Image, topic_of_file};
+use millrace_plugin_host::zone_rules;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,6 +49,11 @@ enum WindowShape {
     Sliding(Duration),
     /// The gap is left out, because open sessions continue with another one.
     Session,
+    /// A zone is compared by its rules, because it can have several names.
+    Calendar {
+        unit: Value,
+        rules: Option<&'static [u8]>,
+    },
 }
 
 /// Returns the steps that get the records of a topic. Those of a left-over repartition topic get none.
@@ -187,7 +193,17 @@ impl FileStep<'_> {
             [_, Some(size), Some(every), ..] => Some(WindowShape::Hopping { size, every }),
             [.., Some(size), _] => Some(WindowShape::Sliding(size)),
             [.., Some(_)] => Some(WindowShape::Session),
-            _ => None,
+            _ => self.calendar_windows(),
         }
+    }
+
+    fn calendar_windows(self) -> Option<WindowShape> {
+        let (unit, zone) = (self.setting("/window/calendar")?, self.setting("/window/zone"));
+        let rules = zone_rules(zone.as_ref().and_then(Value::as_str).unwrap_or("UTC")).ok();
+        if unit == "day" && rules == zone_rules("UTC").ok() {
+            let day = Duration::from_secs(86_400);
+            return Some(WindowShape::Hopping { size: day, every: day });
+        }
+        Some(WindowShape::Calendar { unit, rules })
     }
 }
