@@ -97,6 +97,8 @@ pub struct NewRecord {
     pub(crate) value: Option<Option<Vec<u8>>>,
     pub(crate) headers: Option<Vec<u8>>,
     pub(crate) timestamp: Option<i64>,
+    /// The position of its topic in the outputs, if an aggregate has chosen that.
+    pub(crate) output: Option<u32>,
 }
 
 impl NewRecord {
@@ -285,15 +287,20 @@ impl Changes {
 
     /// Stores the next record with these changes.
     pub fn record(&mut self, record: &NewRecord) {
-        record.encode(&mut self.data, &mut self.spans);
+        self.encode(record);
         self.verdict(RECORD);
     }
 
     /// Stores these records instead of the next one.
     pub fn records(&mut self, records: &[NewRecord]) {
         self.spans.push(records.len() as u32);
-        records.iter().for_each(|record| record.encode(&mut self.data, &mut self.spans));
+        records.iter().for_each(|record| self.encode(record));
         self.verdict(RECORDS);
+    }
+
+    fn encode(&mut self, record: &NewRecord) {
+        assert!(record.output.is_none(), "a transform cannot choose an output; put a router after it");
+        record.encode(&mut self.data, &mut self.spans);
     }
 
     #[inline]

@@ -37,7 +37,7 @@
 //! # Aggregates and tables
 //!
 //! [`macro@aggregate`] keeps [`State`] and emits any number of records; [`window`] groups records by time. At the stage follow, a plugin
-//! of any kind can [`look_up`] keys in a compacted topic.
+//! of any kind can [`look_up`] keys in a compacted topic. An aggregate can read several [`inputs`], and write [to](NewRecord::to) several outputs.
 //!
 //! ```
 //! use millrace::testing::{TestBatch, TestRecord};
@@ -93,8 +93,10 @@ mod caller;
 pub mod connector;
 pub mod examples;
 mod host;
+pub mod inputs;
 #[cfg(not(target_arch = "wasm32"))]
 mod native_state;
+mod outputs;
 mod reads;
 mod record;
 mod route;

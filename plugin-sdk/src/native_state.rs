@@ -93,6 +93,10 @@ pub(crate) fn wake_at(time: i64) {
     STATE.with_borrow_mut(|store| store.wake_at = Some(store.wake_at.map_or(time, |earlier| earlier.min(time))));
 }
 
+pub(crate) fn requested_wake() -> Option<i64> {
+    STATE.with_borrow(|store| store.wake_at)
+}
+
 pub(crate) fn late(_index: u32) {
     STATE.with_borrow_mut(|store| store.late += 1);
 }

@@ -1,6 +1,7 @@
 //! Borrowed views of a batch and its records. They copy nothing, and parse a part of a record only when it is read.
 
 use crate::answer::NULL;
+use crate::inputs::{LazyOrigins, Origin};
 use serde::de::DeserializeOwned;
 
 /// The number of words that the index has per record.
@@ -11,13 +12,18 @@ const WORDS: usize = 8;
 pub struct Batch<'a> {
     data: &'a [u8],
     index: &'a [[u32; WORDS]],
+    origins: Option<&'a LazyOrigins>,
 }
 
 impl<'a> Batch<'a> {
     /// Creates a view of `data` from an index with the layout of `wit/types.wit`. Unit tests build batches with
     /// [`TestBatch`](crate::testing::TestBatch).
     pub fn new(data: &'a [u8], index: &'a [u32]) -> Self {
-        Self { data, index: index.as_chunks().0 }
+        Self { data, index: index.as_chunks().0, origins: None }
+    }
+
+    pub(crate) fn with_origins(self, origins: &'a LazyOrigins) -> Self {
+        Self { origins: Some(origins), ..self }
     }
 
     /// Returns the number of records.
@@ -32,8 +38,8 @@ impl<'a> Batch<'a> {
 
     /// Returns the records, in order.
     pub fn records(&self) -> impl ExactSizeIterator<Item = Record<'a>> + use<'a> {
-        let data = self.data;
-        self.index.iter().map(move |words| Record { data, words })
+        let Self { data, index, origins } = *self;
+        index.iter().enumerate().map(move |(position, words)| Record { data, words, origins, position })
     }
 }
 
@@ -42,6 +48,8 @@ impl<'a> Batch<'a> {
 pub struct Record<'a> {
     data: &'a [u8],
     words: &'a [u32; WORDS],
+    origins: Option<&'a LazyOrigins>,
+    position: usize,
 }
 
 impl<'a> Record<'a> {
@@ -85,6 +93,12 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn timestamp(&self) -> i64 {
         (u64::from(self.words[6]) | u64::from(self.words[7]) << 32).cast_signed()
+    }
+
+    /// Returns the topic, the partition and the offset from which the record was read, or `None` at another stage than follow.
+    #[inline]
+    pub fn origin(&self) -> Option<Origin<'a>> {
+        self.origins?.get(self.position)
     }
 
     #[inline]

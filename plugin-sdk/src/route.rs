@@ -52,6 +52,11 @@ impl Output {
         position.map(|position| Self { topic: position as u32, partition: BY_KEY })
     }
 
+    /// Returns the position of the topic, unless the output also has a partition.
+    pub(crate) fn by_key(self) -> Option<u32> {
+        (self.partition == BY_KEY).then_some(self.topic)
+    }
+
     /// Chooses the partition with this number, modulo the number of partitions. The highest bit is ignored, as Kafka's producers do with hashes.
     #[must_use]
     pub const fn partition(self, number: u32) -> Self {

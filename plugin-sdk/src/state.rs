@@ -12,6 +12,8 @@ use crate::native_state::{self as host, self as event_time, get_from_table};
 
 /// The number of entries that a scan requests at a time.
 const PAGE: u32 = 128;
+/// The bytes of keys and values below which the broker does not end a page early.
+const PAGE_BYTES: usize = (256 << 10) - 160 * PAGE as usize;
 
 /// Returns the last value of a key in the compacted topic that the attachment names as its `table`.
 pub fn look_up(key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
@@ -124,7 +126,7 @@ impl State {
     }
 
     /// Returns the first key from `start` on and before `end`.
-    pub(crate) fn first_key(&self, start: &[u8], end: &[u8]) -> Option<Vec<u8>> {
+    pub fn first_key(&self, start: &[u8], end: &[u8]) -> Option<Vec<u8>> {
         host::scan(start, Some(end), 1).pop().map(|(key, _)| key)
     }
 
@@ -135,10 +137,13 @@ impl State {
 
     /// Returns the keys from `start` on and before `end`, in order and with their values.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        let mut start = start.to_vec();
+        let mut next = Some(start.to_vec());
         let pages = std::iter::from_fn(move || {
-            let page = host::scan(&start, end, PAGE);
-            start = [page.last()?.0.as_slice(), &[0]].concat();
+            let page = host::scan(&next.take()?, end, PAGE);
+            let bytes: usize = page.iter().map(|(key, value)| key.len() + value.len()).sum();
+            if page.len() == PAGE as usize || bytes >= PAGE_BYTES {
+                next = Some([page.last()?.0.as_slice(), &[0]].concat());
+            }
             Some(page)
         });
         pages.flatten()

@@ -33,11 +33,29 @@
 //! ```
 
 use crate::answer::{AS_IT_WAS, DROP, KEEP, NULL, RECORD, REJECT, VALUE, put_bytes};
+use crate::inputs::LazyOrigins;
 use crate::{Batch, Change, Changes, IntoEmitted, Keep, NewRecord, Output, Record, Routes, State};
 
 /// Sets the topics in the `outputs` of the attachment. They are those of this thread, so each test has its own.
 pub fn set_outputs(topics: &[&str]) {
     crate::route::set_outputs(topics.iter().map(|topic| (*topic).to_owned()));
+}
+
+/// Sets the [inputs](crate::inputs) of this thread: all of them, beginning with the topic of the file, and those in `broadcast`.
+pub fn set_inputs(topics: &[&str], broadcast: &[&str]) {
+    crate::inputs::TOPICS.set([topics.join(","), broadcast.join(",")]);
+}
+
+/// Returns whether this thread has [declared any order](crate::inputs::declare_any_order), and the delay that it has declared.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn declared_ordering() -> (bool, Option<std::time::Duration>) {
+    crate::inputs::native::ORDERING.get()
+}
+
+/// Returns the earliest stream time for which the plugin has asked to be woken on this thread.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn requested_wake() -> Option<i64> {
+    crate::native_state::requested_wake()
 }
 
 /// Makes the user with this name and these groups the [`caller`](crate::caller()) on this thread.
@@ -103,6 +121,7 @@ pub struct TestRecord {
     value: Option<Vec<u8>>,
     headers: Vec<u8>,
     timestamp: i64,
+    origin: Option<(String, i32, i64)>,
 }
 
 impl TestRecord {
@@ -139,6 +158,13 @@ impl TestRecord {
         self.timestamp = timestamp;
         self
     }
+
+    /// Sets the [origin](Record::origin). At first, the record has none.
+    #[must_use]
+    pub fn origin(mut self, topic: &str, partition: i32, offset: i64) -> Self {
+        self.origin = Some((topic.to_owned(), partition, offset));
+        self
+    }
 }
 
 /// A batch of records, encoded as the broker encodes the batches that it hands to a plugin.
@@ -146,6 +172,7 @@ impl TestRecord {
 pub struct TestBatch {
     data: Vec<u8>,
     index: Vec<u32>,
+    origins: LazyOrigins,
 }
 
 impl<const N: usize> From<[TestRecord; N]> for TestBatch {
@@ -156,7 +183,7 @@ impl<const N: usize> From<[TestRecord; N]> for TestBatch {
 
 impl FromIterator<TestRecord> for TestBatch {
     fn from_iter<I: IntoIterator<Item = TestRecord>>(records: I) -> Self {
-        let mut batch = Self::default();
+        let (mut batch, mut origins) = (Self::default(), Vec::new());
         for record in records {
             for bytes in [record.key.as_deref(), record.value.as_deref(), Some(&record.headers)] {
                 batch.index.extend([batch.data.len() as u32, bytes.map_or(NULL, |bytes| bytes.len() as u32)]);
@@ -164,15 +191,16 @@ impl FromIterator<TestRecord> for TestBatch {
             }
             let timestamp = record.timestamp.cast_unsigned();
             batch.index.extend([timestamp as u32, (timestamp >> 32) as u32]);
+            origins.push(record.origin);
         }
-        batch
+        Self { origins: LazyOrigins::of(origins.into_iter()), ..batch }
     }
 }
 
 impl TestBatch {
     /// Returns the batch as a plugin sees it.
     pub fn batch(&self) -> Batch<'_> {
-        Batch::new(&self.data, &self.index)
+        Batch::new(&self.data, &self.index).with_origins(&self.origins)
     }
 
     /// Returns the record at `index`.
@@ -237,6 +265,7 @@ impl TestBatch {
                 value: field(span[2], span[3]),
                 headers: field(span[4], span[5]).flatten(),
                 timestamp: (timestamp != i64::MIN).then_some(timestamp),
+                output: None,
             }
         };
         let mut spans = answer.spans.as_slice();

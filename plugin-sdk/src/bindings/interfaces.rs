@@ -191,7 +191,8 @@ pub mod millrace {
             }
             #[allow(unused_unsafe, clippy::all)]
             /// Returns the first keys from `start` on and before `end`, with their values. The list has at most `limit` entries, and
-            /// ends after the one with which it has 256 KiB. So only an empty list shows that the range has no more keys.
+            /// ends after the one with which it has 256 KiB, where each entry counts with 160 further bytes. So the range may have
+            /// more keys if the list has reached one of these bounds.
             #[allow(async_fn_in_trait)]
             pub fn scan(
                 start: &[u8],
@@ -1919,6 +1920,184 @@ pub mod millrace {
                         };
                         result6
                     }
+                }
+            }
+        }
+        /// Where the records of a plugin at the stage `follow` come from.
+        ///
+        /// An aggregate can read several topics. The `context` of `configure` then has the name `inputs`: the topic of its file, followed by those of
+        /// the key `inputs`, separated by commas.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod inputs {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            use super::super::super::_rt;
+            /// The places of the records of a call.
+            #[derive(Clone)]
+            pub struct Origins {
+                /// The topics that `index` refers to.
+                pub topics: _rt::Vec<_rt::String>,
+                /// Sixteen bytes for each record, in the order of the records: the position of its topic in `topics` (u32), its partition (u32), and
+                /// its offset (u64), all little-endian. In a call without records, the list is empty.
+                pub index: _rt::Vec<u8>,
+            }
+            impl ::core::fmt::Debug for Origins {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("Origins")
+                        .field("topics", &self.topics)
+                        .field("index", &self.index)
+                        .finish()
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns the places of the records of the current call. Traps during `configure`. At another stage than `follow`, both lists are empty.
+            #[allow(async_fn_in_trait)]
+            pub fn get() -> Origins {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 4 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 4
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/inputs@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "get"]
+                        fn wit_import1(_: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: *mut u8) {
+                        unreachable!()
+                    }
+                    wit_import1(ptr0);
+                    let l2 = *ptr0.add(0).cast::<*mut u8>();
+                    let l3 = *ptr0
+                        .add(::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let base7 = l2;
+                    let len7 = l3;
+                    let mut result7 = _rt::Vec::with_capacity(len7);
+                    for i in 0..len7 {
+                        let base = base7
+                            .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                        let e7 = {
+                            let l4 = *base.add(0).cast::<*mut u8>();
+                            let l5 = *base
+                                .add(::core::mem::size_of::<*const u8>())
+                                .cast::<usize>();
+                            let len6 = l5;
+                            let bytes6 = _rt::Vec::from_raw_parts(l4.cast(), len6, len6);
+                            _rt::string_lift(bytes6)
+                        };
+                        result7.push(e7);
+                    }
+                    _rt::cabi_dealloc(
+                        base7,
+                        len7 * (2 * ::core::mem::size_of::<*const u8>()),
+                        ::core::mem::size_of::<*const u8>(),
+                    );
+                    let l8 = *ptr0
+                        .add(2 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l9 = *ptr0
+                        .add(3 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len10 = l9;
+                    let result11 = Origins {
+                        topics: result7,
+                        index: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l8.cast(), len10, len10)),
+                    };
+                    result11
+                }
+            }
+        }
+        /// Lets an aggregate write to several topics.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod outputs {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            use super::super::super::_rt;
+            #[allow(unused_unsafe, clippy::all)]
+            /// Chooses the topic of each result of the current call, in the order of `emitted.spans`, by its position in the `outputs` of the
+            /// attachment. Call it at most once, before `aggregate` returns. Without this call, all results go to the first output. The call of the
+            /// plugin fails if there is not one valid position for each result.
+            #[allow(async_fn_in_trait)]
+            pub fn choose(outputs: &[u32]) -> () {
+                unsafe {
+                    let vec0 = outputs;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/outputs@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "choose"]
+                        fn wit_import1(_: *mut u8, _: usize);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: *mut u8, _: usize) {
+                        unreachable!()
+                    }
+                    wit_import1(ptr0.cast_mut(), len0);
+                }
+            }
+        }
+        /// What the results of an aggregate have to do with the order and the time of its records. Call these functions in `configure`.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod ordering {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            use super::super::super::_rt;
+            #[allow(unused_unsafe, clippy::all)]
+            /// Declares that the plugin gives the same set of results in whichever order it gets the records of its inputs, and that the order of
+            /// its results has no meaning. A record then does not wait for a quiet input.
+            #[allow(async_fn_in_trait)]
+            pub fn declare_any_order() -> () {
+                unsafe {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/ordering@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "declare-any-order"]
+                        fn wit_import0();
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import0() {
+                        unreachable!()
+                    }
+                    wit_import0();
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Declares that the timestamp of a result can be this many milliseconds behind the stream time. Later aggregates wait that much longer.
+            /// They also wait as long as the plugin has asked for a call without records.
+            #[allow(async_fn_in_trait)]
+            pub fn declare_delay(milliseconds: i64) -> () {
+                unsafe {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/ordering@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "declare-delay"]
+                        fn wit_import0(_: i64);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import0(_: i64) {
+                        unreachable!()
+                    }
+                    wit_import0(_rt::as_i64(&milliseconds));
                 }
             }
         }
@@ -5534,9 +5713,9 @@ mod _rt {
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2199] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xfd\x0f\x01A\x02\x01\
-A\x17\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2452] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xfa\x11\x01A\x02\x01\
+A\x1d\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
 \x04\0\x0bundo-record\x01\x01\x01p}\x01k\x02\x01@\x01\x03key\x02\0\x03\x04\0\x03\
 get\x01\x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03\
 put\x01\x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01\
@@ -5574,16 +5753,22 @@ j\x01\x19\x01\x01\x01@\x02\x06config\x17\x04hosts\0\x1a\x04\0\x17[static]session
 ecrypt\x01\x1e\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[method]session.e\
 ncrypt\x01\x1f\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session.close\x01\x20\
 \x01@\x01\x04self\x1d\0\x03\x04\0\x20[method]session.server-end-point\x01!\x03\0\
-\x19millrace:plugin/tls@0.1.0\x05\x07\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05\
-index\x01\x04\0\x05batch\x03\0\x02\x01r\x02\x05indexy\x06reasons\x04\0\x09reject\
-ion\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.1.0\x05\x08\x01B\x04\x01m\x05\x05\
-trace\x05debug\x04info\x04warn\x05error\x04\0\x05level\x03\0\0\x01@\x02\x05level\
-\x01\x07messages\x01\0\x04\0\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging@0.1\
-.0\x05\x09\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@\
-0.1.0\x05\x0a\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/ra\
-ndom@0.1.0\x05\x0b\x04\00millrace:sdk/all-with-all-of-its-exports-removed\x04\0\x0b\
-)\x01\0#all-with-all-of-its-exports-removed\x03\0\0\0G\x09producers\x01\x0cproce\
-ssed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
+\x19millrace:plugin/tls@0.1.0\x05\x07\x01B\x06\x01ps\x01p}\x01r\x02\x06topics\0\x05\
+index\x01\x04\0\x07origins\x03\0\x02\x01@\0\0\x03\x04\0\x03get\x01\x04\x03\0\x1c\
+millrace:plugin/inputs@0.1.0\x05\x08\x01B\x03\x01py\x01@\x01\x07outputs\0\x01\0\x04\
+\0\x06choose\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.0\x05\x09\x01B\x04\x01\
+@\0\x01\0\x04\0\x11declare-any-order\x01\0\x01@\x01\x0cmillisecondsx\x01\0\x04\0\
+\x0ddeclare-delay\x01\x01\x03\0\x1emillrace:plugin/ordering@0.1.0\x05\x0a\x01B\x06\
+\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\x01r\x02\x05\
+indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.\
+1.0\x05\x0b\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05error\x04\0\x05\
+level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\x02\x03\0\
+\x1dmillrace:plugin/logging@0.1.0\x05\x0c\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\
+\0\x1bmillrace:plugin/clock@0.1.0\x05\x0d\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\
+\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x0e\x04\00millrace:sdk/all-with-all-o\
+f-its-exports-removed\x04\0\x0b)\x01\0#all-with-all-of-its-exports-removed\x03\0\
+\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bi\
+ndgen-rust\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {
