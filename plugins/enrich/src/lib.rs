@@ -2,7 +2,7 @@
 
 use millrace::{Change, Record};
 use toolkit::effects::{self, Effects};
-use toolkit::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError, add_fields, push_plain_name, push_string};
+use toolkit::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError, add_fields, object_key};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -40,18 +40,6 @@ impl TryFrom<Table> for Config {
             fallbacks: Fallbacks::take(&mut table)?,
         })
     }
-}
-
-/// Returns the compact JSON object with this one field. A string loses the escapes that it does not need.
-fn object_key(name: &str, value: Json<'_>) -> Vec<u8> {
-    let mut key = vec![b'{'];
-    push_plain_name(&mut key, name);
-    match value.kind {
-        Kind::String => push_string(&mut key, &value.content()),
-        _ => key.extend_from_slice(value.text),
-    }
-    key.push(b'}');
-    key
 }
 
 #[millrace::transform]

@@ -1,6 +1,6 @@
 //! Writes JSON. Values that a plugin does not change are copied as they were written, so numbers keep all their digits.
 
-use json_scan::{Scanner, ValueError};
+use json_scan::{Json, Kind, Scanner, ValueError};
 
 /// Reads an object. Returns it with these fields at its end, in place of those with the same names. The values of
 /// `added` are JSON texts.
@@ -47,4 +47,16 @@ pub fn push_plain_name(out: &mut Vec<u8>, name: &str) {
 /// Appends a text as a JSON string.
 pub fn push_string(out: &mut Vec<u8>, text: &str) {
     serde_json::to_writer(out, text).expect("a vector accepts every write");
+}
+
+/// Returns the compact JSON object with this one field. A string loses the escapes that it does not need.
+pub fn object_key(name: &str, value: Json<'_>) -> Vec<u8> {
+    let mut key = vec![b'{'];
+    push_plain_name(&mut key, name);
+    match value.kind {
+        Kind::String => push_string(&mut key, &value.content()),
+        _ => key.extend_from_slice(value.text),
+    }
+    key.push(b'}');
+    key
 }

@@ -5,6 +5,7 @@
 
 mod config;
 pub mod effects;
+pub mod joins;
 mod json;
 mod lookalikes;
 mod paths;
@@ -13,7 +14,7 @@ pub mod testing;
 mod typed;
 
 pub use config::{Setting, Table, instantiate};
-pub use json::{add_fields, push_name, push_plain_name, push_string, separate};
+pub use json::{add_fields, object_key, push_name, push_plain_name, push_string, separate};
 pub use json_scan::path::Path;
 pub use json_scan::tree::parse as parse_tree;
 pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, tags, time, types, unavailable};

@@ -58,6 +58,8 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("hash-fields"),
         builtin!("http-sink"),
         builtin!("http-source"),
+        builtin!("join"),
+        builtin!("join-tables"),
         builtin!("mask-fields"),
         builtin!("mqtt-sink"),
         builtin!("mqtt-source"),

@@ -29,6 +29,8 @@ const BUILT_IN = {
 	"filter-fields": ["Keeps the records that meet a condition.", `where = "FIELD == VALUE"`],
 	flatten: ["Moves nested fields to the top level.", 'delimiter = "_"'],
 	"hash-fields": ["Replaces fields by their hashes.", `fields = ["FIELD"], secret = "\${env:HASH_SECRET}"`],
+	join: ["Pairs the records of two topics by key and time.", 'within = "1m"', 'inputs = ["payments"]', STATE],
+	"join-tables": ["Joins the current rows of two topics.", 'kind = "left"', 'inputs = ["users"]', STATE],
 	"mask-fields": ["Masks fields.", 'fields = ["FIELD"]'],
 	"project-fields": ["Keeps or removes fields.", 'keep = ["FIELD"]'],
 	"rate-limit": ["Copies a limited number of records for each key.", 'records = 10, per = "1m"', STATE],
@@ -41,7 +43,7 @@ const BUILT_IN = {
 	"unwrap-debezium": ["Replaces a change event by its row.", 'deletes = "rewrite"'],
 	"validate-json": ["Rejects records that do not match a JSON Schema.", 'schema = { required = ["FIELD"] }'],
 };
-const ONLY_FOLLOW = ["count-by-window", "dedupe", "enrich", "rate-limit", "route-by-field"];
+const ONLY_FOLLOW = ["count-by-window", "dedupe", "enrich", "join", "join-tables", "rate-limit", "route-by-field"];
 
 /** @param {string} name */
 const entryOf = (name) => (Object.hasOwn(BUILT_IN, name) && BUILT_IN[name]) || [];
