@@ -16,6 +16,7 @@ pub fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
         "route-by-field" => "stage = 'follow'\noutputs = ['o']",
         "enrich" => "stage = 'follow'\noutputs = ['o']\ntable.topic = 'table'",
         "count-by-window" | "dedupe" | "rate-limit" => "stage = 'follow'\noutputs = ['o']\nstate = '64MiB'",
+        "join" | "join-tables" => "stage = 'follow'\ninputs = ['other']\noutputs = ['o']\nstate = '64MiB'",
         "encrypt-fields" | "sample" => "stage = 'produce'\nrandom = true",
         "jq" | "validate-json" | "validate-schema" => {
             "stage = 'produce'\nclock = true\nrandom = true\nlimits.memory = '64MiB'"
@@ -51,6 +52,18 @@ fn aggregates_that_do_not_parse_values_count_every_awkward_one() {
     assert_eq!(emitted("dedupe", r#"{ within = "1h", by = "value" }"#), 1);
     assert_eq!(emitted("rate-limit", &format!(r#"{{ records = {}, per = "1h" }}"#, values + 2)), 3);
     assert_eq!(emitted("count-by-window", r#"{ window.tumbling = "1h", updates = true }"#), values + 1);
+}
+
+#[test]
+fn the_joins_get_the_topic_of_each_record_of_a_test() {
+    let records = [
+        json!({"topic": "other", "key": "k", "value": "2", "timestamp": 7}),
+        json!({"key": "k", "value": "1", "timestamp": 5}),
+    ];
+    let pair = json!({"emitted": [{"key": "k", "value": r#"{"left":1,"right":2}"#, "timestamp": 7}]});
+    for (name, config) in [("join", r#"{ within = "1s", grace = "1s" }"#), ("join-tables", r#"{ kind = "left" }"#)] {
+        assert_eq!(run(name, config, &records), [json!({"dropped": true}), pair.clone()], "{name}");
+    }
 }
 
 #[test]
