@@ -91,7 +91,8 @@ def contenders(o: argparse.Namespace, scratch: Path, nodes: int, with_kafka: boo
 
 
 def measure(o: argparse.Namespace, run: Run) -> None:
-    singles = contenders(o, run.scratch, 1, run.wanted(*workloads.ANY_BROKER, *workloads.ON_DISK) and not o.no_kafka)
+    with_kafka = run.wanted(*workloads.ANY_BROKER, *workloads.ON_DISK, *workloads.PIPELINES) and not o.no_kafka
+    singles = contenders(o, run.scratch, 1, with_kafka)
     clusters = contenders(o, run.scratch, 3, o.kafka_cluster) if run.wanted(*workloads.ON_CLUSTERS) else []
     try:
         programs.build()

@@ -1,4 +1,4 @@
-"""The goals for small batches, replication, loads that reach the disk, idle nodes, the start and the stop."""
+"""The goals for small batches, replication, loads that reach the disk, pipelines, idle nodes, the start and the stop."""
 
 from typing import NamedTuple
 
@@ -50,6 +50,7 @@ GOALS = [
     Goal("synced-100", "mb_s", "kafka", 5, is_minimum=True),
     Goal("sustained-cluster", "leader_changes", "kafka", 0, is_absolute=True, in_every_round=True),
     Goal("sustained-cluster", "shrinks", "kafka", 0, is_absolute=True, in_every_round=True),
+    *(Goal(name, "cpu_mrec", "kafka", 0.2) for name in ("chain", "interval-join", "foreign-key-join")),
     Goal("idle", "idle_cores", "", 0.02, is_absolute=True),
     Goal("idle-connectors", "idle_cores", "", 0.02, is_absolute=True),
     Goal("large-stop", "wall_s", "", 10, is_absolute=True),

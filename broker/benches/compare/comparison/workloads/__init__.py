@@ -8,17 +8,18 @@ from ..broker import Broker
 from ..products import Millrace
 from ..programs import note
 from ..run import Run
-from . import capacity, connectors, growth, latency, plugins, replication, starts, streams, sustained, synced
+from . import capacity, connectors, growth, latency, pipelines, plugins, replication, starts, streams, sustained, synced
 
 ON_WARM_BROKERS = ["produce", "consume", "fanout", "latency", "latency-load", "partitions", "connections"]
 ANY_BROKER = ["startup", "restart", *ON_WARM_BROKERS]
 MILLRACE_ONLY = ["headers", "view", "replication", "large-start", "first-start", "growth"]
 MILLRACE_ONLY += ["idle", "idle-connectors", "large-stop"]
 ON_DISK = [*sustained.VARIANTS, "synced"]
+PIPELINES = list(pipelines.PIPELINES)
 ON_CLUSTERS = ["replication", "sustained-cluster"]
-FURTHER = [*ON_DISK, "sustained-cluster", *MILLRACE_ONLY]
+FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, *MILLRACE_ONLY]
 GOALS = ["headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
-GOALS += [*ON_DISK, "sustained-cluster", "idle", "idle-connectors", "large-stop"]
+GOALS += [*ON_DISK, "sustained-cluster", *PIPELINES, "idle", "idle-connectors", "large-stop"]
 
 
 def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
@@ -36,6 +37,8 @@ def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
     if run.wanted("idle-connectors"):
         for _ in run.rounds("idle-connectors"):
             run.each(millraces, "idle-connectors", partial(connectors.idle, run))
+    if run.wanted(*PIPELINES):
+        pipelines.measure(run, singles)
     if run.wanted("replication"):
         replication.measure(run, clusters)
     if run.wanted("growth"):
