@@ -67,6 +67,7 @@ mod moves;
 mod neighbours;
 mod new_plugin;
 mod operate;
+mod pipelines;
 mod plugin_build;
 mod plugin_cost;
 mod plugin_dev;

@@ -101,6 +101,12 @@ pub fn serializers() -> &'static Path {
     once(&CELL, "python", || prepare_python("serializers", "serializers.txt")).as_path()
 }
 
+/// Does the same with the packages `duckdb` and confluent-kafka.
+pub fn duckdb() -> &'static Path {
+    static CELL: Prepared<PathBuf> = OnceLock::new();
+    once(&CELL, "python", || prepare_python("pipelines", "pipelines.txt")).as_path()
+}
+
 /// Does the same with schemathesis, whose command is beside the interpreter.
 pub fn schemathesis() -> &'static Path {
     static CELL: Prepared<PathBuf> = OnceLock::new();

@@ -1,0 +1,32 @@
+//! Generated chains of filters, new keys, windows, dedupe and joins give the results that `duckdb` computes from the same
+//! input. `python/pipelines/README.md` describes the cases. `MILLRACE_CASES` sets their number.
+
+use millrace_tests::broker::{millrace, skipped_on_kafka};
+use millrace_tests::{paths, tools};
+use std::process::Command;
+
+/// Runs a fraction of the cases, which is one in `divisor`.
+fn compare(divisor: u32, options: &[&str]) {
+    if skipped_on_kafka("Kafka has no plugins") {
+        return;
+    }
+    let cases = std::env::var("MILLRACE_CASES").map_or(40, |it| it.parse::<u32>().unwrap()).div_ceil(divisor);
+    // The 40 cases from this seed on have every kind of step.
+    let seed = std::env::var("MILLRACE_SEED").unwrap_or_else(|_| "46".to_owned());
+    let mut command = Command::new(tools::duckdb());
+    command.arg("-B").arg(paths::root().join("tests/clients/python/pipelines")).arg(millrace());
+    command.args(["--seed", &seed, "--cases", &cases.to_string()]).args(options);
+    eprintln!("{}", tools::stdout(&mut command));
+}
+
+#[needs(python)]
+#[test]
+fn generated_pipelines_equal_duckdb_also_on_three_nodes_and_with_kills() {
+    compare(1, &[]);
+}
+
+#[test]
+#[ignore = "a campaign: .ci/campaign pipelines"]
+fn generated_steps_with_repartition_between_them_equal_duckdb() {
+    compare(4, &["--repartition"]);
+}

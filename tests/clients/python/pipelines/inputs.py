@@ -1,0 +1,101 @@
+"""The records of the input topics."""
+
+import dataclasses
+import itertools
+import json
+import random
+from typing import NamedTuple
+
+DAY = 86_400_000
+# A midnight, so windows of all sizes begin here. The generated records are in the minutes after it.
+BEGIN = 19_676 * DAY
+# Later records are markers, which end a case. Each day has a wave of them in its last millisecond.
+MARKED = BEGIN + DAY // 2
+# Of the markers' results, only those of the first wave are compared. The other waves drive it through the steps.
+HORIZON = MARKED + DAY
+MOST_PARTITIONS = 6
+
+
+class Record(NamedTuple):
+    key: str
+    value: str | None
+    timestamp: int
+    partition: int
+
+
+@dataclasses.dataclass
+class Topic:
+    name: str
+    partitions: int
+    is_compacted: bool
+    # Both lists are in the order in which they are sent.
+    records: list[Record]
+    markers: list[Record]
+
+
+def murmur2(key: str) -> int:
+    """Returns the hash by which Kafka's producer and the broker choose a partition, for a key of four bytes or less."""
+    data, factor, mask = key.encode(), 0x5BD1E995, 0xFFFFFFFF
+    assert 0 < len(data) <= 4
+    word, state = int.from_bytes(data, "little"), 0x9747B28C ^ len(data)
+    if len(data) == 4:
+        word = word * factor & mask
+        state = (state * factor ^ (word ^ word >> 24) * factor) & mask
+    else:
+        state = (state ^ word) * factor & mask
+    state = (state ^ state >> 13) * factor & mask
+    return (state ^ state >> 15) & 0x7FFFFFFF
+
+
+def covering_keys() -> list[str]:
+    """Returns keys that reach every partition, whatever their number is."""
+    keys = (str(number) for number in itertools.count(1000))
+    # 60 is a multiple of each number of partitions.
+    return [next(key for key in keys if murmur2(key) % 60 == rest) for rest in range(MOST_PARTITIONS)]
+
+
+MARKER_KEYS = covering_keys()
+
+
+@dataclasses.dataclass
+class Traffic:
+    """What the topics of one case have in common. Times are in milliseconds."""
+
+    keys: int
+    span: int
+    # Timestamps are multiples of this. A large tick makes ties, and records at the edges of windows and intervals.
+    tick: int
+    # No record is further behind the largest timestamp before it.
+    disorder: int
+
+    @classmethod
+    def draw(cls, rng: random.Random) -> "Traffic":
+        spans, ticks, disorders = [30_000, 60_000, 120_000], [1, 100, 1000], [0, 0, 1000, 3000, 8000]
+        return cls(rng.choice([2, 4, 8, 12, 30]), rng.choice(spans), rng.choice(ticks), rng.choice(disorders))
+
+    def topic(self, rng: random.Random, name: str, waves: int, *, deletes: bool, is_compacted: bool = False) -> Topic:
+        partitions = rng.randint(1, MOST_PARTITIONS)
+        # Each key has one partition, but usually not the one that the broker would choose.
+        shift = rng.randrange(partitions)
+
+        def record(key: str, value: dict[str, object] | None, timestamp: int) -> Record:
+            return Record(key, json.dumps(value) if value else None, timestamp, (murmur2(key) + shift) % partitions)
+
+        arrivals = []
+        for number in range(rng.randint(20, 150)):
+            key, text, integer = (rng.randrange(self.keys) for _ in range(3))
+            value = {"id": f"{name}/{number}", "text": str(text), "integer": integer}
+            timestamp = BEGIN + rng.randrange(0, self.span, self.tick)
+            made = record(str(key), None if deletes and rng.random() < 0.2 else value, timestamp)
+            # Some records are sent twice, as by a producer that retries.
+            for _ in range(2 if rng.random() < 0.15 else 1):
+                arrivals.append((timestamp + rng.choice([0, self.disorder, rng.randint(0, self.disorder)]), made))
+        rng.shuffle(arrivals)
+        arrivals.sort(key=lambda it: it[0])
+        # A marker keeps its key when a field becomes the key, and finds a marker of the other side in each join.
+        markers = [
+            record(key, {"id": f"{name}/{wave}/{key}", "text": key, "integer": int(key)}, BEGIN + wave * DAY - 1)
+            for wave in range(1, waves + 1)
+            for key in MARKER_KEYS
+        ]
+        return Topic(name, partitions, is_compacted, [made for _, made in arrivals], markers)
