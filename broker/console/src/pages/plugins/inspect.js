@@ -1,12 +1,13 @@
 // What the plugins of a topic have done: refusals, state and generations.
 
 import * as ui from "../../ui.js";
+import { KeySearch } from "../topics/keys.js";
 import { pageOf, topicOfFile, useChoice } from "./status.js";
 
 /** @import { Children, Column, Query } from "../../types.js" */
 /** @import { Attachment, Bytes, Refusal, StateEntry, TopicInfo, Unanswered } from "./types.js" */
 
-const { Badge, Button, Empty, html, List, path, setParams, Text } = ui;
+const { Badge, Empty, html, List, path, setParams, Text } = ui;
 
 /** Lets the user choose among a topic and those of its `repartition`. @param {{topics: string[], children: (topic: string) => Children}} props */
 export function OfTopic({ topics, children }) {
@@ -62,38 +63,18 @@ const STATE_COLUMNS = [
 	{ title: "Expires (stream time)", kind: "number", cell: (it) => ui.format.time(it.expires) },
 ];
 
-/** Each request reads the whole changelog, so this neither polls nor searches while the user types. @param {{plugins: Attachment[]}} props */
+/** @param {{plugins: Attachment[]}} props */
 export function State({ plugins }) {
-	const { key, prefix, next } = ui.useParams();
 	const names = plugins.map((it) => it.name);
 	const name = useChoice(names);
 	const topic = plugins[names.indexOf(name)]?.topic ?? "";
-	const [{ by, text }, bind] = ui.useFields({ by: key ? "key" : "prefix", text: key ?? prefix ?? "" });
-	/** @type {Query<{entries: StateEntry[], next?: string}>} */
-	const query = ui.useGet(ui.withQuery(path`/v1/topics/${topic}/plugins/${name}/state`, { key, prefix, next }));
-	function search(/** @type {Event} */ event) {
-		event.preventDefault();
-		setParams({ key: null, prefix: null, next: null, [by]: text });
-		if (!next && text === ((by === "key" ? key : prefix) ?? "")) query.reload();
-	}
-	const empty = html`<${Empty} icon="search" title=${key || prefix ? "No key matches" : "The state is empty"}>Only committed entries are shown.<//>`;
-	const entries = (/** @type {{entries: StateEntry[], next?: string}} */ data) => html`
-		<${ui.Table} label="State" columns=${STATE_COLUMNS} rows=${data.entries} empty=${empty} />
-		<div class="pager">
-			<span class="grow muted">${ui.format.plural(data.entries.length, "entry", "entries")}</span>
-			${next && html`<${Button} onClick=${() => setParams({ next: null })}>First entries<//>`}
-			${data.next && html`<${Button} onClick=${() => setParams({ next: data.next })}>Next entries<//>`}
-		</div>`;
-	return html`
-		<div class="card list">
-			<form class="toolbar" onSubmit=${search}>
-				${names.length > 1 && html`<${ui.SelectField} inline label="Plugin" value=${name} options=${names} onChange=${(of) => setParams({ of, next: null })} />`}
-				<${ui.Segments} label="Search by" options=${Object.entries({ prefix: "Prefix", key: "Whole key" })} ...${bind("by")} />
-				<${ui.TextField} inline mono label="Key" ...${bind("text")} />
-				<${Button} type="submit" icon="search">Search<//>
-			</form>
-			<${ui.Loaded} query=${query}>${entries}<//>
-		</div>`;
+	const choice =
+		names.length > 1 &&
+		html`<${ui.SelectField} inline label="Plugin" value=${name} options=${names} onChange=${(of) => setParams({ of, next: null })} />`;
+	const table = (/** @type {StateEntry[]} */ rows, /** @type {Children} */ empty) =>
+		html`<${ui.Table} label="State" columns=${STATE_COLUMNS} rows=${rows} empty=${empty} />`;
+	const route = path`/v1/topics/${topic}/plugins/${name}/state`;
+	return html`<${KeySearch} route=${route} field="entries" nothing="The state is empty" choice=${choice}>${table}<//>`;
 }
 
 /** @param {{info: TopicInfo}} props */

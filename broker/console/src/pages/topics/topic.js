@@ -33,6 +33,7 @@ import {
 import { GroupList } from "../groups/list.js";
 import { AddPartitions, deleteTopic, EditConfig, TrimTopic } from "./changes.js";
 import { Configs } from "./configs.js";
+import { Keys } from "./keys.js";
 import { Produce } from "./produce.js";
 import { Records } from "./records.js";
 import { atMost, healthOf, kindOf, topicLink } from "./shared.js";
@@ -121,11 +122,18 @@ function Details({ detail, may }) {
 	const { summary, info, configs, groups } = detail;
 	const [{ name, partitions }, seesConfigs] = [summary, may("describe-configs")];
 	const edit = (/** @type {Config} */ config) => openDialog(html`<${EditConfig} topic=${name} config=${config} />`);
+	// Only the broker knows whether the source of a view is compacted, or a topic whose configs the user may not see.
+	const policy = summary.kind === "view" ? null : configs.find((it) => it.name === "cleanup.policy")?.value;
 	const tabs = [
 		{
 			id: "records",
 			title: "Records",
 			view: () => html`<${Allowed} may=${may} needs="read"><${Records} topic=${summary} /><//>`,
+		},
+		(policy?.includes("compact") ?? true) && {
+			id: "keys",
+			title: "Keys",
+			view: () => html`<${Allowed} may=${may} needs="read"><${Keys} name=${name} /><//>`,
 		},
 		{ id: "partitions", title: "Partitions", count: partitions, view: () => html`<${Partitions} name=${name} />` },
 		seesConfigs && {
