@@ -20,6 +20,7 @@ mod environment;
 mod export;
 mod flow;
 mod groups;
+mod keys;
 mod oci;
 mod port;
 mod records;

@@ -300,12 +300,11 @@ fn every_node_shows_the_logs_and_the_state_and_a_standby_takes_over() {
     let state = |node, query: &str| {
         rest::call(cluster.http(node), "GET", &format!("/v1/topics/in/plugins/{query}"), None).unwrap()
     };
-    let expected =
-        json!({"complete": true, "entries": [{"partition": 0, "key": "count", "value": "1", "expires": null}]});
+    let expected = json!([{"partition": 0, "key": "count", "value": "1", "expires": null}]);
     for (node, query) in (1..).zip(["", "?key=count&partition=0", "?prefix=co&after=c"]) {
         until(
             || state(node, &format!("tally/state{query}")),
-            |(_, text)| text.parse::<Value>().is_ok_and(|it| it == expected),
+            |(_, text)| text.parse::<Value>().is_ok_and(|it| it["complete"] == true && it["entries"] == expected),
         );
     }
     assert!(state(2, "tally/state?key=co").1.contains(r#""entries":[]"#));

@@ -43,7 +43,7 @@ mod topics;
 mod typed;
 
 use attached::dead_letters::DeadLettersCommand;
-use attached::state::StateCommand;
+use attached::state::{LookupOptions, StateCommand};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use client::Connection;
@@ -157,6 +157,9 @@ Example:
     /// Read the state of an aggregate.
     #[command(subcommand)]
     State(StateCommand),
+    /// Print partition, key and last value of keys in a compacted topic.
+    #[command(after_help = "Examples:\n  millrace lookup customers 7\n  millrace lookup customers --prefix eu/")]
+    Lookup(LookupOptions),
     /// Show the records on which plugins have failed, and send them back.
     #[command(subcommand)]
     DeadLetters(DeadLettersCommand),
@@ -316,6 +319,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Connector(command) => return connector::run(&command, output),
         Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),
+        Command::Lookup(options) => attached::state::lookup(&options, output),
         Command::Group(command) => groups::run(&command, output),
         Command::User(command) => access::user::run(&command, output),
         Command::Acl(command) => return access::acl::run(&command, output),

@@ -278,7 +278,7 @@ impl World<'_> {
         for (topic, id) in self.topics() {
             let fetched = self.fetch(user, id);
             self.obtain(user, &format!("Fetch {topic}"), &fetched);
-            paths.push(format!("/v1/topics/{topic}/records"));
+            paths.extend(["records", "keys"].map(|part| format!("/v1/topics/{topic}/{part}")));
             if let Some((of, step)) = topic.strip_prefix("__state.").and_then(|rest| rest.rsplit_once('.')) {
                 paths.push(format!("/v1/topics/{of}/plugins/{step}/state"));
             } else if topic.contains("-in") || topic.ends_with("view") {

@@ -229,10 +229,19 @@ impl Changelog {
     }
 }
 
+/// Returns the offset and the stream time in a checkpoint, or `None` for any other record.
+pub(crate) fn checkpoint_of(record: &RecordView<'_>) -> Option<(i64, i64)> {
+    let value = record.value().filter(|_| record.key() == Some(CHECKPOINT))?;
+    serde_json::from_slice::<Checkpoint>(value).ok().map(|checkpoint| (checkpoint.position, checkpoint.time))
+}
+
+/// Returns the stream time at which the entry in a record is deleted.
+pub(crate) fn expiry_of(record: &RecordView<'_>) -> Option<i64> {
+    str::from_utf8(record.headers().last(EXPIRES_HEADER.as_bytes())?.value?).ok()?.parse().ok()
+}
+
 fn decode(record: &RecordView<'_>) -> Option<KeyChange> {
-    let expires = record.headers().last(EXPIRES_HEADER.as_bytes());
-    let expires = expires.and_then(|header| str::from_utf8(header.value?).ok()?.parse().ok());
-    let value = record.value().map(|value| StoredValue { bytes: value.into(), expires });
+    let value = record.value().map(|value| StoredValue { bytes: value.into(), expires: expiry_of(record) });
     Some((record.key()?.strip_prefix(ENTRY_PREFIX)?.into(), value))
 }
 

@@ -65,6 +65,7 @@ mod changelog;
 mod claim;
 mod error;
 mod history;
+mod index;
 mod lag;
 mod lineage;
 mod portion;
@@ -84,6 +85,7 @@ pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use claim::commit_as_leader;
 pub use error::FollowError;
 pub use history::VersionHistory;
+pub use index::{IndexEntry, IndexError, IndexKind, IndexPage, IndexQuery, IndexedPartition, Indexes};
 pub use state_file::StateFiles;
 pub use task_starts::TaskStarts;
 pub use upstream::SURVEY_DELAY;
@@ -91,10 +93,9 @@ pub use upstream::SURVEY_DELAY;
 use changelog::StateCopy;
 use claim::OffsetKey;
 use futures::future::BoxFuture;
-use millrace_client::OffsetSpec;
 use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, Topic};
 use millrace_model::{LeaderEpoch, PartitionId, TopicId, TopicPartition};
-use millrace_plugins::{Plugins, StoredValue};
+use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,14 +121,12 @@ pub struct FollowStage {
     plugins: Plugins,
     state_files: Arc<StateFiles>,
     task_starts: TaskStarts,
-    /// Held by the call that reads a state.
-    reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl FollowStage {
     /// Creates the stage without tasks.
     pub fn new(io: Arc<TopicIo>, plugins: Plugins, state_files: Arc<StateFiles>, task_starts: TaskStarts) -> Self {
-        Self { io, plugins, state_files, task_starts, reading: Arc::default() }
+        Self { io, plugins, state_files, task_starts }
     }
 
     /// Starts and stops tasks as the metadata changes. The tasks end when this is dropped.
@@ -257,23 +256,6 @@ impl FollowStage {
             None => running.spawn(own.stand_by()),
         };
         RunningTask { leadership, task, _running: running }
-    }
-
-    /// Returns the committed entries of one partition of a changelog whose keys are wanted, in order and at most `most`. It reads the whole
-    /// partition, so one call runs at a time. `limit` is that of the state.
-    ///
-    /// # Errors
-    /// Fails if the changelog cannot be read now.
-    pub async fn read_state(
-        &self,
-        (changelog, limit): (&Topic, u64),
-        partition: PartitionId,
-        is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
-        most: usize,
-    ) -> Result<Vec<(Arc<[u8]>, StoredValue)>, FollowError> {
-        let (_turn, mut copy) = (self.reading.lock().await, StateCopy::new(limit, &self.state_files));
-        copy.catch_up(&self.io, changelog, partition, OffsetSpec::LastStable, is_wanted).await?;
-        self.io.compute(move || copy.state.first(most).map_err(FollowError::State)).await?
     }
 }
 

@@ -92,11 +92,11 @@ impl KeyedStore {
         entries.check(())
     }
 
-    /// Returns the first entries.
-    pub fn first(&self, most: usize) -> Result<Vec<Entry>, Fault> {
+    /// Calls `visit` with the entries from `start` on, also expired ones, until it returns false. Blocks.
+    pub fn visit_from(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> Result<(), Fault> {
         let mut entries = self.lock();
-        let first = entries.first(most);
-        entries.check(first)
+        entries.access(|values| values.scan(start, visit));
+        entries.check(())
     }
 
     /// Applies a change that is already stored elsewhere, regardless of the limit.

@@ -62,11 +62,14 @@ pub struct ErrorAnswer {
     /// The errors in the topic files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
+    /// How far the node has built the index that a look-up needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<crate::IndexProgress>,
 }
 
 impl ErrorAnswer {
     /// Creates an error without a controller and without problems.
     pub fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
-        Self { kind, error: error.into(), controller: None, problems: Vec::new() }
+        Self { kind, error: error.into(), controller: None, problems: Vec::new(), progress: None }
     }
 }

@@ -58,7 +58,9 @@ pub use reading::{
     HeaderInfo, HeaderInput, PartitionEnd, Payload, PayloadEncoding, PayloadInput, ProduceRequest, ReadProgress,
     RecordInfo, RecordOrder, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery, SkippedRecord, UnansweredPartitions,
 };
-pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
+pub use records::{
+    Destination, IndexProgress, IngestAnswer, KeysAnswer, ReflectedOffset, StateAnswer, StateEntry, StateQuery,
+};
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
 pub use relay::{CallerProof, RelayInfo, RelayQuery};
 pub use schemas::{SchemaQuery, SchemaText};

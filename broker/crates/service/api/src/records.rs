@@ -1,5 +1,6 @@
-//! Records that are posted to a topic, and the entries of the state of an aggregate.
+//! Records that are posted to a topic, and look-ups in states and in compacted topics.
 
+use crate::RecordInfo;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -30,7 +31,7 @@ pub struct IngestAnswer {
     pub topic: String,
 }
 
-/// The query of `GET /v1/topics/TOPIC/plugins/NAME/state`.
+/// The query of `GET /v1/topics/TOPIC/plugins/NAME/state` and of `GET /v1/topics/TOPIC/keys`.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StateQuery {
@@ -40,8 +41,17 @@ pub struct StateQuery {
     pub key: Option<String>,
     /// Only keys that begin with this.
     pub prefix: Option<String>,
+    /// Only this key and greater ones.
+    pub from: Option<String>,
     /// Only greater keys.
     pub after: Option<String>,
+    /// Only smaller keys.
+    pub before: Option<String>,
+    /// The keys in the other parameters are hexadecimal digits.
+    #[serde(default)]
+    pub hex: bool,
+    /// The maximum number of entries, from 1 to 1,000, which is the default.
+    pub limit: Option<u32>,
     /// Continues an earlier response: its [`StateAnswer::next`].
     pub next: Option<String>,
 }
@@ -56,6 +66,44 @@ pub struct StateAnswer {
     /// The partition and the key of the last entry as `PARTITION:HEX`, unless the response is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// How far the entries reflect each partition.
+    #[serde(default)]
+    pub offsets: Vec<ReflectedOffset>,
+}
+
+/// The last records of some keys of a compacted topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KeysAnswer {
+    /// False if there may be further records.
+    pub complete: bool,
+    /// The records, by key and partition. None is a tombstone.
+    pub records: Vec<RecordInfo>,
+    /// Continues after the last record, unless the response is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+    /// How far the records reflect each partition.
+    pub offsets: Vec<ReflectedOffset>,
+}
+
+/// How far the answer to a look-up reflects a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReflectedOffset {
+    /// The partition.
+    pub partition: i32,
+    /// The answer reflects the committed records before this offset of the topic, or of the changelog of a state.
+    pub offset: i64,
+    /// A state reflects the records before this offset of the topic to which its aggregate is attached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_offset: Option<i64>,
+}
+
+/// How far a node has built an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct IndexProgress {
+    /// The offsets that it has read.
+    pub read: u64,
+    /// All offsets that it has to read.
+    pub total: u64,
 }
 
 /// One key of a state. Key and value have the form of [`as_json`](crate::as_json).

@@ -2,7 +2,7 @@
 
 use crate::records::IngestError;
 use millrace_access::Denied;
-use millrace_api::{ErrorAnswer, ErrorKind};
+use millrace_api::{ErrorAnswer, ErrorKind, IndexProgress};
 use millrace_client::RelayError;
 use millrace_cluster::{PluginError, PluginErrorKind, ProposeError};
 use millrace_config::Problems;
@@ -64,6 +64,9 @@ pub enum ControlError {
     UnknownPartition(String),
     #[error("`next` must be a value from an earlier response")]
     InvalidNext,
+    /// A look-up needs an index that is not up to date yet.
+    #[error("{reason}")]
+    IndexBuilding { reason: String, progress: IndexProgress },
     #[error(transparent)]
     Ingest(#[from] IngestError),
     #[error(transparent)]
@@ -117,7 +120,7 @@ impl ControlError {
             }
             Self::Relay(RelayError::Invalid(_)) => ErrorKind::InvalidRequest,
             Self::Relay(RelayError::UnknownBroker(_)) => ErrorKind::NotFound,
-            Self::Relay(RelayError::Unsent(_)) => ErrorKind::Unavailable,
+            Self::Relay(RelayError::Unsent(_)) | Self::IndexBuilding { .. } => ErrorKind::Unavailable,
             Self::Relay(RelayError::NoResponse { .. }) => ErrorKind::TimedOut,
             Self::Access { kind, .. } | Self::Admin { kind, .. } => *kind,
             Self::PluginName(_) => ErrorKind::InvalidPluginName,
@@ -163,6 +166,7 @@ impl From<ControlError> for ErrorAnswer {
             ControlError::Cluster(ProposeError::NotController { controller }) => {
                 answer.controller = controller.map(millrace_model::NodeId::get);
             }
+            ControlError::IndexBuilding { progress, .. } => answer.progress = Some(progress),
             _ => {}
         }
         answer

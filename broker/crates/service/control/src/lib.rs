@@ -66,6 +66,7 @@ pub mod bundle;
 mod error;
 mod guard;
 mod impact;
+mod index;
 mod logs;
 mod node;
 pub mod plan;
@@ -95,7 +96,7 @@ use groups::GroupService;
 use millrace_access::Authorizer;
 use millrace_connect::Connectors;
 use millrace_files::follow::StateLimits;
-use millrace_follow::FollowStage;
+use millrace_follow::Indexes;
 use millrace_model::{NodeId, Random};
 use millrace_topic_io::TopicIo;
 use plan::Defaults;
@@ -131,8 +132,8 @@ pub struct NodeHandles {
     pub io: Arc<TopicIo>,
     /// Runs the plugins of searches and trials.
     pub plugins: millrace_plugins::Plugins,
-    /// The plugins at the follow stage.
-    pub follow: FollowStage,
+    /// Finds keys in states and in compacted topics.
+    pub indexes: Arc<Indexes>,
     /// The sources and sinks.
     pub connectors: Connectors,
     /// The share groups.

@@ -13,8 +13,8 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::IntoResponse;
 use millrace_access::Operation::{AlterConfigs, Read, Write};
 use millrace_api::{
-    DeadLetterTopicInfo, ErrorKind, IngestAnswer, IngestFailure, PageQuery, ProduceRequest, RecordInfo, RecordPart,
-    RecordQuery, RecordsAnswer, RecordsQuery, TrialAnswer, TrialRequest,
+    DeadLetterTopicInfo, ErrorKind, IngestAnswer, IngestFailure, KeysAnswer, PageQuery, ProduceRequest, RecordInfo,
+    RecordPart, RecordQuery, RecordsAnswer, RecordsQuery, StateQuery, TrialAnswer, TrialRequest,
 };
 use millrace_control::ControlError;
 use serde::Serialize;
@@ -33,6 +33,9 @@ pub(crate) fn routes() -> Vec<Route> {
             .query::<RecordQuery>()
             .returns(Content::json::<RecordInfo>())
             .returns(Content::of(BYTES)),
+        Route::new(Method::GET, "/v1/topics/{name}/keys", to(Topic(Read), keys), "Looks up keys in a compacted topic")
+            .query::<StateQuery>()
+            .returns(Content::json::<KeysAnswer>()),
         Route::new(Method::POST, "/v1/topics/{name}/produce", to(Topic(Write), ingest::produce), "Stores one record")
             .takes(Content::json::<ProduceRequest>())
             .returns(Content::json::<IngestAnswer>())
@@ -79,6 +82,11 @@ async fn record(call: Call) -> Answer {
         (header::CACHE_CONTROL, "no-store"),
     ];
     Ok((headers, bytes).into_response())
+}
+
+async fn keys(call: Call) -> Answer {
+    let query = call.query()?;
+    held_json(&call, &call.context.control.records.read_keys(&call.caller, call.name(), &query).await?)
 }
 
 async fn trial(call: Call) -> Answer {

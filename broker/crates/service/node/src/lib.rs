@@ -88,7 +88,7 @@ use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
 use millrace_dead_letters::ProduceStageWriter;
 use millrace_files::NodeOptions;
-use millrace_follow::{FollowStage, StateFiles, TaskStarts};
+use millrace_follow::{FollowStage, Indexes, StateFiles, TaskStarts};
 use millrace_metadata::{Command, Image};
 use millrace_metrics::Metrics;
 use millrace_model::validate::Rules;
@@ -291,9 +291,11 @@ impl Node {
             options.data_dir.join(PLUGINS_DIR).join("state"),
             options.plugins.state.of_partition,
         );
+        let most_indexes = options.plugins.state.indexes();
+        let indexes = Arc::new(Indexes::new(Arc::clone(&io), plugins.clone(), Arc::clone(&state_files), most_indexes));
         let task_starts = TaskStarts::default();
         let follow = FollowStage::new(Arc::clone(&io), plugins.clone(), state_files, task_starts.clone());
-        let following = keep_running("plugins at the follow stage", follow.clone(), FollowStage::run);
+        let following = keep_running("plugins at the follow stage", follow, FollowStage::run);
         let for_logs = (Arc::clone(&io), plugins.clone());
         tasks.push(keep_running("logs of plugins", for_logs, |(io, plugins)| plugin_logs::store(io, plugins)));
         tasks.push(keep_running("audit log", (Arc::clone(&audit), Arc::clone(&io)), |(audit, io)| audit.run(io)));
@@ -368,7 +370,7 @@ impl Node {
         let handles = NodeHandles {
             io: Arc::clone(&io),
             plugins: sandboxes,
-            follow,
+            indexes,
             connectors: connectors.clone(),
             queues: queues.clone(),
             quotas,

@@ -12,7 +12,7 @@ pub(crate) use operate::BEFORE_START;
 use crate::guard::Guard;
 use crate::{ChangeLock, ClusterMetadata, ControlOptions, NodeHandles, PluginStore};
 use millrace_files::follow::StateLimits;
-use millrace_follow::FollowStage;
+use millrace_follow::Indexes;
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub struct PluginService {
     store: Arc<dyn PluginStore>,
     state_limits: StateLimits,
     io: Option<Arc<TopicIo>>,
-    follow: Option<FollowStage>,
+    indexes: Option<Arc<Indexes>>,
     change_lock: ChangeLock,
 }
 
@@ -41,7 +41,7 @@ impl PluginService {
             store: Arc::clone(&options.store),
             state_limits: options.state_limits,
             io: node.map(|node| Arc::clone(&node.io)),
-            follow: node.map(|node| node.follow.clone()),
+            indexes: node.map(|node| Arc::clone(&node.indexes)),
             change_lock,
         }
     }

@@ -1,21 +1,19 @@
 //! Reads the committed state of an aggregate, by partition and key. Every node can do that.
 
 use super::PluginService;
-use crate::ControlError;
+use crate::{ControlError, index, required};
 use millrace_access::{Caller, RecordHolder};
-use millrace_api::{StateAnswer, StateEntry, StateQuery, as_json, from_hex, to_hex};
+use millrace_api::{StateAnswer, StateEntry, StateQuery, as_json};
+use millrace_follow::{IndexEntry, IndexKind};
+use millrace_metadata::{Image, Topic};
 use std::sync::Arc;
 
-/// The most entries in a response.
-const MOST: usize = 1000;
-/// A response ends after the entry with which its keys and values have this many bytes.
-const MOST_BYTES: usize = 4 << 20;
-
 impl PluginService {
-    /// Returns the first entries of a plugin's state that match a query.
+    /// Returns the first entries of a plugin's state that match a query. The plugin may also be attached to an internal
+    /// topic of the topic's file.
     ///
     /// # Errors
-    /// Fails if there is no such state or partition, or if its changelog cannot be read now.
+    /// Fails if there is no such state or partition, if the query is invalid, or if the index has no answer yet.
     pub async fn read_state(
         &self,
         caller: &Caller,
@@ -25,52 +23,34 @@ impl PluginService {
     ) -> Result<StateAnswer, ControlError> {
         self.guard.authorize_records(caller, topic, RecordHolder::Topic(topic))?;
         let image = self.metadata.image();
-        let find = || {
-            let (_, follow) = image.topic(topic)?.followers().find(|(_, follow)| follow.name == name)?;
-            Some((self.follow.as_ref()?, image.topic(&follow.changelog(topic))?, follow.state_bytes?))
-        };
         let missing = || ControlError::NoState { topic: topic.to_owned(), name: name.to_owned() };
-        let (stage, changelog, limit) = find().ok_or_else(missing)?;
-        self.guard.authorize_records(caller, topic, RecordHolder::Topic(&changelog.name))?;
+        let (attached_to, changelog) = find_state(&image, topic, name).ok_or_else(missing)?;
+        for place in [attached_to, changelog] {
+            self.guard.authorize_records(caller, topic, RecordHolder::Topic(&place.name))?;
+        }
         self.guard.authorizer().audit_read_of(&image, caller, ("state", topic), RecordHolder::Topic(&changelog.name));
-        let mut partitions: Vec<_> = changelog.numbered().map(|(index, _)| index).collect();
-        partitions.retain(|partition| query.partition.is_none_or(|wanted| wanted == partition.get()));
-        if partitions.is_empty() {
-            return Err(ControlError::UnknownPartition(topic.to_owned()));
-        }
-        let last = query.next.as_deref().map(|next| parse_next(next).ok_or(ControlError::InvalidNext)).transpose()?;
-        let last = last.as_ref().map(|(partition, key)| (*partition, &key[..]));
-        partitions.retain(|partition| last.is_none_or(|(first, _)| partition.get() >= first));
-        let (mut entries, mut bytes, mut next) = (Vec::new(), 0, (0, Arc::<[u8]>::default()));
-        for partition in partitions {
-            let is_wanted = |key: &[u8]| matches(query, key) && last < Some((partition.get(), key));
-            let found = stage.read_state((changelog, limit), partition, &is_wanted, MOST + 1).await;
-            for (key, value) in found.map_err(ControlError::unavailable)? {
-                if entries.len() == MOST || bytes >= MOST_BYTES {
-                    let next = Some(format!("{}:{}", next.0, to_hex(&next.1)));
-                    return Ok(StateAnswer { complete: false, entries, next });
-                }
-                bytes += key.len() + value.bytes.len();
-                entries.push(StateEntry {
-                    expires: value.expires,
-                    key: as_json(Some(&key)),
-                    partition: partition.get(),
-                    value: as_json(Some(&value.bytes)),
-                });
-                next = (partition.get(), key);
-            }
-        }
-        Ok(StateAnswer { complete: true, entries, next: None })
+        let query = index::query_of(query, topic, changelog)?;
+        let page = required(&self.indexes)?.read(changelog.id, IndexKind::Changelog, query).await;
+        let page = page.map_err(|error| index::failure(&format!("the state of {name}"), error))?;
+        let shown = |entry: &IndexEntry| StateEntry {
+            expires: entry.expires(),
+            key: as_json(Some(&entry.key)),
+            partition: entry.partition.get(),
+            value: as_json(entry.record().and_then(|record| record.value())),
+        };
+        Ok(StateAnswer {
+            complete: page.is_complete,
+            entries: page.entries.iter().map(shown).collect(),
+            next: index::next_of(&page),
+            offsets: index::offsets_of(&page),
+        })
     }
 }
 
-fn matches(query: &StateQuery, found: &[u8]) -> bool {
-    query.key.as_ref().is_none_or(|key| found == key.as_bytes())
-        && query.prefix.as_ref().is_none_or(|prefix| found.starts_with(prefix.as_bytes()))
-        && query.after.as_ref().is_none_or(|after| found > after.as_bytes())
-}
-
-fn parse_next(next: &str) -> Option<(i32, Vec<u8>)> {
-    let (partition, key) = next.split_once(':')?;
-    Some((partition.parse().ok()?, from_hex(key)?))
+/// Returns the topic to which an aggregate is attached, and its changelog.
+fn find_state<'a>(image: &'a Image, topic: &'a str, name: &str) -> Option<(&'a Arc<Topic>, &'a Arc<Topic>)> {
+    image.topics_of_file(topic).find_map(|topic| {
+        let (_, follow) = topic.followers().find(|(_, follow)| follow.name == name && follow.state_bytes.is_some())?;
+        Some((topic, image.topic(&follow.changelog(&topic.name))?))
+    })
 }

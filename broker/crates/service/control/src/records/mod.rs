@@ -11,6 +11,7 @@ pub use append::IngestError;
 use crate::guard::Guard;
 use crate::{ClusterMetadata, ControlOptions, NodeHandles, SchemaService};
 use millrace_access::quotas::Quotas;
+use millrace_follow::Indexes;
 use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
 use read::budget::ReadBudget;
@@ -24,6 +25,7 @@ pub struct RecordService {
     metadata: Arc<dyn ClusterMetadata>,
     schemas: Arc<SchemaService>,
     io: Option<Arc<TopicIo>>,
+    indexes: Option<Arc<Indexes>>,
     quotas: Option<Arc<Quotas>>,
     /// Runs plugins on records that are not appended.
     sandboxes: Option<Plugins>,
@@ -43,6 +45,7 @@ impl RecordService {
             metadata: Arc::clone(&options.metadata),
             schemas,
             io: node.map(|node| Arc::clone(&node.io)),
+            indexes: node.map(|node| Arc::clone(&node.indexes)),
             quotas: node.map(|node| Arc::clone(&node.quotas)),
             sandboxes: node.map(|node| node.plugins.clone()),
             readers: ReadBudget::default(),

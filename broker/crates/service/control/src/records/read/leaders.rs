@@ -95,6 +95,15 @@ impl Leaders {
         &self,
         from: &[(PartitionId, Offset)],
     ) -> Result<Vec<Result<FetchedPartition, String>>, ControlError> {
+        self.fetch_at_most(from, partition_bytes(from.len())).await
+    }
+
+    /// Like [`Self::fetch`], with so many bytes of each partition, unless its first batch is larger.
+    pub async fn fetch_at_most(
+        &self,
+        from: &[(PartitionId, Offset)],
+        most: usize,
+    ) -> Result<Vec<Result<FetchedPartition, String>>, ControlError> {
         let leader = from.first().map_or(NO_LEADER, |(partition, _)| self.leader(*partition));
         let positions = Vec::from_iter(from.iter().map(|&(partition, offset)| FetchPosition {
             partition: PartitionRef::of(&self.topic, partition),
@@ -102,7 +111,7 @@ impl Leaders {
             last_epoch: None,
         }));
         let [max_bytes, partition_max_bytes] =
-            [FETCH_BYTES, partition_bytes(from.len())].map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
+            [FETCH_BYTES, most].map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
         let options = FetchOptions { max_bytes, partition_max_bytes, ..FetchOptions::COMMITTED };
         let answer = timeout(FETCH_PATIENCE, self.client.fetch(Destination::Broker(leader), &positions, options)).await;
         let all = match answer.map_err(|_| silent(leader)).and_then(|it| it.map_err(|error| error.to_string())) {

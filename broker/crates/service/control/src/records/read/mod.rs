@@ -14,6 +14,7 @@ pub(crate) mod budget;
 mod cursor;
 pub(crate) mod dead_letters;
 mod decode;
+mod keys;
 mod leaders;
 mod options;
 mod reader;

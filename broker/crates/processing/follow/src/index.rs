@@ -1,0 +1,154 @@
+//! The indexes through which applications read states, compacted topics and their views by key.
+//!
+//! ```text
+//! requests ─▶ the task of an index: ask the leaders for their offsets ─▶ fetch and apply what is new ─▶ select
+//! ```
+//!
+//! Invariants:
+//! - The task asks for the offsets after a request has arrived, so the answer has every record that was stable before.
+//! - Only the task changes its index. A request that gives up leaves nothing half done, and the build continues.
+//! - An index that may differ from the log is discarded and built again (`follow/index/copy.rs`).
+//! - The index of a view is read through the view as one caller, and serves only that principal with the same groups.
+//! - Each index has at most `state-memory` in memory, and their number is limited.
+
+mod copy;
+mod entries;
+mod source;
+mod task;
+
+pub use entries::{IndexEntry, IndexPage, IndexQuery, IndexedPartition};
+pub use source::IndexKind;
+
+use crate::{FollowError, StateFiles};
+use millrace_model::{TopicId, lock};
+use millrace_plugins::Plugins;
+use millrace_topic_io::{TopicError, TopicIo};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use task::IndexRequest;
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+/// The time for which a request waits for its index.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// The most requests that wait in the queue of an index.
+const QUEUE: usize = 256;
+
+/// Why an index has no answer now. A later request may get one.
+#[derive(Clone, Debug, Error)]
+pub enum IndexError {
+    /// The index is being built, or it is catching up.
+    #[error("this node has read {read} of {total} offsets into the index, and continues")]
+    Building {
+        /// The offsets that it has read.
+        read: u64,
+        /// All offsets that it has to read.
+        total: u64,
+    },
+    /// A leader, the schema registry or the file of the index has failed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<FollowError> for IndexError {
+    fn from(error: FollowError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+impl From<TopicError> for IndexError {
+    fn from(error: TopicError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+/// What the tasks of all indexes use.
+#[derive(Debug)]
+struct IndexContext {
+    io: Arc<TopicIo>,
+    plugins: Plugins,
+    files: Arc<StateFiles>,
+}
+
+/// The offsets that a task has read, and all that it has to read, while it is behind.
+type ReadOffsets = Mutex<Option<(u64, u64)>>;
+
+/// A topic, and for a view the principals of its caller.
+type IndexId = (TopicId, Vec<String>);
+
+/// An index with its task, which ends when this is dropped.
+#[derive(Debug)]
+struct RunningIndex {
+    requests: mpsc::Sender<IndexRequest>,
+    progress: Arc<ReadOffsets>,
+    used: Instant,
+    _running: JoinSet<()>,
+}
+
+/// The indexes of a node. Each is built when it is first used.
+#[derive(Debug)]
+pub struct Indexes {
+    context: Arc<IndexContext>,
+    most: usize,
+    running: Mutex<BTreeMap<IndexId, RunningIndex>>,
+}
+
+impl Indexes {
+    /// Creates none yet. There will be at most `most` at a time.
+    pub fn new(io: Arc<TopicIo>, plugins: Plugins, files: Arc<StateFiles>, most: usize) -> Self {
+        Self { context: Arc::new(IndexContext { io, plugins, files }), most, running: Mutex::default() }
+    }
+
+    /// Returns the first entries that match a query. The caller must have checked the rights of its client.
+    ///
+    /// # Errors
+    /// Fails if the index is not up to date within three seconds, or if the topic cannot be read now.
+    pub async fn read(&self, topic: TopicId, kind: IndexKind, query: IndexQuery) -> Result<IndexPage, IndexError> {
+        let (requests, progress) = self.open(topic, &kind)?;
+        let (reply, answer) = oneshot::channel();
+        let ask = async {
+            requests.send(IndexRequest { kind, query, reply }).await.ok()?;
+            answer.await.ok()
+        };
+        if let Ok(answered) = timeout(PATIENCE, ask).await {
+            return answered.unwrap_or_else(|| Err(IndexError::Unavailable("the index has just been dropped".into())));
+        }
+        let behind = *lock(&progress);
+        Err(match behind {
+            Some((read, total)) => IndexError::Building { read, total },
+            None => IndexError::Unavailable("the index has not answered in time, because the node is busy".into()),
+        })
+    }
+
+    /// Returns the queue of an index and its progress. A new index may displace the least recently used one.
+    fn open(
+        &self,
+        topic: TopicId,
+        kind: &IndexKind,
+    ) -> Result<(mpsc::Sender<IndexRequest>, Arc<ReadOffsets>), IndexError> {
+        let (id, mut running) = ((topic, kind.principals()), lock(&self.running));
+        running.retain(|_, index| !index.requests.is_closed());
+        if !running.contains_key(&id) && running.len() >= self.most {
+            // If builds displaced each other, none might ever finish.
+            let complete = running.iter().filter(|(_, index)| lock(&index.progress).is_none());
+            let Some(oldest) = complete.min_by_key(|(_, index)| index.used).map(|(id, _)| id.clone()) else {
+                let most = self.most;
+                return Err(IndexError::Unavailable(format!(
+                    "this node keeps {most} indexes, and is building them all"
+                )));
+            };
+            running.remove(&oldest);
+        }
+        let index = running.entry(id).or_insert_with(|| {
+            let ((requests, queue), progress) = (mpsc::channel(QUEUE), Arc::<ReadOffsets>::default());
+            let mut task = JoinSet::new();
+            task.spawn(task::run(Arc::clone(&self.context), topic, queue, Arc::clone(&progress)));
+            RunningIndex { requests, progress, used: Instant::now(), _running: task }
+        });
+        index.used = Instant::now();
+        Ok((index.requests.clone(), Arc::clone(&index.progress)))
+    }
+}

@@ -1,0 +1,318 @@
+//! Keeps the entries of an index equal to the committed records of its topic.
+//!
+//! | event | how the copy notices it | consequence |
+//! |---|---|---|
+//! | records were deleted | the log start offset advances | their entries are hidden, and then swept |
+//! | a log was truncated | it ends too early, or a new leader reports a divergence (KIP-320) | a new build |
+//! | compaction removed unread tombstones | a gap in the offsets, after `delete.retention.ms` | a new build |
+//! | other schemas, or other plugins in a view | [`KeyRules`] | a new build |
+
+use super::entries::{IndexedPartition, sweep};
+use super::source::{EntryDecoder, IndexSource, KeyRules};
+use super::{IndexContext, IndexError, ReadOffsets};
+use futures::future::{try_join, try_join_all};
+use millrace_client::{Destination, FetchOptions, FetchPosition, FetchedPartition, OffsetSpec, PartitionRef};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, lock};
+use millrace_plugins::KeyedStore;
+use millrace_topic_io::{TopicError, TopicIo, chunk};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The time in which the leaders must name their offsets, and for which they may return no records.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The pause after fetches without records.
+const STALL: Duration = Duration::from_millis(20);
+/// The partitions that are fetched at the same time.
+const FETCHES: usize = 8;
+/// The records of one job, and the bytes that are fetched for it. Other heavy work may wait for the job.
+const JOB: (usize, usize) = (8192, 512 << 10);
+/// The time for which the index of a view with a table is used.
+const WITH_TABLE: Duration = Duration::from_secs(60);
+
+/// Why a copy has not caught up.
+enum Interruption {
+    /// The copy may differ from the log.
+    Outdated,
+    Failed(IndexError),
+}
+
+impl<E: Into<TopicError>> From<E> for Interruption {
+    fn from(error: E) -> Self {
+        let error: TopicError = error.into();
+        Self::Failed(error.into())
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PartitionCopy {
+    indexed: IndexedPartition,
+    /// The leader epoch of the last batch that was read.
+    last_epoch: Option<i32>,
+    /// The epoch of the leader whose log is known to have the batches that were read.
+    leader_epoch: LeaderEpoch,
+    /// The copy has the records that were committed before this time.
+    complete_at: Option<Instant>,
+}
+
+/// The batches of a partition for a range of offsets.
+type FetchedRange = (PartitionId, Range<Offset>, FetchedPartition);
+
+/// What the batches of one fetch have added to a copy.
+struct AppliedRange {
+    partition: PartitionId,
+    next: Offset,
+    last_epoch: Option<i32>,
+    checkpoint: Option<(i64, i64)>,
+    /// True if some offsets have no records, which compaction may have removed.
+    has_gap: bool,
+}
+
+/// The entries of an index, and how far they reflect each partition that a request has wanted.
+#[derive(Debug)]
+pub(super) struct IndexCopy {
+    pub store: KeyedStore,
+    partitions: BTreeMap<PartitionId, PartitionCopy>,
+    rules: Option<KeyRules>,
+    built_at: Option<Instant>,
+    /// The stored key at which the current sweep continues.
+    sweep_at: Option<Vec<u8>>,
+    needs_sweep: bool,
+}
+
+impl IndexCopy {
+    pub fn new() -> Self {
+        // The limit of a store binds only guests.
+        let (store, partitions) = (KeyedStore::new(0), BTreeMap::new());
+        Self { store, partitions, rules: None, built_at: None, sweep_at: None, needs_sweep: false }
+    }
+
+    /// Returns the partitions that it has begun to read.
+    pub fn partitions(&self) -> impl Iterator<Item = IndexedPartition> {
+        self.partitions.values().map(|copy| copy.indexed)
+    }
+
+    /// Reads partitions up to their present last stable offsets. Returns the number of offsets that it has read.
+    pub async fn catch_up(
+        &mut self,
+        context: &Arc<IndexContext>,
+        source: &IndexSource,
+        wanted: &[PartitionId],
+        progress: &ReadOffsets,
+    ) -> Result<u64, IndexError> {
+        let is_old = source.has_table && self.built_at.is_some_and(|at| at.elapsed() > WITH_TABLE);
+        if is_old || self.rules.as_ref() != Some(&source.rules) {
+            *self = Self::new();
+        }
+        for _ in 0..2 {
+            self.rules = Some(source.rules.clone());
+            let outcome = self.read_to_ends(context, source, wanted, progress).await;
+            *lock(progress) = None;
+            match outcome {
+                Ok(read) => return Ok(read),
+                Err(Interruption::Failed(error)) => return Err(error),
+                Err(Interruption::Outdated) => *self = Self::new(),
+            }
+            tracing::info!(topic = source.topic.name, "an index is built again, because its log has lost records");
+        }
+        Err(IndexError::Unavailable("its log has lost records while the index was built".into()))
+    }
+
+    async fn read_to_ends(
+        &mut self,
+        context: &Arc<IndexContext>,
+        source: &IndexSource,
+        wanted: &[PartitionId],
+        progress: &ReadOffsets,
+    ) -> Result<u64, Interruption> {
+        let (began, ends) = (Instant::now(), self.locate(&context.io, source, wanted).await?);
+        let total = self.unread(&ends);
+        let (mut left, mut advanced, mut decoder) =
+            (total, began, source.decoder(context).map_err(Interruption::Failed)?);
+        loop {
+            let fetches = self.fetches(source, &ends);
+            if fetches.is_empty() {
+                break;
+            }
+            *lock(progress) = Some((total.saturating_sub(left), total));
+            let bytes = i32::try_from(JOB.1 / fetches.len()).unwrap_or(i32::MAX);
+            let mut pending = Vec::new();
+            for (position, end) in fetches {
+                pending.push(fetch(source, position, end, bytes));
+            }
+            decoder = self.apply(context, source, decoder, try_join_all(pending).await?).await?;
+            decoder.load_schemas().await.map_err(Interruption::Failed)?;
+            let before = std::mem::replace(&mut left, self.unread(&ends));
+            if left < before || left == 0 {
+                advanced = Instant::now();
+            } else if advanced.elapsed() > PATIENCE {
+                return Err(failed(
+                    "a leader returns no records: it is new, or the plugins of the view need more time",
+                ));
+            } else {
+                sleep(STALL).await;
+            }
+        }
+        for (_, copy) in self.partitions.iter_mut().filter(|(partition, _)| ends.contains_key(*partition)) {
+            copy.complete_at = Some(began);
+        }
+        self.built_at = self.built_at.or(Some(Instant::now()));
+        Ok(total)
+    }
+
+    /// Notes where the logs begin now, and returns where they end.
+    async fn locate(
+        &mut self,
+        io: &TopicIo,
+        source: &IndexSource,
+        wanted: &[PartitionId],
+    ) -> Result<BTreeMap<PartitionId, Offset>, Interruption> {
+        let offsets = |spec| io.client.offsets(&source.stored, wanted, spec);
+        let both = timeout(PATIENCE, try_join(offsets(OffsetSpec::LogStart), offsets(OffsetSpec::LastStable)));
+        let (starts, ends) = both.await.map_err(|_| failed("a leader has not answered in time"))??;
+        for (partition, start) in starts {
+            let copy = self.partitions.entry(partition).or_insert(PartitionCopy {
+                indexed: IndexedPartition { partition, start, end: start, checkpoint: None },
+                last_epoch: None,
+                leader_epoch: LeaderEpoch::NONE,
+                complete_at: None,
+            });
+            if start < copy.indexed.start || ends.get(&partition).is_some_and(|end| start.max(*end) < copy.indexed.end)
+            {
+                return Err(Interruption::Outdated);
+            }
+            self.needs_sweep |= start > copy.indexed.start;
+            copy.indexed.start = start;
+            if start >= copy.indexed.end {
+                (copy.indexed.end, copy.last_epoch) = (start, None);
+            }
+        }
+        Ok(ends)
+    }
+
+    fn unread(&self, ends: &BTreeMap<PartitionId, Offset>) -> u64 {
+        let unread = |it: IndexedPartition| u64::try_from(ends.get(&it.partition)?.since(it.end)).ok();
+        self.partitions().filter_map(unread).sum()
+    }
+
+    /// Returns the next fetches with their ends. A new leader is asked about the last batch even if nothing is unread.
+    fn fetches(&self, source: &IndexSource, ends: &BTreeMap<PartitionId, Offset>) -> Vec<(FetchPosition, Offset)> {
+        let fetch = |(partition, end): (&PartitionId, &Offset)| {
+            let (copy, led) = (self.partitions.get(partition)?, source.stored.partition(*partition)?);
+            let (offset, last_epoch) =
+                (copy.indexed.end, copy.last_epoch.filter(|_| copy.leader_epoch != led.leader_epoch));
+            let position =
+                || FetchPosition { partition: PartitionRef::of(&source.topic, *partition), offset, last_epoch };
+            (offset < *end || last_epoch.is_some()).then(|| (position(), *end))
+        };
+        ends.iter().filter_map(fetch).take(FETCHES).collect()
+    }
+
+    async fn apply(
+        &mut self,
+        context: &Arc<IndexContext>,
+        source: &IndexSource,
+        mut decoder: EntryDecoder,
+        fetched: Vec<FetchedRange>,
+    ) -> Result<EntryDecoder, Interruption> {
+        let (store, files) = (self.store.clone(), Arc::clone(&context.files));
+        let job = move || {
+            let most = JOB.0 / fetched.len().max(1);
+            let applied = Vec::from_iter(fetched.into_iter().map(|it| apply_range(&store, &mut decoder, it, most)));
+            files.spill(&store).map(|()| (decoder, applied))
+        };
+        let outcome = context.io.compute(job).await.map_err(crate::FollowError::from).flatten();
+        let (decoder, applied) = outcome.map_err(|error| {
+            *self = Self::new();
+            Interruption::Failed(error.into())
+        })?;
+        // A range that is not noted is fetched and applied again, which gives the same entries.
+        for range in applied {
+            let AppliedRange { partition, next, last_epoch, checkpoint, has_gap } = range?;
+            let (Some(copy), Some(led)) = (self.partitions.get_mut(&partition), source.stored.partition(partition))
+            else {
+                continue;
+            };
+            // Views have gaps anyway, and their readers fetch the record of each entry again.
+            let is_late = |at: Instant| at.elapsed() >= source.delete_retention(&context.io);
+            if has_gap && !source.is_view() && copy.complete_at.is_some_and(is_late) {
+                return Err(Interruption::Outdated);
+            }
+            (copy.indexed.end, copy.indexed.checkpoint) = (next, checkpoint.or(copy.indexed.checkpoint));
+            (copy.last_epoch, copy.leader_epoch) = (last_epoch.or(copy.last_epoch), led.leader_epoch);
+        }
+        Ok(decoder)
+    }
+
+    /// Removes a few entries whose records were deleted, if there can be any.
+    pub async fn sweep_some(&mut self, context: &IndexContext) {
+        let Some(from) = self.sweep_at.take().or_else(|| std::mem::take(&mut self.needs_sweep).then(Vec::new)) else {
+            return;
+        };
+        let (store, starts) =
+            (self.store.clone(), BTreeMap::from_iter(self.partitions().map(|it| (it.partition, it.start))));
+        match context.io.compute(move || sweep(&store, &starts, &from)).await {
+            Ok(Ok(rest)) => self.sweep_at = rest,
+            _ => *self = Self::new(),
+        }
+    }
+}
+
+fn failed(reason: &str) -> Interruption {
+    Interruption::Failed(IndexError::Unavailable(reason.to_owned()))
+}
+
+/// Fetches from the leader that `source` names, so that its epoch belongs to the batches.
+async fn fetch(
+    source: &IndexSource,
+    position: FetchPosition,
+    end: Offset,
+    bytes: i32,
+) -> Result<FetchedRange, Interruption> {
+    let (partition, offset, asks_for_epoch) =
+        (position.partition.index, position.offset, position.last_epoch.is_some());
+    let leader = source.stored.partition(partition).ok_or(TopicError::Deleted)?.leader;
+    let options = FetchOptions { partition_max_bytes: bytes, ..FetchOptions::COMMITTED };
+    let answer = source.client.fetch(Destination::Broker(leader), &[position], options).await?.pop();
+    match answer.ok_or_else(|| failed("the response to a fetch has no partition"))? {
+        Ok(fetched) if fetched.diverges_at.is_some() => Err(Interruption::Outdated),
+        Ok(fetched) => Ok((partition, offset..end, fetched)),
+        // A leader that does not know the epoch at all answers with an error.
+        Err(error) if asks_for_epoch && !error.is_of_failover() => Err(Interruption::Outdated),
+        Err(error) if source.is_view() && !error.is_of_failover() => Err(failed(&format!(
+            "{error}; a plugin of the view may have halted at a record, which its refusals would show"
+        ))),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Applies at most `most` records, or none if their schemas are not loaded yet. Blocks.
+fn apply_range(
+    store: &KeyedStore,
+    decoder: &mut EntryDecoder,
+    (partition, range, fetched): FetchedRange,
+    most: usize,
+) -> Result<AppliedRange, TopicError> {
+    let (from, (batches, aborted)) = (range.start, fetched.into_batches());
+    let headers = Vec::from_iter(batches.iter().map(|batch| *batch.header()));
+    let mut chunk = chunk::merge(batches, aborted, range, most)?;
+    if let Some((error, _)) = chunk.unreadable.take().filter(|_| chunk.next == from) {
+        let topic = "the topic".to_owned();
+        return Err(TopicError::Unreadable { topic, partition, offset: from, source: Box::new(error) });
+    }
+    let mut applied = AppliedRange { partition, next: from, last_epoch: None, checkpoint: None, has_gap: false };
+    let Some(decoded) = decoder.decode(partition, &chunk)? else { return Ok(applied) };
+    decoded.changes.into_iter().for_each(|change| store.restore(change));
+    let mut expected = from;
+    for header in headers {
+        let is_thinned = i64::from(header.records_count) < header.next_offset().since(header.base_offset);
+        applied.has_gap |= expected < chunk.next && (header.base_offset > expected || is_thinned);
+        expected = header.next_offset();
+        if header.base_offset <= chunk.next {
+            applied.last_epoch = Some(header.leader_epoch.get());
+        }
+    }
+    Ok(AppliedRange { next: chunk.next, checkpoint: decoded.checkpoint, ..applied })
+}
