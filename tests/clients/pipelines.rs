@@ -1,5 +1,5 @@
-//! Generated chains of filters, new keys, windows, dedupe and joins give the results that `duckdb` computes from the same
-//! input. `python/pipelines/README.md` describes the cases. `MILLRACE_CASES` sets their number.
+//! Generated chains of filters, new keys, windows, dedupe and joins give the results that `duckdb` computes from the
+//! same input. `python/pipelines/README.md` describes the cases. `MILLRACE_CASES` sets their number.
 
 use millrace_tests::broker::{millrace, skipped_on_kafka};
 use millrace_tests::{paths, tools};
