@@ -12,11 +12,12 @@ use serde::Serialize;
 use std::path::PathBuf;
 
 /// The imports for which a topic file needs a grant, and the grant.
-const GRANTS: [(&str, &str); 5] = [
+const GRANTS: [(&str, &str); 6] = [
     ("millrace:plugin/clock@", "clock = true"),
     ("millrace:plugin/random@", "random = true"),
     ("millrace:plugin/state@", "stage = \"follow\" and state = \"SIZE\""),
     ("millrace:plugin/table@", "stage = \"follow\" and table.topic = \"TOPIC\""),
+    ("millrace:plugin/http@", "stage = \"follow\" and network = [\"HOST:PORT\"]"),
     ("wasi:http/", "stage = \"follow\" and network = [\"HOST:PORT\"]"),
 ];
 

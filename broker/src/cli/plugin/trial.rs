@@ -85,7 +85,7 @@ impl Trial<'_> {
         let (loaded, cancel) = (loaded.map_err(|error| failed(&error))?, CancelToken::default());
         let attached = match runtime.attach(&loaded, options.clone(), &cancel) {
             // All its requests are denied.
-            Err(AttachError::Http) => {
+            Err(AttachError::Http | AttachError::Services) => {
                 outside_task(|| runtime.attach_granted(&loaded, options, Grants::default(), &cancel))
             }
             attached => attached,

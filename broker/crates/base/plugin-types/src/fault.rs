@@ -59,6 +59,9 @@ pub enum Fault {
     /// The guest has read the clock or random numbers without this grant. The operator must decide, so no fault policy applies.
     #[error("the plugin needs `{0} = true` in its topic file, and a node that allows it")]
     NotGranted(&'static str),
+    /// A service that the plugin calls is down or overloaded. That says nothing about the record, so no fault policy applies.
+    #[error("the plugin waits for a service: {0}")]
+    Service(String),
     /// The caller cancelled the call.
     #[error("the call was cancelled")]
     Cancelled,
@@ -66,7 +69,7 @@ pub enum Fault {
 
 impl Fault {
     /// All values that [`Self::kind`] returns.
-    pub const KINDS: [&str; 12] = [
+    pub const KINDS: [&str; 13] = [
         "trap",
         "time",
         "memory",
@@ -78,6 +81,7 @@ impl Fault {
         "large",
         "instance",
         "not-granted",
+        "service",
         "cancelled",
     ];
 
@@ -95,13 +99,14 @@ impl Fault {
             Self::Large { .. } => "large",
             Self::Instance(_) | Self::NoPlace(_) => "instance",
             Self::NotGranted(_) => "not-granted",
+            Self::Service(_) => "service",
             Self::Cancelled => "cancelled",
         }
     }
 
     /// Returns true for a fault of the host that a record sets off, and that usually lasts until an operator acts.
     pub const fn needs_operator(&self) -> bool {
-        matches!(self, Self::StateFull(_) | Self::StateStore(_) | Self::NotGranted(_))
+        matches!(self, Self::StateFull(_) | Self::StateStore(_) | Self::NotGranted(_) | Self::Service(_))
     }
 
     /// Returns true if neither the plugin nor its records are at fault, so that the same call may succeed later.
@@ -114,6 +119,7 @@ impl Fault {
                 | Self::Instance(_)
                 | Self::NoPlace(_)
                 | Self::NotGranted(_)
+                | Self::Service(_)
                 | Self::Cancelled
                 | Self::Wait(_)
         )

@@ -20,7 +20,7 @@ use crate::shortage::Waiter;
 use crate::threads::let_others_run;
 use crate::ticker::RunningGuard;
 use millrace_plugin_types::{AttachmentOptions, Fault, LimitError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +59,12 @@ impl Attachment {
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {
         let kind = plugin.kind().ok_or(AttachError::Connector)?;
+        if plugin.calls_services() && kind == Kind::Aggregate {
+            return Err(AttachError::ServicesOfAggregate);
+        }
+        if plugin.calls_services() && granted.is_none() {
+            return Err(AttachError::Services);
+        }
         if plugin.0.uses_http && granted.is_none() {
             return Err(AttachError::Http);
         }
@@ -118,6 +124,17 @@ impl Attachment {
     /// Returns true if the plugin can wait for other systems, so that `limits.time` does not bound the duration of a call.
     pub const fn can_wait(&self) -> bool {
         self.granted.is_some()
+    }
+
+    /// Returns how many of these records can have a request to a service under way at the same time. It is 0 for a plugin that does not
+    /// [call services](Plugin::calls_services).
+    pub fn concurrency(&self, records: &Records, range: Range<usize>) -> usize {
+        let Some(services) = self.granted.as_ref().and_then(|granted| granted.services.as_ref()) else { return 0 };
+        let (words, mut keys) = (records.words.get(range).unwrap_or_default(), BTreeSet::new());
+        let is_first = |&&[at, len, ..]: &&[u32; WORDS]| {
+            len == NULL || keys.insert(records.data.get(at as usize..at as usize + len as usize))
+        };
+        words.iter().filter(is_first).take(services.concurrency()).count()
     }
 
     /// Returns true if [`Self::call_inline`] would find an instance now.

@@ -142,6 +142,18 @@ pub enum AttachError {
          (componentize-js: `--disable http --disable fetch-event`)"
     )]
     Http,
+    /// The plugin imports `wit/http.wit`, but has no grant for it.
+    #[error(
+        "it imports millrace:plugin/http, which needs stage = \"follow\" and network = [\"HOST:PORT\"]; or remove that \
+         import from its world"
+    )]
+    Services,
+    /// An aggregate imports `wit/http.wit`.
+    #[error(
+        "an aggregate cannot import millrace:plugin/http, because it changes its state one record after the other; call \
+         the service in a transform before or after it"
+    )]
+    ServicesOfAggregate,
     /// An exported function is missing or has the wrong type.
     #[error("its function {name} does not match the interface: {reason}")]
     Signature {

@@ -39,7 +39,7 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 16] = [
+pub(crate) const OURS: [&str; 17] = [
     "types",
     "connector-types",
     "logging",
@@ -55,8 +55,9 @@ pub(crate) const OURS: [&str; 16] = [
     "ordering",
     "table",
     "waiting",
-    // Its functions trap, except in the engine of the connectors.
+    // The functions of these two trap, except in the engine of the connectors.
     "tls",
+    "http",
 ];
 
 /// Defines the functions of one of [`OURS`].

@@ -35,7 +35,8 @@
 //! (`plugin-host/precompiled.rs`).
 //!
 //! Connectors, and plugins with grants, run on fibers of the second engine, so they occupy no thread while they wait
-//! (`plugin-host/connector/granted.rs`).
+//! (`plugin-host/connector/granted.rs`). The HTTP requests of the records of one call run concurrently
+//! (`plugin-host/connector/services/mod.rs`).
 //!
 //! # Compatibility with earlier releases
 //!

@@ -138,6 +138,11 @@ impl Plugin {
         self.0.imports.iter().any(|name| name.starts_with("millrace:plugin/outputs@"))
     }
 
+    /// Returns true if the plugin sends requests through `wit/http.wit`.
+    pub fn calls_services(&self) -> bool {
+        self.0.imports.iter().any(|name| name.starts_with("millrace:plugin/http@"))
+    }
+
     /// Checks that a compiled component is a plugin.
     pub(crate) fn inspect(component: &Component, hash: ContentHash) -> Result<Self, LoadError> {
         let engine = component.engine();

@@ -7,6 +7,7 @@ use crate::cache::Cache;
 use crate::cancel::CancelToken;
 use crate::compiler::{self, Compiler, too_many_parts};
 use crate::connector::granted::Granted;
+use crate::connector::services::Services;
 use crate::connector::{ConnectorInstance, ConnectorOptions, Failure};
 use crate::error::{AttachError, LoadError, RuntimeError};
 use crate::host::Host;
@@ -217,12 +218,15 @@ impl Runtime {
     pub fn attach_granted(
         &self,
         plugin: &Plugin,
-        options: AttachmentOptions,
+        mut options: AttachmentOptions,
         grants: Grants,
         cancel: &CancelToken,
     ) -> Result<Attachment, AttachError> {
         let Linked::OfRecords { pre, .. } = &plugin.0.linked else { return Err(AttachError::Connector) };
-        let granted = Granted::new(&self.0, pre.component(), grants)?;
+        let mut granted = Granted::new(&self.0, pre.component(), grants)?;
+        if plugin.calls_services() {
+            granted.services = Some(Services::new(&mut options.config).map_err(AttachError::Configure)?);
+        }
         Attachment::new(Arc::clone(&self.0), (plugin.clone(), Some(granted)), options, cancel)
     }
 

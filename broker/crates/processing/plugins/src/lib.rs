@@ -436,6 +436,10 @@ impl PluginsInner {
         let failed = |cause| AttachmentError::new(&attachment.plugin, cause);
         let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
         check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
+        // Only the sandbox grants `state`, and it takes the network away on purpose.
+        if plugin.calls_services() && attachment.grants.network.is_empty() && !attachment.grants.state {
+            return Err(failed(millrace_plugin_host::AttachError::Services.into()));
+        }
         let HostGrants { clock, random } =
             narrowed(attachment.host_grants, self.options.host_grants).map_err(failed)?;
         let (mut inputs, mut broadcast) = (Vec::new(), Vec::new());

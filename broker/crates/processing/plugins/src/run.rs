@@ -50,10 +50,13 @@ impl CallSize {
     }
 
     /// Notes the time of a call that has succeeded. The size grows at most to twice the records of that call.
-    fn measure(&self, records: usize, took_ns: u64, intended_ns: u64) {
+    ///
+    /// `concurrent` records of the call have waited for a service together. Fewer would take as long, and a slow service would get them one
+    /// by one for ever.
+    fn measure(&self, (records, concurrent): (usize, usize), took_ns: u64, intended_ns: u64) {
         let fitting = usize::try_from((records as u64).saturating_mul(intended_ns) / took_ns.max(1));
         let size = self.get();
-        let next = fitting.unwrap_or(usize::MAX).clamp(1, size.max(2 * records));
+        let next = fitting.unwrap_or(usize::MAX).max(2 * concurrent).clamp(1, size.max(2 * records));
         if next != size {
             self.0.store(next, Ordering::Relaxed);
         }
@@ -346,7 +349,8 @@ impl<'a> AttachmentRun<'a> {
             true => RUN_NS,
             false => u64::try_from((limit / SHARE_OF_LIMIT).as_nanos()).unwrap_or(u64::MAX).min(RUN_NS),
         };
-        self.state.call_size.measure(range.len(), took_ns, intended_ns);
+        let concurrent = self.attached.concurrency(self.records, range.clone());
+        self.state.call_size.measure((range.len(), concurrent), took_ns, intended_ns);
         // An invalid answer is a fault, and halts in the same way.
         if self.state.effect() == Effect::Halted && !answer.rejected().is_empty() && range != (0..1) {
             return Err(CallError::Halts);

@@ -2,6 +2,7 @@
 
 use super::host::ConnectorHost;
 use super::linker::link;
+use super::services::{Requests, Services};
 use super::store::ConnectorState;
 use crate::cancel::CancelToken;
 use crate::error::AttachError;
@@ -12,13 +13,14 @@ use millrace_plugin_types::{Fault, Grants};
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use wasmtime::component::{Component, ComponentNamedList, Instance, InstancePre, Lift, Lower, TypedFunc};
 use wasmtime::{Result, Store};
 
-/// The longest duration of a call, most of which is spent waiting.
+/// The longest duration of a call, most of which is spent waiting. The requests of `wit/http.wit` have limits of their own, and do not count.
 const LONGEST_CALL: Duration = Duration::from_secs(60);
 /// How often a call that waits checks whether it is cancelled.
 const CHECK: Duration = Duration::from_millis(50);
@@ -28,6 +30,8 @@ pub(crate) struct Granted {
     pub host: Arc<ConnectorHost>,
     pub pre: InstancePre<ConnectorState>,
     grants: Grants,
+    /// `None` unless the plugin imports `wit/http.wit`.
+    pub services: Option<Arc<Services>>,
 }
 
 impl fmt::Debug for Granted {
@@ -47,18 +51,23 @@ impl Granted {
         let component = unsafe { Component::deserialize(&host.engine, code) }.map_err(|error| failed(&error))?;
         let linker = link(&host.engine).map_err(|error| failed(&error))?;
         let pre = linker.instantiate_pre(&component).map_err(|error| failed(&error))?;
-        Ok(Self { host, pre, grants })
+        Ok(Self { host, pre, grants, services: None })
     }
 
     /// Returns the data of a new instance.
     pub(crate) fn state(&self, mut base: State) -> Result<ConnectorState, AttachError> {
         base.waits = true;
-        ConnectorState::new(base, &self.grants, &self.host).map_err(|reason| Fault::Instance(reason).into())
+        let mut state = ConnectorState::new(base, &self.grants, &self.host).map_err(Fault::Instance)?;
+        state.requests = self.services.clone().map(Requests::new);
+        Ok(state)
     }
 }
 
+/// The threads that serve a call, its token, and whether it waits for a request of `wit/http.wit`.
+type CallContext = (Handle, CancelToken, Option<Arc<AtomicBool>>);
+
 /// Runs a call on this guest thread, which gives up its slot for that. The threads of the connectors wake it when the guest can continue.
-fn wait_for<T>((threads, cancel): (Handle, CancelToken), call: impl Future<Output = Result<T>>) -> Result<T> {
+fn wait_for<T>((threads, cancel, is_in_request): CallContext, call: impl Future<Output = Result<T>>) -> Result<T> {
     will_take_long();
     threads.block_on(async {
         // A stall of the node counts as one check, because it is not the fault of a record.
@@ -67,6 +76,7 @@ fn wait_for<T>((threads, cancel): (Handle, CancelToken), call: impl Future<Outpu
             match timeout(CHECK, &mut call).await {
                 Ok(result) => return result,
                 Err(_) if cancel.is_cancelled() => return Err(Fault::Cancelled.into()),
+                Err(_) if is_in_request.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) => {}
                 Err(_) if waited >= LONGEST_CALL => return Err(Fault::NoAnswer(LONGEST_CALL).into()),
                 Err(_) => waited += CHECK,
             }
@@ -74,8 +84,9 @@ fn wait_for<T>((threads, cancel): (Handle, CancelToken), call: impl Future<Outpu
     })
 }
 
-fn waiting(store: &Store<ConnectorState>) -> (Handle, CancelToken) {
-    (store.data().threads.clone(), store.data().base.cancel.clone())
+fn waiting(store: &Store<ConnectorState>) -> CallContext {
+    let ConnectorState { threads, base, requests, .. } = store.data();
+    (threads.clone(), base.cancel.clone(), requests.as_ref().map(|requests| Arc::clone(&requests.is_waiting)))
 }
 
 impl Mode for ConnectorState {
@@ -93,6 +104,8 @@ impl Mode for ConnectorState {
         if let Some(denied) = store.data().gate.take_denied() {
             store.data_mut().base.log(crate::state::Level::Warn, denied.replacen("grants.", "", 1));
         }
-        result
+        let result = result?;
+        store.data_mut().requests.as_mut().map_or(Ok(()), Requests::end_call)?;
+        Ok(result)
     }
 }

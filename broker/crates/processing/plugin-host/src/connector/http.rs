@@ -19,9 +19,9 @@ use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for which a connection is used again. Many servers close one after five seconds, and a request at that moment would be lost.
-const KEPT: Duration = Duration::from_secs(4);
+pub(super) const KEPT: Duration = Duration::from_secs(4);
 /// The time for which a request waits until the last response on a connection has ended.
-const BUSY: Duration = Duration::from_millis(20);
+pub(super) const BUSY: Duration = Duration::from_millis(20);
 
 /// Trusts the certificates of the system, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name.
 static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
@@ -35,14 +35,14 @@ static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
 
 type Completion = Box<dyn Future<Output = Result<(), Error>> + Send>;
 /// An address, and whether it speaks TLS.
-type Origin = (Address, bool);
+pub(super) type Origin = (Address, bool);
 /// A connection, and when it was used.
 type Idle = (Connection, Instant);
 
 /// The HTTP client of one instance. It keeps one connection to each origin.
 #[derive(Clone)]
 pub(super) struct Client {
-    gate: Arc<Gate>,
+    pub(super) gate: Arc<Gate>,
     idle: Arc<Mutex<BTreeMap<Origin, Idle>>>,
     /// What the guest has chosen instead of [`TLS`].
     pub(super) tls: Option<TlsConnector>,
@@ -104,7 +104,8 @@ impl Client {
         is_ready.then_some(connection)
     }
 
-    async fn connect(&self, (address, is_tls): &Origin) -> Result<Connection, Error> {
+    /// Opens a connection to one of the addresses to which the origin may resolve. The caller must have checked that it is granted.
+    pub(super) async fn connect(&self, (address, is_tls): &Origin) -> Result<Connection, Error> {
         if !has_spare_descriptors() {
             return Err(Error::ConnectionRefused);
         }

@@ -42,6 +42,7 @@ pub(crate) fn link(engine: &Engine) -> Result<Linker<ConnectorState>, LoadError>
         wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)?;
         restrict(linker.allow_shadowing(true))?;
         super::sessions::define(&mut linker.instance("millrace:plugin/tls@0.1.0")?)?;
+        super::services::define(&mut linker.instance("millrace:plugin/http@0.1.0")?)?;
         OURS.into_iter()
             .try_for_each(|name| define_ours(name, &mut linker.instance(&format!("millrace:plugin/{name}@0.1.0"))?))
     };

@@ -18,6 +18,7 @@ mod http;
 mod instance;
 pub(crate) mod linker;
 mod polled;
+pub(crate) mod services;
 mod sessions;
 pub(crate) mod store;
 mod types;

@@ -4,6 +4,7 @@ use super::descriptors::open_without_links;
 use super::grants::Gate;
 use super::host::ConnectorHost;
 use super::http::Client;
+use super::services::Requests;
 use super::sessions::Sessions;
 use crate::state::{Output, State};
 use millrace_model::lock;
@@ -37,6 +38,8 @@ pub(crate) struct ConnectorState {
     wasi: WasiCtx,
     http: WasiHttpCtx,
     pub(super) client: Client,
+    /// `None` unless it is a plugin that imports `wit/http.wit`.
+    pub(super) requests: Option<Requests>,
     pub(super) tls: Sessions,
     table: ResourceTable,
     printed: [(Output, Printed); 2],
@@ -74,6 +77,7 @@ impl ConnectorState {
             wasi: wasi.build(),
             http: WasiHttpCtx::new(),
             client,
+            requests: None,
             tls: Sessions::new(host.certificates.clone()),
             table,
             printed,

@@ -40,7 +40,12 @@ pub(super) fn unusable_grants(plugin: &PluginUse, name: &str, imports: &[String]
     let has_clock = is_optional && host_grants.clock && !unstated_grants.clock;
     let has_random = is_optional && host_grants.random && !unstated_grants.random;
     let all: [(&str, bool, &str, &[&str]); 5] = [
-        ("network", !grants.network.is_empty(), "HTTP or sockets", &["wasi:http/", "wasi:sockets/"]),
+        (
+            "network",
+            !grants.network.is_empty(),
+            "HTTP or sockets",
+            &["millrace:plugin/http", "wasi:http/", "wasi:sockets/"],
+        ),
         ("dirs", !grants.dirs.is_empty(), "files", &["wasi:filesystem/"]),
         ("env", !grants.env.is_empty(), "the environment", &["wasi:cli/environment"]),
         ("clock", has_clock, "a clock", &["wasi:clocks/", "millrace:plugin/clock"]),
@@ -76,6 +81,7 @@ mod tests {
         for (key, value, import) in [
             ("network", "['localhost:80']", "wasi:http/outgoing-handler"),
             ("network", "['localhost:80']", "wasi:sockets/tcp"),
+            ("network", "['localhost:80']", "millrace:plugin/http"),
             ("dirs", "['/srv/maps']", "wasi:filesystem/preopens"),
             ("env", "{ A = 'a' }", "wasi:cli/environment"),
             ("clock", "true", "millrace:plugin/clock"),
