@@ -97,6 +97,10 @@ export const internal: {
   text(content: Uint8Array): string | null;
   collect(results: Results | void | Record): void;
   position(): number;
+  open(batch: unknown): number;
+  rejection(index: number, error: unknown): { reason: string };
+  leave(): unknown;
+  enter(position: number, saved?: unknown): Record;
   close?: (record: Record, isWoken: boolean) => void;
 };
 

@@ -37,6 +37,18 @@ let changes, assigned, emitted, isDropped;
 /** For state.js and windows.js, which only aggregates can import. The first replaces `process`, and the second sets `close`. */
 export const internal = { bytes, text, collect, position: () => at / WORDS, process: (record, call) => call(record), close: undefined };
 
+// For http.js, in which the records of a batch take turns.
+Object.assign(internal, {
+  open,
+  rejection,
+  leave: () => [changes, assigned, emitted, isDropped],
+  enter(position, saved = []) {
+    at = position * WORDS;
+    [changes, assigned, emitted, isDropped] = saved;
+    return record;
+  },
+});
+
 export class Reject extends Error {
   name = "Reject";
 }
@@ -378,7 +390,7 @@ const PLACE = /([\w.-]+\.[cm]?[jt]s:\d+)[:\d]*\)?$/;
  */
 function frames(error) {
   const lines = String(error.stack).split("\n");
-  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|state|windows)\.js:/.test(line));
+  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|http|state|windows)\.js:/.test(line));
 }
 
 /**

@@ -58,6 +58,10 @@
 //! # }
 //! ```
 //!
+//! # Services
+//!
+//! At the stage follow, a filter, a transform or a router can be an `async fn` that awaits [`http`] requests.
+//!
 //! # Sources and sinks
 //!
 //! A [`connector`] reads from or writes to another system.
@@ -93,6 +97,7 @@ mod caller;
 pub mod connector;
 pub mod examples;
 mod host;
+pub mod http;
 pub mod inputs;
 #[cfg(not(target_arch = "wasm32"))]
 mod native_state;

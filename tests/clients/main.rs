@@ -90,6 +90,7 @@ mod scale;
 mod schema_registry;
 mod schemas;
 mod secrets;
+mod services;
 mod spring;
 mod stages;
 mod stock;

@@ -199,8 +199,17 @@ func open(isRegistered bool, data, index list) ([]byte, [][words]uint32) {
 	if !isRegistered {
 		panic("the plugin registers another kind of function than wit/world.wit names")
 	}
+	batch, records := lift[byte](data), lift[[words]uint32](list{index.address, index.length / words})
+	if plugin.prepare != nil {
+		all := make([]Record, len(records))
+		for i := range records {
+			all[i] = *read(batch, &records[i])
+		}
+		// Until begin, what the broker returns does not overwrite the batch.
+		plugin.prepare(all)
+	}
 	begin()
-	return lift[byte](data), lift[[words]uint32](list{index.address, index.length / words})
+	return batch, records
 }
 
 func read(batch []byte, index *[words]uint32) *Record {

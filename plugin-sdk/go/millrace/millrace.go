@@ -25,6 +25,8 @@ var plugin struct {
 	transform func(*Record) error
 	route     func(*Record) ([]Output, error)
 	aggregate func(*Record) error
+	// prepare gets all records of a call before the function above does. It is nil unless the plugin sends requests.
+	prepare func([]Record)
 	// wake answers a call without records.
 	wake func(*Record) error
 	// closeWindows is nil unless the plugin has windows.

@@ -1,6 +1,8 @@
 //! The attributes `#[millrace::filter]`, `#[millrace::transform]`, `#[millrace::route]` and `#[millrace::aggregate]`, which make a component of a function.
 //!
-//! They leave the function unchanged, so that unit tests can call it, and add the exports of the component to the crate.
+//! The function of a filter, a transform or a router may be `async`, to await the requests of `millrace::http`.
+//!
+//! The attributes leave the function unchanged, so that unit tests can call it, and add the exports of the component to the crate.
 
 use proc_macro::TokenStream;
 use proc_macro2::TokenStream as Tokens;
@@ -116,6 +118,7 @@ const AGGREGATE: Kind = Kind {
 
 fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     let Arguments { whole_batch, reads, wake, caller } = Arguments::parse(kind, arguments)?;
+    let has_reads = reads.is_some();
     let declare = reads.map(|reads| {
         quote! {
             #[allow(unused_variables)]
@@ -132,6 +135,11 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     }?;
     let config = &signature.config;
     let call = call(kind, whole_batch, &function.sig.ident, &signature);
+    let call = match function.sig.asyncness {
+        Some(keyword) => call_async(kind, whole_batch || has_reads, &function.sig.ident, &signature)
+            .map_err(|message| syn::Error::new(keyword.span, message))?,
+        None => call,
+    };
     let declare_wake = wake.is_some().then(|| quote!(::millrace::bindings::event_time::declare();));
     let wake = wake.map(|wake| {
         let config = signature.wants_config.then(|| quote!(, config));
@@ -222,6 +230,32 @@ fn call(kind: &Kind, whole_batch: bool, function: &Ident, signature: &Signature)
     let record = if signature.borrows_record { quote!(&record) } else { quote!(record) };
     let state = kind.has_state.then(|| quote!(, state));
     quote! {{ #unused ::millrace::__private::#call_each(&batch, |record #state| #function(#record #state #config)) }}
+}
+
+/// Generates the calls of a function that awaits requests. `has_arguments` is true with `batch` or `reads`.
+fn call_async(
+    kind: &Kind,
+    has_arguments: bool,
+    function: &Ident,
+    signature: &Signature,
+) -> Result<Tokens, &'static str> {
+    let call_batch = kind.call_batch.map(ident).ok_or(
+        "an aggregate cannot be async, because it changes its state one record after the other; call the service in a transform",
+    )?;
+    if has_arguments {
+        return Err(
+            "an async function gets single records with their keys, so it can have neither `batch` nor `reads`",
+        );
+    }
+    let config = signature.wants_config.then(|| quote!(, config));
+    let record = if signature.borrows_record { quote!(&record) } else { quote!(record) };
+    Ok(quote! {{
+        let _ = config;
+        ::millrace::__private::#call_batch(&batch, |batch, answer| {
+            let results = ::millrace::http::run_all(batch, |record| async move { #function(#record #config).await });
+            results.for_each(|result| answer.push(result));
+        })
+    }})
 }
 
 /// The arguments of an attribute.

@@ -550,6 +550,379 @@ pub mod millrace {
                 }
             }
         }
+        /// Requests to HTTP services, for a filter, a transform or a router at the stage `follow`. It needs the grant `network`.
+        ///
+        /// The plugin has a coroutine for each record of a call, and the broker decides which of them runs. The plugin calls `begin`, and then `next`
+        /// until that returns nothing. In each turn, the coroutine of the record runs until it ends or has called `send`. Then the plugin answers
+        /// for the whole batch as usual.
+        ///
+        /// The broker limits the number of concurrent requests, keeps connections open, and repeats a request after a connection error, a timeout,
+        /// the status 429 or a status from 500 to 599. If that does not help, it ends the call, and no fault policy applies. The settings for this are
+        /// the table `http` of the config, which the plugin does not get.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod http {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            use super::super::super::_rt;
+            #[derive(Clone)]
+            pub struct Request {
+                pub method: _rt::String,
+                /// It begins with `http://` or `https://`.
+                pub url: _rt::String,
+                /// Names and values. The broker sets `host`, `content-length` and the headers of the connection.
+                pub headers: _rt::Vec<(_rt::String, _rt::String)>,
+                pub body: _rt::Vec<u8>,
+            }
+            impl ::core::fmt::Debug for Request {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("Request")
+                        .field("method", &self.method)
+                        .field("url", &self.url)
+                        .field("headers", &self.headers)
+                        .field("body", &self.body)
+                        .finish()
+                }
+            }
+            /// A redirect is a response like any other.
+            #[derive(Clone)]
+            pub struct Response {
+                pub status: u16,
+                /// The names are in lower case.
+                pub headers: _rt::Vec<(_rt::String, _rt::String)>,
+                pub body: _rt::Vec<u8>,
+            }
+            impl ::core::fmt::Debug for Response {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("Response")
+                        .field("status", &self.status)
+                        .field("headers", &self.headers)
+                        .field("body", &self.body)
+                        .finish()
+                }
+            }
+            /// Lets a record continue. In its first turn, it has neither a response nor a failure. In each later one, it has one of them.
+            #[derive(Clone)]
+            pub struct Turn {
+                /// The index of the record in the batch of this call, from 0.
+                pub index: u32,
+                pub response: ::core::option::Option<Response>,
+                /// The reason why repeating the request cannot help: it is not valid or not granted, or it or its response is too large. The text
+                /// has no part of the request other than its host, its port and the name of a header.
+                pub failure: ::core::option::Option<_rt::String>,
+            }
+            impl ::core::fmt::Debug for Turn {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("Turn")
+                        .field("index", &self.index)
+                        .field("response", &self.response)
+                        .field("failure", &self.failure)
+                        .finish()
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Names the key of each record of the current call. A record gets its first turn only after the previous one with the same key has
+            /// ended. One without a key waits for no other. A second use in a call traps.
+            #[allow(async_fn_in_trait)]
+            pub fn begin(keys: &[::core::option::Option<_rt::Vec<u8>>]) -> () {
+                unsafe {
+                    let vec1 = keys;
+                    let len1 = vec1.len();
+                    let layout1 = _rt::alloc::Layout::from_size_align(
+                            vec1.len() * (3 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        )
+                        .unwrap();
+                    let (result1, _cleanup1) = wit_bindgen::rt::Cleanup::new(layout1);
+                    for (i, e) in vec1.into_iter().enumerate() {
+                        let base = result1
+                            .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                        {
+                            match e {
+                                Some(e) => {
+                                    *base.add(0).cast::<u8>() = (1i32) as u8;
+                                    let vec0 = e;
+                                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                                    let len0 = vec0.len();
+                                    *base
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>() = len0;
+                                    *base
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>() = ptr0.cast_mut();
+                                }
+                                None => {
+                                    *base.add(0).cast::<u8>() = (0i32) as u8;
+                                }
+                            };
+                        }
+                    }
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/http@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "begin"]
+                        fn wit_import2(_: *mut u8, _: usize);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import2(_: *mut u8, _: usize) {
+                        unreachable!()
+                    }
+                    wit_import2(result1, len1);
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Sends a request for the record whose turn it is. A second use in a turn traps, and so does the 1,001st for a record.
+            #[allow(async_fn_in_trait)]
+            pub fn send(request: &Request) -> () {
+                unsafe {
+                    let Request {
+                        method: method0,
+                        url: url0,
+                        headers: headers0,
+                        body: body0,
+                    } = request;
+                    let vec1 = method0;
+                    let ptr1 = vec1.as_ptr().cast::<u8>();
+                    let len1 = vec1.len();
+                    let vec2 = url0;
+                    let ptr2 = vec2.as_ptr().cast::<u8>();
+                    let len2 = vec2.len();
+                    let vec6 = headers0;
+                    let len6 = vec6.len();
+                    let layout6 = _rt::alloc::Layout::from_size_align(
+                            vec6.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        )
+                        .unwrap();
+                    let (result6, _cleanup6) = wit_bindgen::rt::Cleanup::new(layout6);
+                    for (i, e) in vec6.into_iter().enumerate() {
+                        let base = result6
+                            .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                        {
+                            let (t3_0, t3_1) = e;
+                            let vec4 = t3_0;
+                            let ptr4 = vec4.as_ptr().cast::<u8>();
+                            let len4 = vec4.len();
+                            *base
+                                .add(::core::mem::size_of::<*const u8>())
+                                .cast::<usize>() = len4;
+                            *base.add(0).cast::<*mut u8>() = ptr4.cast_mut();
+                            let vec5 = t3_1;
+                            let ptr5 = vec5.as_ptr().cast::<u8>();
+                            let len5 = vec5.len();
+                            *base
+                                .add(3 * ::core::mem::size_of::<*const u8>())
+                                .cast::<usize>() = len5;
+                            *base
+                                .add(2 * ::core::mem::size_of::<*const u8>())
+                                .cast::<*mut u8>() = ptr5.cast_mut();
+                        }
+                    }
+                    let vec7 = body0;
+                    let ptr7 = vec7.as_ptr().cast::<u8>();
+                    let len7 = vec7.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/http@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "send"]
+                        fn wit_import8(
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                            _: usize,
+                        );
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import8(
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import8(
+                        ptr1.cast_mut(),
+                        len1,
+                        ptr2.cast_mut(),
+                        len2,
+                        result6,
+                        len6,
+                        ptr7.cast_mut(),
+                        len7,
+                    );
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Waits for the next turn, and returns nothing when all records have ended. The record of the previous turn has ended unless it has
+            /// called `send`. `limits.time` applies to each turn.
+            #[allow(async_fn_in_trait)]
+            pub fn next() -> ::core::option::Option<Turn> {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 11 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 11
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/http@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "next"]
+                        fn wit_import1(_: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: *mut u8) {
+                        unreachable!()
+                    }
+                    wit_import1(ptr0);
+                    let l2 = i32::from(*ptr0.add(0).cast::<u8>());
+                    let result22 = match l2 {
+                        0 => None,
+                        1 => {
+                            let e = {
+                                let l3 = *ptr0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<i32>();
+                                let l4 = i32::from(
+                                    *ptr0
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<u8>(),
+                                );
+                                let l18 = i32::from(
+                                    *ptr0
+                                        .add(8 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<u8>(),
+                                );
+                                Turn {
+                                    index: l3 as u32,
+                                    response: match l4 {
+                                        0 => None,
+                                        1 => {
+                                            let e = {
+                                                let l5 = i32::from(
+                                                    *ptr0
+                                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<u16>(),
+                                                );
+                                                let l6 = *ptr0
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l7 = *ptr0
+                                                    .add(5 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let base14 = l6;
+                                                let len14 = l7;
+                                                let mut result14 = _rt::Vec::with_capacity(len14);
+                                                for i in 0..len14 {
+                                                    let base = base14
+                                                        .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                                    let e14 = {
+                                                        let l8 = *base.add(0).cast::<*mut u8>();
+                                                        let l9 = *base
+                                                            .add(::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>();
+                                                        let len10 = l9;
+                                                        let bytes10 = _rt::Vec::from_raw_parts(
+                                                            l8.cast(),
+                                                            len10,
+                                                            len10,
+                                                        );
+                                                        let l11 = *base
+                                                            .add(2 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>();
+                                                        let l12 = *base
+                                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>();
+                                                        let len13 = l12;
+                                                        let bytes13 = _rt::Vec::from_raw_parts(
+                                                            l11.cast(),
+                                                            len13,
+                                                            len13,
+                                                        );
+                                                        (_rt::string_lift(bytes10), _rt::string_lift(bytes13))
+                                                    };
+                                                    result14.push(e14);
+                                                }
+                                                _rt::cabi_dealloc(
+                                                    base14,
+                                                    len14 * (4 * ::core::mem::size_of::<*const u8>()),
+                                                    ::core::mem::size_of::<*const u8>(),
+                                                );
+                                                let l15 = *ptr0
+                                                    .add(6 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l16 = *ptr0
+                                                    .add(7 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len17 = l16;
+                                                Response {
+                                                    status: l5 as u16,
+                                                    headers: result14,
+                                                    body: <_ as From<
+                                                        _rt::Vec<_>,
+                                                    >>::from(_rt::Vec::from_raw_parts(l15.cast(), len17, len17)),
+                                                }
+                                            };
+                                            Some(e)
+                                        }
+                                        _ => _rt::invalid_enum_discriminant(),
+                                    },
+                                    failure: match l18 {
+                                        0 => None,
+                                        1 => {
+                                            let e = {
+                                                let l19 = *ptr0
+                                                    .add(9 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l20 = *ptr0
+                                                    .add(10 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len21 = l20;
+                                                let bytes21 = _rt::Vec::from_raw_parts(
+                                                    l19.cast(),
+                                                    len21,
+                                                    len21,
+                                                );
+                                                _rt::string_lift(bytes21)
+                                            };
+                                            Some(e)
+                                        }
+                                        _ => _rt::invalid_enum_discriminant(),
+                                    },
+                                }
+                            };
+                            Some(e)
+                        }
+                        _ => _rt::invalid_enum_discriminant(),
+                    };
+                    result22
+                }
+            }
+        }
         /// Lets a plugin get only the parts of records that it needs. This saves time if the other parts are large.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod reads {
@@ -5607,6 +5980,14 @@ mod _rt {
         }
     }
     pub use alloc_crate::string::String;
+    pub use alloc_crate::alloc;
+    pub unsafe fn string_lift(bytes: Vec<u8>) -> String {
+        if cfg!(debug_assertions) {
+            String::from_utf8(bytes).unwrap()
+        } else {
+            unsafe { String::from_utf8_unchecked(bytes) }
+        }
+    }
     use core::fmt;
     use core::marker;
     use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -5681,14 +6062,6 @@ mod _rt {
             }
         }
     }
-    pub use alloc_crate::alloc;
-    pub unsafe fn string_lift(bytes: Vec<u8>) -> String {
-        if cfg!(debug_assertions) {
-            String::from_utf8(bytes).unwrap()
-        } else {
-            unsafe { String::from_utf8_unchecked(bytes) }
-        }
-    }
     pub unsafe fn bool_lift(val: u8) -> bool {
         if cfg!(debug_assertions) {
             match val {
@@ -5713,9 +6086,9 @@ mod _rt {
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2452] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xfa\x11\x01A\x02\x01\
-A\x1d\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2693] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xeb\x13\x01A\x02\x01\
+A\x1f\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
 \x04\0\x0bundo-record\x01\x01\x01p}\x01k\x02\x01@\x01\x03key\x02\0\x03\x04\0\x03\
 get\x01\x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03\
 put\x01\x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01\
@@ -5726,49 +6099,55 @@ p\x08\x01@\x03\x05start\x02\x03end\x03\x05limity\0\x09\x04\0\x04scan\x01\x0a\x03
 keep\x01\x04\x01kx\x01o\x02\x03\x05\x01k\x06\x01@\x01\x03key\x03\0\x07\x04\0\x04\
 kept\x01\x08\x03\0\x20millrace:plugin/event-time@0.1.0\x05\x01\x01B\x04\x01p}\x01\
 k\0\x01@\x01\x03key\0\0\x01\x04\0\x03get\x01\x02\x03\0\x1bmillrace:plugin/table@\
-0.1.0\x05\x02\x01B\x02\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\x04\
-\0\x07declare\x01\0\x03\0\x1bmillrace:plugin/reads@0.1.0\x05\x03\x01B\x0e\x01o\x02\
-ss\x01p\0\x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08password\x07boolean\x07\
-integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04kind\x04\
-\x08required\x7f\x07default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\x01r\x02\
-\x05fields\x06reasons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09retriabl\
-e\x7f\x04\0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05county\x06c\
-onfig\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.0\x05\
-\x04\x01B\x02\x01@\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\0\x03\0\
-\x1dmillrace:plugin/waiting@0.1.0\x05\x05\x02\x03\0\x04\x07failure\x01B+\x02\x03\
-\x02\x01\x06\x04\0\x07failure\x03\0\0\x01p}\x01k\x02\x01r\x02\x07settings\x07con\
-tent\x03\x04\0\x05store\x03\0\x04\x01r\x04\x07trusted\x05\x0bcertificate\x05\x03\
-key\x05\x08password\x05\x04\0\x06stores\x03\0\x06\x01m\x03\x04none\x09authority\x04\
-full\x04\0\x0cverification\x03\0\x08\x01m\x03\x04none\x09requested\x08required\x04\
-\0\x0bclient-auth\x03\0\x0a\x01q\x04\x09handshake\0\0\x04open\0\0\x06closed\0\0\x06\
-failed\x01\x01\0\x04\0\x05state\x03\0\x0c\x01r\x03\x04data\x02\x05reply\x02\x05s\
-tate\x0d\x04\0\x08received\x03\0\x0e\x04\0\x06config\x03\x01\x04\0\x07session\x03\
-\x01\x01ps\x01i\x10\x01j\x01\x13\x01\x01\x01@\x03\x06stores\x07\x0cverification\x09\
-\x09protocols\x12\0\x14\x04\0\x15[static]config.client\x01\x15\x01@\x02\x06store\
-s\x07\x0bclient-auth\x0b\0\x14\x04\0\x15[static]config.server\x01\x16\x01h\x10\x01\
-@\x01\x04self\x17\x01\0\x04\0\x1c[method]config.use-for-https\x01\x18\x01i\x11\x01\
-j\x01\x19\x01\x01\x01@\x02\x06config\x17\x04hosts\0\x1a\x04\0\x17[static]session\
-.connect\x01\x1b\x01@\x01\x06config\x17\0\x1a\x04\0\x16[static]session.accept\x01\
-\x1c\x01h\x11\x01@\x02\x04self\x1d\x05bytes\x02\0\x0f\x04\0\x17[method]session.d\
-ecrypt\x01\x1e\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[method]session.e\
-ncrypt\x01\x1f\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session.close\x01\x20\
-\x01@\x01\x04self\x1d\0\x03\x04\0\x20[method]session.server-end-point\x01!\x03\0\
-\x19millrace:plugin/tls@0.1.0\x05\x07\x01B\x06\x01ps\x01p}\x01r\x02\x06topics\0\x05\
-index\x01\x04\0\x07origins\x03\0\x02\x01@\0\0\x03\x04\0\x03get\x01\x04\x03\0\x1c\
-millrace:plugin/inputs@0.1.0\x05\x08\x01B\x03\x01py\x01@\x01\x07outputs\0\x01\0\x04\
-\0\x06choose\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.0\x05\x09\x01B\x04\x01\
-@\0\x01\0\x04\0\x11declare-any-order\x01\0\x01@\x01\x0cmillisecondsx\x01\0\x04\0\
-\x0ddeclare-delay\x01\x01\x03\0\x1emillrace:plugin/ordering@0.1.0\x05\x0a\x01B\x06\
-\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\x01r\x02\x05\
-indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.\
-1.0\x05\x0b\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05error\x04\0\x05\
-level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\x02\x03\0\
-\x1dmillrace:plugin/logging@0.1.0\x05\x0c\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\
-\0\x1bmillrace:plugin/clock@0.1.0\x05\x0d\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\
-\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x0e\x04\00millrace:sdk/all-with-all-o\
-f-its-exports-removed\x04\0\x0b)\x01\0#all-with-all-of-its-exports-removed\x03\0\
-\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bi\
-ndgen-rust\x060.61.1";
+0.1.0\x05\x02\x01B\x14\x01o\x02ss\x01p\0\x01p}\x01r\x04\x06methods\x03urls\x07he\
+aders\x01\x04body\x02\x04\0\x07request\x03\0\x03\x01r\x03\x06status{\x07headers\x01\
+\x04body\x02\x04\0\x08response\x03\0\x05\x01k\x06\x01ks\x01r\x03\x05indexy\x08re\
+sponse\x07\x07failure\x08\x04\0\x04turn\x03\0\x09\x01k\x02\x01p\x0b\x01@\x01\x04\
+keys\x0c\x01\0\x04\0\x05begin\x01\x0d\x01@\x01\x07request\x04\x01\0\x04\0\x04sen\
+d\x01\x0e\x01k\x0a\x01@\0\0\x0f\x04\0\x04next\x01\x10\x03\0\x1amillrace:plugin/h\
+ttp@0.1.0\x05\x03\x01B\x02\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\
+\x04\0\x07declare\x01\0\x03\0\x1bmillrace:plugin/reads@0.1.0\x05\x04\x01B\x0e\x01\
+o\x02ss\x01p\0\x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08password\x07boole\
+an\x07integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04\
+kind\x04\x08required\x7f\x07default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\
+\x01r\x02\x05fields\x06reasons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09\
+retriable\x7f\x04\0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05cou\
+nty\x06config\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@\
+0.1.0\x05\x05\x01B\x02\x01@\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\
+\0\x03\0\x1dmillrace:plugin/waiting@0.1.0\x05\x06\x02\x03\0\x05\x07failure\x01B+\
+\x02\x03\x02\x01\x07\x04\0\x07failure\x03\0\0\x01p}\x01k\x02\x01r\x02\x07setting\
+s\x07content\x03\x04\0\x05store\x03\0\x04\x01r\x04\x07trusted\x05\x0bcertificate\
+\x05\x03key\x05\x08password\x05\x04\0\x06stores\x03\0\x06\x01m\x03\x04none\x09au\
+thority\x04full\x04\0\x0cverification\x03\0\x08\x01m\x03\x04none\x09requested\x08\
+required\x04\0\x0bclient-auth\x03\0\x0a\x01q\x04\x09handshake\0\0\x04open\0\0\x06\
+closed\0\0\x06failed\x01\x01\0\x04\0\x05state\x03\0\x0c\x01r\x03\x04data\x02\x05\
+reply\x02\x05state\x0d\x04\0\x08received\x03\0\x0e\x04\0\x06config\x03\x01\x04\0\
+\x07session\x03\x01\x01ps\x01i\x10\x01j\x01\x13\x01\x01\x01@\x03\x06stores\x07\x0c\
+verification\x09\x09protocols\x12\0\x14\x04\0\x15[static]config.client\x01\x15\x01\
+@\x02\x06stores\x07\x0bclient-auth\x0b\0\x14\x04\0\x15[static]config.server\x01\x16\
+\x01h\x10\x01@\x01\x04self\x17\x01\0\x04\0\x1c[method]config.use-for-https\x01\x18\
+\x01i\x11\x01j\x01\x19\x01\x01\x01@\x02\x06config\x17\x04hosts\0\x1a\x04\0\x17[s\
+tatic]session.connect\x01\x1b\x01@\x01\x06config\x17\0\x1a\x04\0\x16[static]sess\
+ion.accept\x01\x1c\x01h\x11\x01@\x02\x04self\x1d\x05bytes\x02\0\x0f\x04\0\x17[me\
+thod]session.decrypt\x01\x1e\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[me\
+thod]session.encrypt\x01\x1f\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session\
+.close\x01\x20\x01@\x01\x04self\x1d\0\x03\x04\0\x20[method]session.server-end-po\
+int\x01!\x03\0\x19millrace:plugin/tls@0.1.0\x05\x08\x01B\x06\x01ps\x01p}\x01r\x02\
+\x06topics\0\x05index\x01\x04\0\x07origins\x03\0\x02\x01@\0\0\x03\x04\0\x03get\x01\
+\x04\x03\0\x1cmillrace:plugin/inputs@0.1.0\x05\x09\x01B\x03\x01py\x01@\x01\x07ou\
+tputs\0\x01\0\x04\0\x06choose\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.0\x05\
+\x0a\x01B\x04\x01@\0\x01\0\x04\0\x11declare-any-order\x01\0\x01@\x01\x0cmillisec\
+ondsx\x01\0\x04\0\x0ddeclare-delay\x01\x01\x03\0\x1emillrace:plugin/ordering@0.1\
+.0\x05\x0b\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\
+\0\x02\x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillr\
+ace:plugin/types@0.1.0\x05\x0c\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04wa\
+rn\x05error\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\
+\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x0d\x01B\x02\x01@\0\0\
+x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x0e\x01B\x02\x01@\0\
+\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x0f\x04\00mill\
+race:sdk/all-with-all-of-its-exports-removed\x04\0\x0b)\x01\0#all-with-all-of-it\
+s-exports-removed\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compone\
+nt\x070.258.3\x10wit-bindgen-rust\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

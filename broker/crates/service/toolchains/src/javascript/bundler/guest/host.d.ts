@@ -22,3 +22,14 @@ declare module "millrace:plugin/windows@0.1.0" {
 	};
 	export default windows;
 }
+
+// For http.js of the SDK.
+declare module "millrace:plugin/http@0.1.0" {
+	type Message = { headers: [string, string][]; body: Uint8Array };
+	const http: {
+		begin(keys: (Uint8Array | null)[]): void;
+		send(request: Message & { method: string; url: string }): void;
+		next(): { index: number; response: (Message & { status: number }) | null; failure: string | null } | null;
+	};
+	export default http;
+}

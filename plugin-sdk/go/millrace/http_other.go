@@ -1,0 +1,5 @@
+//go:build !wasm
+
+package millrace
+
+func runAll([]Record, func(int, HTTP)) {}

@@ -1,0 +1,278 @@
+//! Plugins that call an HTTP service through `wit/http.wit`. The guests are `ask-service` and `languages/ask.*`.
+
+use crate::aggregates::{apply, files};
+use crate::commands::{done, run};
+use crate::guests::guest;
+use crate::new_plugin::{Author, MYPY};
+use crate::problems::{await_problem, list};
+use millrace_tests::broker::Broker;
+use millrace_tests::client::{Commands as _, Library};
+use millrace_tests::patience::until;
+use millrace_tests::record::Record;
+use millrace_tests::{delay, paths, session};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::{fs, thread};
+
+const TOKEN: &str = "do-not-show";
+
+/// What a service has seen. The body of each request is the number of a record and what the service must do with it.
+#[derive(Default)]
+struct Requests {
+    is_down: bool,
+    connections: usize,
+    active: usize,
+    peak: usize,
+    /// The times at which the requests for each record have arrived.
+    arrivals: BTreeMap<usize, Vec<Instant>>,
+    answered: BTreeSet<usize>,
+    /// The records that have come before the previous one with their key had its last response.
+    early: Vec<usize>,
+}
+
+/// A service on loopback.
+struct Service {
+    port: u16,
+    latency: Duration,
+    /// The key of a record is its number modulo this.
+    keys: usize,
+    seen: Mutex<Requests>,
+    /// A listener that no plugin is granted.
+    other: TcpListener,
+}
+
+impl Service {
+    fn start(latency: Duration, keys: usize) -> Arc<Self> {
+        let [listener, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        other.set_nonblocking(true).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let service = Arc::new(Self { port, latency, keys, seen: Mutex::default(), other });
+        let shared = Arc::clone(&service);
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let service = Arc::clone(&shared);
+                service.seen.lock().unwrap().connections += 1;
+                thread::spawn(move || service.serve(&stream));
+            }
+        });
+        service
+    }
+
+    fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
+        let mut reader = BufReader::new(stream);
+        loop {
+            let head: Vec<String> =
+                (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name));
+            let Some(length) = header("content-length: ") else { return Ok(()) };
+            let mut body = vec![0; length.parse().unwrap()];
+            reader.read_exact(&mut body)?;
+            let body = String::from_utf8(body).unwrap();
+            let Some((status, lines)) = self.answer(&body) else { return Ok(()) };
+            let status = if header("x-token: ") == Some(TOKEN) { status } else { 401 };
+            let body = if body.ends_with("large") { "x".repeat(2000) } else { body };
+            let response = format!("HTTP/1.1 {status} X\r\n{lines}content-length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(response.as_bytes())?;
+        }
+    }
+
+    /// Returns the status and the further headers of a response, or `None` to close the connection.
+    fn answer(&self, body: &str) -> Option<(u16, String)> {
+        let (number, act) = body.split_once(' ').unwrap();
+        let number: usize = number.parse().unwrap();
+        let mut seen = self.seen.lock().unwrap();
+        seen.active += 1;
+        seen.peak = seen.peak.max(seen.active);
+        seen.arrivals.entry(number).or_default().push(Instant::now());
+        if number.checked_sub(self.keys).is_some_and(|previous| !seen.answered.contains(&previous)) {
+            seen.early.push(number);
+        }
+        drop(seen);
+        delay::pace(self.latency);
+        let mut seen = self.seen.lock().unwrap();
+        seen.active -= 1;
+        let redirect = |port: u16| (307, format!("location: http://127.0.0.1:{port}/{TOKEN}\r\n"));
+        let last = match (act, seen.arrivals[&number].len()) {
+            _ if seen.is_down => return None,
+            ("reset", 1) => return None,
+            ("failing", 1 | 2) => return Some((503, String::new())),
+            ("busy", 1) => return Some((429, "retry-after: 1\r\n".to_owned())),
+            ("moved", 1) => return Some(redirect(self.port)),
+            ("away", _) => redirect(self.other.local_addr().unwrap().port()),
+            ("missing", _) => (404, String::new()),
+            _ => (200, String::new()),
+        };
+        seen.answered.insert(number);
+        Some(last)
+    }
+
+    /// Returns the body of a topic file whose plugin calls the service, with this table `http`. Its policy would lose records.
+    fn attachment(&self, http: &str) -> String {
+        format!(
+            "partitions = 1\n[[plugin]]\nuse = 'ask'\nstage = 'follow'\noutputs = ['out']\non-fault = 'drop'\n\
+             limits = {{ memory = '64MiB', time = '10s' }}\nnetwork = ['127.0.0.1:{0}']\n\
+             config = {{ url = 'http://127.0.0.1:{0}/private', token = '{TOKEN}', http = {{ {http} }} }}\n",
+            self.port
+        )
+    }
+
+    /// Produces the records with these numbers and acts.
+    fn produce(&self, broker: &Broker, acts: impl Iterator<Item = (usize, &'static str)>) {
+        let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+        let record = |(number, act): (usize, &str)| {
+            let (key, value) = ((number % self.keys).to_string(), format!("{number} {act}"));
+            Record::new(Some(key.as_bytes()), Some(value.as_bytes()), now)
+        };
+        session::open(Library::Librdkafka, &broker.bootstrap()).produce(
+            "in",
+            "none",
+            &Vec::from_iter(acts.map(record)),
+        );
+    }
+}
+
+fn results(broker: &Broker, count: usize) -> Vec<String> {
+    let seen = session::open(Library::Librdkafka, &broker.bootstrap()).consume("out", 0, 0, count);
+    seen.into_iter().map(|seen| String::from_utf8(seen.record.value.unwrap()).unwrap()).collect()
+}
+
+fn push(broker: &Broker, component: &[u8]) {
+    let file = tempfile::NamedTempFile::with_suffix(".wasm").unwrap();
+    fs::write(&file, component).unwrap();
+    done(broker, &["push", file.path().to_str().unwrap(), "--name", "ask", "--version", "1.0.0"], "");
+}
+
+fn attach(broker: &Broker, attachment: &str) {
+    apply(broker, &[("in", attachment), ("out", "partitions = 1")]);
+}
+
+/// Returns a new transform in a language, whose world imports the interface. Without that, its guest must not build.
+fn project(author: &Author, language: &str, extension: &str) -> PathBuf {
+    let project = author.creates("ask", language, "transform");
+    let source = paths::root().join(format!("tests/guests/languages/ask.{extension}"));
+    fs::copy(source, project.join(format!("plugin.{extension}"))).unwrap();
+    let said = author.types("! millrace plugin build 2>&1", &project);
+    assert!(said.contains("millrace:plugin/http@0.1.0") && said.contains("wit/world.wit"), "{said}");
+    let world = project.join("wit/world.wit");
+    fs::write(&world, fs::read_to_string(&world).unwrap().replace("// import", "import")).unwrap();
+    project
+}
+
+fn build(author: &Author, project: &Path) -> Vec<u8> {
+    author.types("millrace plugin build", project);
+    fs::read(project.join("ask.wasm")).unwrap()
+}
+
+fn check_requests(broker: &Broker) {
+    let service = Service::start(Duration::from_millis(20), 12);
+    attach(broker, &service.attachment("concurrency = 8, max-size = '1KiB'"));
+    let special = ["reset", "failing", "busy", "moved", "away", "missing", "large"];
+    let act = |number: usize| number.checked_sub(40).and_then(|at| special.get(at).copied()).unwrap_or("plain");
+    let acts = (0..120).map(|number| (number, act(number)));
+    service.produce(broker, acts.clone());
+
+    let stored = acts.filter(|(_, act)| !["away", "missing", "large"].contains(act));
+    let expected = Vec::from_iter(stored.map(|(number, act)| format!("200 {number} {act}")));
+    assert_eq!(results(broker, expected.len()), expected);
+    let seen = service.seen.lock().unwrap();
+    assert!((2..=8).contains(&seen.peak) && seen.early.is_empty(), "peak {}, early {:?}", seen.peak, seen.early);
+    assert!(seen.connections < 60, "{} connections", seen.connections);
+    assert_eq!(Vec::from_iter((40..47).map(|number| seen.arrivals[&number].len())), [2, 3, 2, 2, 1, 1, 1]);
+    assert!(seen.arrivals[&42][1] - seen.arrivals[&42][0] >= Duration::from_secs(1), "Retry-After was ignored");
+    assert!(service.other.accept().is_err(), "a redirect has led to an address without a grant");
+    let refusals = done(broker, &["plugin", "refusals", "in"], "");
+    assert!(refusals.contains("`network` does not have") && refusals.contains("http.max-size"), "{refusals}");
+    assert!(!refusals.contains(TOKEN), "{refusals}");
+}
+
+#[test]
+fn requests_run_concurrently_within_the_limit_keep_the_order_of_each_key_and_are_repeated() {
+    let Some(author) = Author::new() else { return };
+    push(&author.broker, &guest("ask-service"));
+    check_requests(&author.broker);
+}
+
+#[test]
+fn an_outage_stops_the_plugin_with_a_problem_and_loses_no_record_under_the_policy_drop() {
+    let Some(author) = Author::new() else { return };
+    let (broker, service) = (&author.broker, Service::start(Duration::ZERO, 5));
+    push(broker, &guest("ask-service"));
+    attach(broker, &service.attachment("attempts = 2"));
+    service.produce(broker, (0..20).map(|number| (number, "plain")));
+    results(broker, 20);
+    service.seen.lock().unwrap().is_down = true;
+    service.produce(broker, (20..40).map(|number| (number, "plain")));
+
+    let problem = await_problem(broker.http(), "plugin-halted", "topic in, plugin ask").to_string();
+    let cause = format!("waits for a service: 127.0.0.1:{} has ended the connection", service.port);
+    assert!(problem.contains("offset 20") && problem.contains(&cause), "{problem}");
+    service.seen.lock().unwrap().is_down = false;
+    assert_eq!(results(broker, 40), Vec::from_iter((0..40).map(|number| format!("200 {number} plain"))));
+    until(|| list(broker.http(), ""), Vec::is_empty);
+    assert!(service.seen.lock().unwrap().early.is_empty());
+    assert!(!problem.contains("/private") && !problem.contains(TOKEN) && !broker.log().contains(TOKEN), "{problem}");
+}
+
+#[test]
+fn a_missing_grant_and_a_wrong_limit_are_refused_with_the_way_out() {
+    let Some(author) = Author::new() else { return };
+    let (broker, service) = (&author.broker, Service::start(Duration::ZERO, 1));
+    push(broker, &guest("ask-service"));
+    let (valid, grant) = (service.attachment(""), format!("network = ['127.0.0.1:{}']", service.port));
+    for (attachment, reason) in [
+        (valid.replace(&grant, ""), "it imports millrace:plugin/http, which needs"),
+        (valid.replace(&grant, "env = { A = 'a' }"), "it imports millrace:plugin/http, which needs"),
+        (service.attachment("concurrency = 0"), "`http.concurrency`: write a number from 1 to 1000"),
+    ] {
+        let dir = files(&[("in", attachment.as_str()), ("out", "")]);
+        let (code, out, err) = run(broker, &["apply", dir.path().to_str().unwrap()], "");
+        assert!(code != 0 && format!("{out}{err}").contains(reason), "{out}{err}");
+    }
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/campaign plugins"]
+fn requests_in_go_javascript_and_python_are_like_those_in_rust() {
+    let page = fs::read_to_string(paths::root().join("broker/docs/plugins/http.md")).unwrap();
+    for (language, extension, checker) in
+        [("go", "go", "go vet ./..."), ("js", "js", "npx --yes --package typescript@5.9.3 tsc"), ("python", "py", MYPY)]
+    {
+        let Some(author) = Author::new() else { return };
+        let project = project(&author, language, extension);
+        push(&author.broker, &build(&author, &project));
+        check_requests(&author.broker);
+
+        let example = page.split("```").find_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).unwrap();
+        fs::write(project.join(format!("plugin.{extension}")), example.replace("com/locate", "com/ask")).unwrap();
+        build(&author, &project);
+        author.types(checker, &project);
+    }
+}
+
+#[test]
+#[ignore = "a measurement: .ci/campaign measure services"]
+fn the_rate_of_a_step_that_calls_a_service_of_50_ms() {
+    const RECORDS: usize = 20_000;
+    for language in ["rust", "python"] {
+        let Some(author) = Author::new() else { return };
+        let component = match language {
+            "rust" => guest("ask-service"),
+            _ => build(&author, &project(&author, language, "py")),
+        };
+        let (broker, service) = (&author.broker, Service::start(Duration::from_millis(50), 1000));
+        push(broker, &component);
+        attach(broker, &service.attachment("").replace("'10s'", "'1s'"));
+        service.produce(broker, (0..RECORDS).map(|number| (number, "plain")));
+        assert_eq!(results(broker, RECORDS).len(), RECORDS);
+        let seen = service.seen.lock().unwrap();
+        // From the first request until a consumer has the last result.
+        let rate = RECORDS as f64 / seen.arrivals[&0][0].elapsed().as_secs_f64();
+        let requests: usize = seen.arrivals.values().map(Vec::len).sum();
+        eprintln!("{language}: {rate:.0} records a second; {requests} requests, at most {} at once", seen.peak);
+        assert!(rate >= 1000.0 && seen.early.is_empty(), "{language}: the goal is 1,000 records a second");
+    }
+}
