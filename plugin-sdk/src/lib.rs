@@ -36,8 +36,9 @@
 //!
 //! # Aggregates and tables
 //!
-//! [`macro@aggregate`] keeps [`State`] and emits any number of records; [`window`] groups records by time. At the stage follow, a plugin
-//! of any kind can [`look_up`] keys in a compacted topic. An aggregate can read several [`inputs`], and write [to](NewRecord::to) several outputs.
+//! [`macro@aggregate`] keeps [`State`] and emits any number of records; [`window`] groups records by time. A plugin of any kind
+//! can [`look_up`] keys in a compacted topic, and [`look_up_at`] finds their earlier values. An aggregate can read several [`inputs`], and write
+//! [to](NewRecord::to) several outputs.
 //!
 //! ```
 //! use millrace::testing::{TestBatch, TestRecord};
@@ -119,7 +120,7 @@ pub use record::{Batch, Header, Headers, Record};
 pub use route::{IntoRoute, Output, Routes};
 pub use serde;
 pub use serde_json;
-pub use state::{State, look_up};
+pub use state::{State, look_up, look_up_at};
 
 /// The config of a plugin whose function takes none. A topic file that sets a config for it is refused.
 #[derive(Debug, serde::Deserialize)]

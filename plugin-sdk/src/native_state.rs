@@ -23,8 +23,12 @@ struct Store {
 
 thread_local! {
     static STATE: RefCell<Store> = RefCell::default();
-    pub(crate) static TABLE: RefCell<BTreeMap<Vec<u8>, Vec<u8>>> = RefCell::default();
+    /// The records of the table in the order of its log, and its history in milliseconds.
+    pub(crate) static TABLE: RefCell<(Vec<Row>, i64)> = RefCell::default();
 }
+
+/// The key, the timestamp and the value of a record of the table.
+pub(crate) type Row = (Vec<u8>, i64, Option<Vec<u8>>);
 
 impl Store {
     fn set(&mut self, key: &[u8], entry: Option<Entry>) {
@@ -127,5 +131,14 @@ pub(crate) fn scan(start: &[u8], end: Option<&[u8]>, limit: u32) -> Vec<(Vec<u8>
 }
 
 pub(crate) fn get_from_table(key: &[u8]) -> Option<Vec<u8>> {
-    TABLE.with_borrow(|table| table.get(key).cloned())
+    get_at(key, i64::MAX).unwrap_or_default()
+}
+
+pub(crate) fn get_at(key: &[u8], time: i64) -> Result<Option<Vec<u8>>, String> {
+    TABLE.with_borrow(|(rows, history)| {
+        if rows.iter().any(|(_, timestamp, _)| time < timestamp.saturating_sub(*history)) {
+            return Err("the look-up is older than the history of the table".to_owned());
+        }
+        Ok(rows.iter().rfind(|row| row.0 == key && row.1 <= time).and_then(|row| row.2.clone()))
+    })
 }

@@ -6,9 +6,9 @@ use crate::window::WindowName;
 use std::time::Duration;
 
 #[cfg(target_arch = "wasm32")]
-use crate::bindings::{event_time, state as host, table::get as get_from_table};
+use crate::bindings::{event_time, state as host, table::get as get_from_table, table_history::get_at};
 #[cfg(not(target_arch = "wasm32"))]
-use crate::native_state::{self as host, self as event_time, get_from_table};
+use crate::native_state::{self as host, self as event_time, get_at, get_from_table};
 
 /// The number of entries that a scan requests at a time.
 const PAGE: u32 = 128;
@@ -18,6 +18,14 @@ const PAGE_BYTES: usize = (256 << 10) - 160 * PAGE as usize;
 /// Returns the last value of a key in the compacted topic that the attachment names as its `table`.
 pub fn look_up(key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
     get_from_table(key.as_ref())
+}
+
+/// Returns the value that a key had at a time, in milliseconds since 1970. The `table` of the attachment must have a `history`.
+///
+/// # Errors
+/// Fails if the table no longer has the versions for that time. The plugin should reject its record with this reason.
+pub fn look_up_at(key: impl AsRef<[u8]>, time: i64) -> Result<Option<Vec<u8>>, String> {
+    get_at(key.as_ref(), time)
 }
 
 /// The keys and values that an aggregate keeps for one partition, ordered by the bytes of the keys.

@@ -75,7 +75,16 @@ pub fn clear_caller() {
 /// Sets the keys and values that [`look_up`](crate::look_up) finds on this thread.
 #[cfg(not(target_arch = "wasm32"))]
 pub fn set_table(entries: &[(&str, &str)]) {
-    crate::native_state::TABLE.set(entries.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect());
+    let rows: Vec<_> = entries.iter().map(|(key, value)| (*key, i64::MIN, Some(*value))).collect();
+    set_table_history(&rows, std::time::Duration::ZERO);
+}
+
+/// Sets the table in which [`look_up_at`](crate::look_up_at) finds values on this thread. Each row has a key, a timestamp, and a value unless it is
+/// a tombstone.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn set_table_history(rows: &[(&str, i64, Option<&str>)], history: std::time::Duration) {
+    let rows = rows.iter().map(|(key, time, value)| ((*key).into(), *time, value.map(Vec::from)));
+    crate::native_state::TABLE.set((rows.collect(), history.as_millis().try_into().unwrap_or(i64::MAX)));
 }
 
 /// Returns the state of this thread, as [`TestBatch::aggregate`] has left it.

@@ -488,7 +488,7 @@ pub mod millrace {
                 }
             }
         }
-        /// A compacted topic as a table, for plugins of any kind at the stage `follow`. The topic file grants it with `table`.
+        /// A compacted topic as a table, for plugins of any kind at any stage. The topic file grants it with `table`.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod table {
             #[used]
@@ -547,6 +547,113 @@ pub mod millrace {
                         _ => _rt::invalid_enum_discriminant(),
                     };
                     result7
+                }
+            }
+        }
+        /// The earlier rows of a table. The topic file grants it with `table = { topic = "TOPIC", history = "7d" }`. A broker of an earlier release
+        /// refuses a component that imports this interface, so a world imports it only if the plugin uses it.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod table_history {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            use super::super::super::_rt;
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns the value that a key had at a time, in milliseconds since 1970: that of the last record of the key, in the order of the log,
+            /// whose timestamp is at most `time`. There is no value if there is no such record, or if it is a tombstone.
+            ///
+            /// Fails with a reason if the table no longer has the versions for `time`, as when that is more than `history` before the largest
+            /// timestamp in the table. The plugin should reject its record with that reason. Traps during `configure`.
+            #[allow(async_fn_in_trait)]
+            pub fn get_at(
+                key: &[u8],
+                time: i64,
+            ) -> ::core::result::Result<
+                ::core::option::Option<_rt::Vec<u8>>,
+                _rt::String,
+            > {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 4 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 4
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let vec0 = key;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/table-history@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "get-at"]
+                        fn wit_import2(_: *mut u8, _: usize, _: i64, _: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import2(
+                        _: *mut u8,
+                        _: usize,
+                        _: i64,
+                        _: *mut u8,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import2(ptr0.cast_mut(), len0, _rt::as_i64(&time), ptr1);
+                    let l3 = i32::from(*ptr1.add(0).cast::<u8>());
+                    let result11 = match l3 {
+                        0 => {
+                            let e = {
+                                let l4 = i32::from(
+                                    *ptr1.add(::core::mem::size_of::<*const u8>()).cast::<u8>(),
+                                );
+                                match l4 {
+                                    0 => None,
+                                    1 => {
+                                        let e = {
+                                            let l5 = *ptr1
+                                                .add(2 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<*mut u8>();
+                                            let l6 = *ptr1
+                                                .add(3 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<usize>();
+                                            let len7 = l6;
+                                            <_ as From<
+                                                _rt::Vec<_>,
+                                            >>::from(_rt::Vec::from_raw_parts(l5.cast(), len7, len7))
+                                        };
+                                        Some(e)
+                                    }
+                                    _ => _rt::invalid_enum_discriminant(),
+                                }
+                            };
+                            Ok(e)
+                        }
+                        1 => {
+                            let e = {
+                                let l8 = *ptr1
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l9 = *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let len10 = l9;
+                                let bytes10 = _rt::Vec::from_raw_parts(
+                                    l8.cast(),
+                                    len10,
+                                    len10,
+                                );
+                                _rt::string_lift(bytes10)
+                            };
+                            Err(e)
+                        }
+                        _ => _rt::invalid_enum_discriminant(),
+                    };
+                    result11
                 }
             }
         }
@@ -4269,7 +4376,8 @@ pub mod exports {
                     pub rejected: _rt::Vec<Rejection>,
                     /// The offsets after these records. If a partition occurs more than once, its last offset counts.
                     pub offsets: _rt::Vec<Offset>,
-                    /// The milliseconds for which another poll is useless, or 0 if it may have records at once.
+                    /// The milliseconds for which another poll is useless, or 0 if it may have records at once. A value above 0 also says
+                    /// that the source has caught up, so that the plugins whose tables it fills stop waiting for it.
                     pub idle_ms: u32,
                 }
                 impl ::core::fmt::Debug for Polled {
@@ -5980,7 +6088,6 @@ mod _rt {
         }
     }
     pub use alloc_crate::string::String;
-    pub use alloc_crate::alloc;
     pub unsafe fn string_lift(bytes: Vec<u8>) -> String {
         if cfg!(debug_assertions) {
             String::from_utf8(bytes).unwrap()
@@ -5988,6 +6095,7 @@ mod _rt {
             unsafe { String::from_utf8_unchecked(bytes) }
         }
     }
+    pub use alloc_crate::alloc;
     use core::fmt;
     use core::marker;
     use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -6086,68 +6194,70 @@ mod _rt {
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2693] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xeb\x13\x01A\x02\x01\
-A\x1f\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
-\x04\0\x0bundo-record\x01\x01\x01p}\x01k\x02\x01@\x01\x03key\x02\0\x03\x04\0\x03\
-get\x01\x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03\
-put\x01\x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01\
-p\x08\x01@\x03\x05start\x02\x03end\x03\x05limity\0\x09\x04\0\x04scan\x01\x0a\x03\
-\0\x1bmillrace:plugin/state@0.1.0\x05\0\x01B\x0e\x01@\0\x01\0\x04\0\x07declare\x01\
-\0\x01@\x01\x04timex\x01\0\x04\0\x07wake-at\x01\x01\x01@\x01\x05indexy\x01\0\x04\
-\0\x04late\x01\x02\x01p}\x01@\x03\x03key\x03\x05value\x03\x05untilx\x01\0\x04\0\x04\
-keep\x01\x04\x01kx\x01o\x02\x03\x05\x01k\x06\x01@\x01\x03key\x03\0\x07\x04\0\x04\
-kept\x01\x08\x03\0\x20millrace:plugin/event-time@0.1.0\x05\x01\x01B\x04\x01p}\x01\
-k\0\x01@\x01\x03key\0\0\x01\x04\0\x03get\x01\x02\x03\0\x1bmillrace:plugin/table@\
-0.1.0\x05\x02\x01B\x14\x01o\x02ss\x01p\0\x01p}\x01r\x04\x06methods\x03urls\x07he\
-aders\x01\x04body\x02\x04\0\x07request\x03\0\x03\x01r\x03\x06status{\x07headers\x01\
-\x04body\x02\x04\0\x08response\x03\0\x05\x01k\x06\x01ks\x01r\x03\x05indexy\x08re\
-sponse\x07\x07failure\x08\x04\0\x04turn\x03\0\x09\x01k\x02\x01p\x0b\x01@\x01\x04\
-keys\x0c\x01\0\x04\0\x05begin\x01\x0d\x01@\x01\x07request\x04\x01\0\x04\0\x04sen\
-d\x01\x0e\x01k\x0a\x01@\0\0\x0f\x04\0\x04next\x01\x10\x03\0\x1amillrace:plugin/h\
-ttp@0.1.0\x05\x03\x01B\x02\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\
-\x04\0\x07declare\x01\0\x03\0\x1bmillrace:plugin/reads@0.1.0\x05\x04\x01B\x0e\x01\
-o\x02ss\x01p\0\x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08password\x07boole\
-an\x07integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04\
-kind\x04\x08required\x7f\x07default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\
-\x01r\x02\x05fields\x06reasons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09\
-retriable\x7f\x04\0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05cou\
-nty\x06config\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@\
-0.1.0\x05\x05\x01B\x02\x01@\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\
-\0\x03\0\x1dmillrace:plugin/waiting@0.1.0\x05\x06\x02\x03\0\x05\x07failure\x01B+\
-\x02\x03\x02\x01\x07\x04\0\x07failure\x03\0\0\x01p}\x01k\x02\x01r\x02\x07setting\
-s\x07content\x03\x04\0\x05store\x03\0\x04\x01r\x04\x07trusted\x05\x0bcertificate\
-\x05\x03key\x05\x08password\x05\x04\0\x06stores\x03\0\x06\x01m\x03\x04none\x09au\
-thority\x04full\x04\0\x0cverification\x03\0\x08\x01m\x03\x04none\x09requested\x08\
-required\x04\0\x0bclient-auth\x03\0\x0a\x01q\x04\x09handshake\0\0\x04open\0\0\x06\
-closed\0\0\x06failed\x01\x01\0\x04\0\x05state\x03\0\x0c\x01r\x03\x04data\x02\x05\
-reply\x02\x05state\x0d\x04\0\x08received\x03\0\x0e\x04\0\x06config\x03\x01\x04\0\
-\x07session\x03\x01\x01ps\x01i\x10\x01j\x01\x13\x01\x01\x01@\x03\x06stores\x07\x0c\
-verification\x09\x09protocols\x12\0\x14\x04\0\x15[static]config.client\x01\x15\x01\
-@\x02\x06stores\x07\x0bclient-auth\x0b\0\x14\x04\0\x15[static]config.server\x01\x16\
-\x01h\x10\x01@\x01\x04self\x17\x01\0\x04\0\x1c[method]config.use-for-https\x01\x18\
-\x01i\x11\x01j\x01\x19\x01\x01\x01@\x02\x06config\x17\x04hosts\0\x1a\x04\0\x17[s\
-tatic]session.connect\x01\x1b\x01@\x01\x06config\x17\0\x1a\x04\0\x16[static]sess\
-ion.accept\x01\x1c\x01h\x11\x01@\x02\x04self\x1d\x05bytes\x02\0\x0f\x04\0\x17[me\
-thod]session.decrypt\x01\x1e\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[me\
-thod]session.encrypt\x01\x1f\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session\
-.close\x01\x20\x01@\x01\x04self\x1d\0\x03\x04\0\x20[method]session.server-end-po\
-int\x01!\x03\0\x19millrace:plugin/tls@0.1.0\x05\x08\x01B\x06\x01ps\x01p}\x01r\x02\
-\x06topics\0\x05index\x01\x04\0\x07origins\x03\0\x02\x01@\0\0\x03\x04\0\x03get\x01\
-\x04\x03\0\x1cmillrace:plugin/inputs@0.1.0\x05\x09\x01B\x03\x01py\x01@\x01\x07ou\
-tputs\0\x01\0\x04\0\x06choose\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.0\x05\
-\x0a\x01B\x04\x01@\0\x01\0\x04\0\x11declare-any-order\x01\0\x01@\x01\x0cmillisec\
-ondsx\x01\0\x04\0\x0ddeclare-delay\x01\x01\x03\0\x1emillrace:plugin/ordering@0.1\
-.0\x05\x0b\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\
-\0\x02\x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillr\
-ace:plugin/types@0.1.0\x05\x0c\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04wa\
-rn\x05error\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\
-\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x0d\x01B\x02\x01@\0\0\
-x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x0e\x01B\x02\x01@\0\
-\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x0f\x04\00mill\
-race:sdk/all-with-all-of-its-exports-removed\x04\0\x0b)\x01\0#all-with-all-of-it\
-s-exports-removed\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compone\
-nt\x070.258.3\x10wit-bindgen-rust\x060.61.1";
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2775] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xbd\x14\x01A\x02\x01\
+A!\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\x04\
+\0\x0bundo-record\x01\x01\x01p}\x01k\x02\x01@\x01\x03key\x02\0\x03\x04\0\x03get\x01\
+\x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03put\x01\
+\x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01p\x08\
+\x01@\x03\x05start\x02\x03end\x03\x05limity\0\x09\x04\0\x04scan\x01\x0a\x03\0\x1b\
+millrace:plugin/state@0.1.0\x05\0\x01B\x0e\x01@\0\x01\0\x04\0\x07declare\x01\0\x01\
+@\x01\x04timex\x01\0\x04\0\x07wake-at\x01\x01\x01@\x01\x05indexy\x01\0\x04\0\x04\
+late\x01\x02\x01p}\x01@\x03\x03key\x03\x05value\x03\x05untilx\x01\0\x04\0\x04kee\
+p\x01\x04\x01kx\x01o\x02\x03\x05\x01k\x06\x01@\x01\x03key\x03\0\x07\x04\0\x04kep\
+t\x01\x08\x03\0\x20millrace:plugin/event-time@0.1.0\x05\x01\x01B\x04\x01p}\x01k\0\
+\x01@\x01\x03key\0\0\x01\x04\0\x03get\x01\x02\x03\0\x1bmillrace:plugin/table@0.1\
+.0\x05\x02\x01B\x05\x01p}\x01k\0\x01j\x01\x01\x01s\x01@\x02\x03key\0\x04timex\0\x02\
+\x04\0\x06get-at\x01\x03\x03\0#millrace:plugin/table-history@0.1.0\x05\x03\x01B\x14\
+\x01o\x02ss\x01p\0\x01p}\x01r\x04\x06methods\x03urls\x07headers\x01\x04body\x02\x04\
+\0\x07request\x03\0\x03\x01r\x03\x06status{\x07headers\x01\x04body\x02\x04\0\x08\
+response\x03\0\x05\x01k\x06\x01ks\x01r\x03\x05indexy\x08response\x07\x07failure\x08\
+\x04\0\x04turn\x03\0\x09\x01k\x02\x01p\x0b\x01@\x01\x04keys\x0c\x01\0\x04\0\x05b\
+egin\x01\x0d\x01@\x01\x07request\x04\x01\0\x04\0\x04send\x01\x0e\x01k\x0a\x01@\0\
+\0\x0f\x04\0\x04next\x01\x10\x03\0\x1amillrace:plugin/http@0.1.0\x05\x04\x01B\x02\
+\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\x04\0\x07declare\x01\0\x03\
+\0\x1bmillrace:plugin/reads@0.1.0\x05\x05\x01B\x0e\x01o\x02ss\x01p\0\x04\0\x08se\
+ttings\x03\0\x01\x01m\x05\x04text\x08password\x07boolean\x07integer\x05texts\x04\
+\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04kind\x04\x08required\x7f\x07\
+default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\x01r\x02\x05fields\x06rea\
+sons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09retriable\x7f\x04\0\x07fa\
+ilure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05county\x06config\x02\x04\0\x04\
+task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.0\x05\x06\x01B\x02\x01@\
+\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\0\x03\0\x1dmillrace:plugi\
+n/waiting@0.1.0\x05\x07\x02\x03\0\x06\x07failure\x01B+\x02\x03\x02\x01\x08\x04\0\
+\x07failure\x03\0\0\x01p}\x01k\x02\x01r\x02\x07settings\x07content\x03\x04\0\x05\
+store\x03\0\x04\x01r\x04\x07trusted\x05\x0bcertificate\x05\x03key\x05\x08passwor\
+d\x05\x04\0\x06stores\x03\0\x06\x01m\x03\x04none\x09authority\x04full\x04\0\x0cv\
+erification\x03\0\x08\x01m\x03\x04none\x09requested\x08required\x04\0\x0bclient-\
+auth\x03\0\x0a\x01q\x04\x09handshake\0\0\x04open\0\0\x06closed\0\0\x06failed\x01\
+\x01\0\x04\0\x05state\x03\0\x0c\x01r\x03\x04data\x02\x05reply\x02\x05state\x0d\x04\
+\0\x08received\x03\0\x0e\x04\0\x06config\x03\x01\x04\0\x07session\x03\x01\x01ps\x01\
+i\x10\x01j\x01\x13\x01\x01\x01@\x03\x06stores\x07\x0cverification\x09\x09protoco\
+ls\x12\0\x14\x04\0\x15[static]config.client\x01\x15\x01@\x02\x06stores\x07\x0bcl\
+ient-auth\x0b\0\x14\x04\0\x15[static]config.server\x01\x16\x01h\x10\x01@\x01\x04\
+self\x17\x01\0\x04\0\x1c[method]config.use-for-https\x01\x18\x01i\x11\x01j\x01\x19\
+\x01\x01\x01@\x02\x06config\x17\x04hosts\0\x1a\x04\0\x17[static]session.connect\x01\
+\x1b\x01@\x01\x06config\x17\0\x1a\x04\0\x16[static]session.accept\x01\x1c\x01h\x11\
+\x01@\x02\x04self\x1d\x05bytes\x02\0\x0f\x04\0\x17[method]session.decrypt\x01\x1e\
+\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[method]session.encrypt\x01\x1f\
+\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session.close\x01\x20\x01@\x01\x04s\
+elf\x1d\0\x03\x04\0\x20[method]session.server-end-point\x01!\x03\0\x19millrace:p\
+lugin/tls@0.1.0\x05\x09\x01B\x06\x01ps\x01p}\x01r\x02\x06topics\0\x05index\x01\x04\
+\0\x07origins\x03\0\x02\x01@\0\0\x03\x04\0\x03get\x01\x04\x03\0\x1cmillrace:plug\
+in/inputs@0.1.0\x05\x0a\x01B\x03\x01py\x01@\x01\x07outputs\0\x01\0\x04\0\x06choo\
+se\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.0\x05\x0b\x01B\x04\x01@\0\x01\0\x04\
+\0\x11declare-any-order\x01\0\x01@\x01\x0cmillisecondsx\x01\0\x04\0\x0ddeclare-d\
+elay\x01\x01\x03\0\x1emillrace:plugin/ordering@0.1.0\x05\x0c\x01B\x06\x01p}\x01p\
+y\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\x01r\x02\x05indexy\x06\
+reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.1.0\x05\x0d\
+\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05error\x04\0\x05level\x03\
+\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\x02\x03\0\x1dmillr\
+ace:plugin/logging@0.1.0\x05\x0e\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\0\x1b\
+millrace:plugin/clock@0.1.0\x05\x0f\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\x03\0\
+\x1cmillrace:plugin/random@0.1.0\x05\x10\x04\00millrace:sdk/all-with-all-of-its-\
+exports-removed\x04\0\x0b)\x01\0#all-with-all-of-its-exports-removed\x03\0\0\0G\x09\
+producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rus\
+t\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

@@ -10,7 +10,7 @@ mod worlds;
 
 pub use interfaces::exports::millrace::plugin::{aggregate, caller, filter, route, sink, source, transform};
 pub use interfaces::millrace::plugin::{
-    clock, connector_types, event_time, http, inputs, logging, ordering, outputs, random, reads, state, table, tls,
-    types, waiting,
+    clock, connector_types, event_time, http, inputs, logging, ordering, outputs, random, reads, state, table,
+    table_history, tls, types, waiting,
 };
 pub use worlds::*;
