@@ -1,17 +1,14 @@
 //! The plugin `encrypt-fields`: encrypts or decrypts fields of JSON objects with AES-256-GCM. `README.md` is its reference, and describes the
 //! format, which is stored and must stay readable.
 
-use aes_gcm::aead::{Aead, Payload};
-use aes_gcm::{Aes256Gcm, KeyInit};
-use base64::prelude::{BASE64_STANDARD, Engine};
+mod sealed;
+
+use aes_gcm::Aes256Gcm;
 use millrace::{Change, Level, Record};
+use sealed::PREFIX;
 use toolkit::effects::{self, Effects};
 use toolkit::tags::{self, Tags};
-use toolkit::{Fallbacks, Json, Paths, Table, ValueError};
-
-const PREFIX: &str = "enc:v1:";
-/// The bytes of a nonce.
-const NONCE: usize = 12;
+use toolkit::{Fallbacks, Json, Paths, Table};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -42,7 +39,7 @@ impl TryFrom<Table> for Config {
             if keys.iter().any(|(other, _)| other == name) {
                 return Err(id.error("another key has this id"));
             }
-            let cipher = BASE64_STANDARD.decode(key.text()?).ok().and_then(|key| Aes256Gcm::new_from_slice(&key).ok());
+            let cipher = sealed::cipher(key.text()?.as_bytes());
             let advice = "expected 32 bytes in Base64; `openssl rand -base64 32` makes a key";
             keys.push((name.to_owned(), cipher.ok_or_else(|| key.error(advice))?));
         }
@@ -93,41 +90,23 @@ fn process_fields(record: &Record, config: &Config, fields: &Paths) -> Change {
             }
             fields.compare_with_key(at, value, record.key());
             let path = fields.list[at].names.join(".");
-            if config.decrypts { config.decrypt(&path, value, out) } else { config.encrypt(&path, value, out) }
+            if config.decrypts {
+                config.decrypt(&path, value, out)
+            } else {
+                sealed::encrypt(&config.keys[0], &path, value, out)
+            }
         });
         replaced.map(Change::Value)
     })
 }
 
 impl Config {
-    fn encrypt(&self, path: &str, value: Json, out: &mut Vec<u8>) -> Result<(), &'static str> {
-        let (id, cipher) = &self.keys[0];
-        let random = [millrace::random().to_le_bytes(), millrace::random().to_le_bytes()];
-        let nonce = &random.as_flattened()[..NONCE];
-        let encrypted = cipher.encrypt(nonce.into(), Payload { msg: value.text, aad: path.as_bytes() });
-        let encoded = BASE64_STANDARD.encode([nonce, &encrypted.or(Err("is too long"))?].concat());
-        for part in ["\"", PREFIX, id, ":", &encoded, "\""] {
-            out.extend_from_slice(part.as_bytes());
-        }
-        Ok(())
-    }
-
     fn decrypt(&self, path: &str, value: Json, out: &mut Vec<u8>) -> Result<(), &'static str> {
-        const FAILED: &str = "cannot be decrypted: it was changed or moved, or the key is wrong";
         let text = value.content();
-        let (id, encoded) =
-            text.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')).ok_or("is not encrypted")?;
+        let (id, encoded) = sealed::split(&text)?;
         let (_, cipher) =
             self.keys.iter().find(|(other, _)| other == id).ok_or("needs a key that is not in the config")?;
-        let bytes = BASE64_STANDARD.decode(encoded).or(Err(FAILED))?;
-        let (nonce, encrypted) = bytes.split_at_checked(NONCE).ok_or(FAILED)?;
-        let plain = cipher.decrypt(nonce.into(), Payload { msg: encrypted, aad: path.as_bytes() }).or(Err(FAILED))?;
-        // Another program may have encrypted it. A repeated name is restored, because nothing else could get the content back.
-        if let Err(ValueError::Invalid(_)) = Json::parse(&plain) {
-            return Err("does not contain JSON");
-        }
-        out.extend_from_slice(plain.trim_ascii());
-        Ok(())
+        sealed::decrypt(cipher, path, encoded, out)
     }
 }
 

@@ -161,7 +161,13 @@ impl Phase {
             }
             Self::Streaming(mut stream) => match stream.poll(capture, deadline, polled)? {
                 true => Self::Planning,
-                false => Self::Streaming(stream),
+                false => {
+                    // This tells the broker that the source has caught up. The other phases also have polls without events.
+                    if polled.is_empty() {
+                        polled.idle(Duration::from_millis(1));
+                    }
+                    Self::Streaming(stream)
+                }
             },
         })
     }

@@ -25,7 +25,17 @@ const BUILT_IN = {
 		`fields = ["FIELD"], keys = [{ id = "1", key = "\${env:KEY}" }]`,
 		"random = true",
 	],
+	"encrypt-per-person": [
+		"Encrypts fields with a key for each person.",
+		'person = "id", fields = ["FIELD"]',
+		'table = { topic = "person-keys" }',
+	],
 	enrich: ["Adds a value from a compacted topic.", 'field = "FIELD", into = "user"', 'table = { topic = "users" }'],
+	"enrich-as-of": [
+		"Adds the value that a key had at the time of the record.",
+		'field = "FIELD", into = "rate"',
+		'table = { topic = "rates", history = "7d" }',
+	],
 	"filter-fields": ["Keeps the records that meet a condition.", `where = "FIELD == VALUE"`],
 	flatten: ["Moves nested fields to the top level.", 'delimiter = "_"'],
 	"hash-fields": ["Replaces fields by their hashes.", `fields = ["FIELD"], secret = "\${env:HASH_SECRET}"`],
@@ -43,7 +53,16 @@ const BUILT_IN = {
 	"unwrap-debezium": ["Replaces a change event by its row.", 'deletes = "rewrite"'],
 	"validate-json": ["Rejects records that do not match a JSON Schema.", 'schema = { required = ["FIELD"] }'],
 };
-const ONLY_FOLLOW = ["count-by-window", "dedupe", "enrich", "join", "join-tables", "rate-limit", "route-by-field"];
+const ONLY_FOLLOW = [
+	"count-by-window",
+	"dedupe",
+	"enrich",
+	"enrich-as-of",
+	"join",
+	"join-tables",
+	"rate-limit",
+	"route-by-field",
+];
 
 /** @param {string} name */
 const entryOf = (name) => (Object.hasOwn(BUILT_IN, name) && BUILT_IN[name]) || [];
