@@ -54,6 +54,7 @@ fn commands() -> Vec<Command> {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     };

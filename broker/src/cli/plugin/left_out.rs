@@ -11,9 +11,8 @@ const EMPTY_STATE: &str =
 
 /// Returns what is left out when an attachment of a topic runs on this machine.
 pub(super) fn of_attachment(plugin: &AttachmentInfo) -> Vec<String> {
-    let Some(follow) = &plugin.follow else { return Vec::new() };
-    let state = follow.state_bytes.map(|_| EMPTY_STATE.to_owned());
-    let table = follow.table.as_ref().map(|table| {
+    let state = plugin.follow.as_ref().and_then(|follow| follow.state_bytes).map(|_| EMPTY_STATE.to_owned());
+    let table = plugin.lookup_table().map(|table| {
         format!("the table {} has its current rows, not those that it had when a record was processed", table.topic)
     });
     let next = internal_topic([plugin])
@@ -25,8 +24,9 @@ pub(super) fn of_attachment(plugin: &AttachmentInfo) -> Vec<String> {
 pub(super) fn of_project(project: &Project) -> Vec<String> {
     let follow = project.plugin.follow.as_ref();
     let state = follow.and_then(|it| it.state.as_ref()).map(|_| EMPTY_STATE.to_owned());
-    let table = follow
-        .and_then(|it| it.table.as_ref())
+    let table = project
+        .plugin
+        .lookup_table()
         .map(|table| format!("the table has the rows of test/table.jsonl, not those of {}", table.value.topic));
     let plugins = &project.file.plugins;
     let others = (plugins.len() > 1)

@@ -14,7 +14,7 @@ use millrace_model::record::Records as RecordViews;
 use millrace_model::{ContentHash, SystemClock, SystemRandom};
 use millrace_plugin_host::{
     Applied, Attachment, CancelToken, Compiler, KeyedStore, Kind, LoadError, OnRejection, Plugin, RecordOrigin,
-    RecordOrigins, Records, Route, RoutePartition, Runtime, RuntimeOptions, StoredValue, Stores,
+    RecordOrigins, Records, Route, RoutePartition, Runtime, RuntimeOptions, Stores,
 };
 use millrace_plugin_types::{AttachmentOptions, Fault, Limits};
 use millrace_toolchains::cache;
@@ -90,19 +90,16 @@ pub(super) fn attach_with(project: &Project, runtime: RuntimeOptions) -> Result<
 /// Returns an empty state and the table of the test, if the topic file grants them, and the caller.
 pub(super) fn stores(project: &Project) -> Result<Stores, CliError> {
     let caller = project.caller.identity();
-    let Some(follow) = &project.plugin.follow else { return Ok(Stores { caller, ..Stores::default() }) };
-    let table = follow.table.as_ref().map(|table| KeyedStore::new(table.value.memory_bytes));
+    let table = project.plugin.lookup_table().map(|table| KeyedStore::table(table.value.history_ms));
     if let Some(table) = &table {
         for record in read(&project.sources.path("test/table.jsonl"), |line| serde_json::from_str::<JsonRecord>(line))?
         {
             let Some(key) = record.key else { continue };
-            table.restore((
-                key.0.into(),
-                record.value.map(|value| StoredValue { bytes: value.0.into(), expires: None }),
-            ));
+            table.insert_row(&key.0, record.value.as_ref().map(|value| &*value.0), record.timestamp);
         }
     }
-    Ok(Stores { state: follow.state.as_ref().map(|state| KeyedStore::new(state.value)), table, caller, origins: None })
+    let state = project.plugin.follow.as_ref().and_then(|follow| follow.state.as_ref());
+    Ok(Stores { state: state.map(|state| KeyedStore::new(state.value)), table, caller, origins: None })
 }
 
 /// Reads a file with JSON in each line.

@@ -12,8 +12,8 @@ use crate::cli::typed::Reader;
 use millrace_api::AttachmentInfo;
 use millrace_connector_config::ConnectorPolicy;
 use millrace_control::bundle::ComponentFile;
-use millrace_metadata::{FaultPolicy, HostGrants};
-use millrace_plugin_host::{AttachError, Attachment, CancelToken, KeyedStore, StoredValue, Stores};
+use millrace_metadata::{FaultPolicy, HostGrants, LookupTable};
+use millrace_plugin_host::{AttachError, Attachment, CancelToken, KeyedStore, Stores};
 use millrace_plugin_types::{AttachmentOptions, Grants, Limits, PluginTotals};
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -96,8 +96,8 @@ impl Trial<'_> {
             on_fault: plugin.on_fault,
             state_bytes: follow.and_then(|follow| follow.state_bytes),
             states: BTreeMap::new(),
-            table: match follow.and_then(|follow| follow.table.as_ref()) {
-                Some(table) => Some(self.read_table(&table.topic).await?),
+            table: match plugin.lookup_table() {
+                Some(table) => Some(self.read_table(table).await?),
                 None => None,
             },
             caller: self.caller.clone(),
@@ -110,8 +110,9 @@ impl Trial<'_> {
         Types::load((&mut self.kafka, self.http), (self.topic, self.source), Shape::of(plugins)).await
     }
 
-    async fn read_table(&mut self, topic: &str) -> Result<KeyedStore, CliError> {
-        let (table, mut reader) = (KeyedStore::new(0), Reader::new(self.http, topic, false));
+    async fn read_table(&mut self, lookup: &LookupTable) -> Result<KeyedStore, CliError> {
+        let topic = lookup.topic.as_str();
+        let (table, mut reader) = (KeyedStore::table(lookup.history_ms), Reader::new(self.http, topic, false));
         for (partition, range) in self.kafka.ranges(topic, None).await? {
             let mut reading = BTreeMap::from([(partition, range.start)]);
             while reading.get(&partition) < Some(&range.end) {
@@ -120,8 +121,8 @@ impl Trial<'_> {
                 {
                     let unreadable = |reason| CliError::new(format!("the table {topic} cannot be decoded: {reason}"));
                     reader.decode_one(&mut self.kafka, &mut record).await?.map_err(unreadable)?;
-                    let value = record.value.map(|value| StoredValue { bytes: value.into(), expires: None });
-                    record.key.into_iter().zip([value]).for_each(|(key, value)| table.restore((key.into(), value)));
+                    let Some(key) = &record.key else { continue };
+                    table.insert_row(key, record.value.as_deref(), record.timestamp.get());
                 }
             }
         }

@@ -181,6 +181,9 @@ pub struct Attachment {
     /// The topic for records on which it fails, if its stage is [`Stage::Produce`]. [`Self::dead_letters`] returns it for every stage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
+    /// The topic in which it looks up keys, unless its stage is [`Stage::Follow`]. [`Self::lookup_table`] returns it for every stage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<LookupTable>,
     /// Whether it may read the clock and random numbers. `None` is an attachment from before metadata version 7, or a transform of a connector.
     /// These have both, as far as their node allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -196,6 +199,8 @@ impl Attachment {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
         if self.passes_on() || has(|it| !it.inputs.is_empty()) || self.outputs.iter().any(|it| is_merged(it)) {
             (MetadataVersion::V12, "inputs, partitions, and plugins without outputs")
+        } else if self.table.is_some() || self.lookup_table().is_some_and(|it| it.history_ms.is_some()) {
+            (MetadataVersion::V12, "table.history, and tables at the stages produce and fetch")
         } else if self.owner.is_some() {
             (MetadataVersion::V10, "owners")
         } else if has(|it| it.retracts) {
@@ -227,6 +232,11 @@ impl Attachment {
     /// Returns all topics to which it can write.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
         self.outputs.iter().map(String::as_str).chain(self.dead_letters())
+    }
+
+    /// Returns its table, if it has one.
+    pub fn lookup_table(&self) -> Option<&LookupTable> {
+        self.follow.as_ref().map_or(&self.table, |follow| &follow.table).as_ref()
     }
 
     /// Returns its dead-letter topic, if it has one.
@@ -301,8 +311,11 @@ impl TimeOptions {
 pub struct LookupTable {
     /// The name of the topic.
     pub topic: String,
-    /// The maximum number of bytes that its keys and values may take on a node.
+    /// The maximum number of bytes that its keys and values take in the memory of a node. A larger table is in a file.
     pub memory_bytes: u64,
+    /// How long before its largest timestamp it has the earlier values of its keys, if it keeps any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_ms: Option<u64>,
 }
 
 /// The names of the consumer groups that have the offsets of attachments begin with this.

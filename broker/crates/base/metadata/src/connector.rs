@@ -107,6 +107,9 @@ pub struct Run {
     /// The error because of which it does not advance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
+    /// Whether this run of a source's task has once stored all that there was to read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_caught_up: bool,
 }
 
 /// Identifies a run of a connector.
@@ -177,6 +180,8 @@ pub enum ConnectorChange {
     UseTopics(BTreeSet<String>),
     /// A broker reports that a run which was replaced has ended.
     Ended(RunId),
+    /// The task of a source reports that it has stored all that there was to read. Needs metadata version 12.
+    CaughtUp(RunId),
 }
 
 /// Sorts connectors by name.
@@ -213,6 +218,19 @@ impl Connector {
         self.target == TargetState::Stopped && self.run.state == RunState::Stopped
     }
 
+    /// Returns the first run of a source that should be running and has not caught up since it began. That is the run of the connector itself until
+    /// it has tasks. Mirrors do not report this.
+    pub fn run_behind(&self) -> Option<&Run> {
+        if self.spec.kind != ConnectorKind::Source
+            || self.target != TargetState::Running
+            || self.spec.plugin.is_mirror()
+        {
+            return None;
+        }
+        let own = Some(&self.run).filter(|run| self.tasks.is_empty() && run.state != RunState::Running);
+        own.or_else(|| self.tasks.iter().map(|task| &task.run).find(|run| !run.has_caught_up))
+    }
+
     fn run_mut(&mut self, task: Option<u32>) -> Option<&mut Run> {
         match task {
             None => Some(&mut self.run),
@@ -227,7 +245,7 @@ impl Connector {
     /// Begins a new run on a broker.
     pub(crate) fn begin(&mut self, task: Option<u32>, broker: Option<BrokerEpoch>, epoch: u64, state: RunState) {
         let Some(run) = self.run_mut(task) else { return };
-        let before = std::mem::replace(run, Run { broker, epoch, state, trace: None });
+        let before = std::mem::replace(run, Run { broker, epoch, state, trace: None, has_caught_up: false });
         // No broker has seen a run that began in this entry of the log.
         if let Some(broker) = before.broker.filter(|_| before.epoch != epoch) {
             self.ending.push((RunId { task, epoch: before.epoch }, broker));
@@ -294,6 +312,7 @@ impl Connector {
                 }
             }
             ConnectorChange::Ended(id) => self.ending.retain(|(ending, _)| ending != id),
+            ConnectorChange::CaughtUp(id) => self.current(*id)?.has_caught_up = true,
         }
         Ok(())
     }
@@ -340,6 +359,9 @@ impl Image {
     pub(crate) fn change_connector(&mut self, name: &str, change: &ConnectorChange) -> Result<Response, ApplyError> {
         if self.version < MetadataVersion::V6 {
             return Err(ApplyError::Request { reason: "connectors need metadata version 6".to_owned() });
+        }
+        if matches!(change, ConnectorChange::CaughtUp(_)) {
+            self.require(MetadataVersion::V12)?;
         }
         if let ConnectorChange::Create(spec, _) | ConnectorChange::Put(spec) = change {
             spec.plugins().try_for_each(|plugin| self.check_registered(plugin))?;

@@ -75,9 +75,9 @@ impl Attachment {
         let own = || topic.to_owned();
         let dead_letters = |relation| Some((relation, self.dead_letters()?.to_owned()));
         let Some(follow) = &self.follow else {
-            return Vec::from_iter(
-                dead_letters(Relation::LettersOfProduce(own())).filter(|_| self.stage == Stage::Produce),
-            );
+            let letters = dead_letters(Relation::LettersOfProduce(own())).filter(|_| self.stage == Stage::Produce);
+            let table = self.table.as_ref().map(|table| (Relation::TableOf(own()), table.topic.clone()));
+            return letters.into_iter().chain(table).collect();
         };
         let names = [None, Some(follow.name.clone())].into_iter();
         let mut links: Vec<_> = names.filter_map(|name| dead_letters(Relation::LettersOfFollow(own(), name))).collect();

@@ -3,7 +3,7 @@
 //! The planner runs these checks to name the place of a mistake. The state machine runs them again as [`Precondition`]s, because another node
 //! can change the metadata in between.
 
-use crate::{ApplyError, Attachment, Follow, Image, Response, Stage, Topic};
+use crate::{ApplyError, Attachment, Follow, Image, LookupTable, Response, Stage, Topic};
 use millrace_model::TopicId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +35,23 @@ impl Topic {
     pub fn has_policy(&self, policy: &str) -> Option<bool> {
         Some(self.config.get("cleanup.policy")?.split(',').any(|word| word.trim() == policy))
     }
+
+    /// Returns the first config that the topic lacks to be this table: its key, a value that would do, and the reason.
+    fn lacks_for(&self, table: &LookupTable) -> Option<(&'static str, String, &'static str)> {
+        const LAG: &str = "min.compaction.lag.ms";
+        let policy = |why| Some(("cleanup.policy", "compact".to_owned(), why));
+        if self.has_policy("compact") != Some(true) {
+            return policy("a table is a compacted topic");
+        }
+        let history = table.history_ms?;
+        if self.has_policy("delete") == Some(true) {
+            return policy("retention would delete versions that the history needs");
+        }
+        // The default of the brokers does not count, because each of them can have another.
+        let lag = self.config.get(LAG).and_then(|text| text.trim().parse::<u64>().ok());
+        (lag < Some(history))
+            .then(|| (LAG, history.to_string(), "compaction would remove versions that the history needs"))
+    }
 }
 
 impl Image {
@@ -62,10 +79,10 @@ impl Image {
     pub fn check_links(&self, topic: &str, attachment: &Attachment) -> Result<(), String> {
         attachment.targets().try_for_each(|output| self.check_output(topic, output))?;
         self.check_produce_stage(topic, attachment)?;
+        attachment.lookup_table().map_or(Ok(()), |table| self.check_table(table))?;
         let Some(follow) = &attachment.follow else { return Ok(()) };
         self.check_deletion(topic, follow)?;
-        follow.open_inputs().try_for_each(|input| self.check_input(topic, &input.topic))?;
-        follow.table.as_ref().map_or(Ok(()), |table| self.check_table(&table.topic))
+        follow.open_inputs().try_for_each(|input| self.check_input(topic, &input.topic))
     }
 
     /// Checks that a plugin of a topic can write to an output.
@@ -114,12 +131,12 @@ impl Image {
         self.topics().find(|it| it.attachments.iter().any(writes_here)).map_or(Ok(()), |of| refused(topic, &of.name))
     }
 
-    /// Checks that a topic can be a table.
-    pub fn check_table(&self, table: &str) -> Result<(), String> {
-        match self.topic(table) {
-            Some(found) if found.has_policy("compact") == Some(true) => Ok(()),
-            Some(_) => Err(format!("a table is a compacted topic; set \"cleanup.policy\" = \"compact\" for {table}")),
-            None => Err(missing(table)),
+    /// Checks that a topic can be this table.
+    pub fn check_table(&self, table: &LookupTable) -> Result<(), String> {
+        let name = &table.topic;
+        match self.topic(name).ok_or_else(|| missing(name))?.lacks_for(table) {
+            None => Ok(()),
+            Some((key, value, why)) => Err(format!("{why}; set \"{key}\" = \"{value}\" for {name}")),
         }
     }
 
@@ -141,6 +158,15 @@ impl Image {
                 let table = follow.table.as_ref().filter(|_| with_table.insert(broker)).map_or(0, |it| it.memory_bytes);
                 let sum = brokers.entry(broker).or_default();
                 *sum = sum.saturating_add(table).saturating_add(follow.state_bytes.unwrap_or(0).min(of_partition));
+            }
+        }
+        for topic in self.topics() {
+            for table in topic.attachments.iter().filter_map(|attachment| attachment.table.as_ref()) {
+                let replicas = self.source(topic).partitions.iter().flat_map(|partition| partition.replicas.iter());
+                for broker in BTreeSet::from_iter(replicas) {
+                    let sum = brokers.entry(broker).or_default();
+                    *sum = sum.saturating_add(table.memory_bytes);
+                }
             }
         }
         brokers.into_values().max().unwrap_or(0)
@@ -175,18 +201,23 @@ impl Image {
         used
     }
 
-    /// Refuses configs with which a table would lose keys. The state machine applies this from metadata version 9 on.
+    /// Refuses configs with which a table would lose keys or versions. The state machine applies this from metadata version 9 on.
     pub(crate) fn check_stays_table(&self, before: &Topic, after: &Topic) -> Result<(), ApplyError> {
-        if before.has_policy("compact") != Some(true) || after.has_policy("compact") == Some(true) {
+        if before.has_policy("compact") != Some(true) {
             return Ok(());
         }
-        let uses = |follow: &Follow| follow.table.as_ref().is_some_and(|table| table.topic == after.name);
-        let user = self.topics().find_map(|topic| Some((topic, topic.followers().find(|(_, it)| uses(it))?.1)));
-        user.map_or(Ok(()), |(topic, follow)| {
-            let (table, name, of) = (&after.name, &follow.name, &topic.name);
-            let reason = format!("{table} is the table of the plugin {name} of {of}, so it must stay compacted");
-            Err(ApplyError::Config { key: "cleanup.policy".to_owned(), reason })
-        })
+        for (user, attachment) in self.topics().flat_map(|topic| topic.attachments.iter().map(move |it| (topic, it))) {
+            let Some(table) = attachment.lookup_table().filter(|table| table.topic == after.name) else { continue };
+            let Some((key, _, why)) = after.lacks_for(table) else { continue };
+            let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
+            let rule = match after.has_policy("compact") {
+                Some(true) => format!("and {why}; first change `table.history` of that plugin"),
+                _ => "so it must stay compacted".to_owned(),
+            };
+            let reason = format!("{} is the table of the plugin {name} of {}, {rule}", after.name, user.name);
+            return Err(ApplyError::Config { key: key.to_owned(), reason });
+        }
+        Ok(())
     }
 
     /// Returns true if plugins copy records of the topic `from` to `to`, directly or through other topics.
@@ -208,7 +239,7 @@ fn links(topic: &str, attachment: &Attachment) -> std::vec::IntoIter<(String, &'
     let follow = attachment.follow.as_ref();
     let mut all: Vec<_> = attachment.outputs.iter().map(|output| (output.clone(), "an output")).collect();
     all.extend(attachment.dead_letters().map(|target| (target.to_owned(), "the dead-letter topic")));
-    all.extend(follow.and_then(|it| it.table.as_ref()).map(|table| (table.topic.clone(), "the table")));
+    all.extend(attachment.lookup_table().map(|table| (table.topic.clone(), "the table")));
     all.extend(follow.filter(|it| it.state_bytes.is_some()).map(|it| (it.changelog(topic), "the state")));
     all.extend(follow.into_iter().flat_map(Follow::open_inputs).map(|input| (input.topic.clone(), "an input")));
     all.into_iter()

@@ -51,6 +51,7 @@ pub enum MetadataVersion {
     /// The image keeps the topics that plugins, connectors and queues have had, and the removals of users. Queues have owners. Internal
     /// topics that are in use cannot be deleted. Schemas can have Protobuf's editions. Plugins at the follow stage form chains, and
     /// aggregates can have several inputs.
+    /// Tables can have a history, and plugins at every stage can have one. Sources report when they have caught up.
     V12 = 12,
 }
 

@@ -62,6 +62,7 @@ fn attachment(name: &str, version: &str, byte: u8) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     }

@@ -123,6 +123,7 @@ fn check_seed() -> Vec<u8> {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     });

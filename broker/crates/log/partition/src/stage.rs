@@ -139,6 +139,12 @@ pub trait BatchStage: Send + Sync + fmt::Debug {
         0
     }
 
+    /// Returns a future that brings the tables of the plugins up to date for a partition, unless they have none. Its result increases with each change
+    /// of a table, after which earlier results must not be shown. It is `None` if a table cannot be read now.
+    fn tables_version(&self, _partition: PartitionId) -> Option<BoxFuture<'static, Option<u64>>> {
+        None
+    }
+
     /// Returns the reason if the plugins must not run now, because an owner lacks a right. Earlier results must not be shown either.
     fn objection(&self) -> Option<String> {
         None

@@ -290,6 +290,7 @@ fn attachment(name: &str) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     }

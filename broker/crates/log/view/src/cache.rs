@@ -32,6 +32,8 @@ pub(super) type Run = Shared<BoxFuture<'static, StageOutcome>>;
 pub(super) struct Key {
     view: TopicId,
     generation: u64,
+    /// The version of the tables of its plugins.
+    tables: u64,
     partition: PartitionId,
     offset: Offset,
     len: usize,
@@ -42,10 +44,16 @@ pub(super) struct Key {
 }
 
 impl Key {
-    pub(super) const fn new(reading: &Reading<'_>, partition: PartitionId, batch: &BatchHeader, first: i32) -> Self {
-        let (view, caller) = (reading.view, reading.fingerprint);
+    pub(super) const fn new(
+        reading: &Reading<'_>,
+        tables: u64,
+        partition: PartitionId,
+        batch: &BatchHeader,
+        first: i32,
+    ) -> Self {
+        let (view, caller, offset) = (reading.view, reading.fingerprint, batch.base_offset);
         let (generation, len) = (view.generation, batch.total_len());
-        Self { view: view.id, generation, partition, offset: batch.base_offset, len, crc: batch.crc, caller, first }
+        Self { view: view.id, generation, tables, partition, offset, len, crc: batch.crc, caller, first }
     }
 }
 
@@ -217,7 +225,7 @@ mod tests {
 
     fn key(partition: i32, offset: i64) -> Key {
         let (partition, offset) = (PartitionId::new(partition), Offset::new(offset));
-        Key { view: TopicId::NIL, generation: 1, partition, offset, len: 0, crc: 0, caller: None, first: 0 }
+        Key { view: TopicId::NIL, generation: 1, tables: 0, partition, offset, len: 0, crc: 0, caller: None, first: 0 }
     }
 
     fn unchanged() -> BoxFuture<'static, StageOutcome> {

@@ -11,6 +11,7 @@
 //!   in the response, and the consumer's next request begins a run for the rest.
 //! - Plugins get neither control batches nor batches without records.
 //! - Consumers of one view that read the same batch at about the same time cause one run of its pipeline.
+//! - No request gets a result from before a change that was committed in a table of the plugins when it arrived.
 //! - If the plugins use the caller, only consumers with the same principal and the same groups share a run, its result or its failure.
 //!
 //! This module does not know requests.
@@ -143,7 +144,8 @@ impl Views {
             return read();
         }
         let first = i32::try_from(from.since(header.base_offset).max(0)).unwrap_or(i32::MAX);
-        let (key, now) = (Key::new(reading, partition, &header, first), self.clock.monotonic_ns());
+        let tables = reading.tables_version(partition).await.ok_or(ViewError::Unavailable)?;
+        let (key, now) = (Key::new(reading, tables, partition, &header, first), self.clock.monotonic_ns());
         let outcome = match self.cache.get(&key, now) {
             Some(Either::Left(outcome)) => outcome,
             Some(Either::Right(run)) => self.result(&key, run).await,

@@ -1,12 +1,13 @@
 //! A view and the consumer for which its plugins run.
 
 use millrace_access::{Caller, Identity};
-use millrace_model::ContentHash;
 use millrace_model::wire::Writer;
+use millrace_model::{ContentHash, PartitionId};
 use millrace_partition::View;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 
-/// A view as one consumer reads it.
+/// A view as one consumer reads it in one request.
 #[derive(Debug)]
 pub struct Reading<'a> {
     pub(super) view: &'a View,
@@ -14,13 +15,26 @@ pub struct Reading<'a> {
     pub(super) caller: Option<Arc<Identity>>,
     /// The SHA-256 of all that plugins can know of that caller. It stands for the caller in the cache, whose entries so have one size.
     pub(super) fingerprint: Option<ContentHash>,
+    tables_version: OnceCell<Option<u64>>,
 }
 
 impl<'a> Reading<'a> {
     /// Leaves out the caller if the plugins do not use it, so that all consumers share their results.
     pub fn new(view: &'a View, caller: &Caller) -> Self {
         let caller = caller.as_consumer().filter(|_| view.stage.may_use_caller());
-        Self { view, caller: caller.cloned(), fingerprint: caller.map(|identity| fingerprint(identity)) }
+        let fingerprint = caller.map(|identity| fingerprint(identity));
+        Self { view, caller: caller.cloned(), fingerprint, tables_version: OnceCell::new() }
+    }
+
+    /// Returns a version of the view's tables that has all that was committed before the request, or `None` if they cannot be read now.
+    pub(super) async fn tables_version(&self, partition: PartitionId) -> Option<u64> {
+        let read = || async move {
+            match self.view.stage.tables_version(partition) {
+                Some(version) => version.await,
+                None => Some(0),
+            }
+        };
+        *self.tables_version.get_or_init(read).await
     }
 }
 

@@ -13,7 +13,7 @@
 //! operations   admin, check, redrive, supervisor, lifecycle, classes
 //! classes      wasm with source, sink, feed and tolerance; mirror; class
 //! one run      worker, connectors, attempt, transforms, typed
-//! parts        routing, rows, record_schema, convert, ledger, offsets, topics, owner, dial, retry, idle, error
+//! parts        routing, rows, record_schema, convert, ledger, offsets, topics, owner, dial, retry, idle, catch_up, error
 //! ```
 //!
 //! Invariants:
@@ -63,6 +63,7 @@
 
 mod admin;
 mod attempt;
+mod catch_up;
 mod check;
 mod class;
 mod classes;

@@ -1,6 +1,7 @@
 //! The task of a source: polls records, and stores them with their offsets in one transaction.
 
 use crate::attempt::Attempt;
+use crate::catch_up::CatchUp;
 use crate::error::TaskError;
 use crate::idle::{LONGEST_SLEEP, poll_pause};
 use crate::ledger::{RoundBalance, TransformBalances};
@@ -219,6 +220,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
     worker.opened().await;
     let (mut waiting, mut metadata) = (WaitingInput::of(worker), worker.io.cluster.watch());
     let mut task = SourceTask { worker, settings, transforms, producer, saved, outputs: Default::default() };
+    let mut catch_up = CatchUp::default();
     while !task.worker.must_stop() && task.worker.owner.check_config().is_ok() {
         let (began, mut round) = (Instant::now(), Round::new());
         let polled = round.gather(&mut instance, task.settings.rate).await;
@@ -235,6 +237,9 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
             instance.commit().await?;
         }
         task.worker.advanced().await;
+        if catch_up.after_round(idle) {
+            task.worker.caught_up();
+        }
         waiting.update(instance.take_waiting());
         if let Some(interval) = idle.filter(|_| !has_changes).map(|idle| idle.max(INTERVAL))
             && let Some(files_changed) = instance.files_changed(interval)

@@ -35,6 +35,7 @@ pub(crate) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     }

@@ -9,7 +9,7 @@ use millrace_access::Denied;
 use millrace_client::Producer;
 use millrace_cluster::ProposeError;
 use millrace_connector_config::{ConnectorSettings, Resolved};
-use millrace_metadata::{Command, Connector, ConnectorChange, Image, RunId, RunState};
+use millrace_metadata::{Command, Connector, ConnectorChange, Image, MetadataVersion, RunId, RunState};
 use millrace_metrics::{ConnectorMetrics, Metrics};
 use millrace_model::LogLimiter;
 use millrace_plugin_host::connector::Failure;
@@ -93,6 +93,8 @@ pub(crate) struct Worker {
     failing: Option<Instant>,
     /// The end of the last pause after a failure, and its length.
     paused: Option<(Instant, Duration)>,
+    /// Whether it has begun to report that its source has caught up.
+    has_caught_up: bool,
 }
 
 /// Returns the subject of a task in the list of problems.
@@ -126,6 +128,7 @@ impl Worker {
             reported: None,
             failing: None,
             paused: None,
+            has_caught_up: false,
         }
     }
 
@@ -196,6 +199,22 @@ impl Worker {
     pub async fn advanced(&mut self) {
         self.failing = None;
         self.report(RunState::Running, None).await;
+    }
+
+    /// Reports once that the source has caught up. The task does not wait for the controller.
+    pub fn caught_up(&mut self) {
+        if self.has_caught_up || self.io.cluster.image().version() < MetadataVersion::V12 {
+            return;
+        }
+        self.has_caught_up = true;
+        let (io, name, id, stop) = (Arc::clone(&self.io), self.connector.name.clone(), self.id, self.stop());
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop => {}
+                _ = propose(&io, name, ConnectorChange::CaughtUp(id)) => {}
+            }
+        });
     }
 
     /// Returns a producer that has fenced all earlier ones of this task, if this run is still the current one afterwards.

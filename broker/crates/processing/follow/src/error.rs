@@ -54,12 +54,8 @@ pub enum FollowError {
     StateLost { changelog: String, offset: Offset },
     #[error("the state cannot be stored: {0}")]
     StateRefused(String),
-    #[error("the table {0} does not exist")]
-    NoTable(String),
-    #[error("the table {table} cannot be decoded: {reason}")]
-    TableUnreadable { table: String, reason: String },
-    #[error("the table {table} exceeds {limit} bytes; raise `table.memory`")]
-    TableTooLarge { table: String, limit: u64 },
+    #[error(transparent)]
+    Table(millrace_plugins::TableError),
 }
 
 impl FollowError {

@@ -1,11 +1,11 @@
-//! The file of a state that is too large for memory: a B-tree of redb.
+//! The file of a state or a table that is too large for memory: a B-tree of redb.
 //!
 //! The changelog is the only durable copy of a state. So the file has one transaction that is never committed, which lets redb change pages in
 //! place. It is never synced, and it is removed when its task ends or the node starts.
 
 use crate::FollowError;
 use millrace_model::Offload;
-use millrace_plugins::{KeyedStore, StoredValue, Values};
+use millrace_plugins::{KeyedStore, StoredValue, TableFiles, Values};
 use millrace_storage::io::{Disk, DiskFile, Open};
 use redb::{AccessGuard, ReadableTable, StorageBackend, Table, TableDefinition, WriteTransaction};
 use std::io::{self, IoSlice};
@@ -40,20 +40,28 @@ impl StateFiles {
 
     /// Moves a state to a file if it has become too large. Fails if its file has failed. Blocks.
     pub(crate) fn spill(&self, state: &KeyedStore) -> Result<(), FollowError> {
-        state.spill(self.memory, || Ok(Box::new(self.create().map_err(io::Error::other)?))).map_err(FollowError::State)
+        state
+            .spill(self.memory, || Ok(Box::new(self.create(self.memory).map_err(io::Error::other)?)))
+            .map_err(FollowError::State)
     }
 
-    fn create(&self) -> Result<StateFile, redb::Error> {
+    fn create(&self, cache: u64) -> Result<StateFile, redb::Error> {
         self.disk.create_dir_all(&self.dir)?;
         let path = self.dir.join(format!("{}.redb", self.next.fetch_add(1, Ordering::Relaxed)));
         let file = TemporaryFile { file: self.disk.open(&path, Open::Truncate)?, disk: Arc::clone(&self.disk), path };
-        let cache = usize::try_from(self.memory).unwrap_or(usize::MAX);
+        let cache = usize::try_from(cache).unwrap_or(usize::MAX);
         let database = redb::Builder::new().set_cache_size(cache).create_with_backend(file)?;
         let tree = Tree::try_new((database.begin_write()?, database), |(transaction, _)| {
             let values = transaction.open_table(TableDefinition::new("values"))?;
             transaction.open_table(TableDefinition::new("expiry")).map(|expiry| Tables { values, expiry })
         })?;
         Ok(StateFile { tree: Some(tree), offload: Arc::clone(&self.offload) })
+    }
+}
+
+impl TableFiles for StateFiles {
+    fn create_for_table(&self, cache: u64) -> io::Result<Box<dyn Values>> {
+        Ok(Box::new(self.create(cache).map_err(io::Error::other)?))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lets the records of an attachment wait for the plugins that fill its table.
+//! Lets the records of an attachment wait for the plugins and the sources that fill its table.
 //!
 //! ```text
 //! raw ─plugin─▶ step ─plugin─▶ table
@@ -8,6 +8,9 @@
 //! A wait follows the records. A plugin must commit the last stable offsets of its topic (1, 3). Then the transactions
 //! in its output must end (2, 4), because an offset can be visible before the markers are, and because the open
 //! transaction of one task hides the committed records of another.
+//!
+//! A source has no end that the broker could know. So it is awaited only until each of its runs has caught up once. The metadata says that, and the
+//! condition ends by leaving the rounds.
 //!
 //! Invariants:
 //! - Each round takes its ends once, so a plugin that always has records does not prolong it.
@@ -19,7 +22,8 @@ use crate::task::Task;
 use crate::upstream::HELD;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{OffsetSpec, PendingOffsets};
-use millrace_metadata::{Follow, Image, Topic};
+use millrace_connector_config::{ConnectorSettings, Topics};
+use millrace_metadata::{Connector, ConnectorKind, Follow, Image, MetadataVersion, Topic};
 use millrace_model::{Offset, PartitionId, TopicId, lock};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
@@ -41,6 +45,8 @@ struct Condition {
     topic: TopicId,
     /// The attachment whose offsets must reach the last stable offsets. Without one, these must reach the high watermarks.
     writer: Option<Writer>,
+    /// The source that must catch up instead.
+    source: Option<String>,
 }
 
 /// An attachment whose records reach the table.
@@ -155,10 +161,34 @@ fn add_rounds(
         add_rounds(image, source, reader, seen, rounds);
         let since = source.followed_since.get(&follow.name).copied().unwrap_or_default();
         let writer = Writer { name: follow.name.clone(), group: follow.group(&source.name), since };
-        round.push(Condition { topic: source.id, writer: Some(writer) });
+        round.push(Condition { topic: source.id, writer: Some(writer), source: None });
     }
-    if !round.is_empty() {
-        rounds.extend([round, vec![Condition { topic: topic.id, writer: None }]]);
+    let sources: Vec<_> = image.connectors().filter(|connector| is_filled_by(image, &topic.name, connector)).collect();
+    for source in sources.iter().filter(|source| source.run_behind().is_some()) {
+        round.push(Condition { topic: topic.id, writer: None, source: Some(source.name.clone()) });
+    }
+    // A source reports that it has caught up when its transaction is committed, and the markers may come later.
+    if !round.is_empty() || !sources.is_empty() {
+        rounds.extend([round, vec![Condition { topic: topic.id, writer: None, source: None }]]);
+    }
+}
+
+/// Returns true if a source has written to a topic, or if it has not caught up and its config lets it write there.
+fn is_filled_by(image: &Image, topic: &str, connector: &Connector) -> bool {
+    let spec = &connector.spec;
+    // Sources do not report that they have caught up in a cluster of an earlier version.
+    if image.version() < MetadataVersion::V12 || spec.kind != ConnectorKind::Source || spec.plugin.is_mirror() {
+        return false;
+    }
+    if connector.topics.contains(topic) {
+        return true;
+    }
+    connector.run_behind().is_some() && {
+        let (settings, _) = ConnectorSettings::read(spec.kind, &spec.settings);
+        match &settings.topics {
+            Topics::Named(names) => names.iter().any(|name| settings.route(name) == topic),
+            other => other.contains(topic),
+        }
     }
 }
 
@@ -213,6 +243,9 @@ impl<'a> Goal<'a> {
     /// Takes the ends if it has none, and removes those that are reached.
     async fn check(&mut self, io: &TopicIo, image: &Image) -> Result<(), FollowError> {
         let Some(topic) = image.topic_by_id(self.condition.topic) else { return Ok(()) };
+        if self.condition.source.is_some() {
+            return Ok(());
+        }
         let (current, reached) = match &self.condition.writer {
             Some(writer) => (io.offsets(topic, OffsetSpec::LastStable).await?, writer.offsets(io, topic).await?),
             None => {
@@ -235,6 +268,16 @@ impl<'a> Goal<'a> {
         let stands = self.position.1.elapsed() >= HELD.0;
         let source = image.topic_by_id(self.condition.topic).filter(|_| stands || took >= HELD.1)?;
         let topic = &source.name;
+        if let Some(name) = &self.condition.source {
+            // The error of the source is not quoted, because it may have records of other topics.
+            return Some((
+                format!("the source {name}, which writes to {topic}, has not caught up since it was started"),
+                format!(
+                    "`millrace connector status {name}` shows whether it advances; to process the records with the \
+                     rows that the table has, run `millrace connector pause {name}`"
+                ),
+            ));
+        }
         if let Some(error) = &self.error {
             return Some((
                 format!("the offsets of {topic} cannot be read: {error}"),

@@ -54,6 +54,7 @@ pub(crate) const OURS: [&str; 17] = [
     "outputs",
     "ordering",
     "table",
+    "table-history",
     "waiting",
     // The functions of these two trap, except in the engine of the connectors.
     "tls",
@@ -88,7 +89,10 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         "outputs" => inputs::define_outputs(instance),
         "ordering" => inputs::define_ordering(instance),
         "table" => define_function(instance, "get", |host, (key,): (Vec<u8>,)| {
-            Ok((granted(host.stores.table.as_ref(), "table")?.lock().get(&key)?,))
+            Ok((granted(host.stores.table.as_ref(), "table")?.lock().row(&key)?,))
+        }),
+        "table-history" => define_function(instance, "get-at", |host, (key, time): (Vec<u8>, i64)| {
+            Ok((granted(host.stores.table.as_ref(), "table")?.lock().row_at(&key, time)?,))
         }),
         _ => Ok(()),
     }

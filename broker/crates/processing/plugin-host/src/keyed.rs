@@ -9,6 +9,8 @@
 //!
 //! If the file of a store fails, all later functions that return a `Result` fail. So nothing that depends on a failed read or write is committed.
 
+mod table;
+
 use crate::ordered::OrderedMap;
 use crate::values::{InMemory, StoredValue, Values};
 use crate::windows::Addition;
@@ -157,6 +159,8 @@ pub(crate) struct Entries {
     file: Option<Box<dyn Values>>,
     /// The first error of the file.
     failure: Option<Fault>,
+    /// It is there if the entries are the versions of a table.
+    history: Option<table::History>,
     is_clearing: bool,
     bytes: u64,
     limit: u64,

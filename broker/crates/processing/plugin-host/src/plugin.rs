@@ -130,7 +130,12 @@ impl Plugin {
 
     /// Returns true if the plugin looks up keys in a table.
     pub fn uses_table(&self) -> bool {
-        self.0.uses_table
+        self.0.uses_table || self.uses_table_history()
+    }
+
+    /// Returns true if the plugin looks up keys as of a time.
+    pub fn uses_table_history(&self) -> bool {
+        self.0.imports.iter().any(|name| name.starts_with("millrace:plugin/table-history@"))
     }
 
     /// Returns true if the plugin can choose the outputs of its results, as an aggregate does.

@@ -22,7 +22,7 @@
 //! - The consumers of a view never get a record that its plugins have not processed, unless the fault policy is `pass`.
 //!   A topic cannot become a view, and a topic file cannot remove the last plugin of a view.
 //!
-//! This module does not know logs or requests.
+//! This module does not know logs or requests. It reads the topics of tables as a client would (`plugins/table.rs`).
 //!
 //! After a failed call, the records are tried one by one and not in halves. A call costs less than a new instance, and
 //! each failed half would take the whole time limit again.
@@ -44,6 +44,7 @@ mod sandbox;
 mod shadow;
 mod stage;
 mod stage_problems;
+mod table;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,7 @@ pub use pipeline::Processed;
 pub use sandbox::{SANDBOX_MEMORY, Sandbox, SandboxOutput};
 pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
+pub use table::{Table, TableError, TableFiles};
 
 pub use millrace_plugin_host::{
     KeyChange, KeyedStore, RecordOrigin, RecordOrigins, ResultOrdering, Route, RoutePartition, StoredValue, Stores,
@@ -82,6 +84,7 @@ use millrace_plugin_types::{AttachmentOptions, Limits, RefusalInfo};
 use millrace_problems::Problems;
 use millrace_schema::Catalogs;
 use millrace_storage::io::Disk;
+use millrace_topic_io::TopicIo;
 use refusals::RecentRefusals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -138,6 +141,7 @@ struct PluginsInner {
     dead_letters: OnceLock<Weak<ProduceStageWriter>>,
     catalogs: OnceLock<Arc<dyn Catalogs>>,
     authority: owners::Authority,
+    tables: table::TableSource,
     /// A permit for each shadow that may run.
     shadows: Semaphore,
     inline_budget: InlineBudget,
@@ -177,6 +181,7 @@ impl Plugins {
             dead_letters: OnceLock::new(),
             catalogs: OnceLock::new(),
             authority: Arc::default(),
+            tables: table::TableSource::default(),
             shadows: Semaphore::new(shadow::AT_ONCE),
             inline_budget: InlineBudget::default(),
         })))
@@ -185,6 +190,11 @@ impl Plugins {
     /// Sets the writer for the dead letters of the produce stage, once. Without it, batches with dead letters get a retriable error.
     pub fn set_dead_letter_writer(&self, writer: &Arc<ProduceStageWriter>) {
         self.0.dead_letters.get_or_init(|| Arc::downgrade(writer));
+    }
+
+    /// Sets what reads the topics of tables and stores large ones, once. Until then, batches that need a table get a retriable error.
+    pub fn set_table_source(&self, io: &Arc<TopicIo>, files: Arc<dyn TableFiles>) {
+        self.0.tables.access.get_or_init(|| (Arc::downgrade(io), files));
     }
 
     /// Sets the registries of typed topics, once. Until then, their batches get a retriable error.
@@ -387,7 +397,8 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
     // The runtime refuses a connector.
     let (Some(kind), follow) = (plugin.kind(), attachment.follow.as_ref()) else { return Ok(()) };
     let has_state = follow.is_some_and(|follow| follow.state_bytes.is_some());
-    let has_table = follow.is_some_and(|follow| follow.table.is_some());
+    let table = attachment.lookup_table();
+    let (has_table, has_history) = (table.is_some(), table.is_some_and(|table| table.history_ms.is_some()));
     match (kind, attachment.stage) {
         (Kind::Aggregate, _) if !has_state => {
             Err("this plugin is an aggregate, which needs stage = \"follow\" and a limit such as state = \"64MiB\"")
@@ -399,10 +410,16 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
         (Kind::Transform | Kind::Aggregate, _) if follow.is_some_and(|follow| follow.retracts) => {
             Err("only a filter or a router can retract, because other plugins may change keys")
         }
+        _ if plugin.uses_table_history() && !has_history => {
+            Err("this plugin looks up keys as of a time, which needs table = { topic = \"TOPIC\", history = \"7d\" }")
+        }
         _ if plugin.uses_table() && !has_table => {
-            Err("this plugin looks up keys, which needs stage = \"follow\" and table = { topic = \"TOPIC\" }")
+            Err("this plugin looks up keys, which needs table = { topic = \"TOPIC\" }")
         }
         _ if has_table && !plugin.uses_table() => Err("this plugin does not look up keys in a table"),
+        _ if has_history && !plugin.uses_table_history() => {
+            Err("this plugin looks up only the latest rows; remove `table.history`, or use one such as enrich-as-of")
+        }
         (Kind::Router, Stage::Follow) if attachment.on_fault == FaultPolicy::Pass => {
             Err("a router has no fault policy pass, because only the router knows the output of a record")
         }

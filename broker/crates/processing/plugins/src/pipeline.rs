@@ -15,7 +15,7 @@ use super::refusals::KEPT;
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
 use super::tally::Tally;
 use super::typed::{Describer, Hiding, Session, Turn, Typing, TypingProblems, YieldPoint};
-use super::{AttachmentError, Halt, PluginsInner};
+use super::{AttachmentError, Halt, PluginsInner, Table};
 use bytes::Bytes;
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Stage};
 use millrace_metrics::{Metrics, PluginMetrics, RecordBalance};
@@ -59,6 +59,8 @@ pub(super) struct AttachmentState {
     plugin: String,
     policy: FaultPolicy,
     has_state: bool,
+    /// Its table at the stages produce and fetch. At the follow stage, the task brings the table.
+    pub(super) table: Option<Arc<Table>>,
     /// What happens to late records.
     pub(super) late: Effect,
     /// Whether the caller can continue in the middle of a batch.
@@ -89,6 +91,7 @@ impl AttachmentState {
                 policy: attachment.on_fault,
                 breaker: attachment.limits.failures.map(Breaker::new),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
+                table: attachment.table.clone().map(|table| Arc::new(Table::new(table))),
                 late: if keeps_late { Effect::DeadLettered } else { Effect::Dropped },
                 can_defer: attachment.stage != Stage::Produce,
                 defers_when_slow: attachment.follow.is_some() || attachment.stage == Stage::Fetch && at == 0,

@@ -338,7 +338,15 @@ impl<'a> AttachmentRun<'a> {
         let answer = match self.mode {
             RunMode::Inline => self.attached.call_inline(self.records, range.clone()),
             RunMode::GuestThread => {
-                self.attached.call_with(self.stores, limit, self.cancel, self.records, range.clone())
+                let table = self.state.table.as_ref().and_then(|table| table.loaded());
+                let stores = table.map(|table| Stores { table: Some(table), ..self.stores.clone() });
+                self.attached.call_with(
+                    stores.as_ref().unwrap_or(self.stores),
+                    limit,
+                    self.cancel,
+                    self.records,
+                    range.clone(),
+                )
             }
         };
         let took_ns = clock.monotonic_ns().saturating_sub(began);

@@ -13,7 +13,7 @@ use millrace_metadata::{Attachment, FaultPolicy, Grants, Image, Limits, Stage};
 use millrace_metrics::Metrics;
 use millrace_model::Batch;
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
-use millrace_plugin_host::{CancelToken, Lane, Route, Stores};
+use millrace_plugin_host::{CancelToken, KeyedStore, Lane, Route, Stores};
 use millrace_plugin_types::Effect;
 use std::sync::Arc;
 
@@ -103,6 +103,13 @@ impl Sandbox {
     /// Returns what makes the header with the types for [`Self::run_untyped`], if a plugin has asked for those.
     pub const fn describer(&self) -> Option<&Describer> {
         self.pipeline.describer.as_ref()
+    }
+
+    /// Gives the plugin at a position these entries as its table, at the stages produce and fetch. Otherwise it gets that of the stores.
+    pub fn set_table(&self, position: usize, entries: KeyedStore) {
+        if let Some(table) = self.pipeline.attachments.get(position).and_then(|(_, state)| state.table.as_ref()) {
+            table.set_loaded(entries);
+        }
     }
 
     /// Runs records that need no schema through the plugins. It blocks, so call it in [`Plugins::in_background`].

@@ -107,7 +107,7 @@ impl Plugins {
                 sleep(PAUSE).await;
                 let (taken, shadow) = (std::mem::take(&mut *lock(&tap)), Arc::clone(&shadow));
                 offered += taken.offered;
-                if !taken.batches.is_empty() {
+                if !taken.batches.is_empty() && shadow.refresh_tables().await {
                     job::run(&*self.0.threads, &lane, move |cancel| shadow.compare_all(&taken.batches, cancel)).await;
                 }
             }
@@ -211,6 +211,18 @@ impl Output {
 }
 
 impl Shadow {
+    /// Brings the tables of both sides up to date. Returns false if one is not, so that the batches must be skipped.
+    async fn refresh_tables(&self) -> bool {
+        let tables: Vec<_> =
+            self.in_force.plugins.iter().chain(&self.new.plugins).filter_map(|it| it.0.table.clone()).collect();
+        for table in tables {
+            if table.refresh(Plugins(Arc::clone(&self.plugins)), Box::new(|_, _| {})).await.is_none() {
+                return false;
+            }
+        }
+        true
+    }
+
     fn compare_all(&self, batches: &[(Batch, StageContext)], cancel: &CancelToken) {
         let PluginsInner { threads, clock, options: Options { decompressed_limit, .. }, .. } = &*self.plugins;
         threads.step_back();

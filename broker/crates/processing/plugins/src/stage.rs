@@ -1,6 +1,7 @@
 //! The produce stage of a topic, the fetch stage of a view, or one attachment at the follow stage, which run batches through a pipeline on a guest
 //! thread.
 
+mod tables;
 mod types;
 mod windows;
 
@@ -18,7 +19,7 @@ use millrace_metadata::{Attachment, FaultPolicy, Stage};
 use millrace_metrics::{PartitionLag, PipelineMetrics, PluginMetrics, RecordBalance};
 use millrace_model::builder::Section;
 use millrace_model::codec::Compression;
-use millrace_model::{Batch, BatchHeader, LogLimiter, Offset, lock, rewrite};
+use millrace_model::{Batch, BatchHeader, LogLimiter, Offset, PartitionId, lock, rewrite};
 use millrace_partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::inline::Attempt;
 use millrace_plugin_host::{CancelOnDrop, Lane, Stores};
@@ -258,14 +259,18 @@ impl TopicStage {
         }
     }
 
-    /// Runs a batch on a guest thread when the pipeline has started.
+    /// Runs a batch on a guest thread when the pipeline has started, and its tables are up to date.
     async fn submit_when(
         stage: Weak<Self>,
         started: Started,
+        refreshed: Option<BoxFuture<'static, Option<u64>>>,
         batch: Batch,
         context: StageContext,
     ) -> Result<Processed, StageOutcome> {
         let pipeline = started.await.map_err(unavailable)?;
+        if let Some(refreshed) = refreshed {
+            refreshed.await.ok_or_else(|| unavailable(tables::NOT_LOADED))?;
+        }
         let submitted = stage.upgrade().ok_or_else(detached)?.submit(pipeline, batch, context, Stores::default());
         submitted.await
     }
@@ -446,6 +451,16 @@ impl BatchStage for TopicStage {
         self.typing().1
     }
 
+    fn tables_version(&self, partition: PartitionId) -> Option<BoxFuture<'static, Option<u64>>> {
+        let problems = self.problems.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let list = move |version: &Option<u64>| {
+            if let Some(problems) = problems.upgrade().filter(|_| version.is_none()) {
+                problems.unavailable(tables::NOT_LOADED);
+            }
+        };
+        Some(self.refresh_tables(partition)?.inspect(list).boxed())
+    }
+
     fn objection(&self) -> Option<String> {
         self.owners.as_ref()?.objection()
     }
@@ -460,10 +475,10 @@ impl BatchStage for TopicStage {
             return ready(unavailable(reason.to_owned())).boxed();
         }
         self.metrics.batches.inc();
-        let (stage, started) = (self.weak.clone(), self.started());
+        let (stage, started, refreshed) = (self.weak.clone(), self.started(), self.refresh_tables(context.partition));
         // If the pipeline runs, the job is queued before the future is polled.
         let processed = match started.peek() {
-            Some(Ok(pipeline)) => match self.run_inline(pipeline, &batch, &context) {
+            Some(Ok(pipeline)) if refreshed.is_none() => match self.run_inline(pipeline, &batch, &context) {
                 Some(outcome) => ready(outcome).left_future(),
                 None => {
                     let submitted =
@@ -471,7 +486,9 @@ impl BatchStage for TopicStage {
                     submitted.boxed().right_future()
                 }
             },
-            _ => Self::submit_when(stage.clone(), started, batch.clone(), context.clone()).boxed().right_future(),
+            _ => Self::submit_when(stage.clone(), started, refreshed, batch.clone(), context.clone())
+                .boxed()
+                .right_future(),
         };
         self.taps.offer(&batch, &context);
         async move {

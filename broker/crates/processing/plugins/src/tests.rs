@@ -111,6 +111,7 @@ fn attachment(name: &str, config: &str, on_fault: FaultPolicy) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     }

@@ -48,6 +48,8 @@ pub fn origins(image: &Image, holder: RecordHolder<'_>) -> BTreeSet<String> {
         if name.starts_with(INBOXES) {
             // A view may have shown its sink other records than it shows anybody else.
             next.extend(parents.iter().flat_map(|parent| image.linked(&Relation::SourceOf((*parent).to_owned()))));
+            let views = parents.iter().filter(|it| !image.linked(&Relation::SourceOf((**it).to_owned())).is_empty());
+            next.extend(views.flat_map(|view| image.linked(&Relation::TableOf((*view).to_owned()))));
         }
         next.extend(parents.into_iter().map(str::to_owned));
         next.extend(image.linked(&Relation::CopiedInto(name)));
@@ -61,7 +63,7 @@ fn inputs(image: &Image, holder: RecordHolder<'_>) -> Vec<String> {
         RecordHolder::Topic(name) => vec![name.to_owned()],
         RecordHolder::Plugin { input, attachment } => {
             let follow = attachment.follow.as_ref();
-            let table = follow.and_then(|follow| Some(follow.table.as_ref()?.topic.clone()));
+            let table = attachment.lookup_table().map(|table| table.topic.clone());
             let state = follow.and_then(|follow| follow.state_bytes.map(|_| follow.changelog(input)));
             [Some(input.to_owned()), table, state].into_iter().flatten().collect()
         }

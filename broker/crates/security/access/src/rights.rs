@@ -98,11 +98,9 @@ pub fn of_attachment(image: &Image, topic: &str, input: &str, attachment: &Attac
     rights.extend(
         attachment.dead_letters().map(|dead_letters| Right::topic(Write, dead_letters).needed_for("dead letters")),
     );
-    if let Some(follow) = &attachment.follow {
-        rights.extend(follow.table.as_ref().map(|table| Right::topic(Read, &table.topic).needed_for("a table")));
-        if follow.deletes_processed && topic == input {
-            rights.push(Right::topic(Delete, input).needed_for("keep = false"));
-        }
+    rights.extend(attachment.lookup_table().map(|table| Right::topic(Read, &table.topic).needed_for("a table")));
+    if attachment.follow.as_ref().is_some_and(|follow| follow.deletes_processed) && topic == input {
+        rights.push(Right::topic(Delete, input).needed_for("keep = false"));
     }
     let holder = RecordHolder::Plugin { input: if input == topic_of_file(topic) { topic } else { input }, attachment };
     let mut indirect = to_read(image, holder, "records that an earlier step or plugin has passed on");

@@ -1,6 +1,6 @@
 //! Topics and their plugins.
 
-use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Limits, Stage, Topic};
+use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Limits, LookupTable, Stage, Topic};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -101,12 +101,22 @@ pub struct AttachmentInfo {
     /// The dead-letter topic, at any stage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
+    /// The topic in which it looks up keys, at the stages produce and fetch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<LookupTable>,
     /// Whether the plugin may read the clock and random numbers. Before metadata version 7, it may read both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_grants: Option<HostGrants>,
     /// The principal with whose rights it acts, unless it belongs to the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+}
+
+impl AttachmentInfo {
+    /// Returns its table at any stage, if it has one.
+    pub fn lookup_table(&self) -> Option<&LookupTable> {
+        self.follow.as_ref().map_or(&self.table, |follow| &follow.table).as_ref()
+    }
 }
 
 impl From<&Attachment> for AttachmentInfo {
@@ -121,6 +131,7 @@ impl From<&Attachment> for AttachmentInfo {
             outputs: attachment.outputs.clone(),
             follow: attachment.follow.clone(),
             dead_letter_topic: attachment.dead_letters().map(str::to_owned),
+            table: attachment.table.clone(),
             host_grants: attachment.host_grants,
             owner: attachment.owner.as_ref().map(|owner| owner.principal.clone()),
         }

@@ -5,9 +5,11 @@ use millrace_config::kafka_keys::{BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS
 use millrace_config::units::{date_text, exact_bytes};
 use millrace_files::queue;
 use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
-use millrace_metadata::{Attachment, Follow, Grants, HostGrants, Image, REPARTITION_PREFIX, StartAt, Topic};
+use millrace_metadata::{
+    Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic,
+};
 use millrace_secrets::withheld;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// Returns the file of a topic or a view. `queues` are the share groups that it declares.
@@ -89,13 +91,19 @@ fn write_follow(file: &mut ExportedFile, follow: &Follow) {
     file.set("upstream-idle", follow.time.upstream_idle_ms.map(duration));
     file.set("retract", follow.retracts.then_some(true));
     file.set("rate", follow.rate);
-    file.set(
-        "table",
-        follow.table.as_ref().map(|it| json!({"topic": it.topic, "memory": exact_bytes(it.memory_bytes)})),
-    );
+}
+
+fn table(table: &LookupTable) -> Map<String, Value> {
+    let keys = [
+        ("topic", Some(table.topic.clone())),
+        ("memory", Some(exact_bytes(table.memory_bytes))),
+        ("history", table.history_ms.map(duration)),
+    ];
+    keys.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?.into()))).collect()
 }
 
 fn write_attachment(file: &mut ExportedFile, attachment: &Attachment) {
+    file.set("table", attachment.lookup_table().map(table));
     file.set("on-fault", attachment.on_fault.name());
     file.set("dead-letter-topic", attachment.dead_letters());
     let settings = withheld::masked(&withheld::settings(attachment));

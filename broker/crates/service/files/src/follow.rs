@@ -19,7 +19,7 @@
 //! upstream-idle = "2s"                 # how long an upstream partition without records holds the time
 //! retract = true                       # tombstones for the outputs that do not get a record
 //! rate = 1000                          # records per second and partition
-//! table = { topic = "customers", memory = "64MiB" }
+//! table = { topic = "customers", memory = "64MiB", history = "7d" }  # also at the other stages
 //! ```
 
 use super::document::{Located, Section};
@@ -30,8 +30,7 @@ use millrace_metadata::{Input, LookupTable, StartAt, TimeOptions};
 use std::collections::BTreeSet;
 
 /// The keys that only plugins at the follow stage have.
-const KEYS: [&str; 10] =
-    ["outputs", "repartition", "from", "name", "state", "table", "keep", "rate", "standby", "retract"];
+const KEYS: [&str; 9] = ["outputs", "repartition", "from", "name", "state", "keep", "rate", "standby", "retract"];
 /// Those that only aggregates have.
 const TIME_KEYS: [&str; 3] = ["late", "idle-timeout", "upstream-idle"];
 /// Those with which an aggregate reads an internal topic.
@@ -121,7 +120,7 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
     if let Some(Err(reason)) = name.as_deref().map(check_plugin_name) {
         section.complain("name", reason);
     }
-    let (state, table) = (size(section, "state"), section.table("table").and_then(read_table));
+    let (state, table) = (size(section, "state"), read_table(section));
     let (keep, rate, standby) =
         (section.flag("keep"), section.count("rate"), section.flag("standby").is_some_and(|it| it.value));
     if standby && !section.has("state") {
@@ -205,11 +204,16 @@ fn size(section: &Section<'_, '_>, key: &'static str) -> Option<Located<u64>> {
     section.quantity(key, units::bytes, ["1KiB", "64GiB"])
 }
 
-fn read_table(table: Section<'_, '_>) -> Option<Located<LookupTable>> {
+/// Reads the table of a plugin at any stage, if it has one.
+pub(super) fn read_table(section: &Section<'_, '_>) -> Option<Located<LookupTable>> {
+    let table = section.table("table")?;
     table.require("topic", "missing: name the compacted topic in which the plugin looks up keys");
     let (topic, memory_bytes) = (table.text("topic"), size(&table, "memory").map_or(TABLE_MEMORY, |size| size.value));
+    let history = table.quantity("history", units::duration, ["1s", "36500d"]);
+    let history_ms = history.map(|history| u64::try_from(history.value.as_millis()).unwrap_or(u64::MAX));
     table.finish();
-    topic.map(|topic| Located { value: LookupTable { topic: topic.value, memory_bytes }, place: topic.place })
+    let topic = topic?;
+    Some(Located { value: LookupTable { topic: topic.value, memory_bytes, history_ms }, place: topic.place })
 }
 
 /// The memory of a node for the states and tables of plugins, in bytes.

@@ -16,11 +16,13 @@ use millrace_config::{FileLocation, Problem};
 use millrace_metadata::{Input, REPARTITION_PREFIX, StartAt, VIEW_KEYS, merged_topic};
 
 /// The first-party plugins that change no key with any config. The broker checks that, as it does for `repartition = false`.
-const KEEP_KEYS: [&str; 14] = [
+const KEEP_KEYS: [&str; 16] = [
     "add-headers",
     "cast-fields",
     "encrypt-fields",
+    "encrypt-per-person",
     "enrich",
+    "enrich-as-of",
     "filter-fields",
     "flatten",
     "mask-fields",

@@ -46,7 +46,7 @@ use millrace_config::kafka_keys::{Effect, KeyError};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, Problem, Problems, kafka_keys, units};
-use millrace_metadata::{FaultPolicy, Grants, HostGrants, Stage};
+use millrace_metadata::{FaultPolicy, Grants, HostGrants, LookupTable, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -108,6 +108,8 @@ pub struct PluginUse {
     pub unstated_grants: HostGrants,
     /// The options of a plugin at the follow stage.
     pub follow: Option<FollowOptions>,
+    /// The topic in which it looks up keys, unless its stage is follow. [`Self::lookup_table`] returns it for every stage.
+    pub table: Option<Located<LookupTable>>,
     /// Its owner, if the file names one.
     pub owner: Option<NamedOwner>,
 }
@@ -137,6 +139,11 @@ impl PluginUse {
     /// Returns its name at the follow stage. The offset is stored under it, so it does not depend on what else is in the plugin store.
     pub fn step_name(&self) -> String {
         self.follow.as_ref().and_then(|follow| follow.name.clone()).unwrap_or_else(|| self.component.value.name())
+    }
+
+    /// Returns its table, if it has one.
+    pub fn lookup_table(&self) -> Option<&Located<LookupTable>> {
+        self.follow.as_ref().map_or(&self.table, |follow| &follow.table).as_ref()
     }
 
     /// Returns true if it writes records at fault, or late ones, to a dead-letter topic.
@@ -386,6 +393,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<Pl
             Some(None)
         }
     };
+    let table = if stage == Some(Stage::Follow) { None } else { follow::read_table(section) };
     let dead_letter_topic = dead_letter_topic(section, on_fault, follow.as_ref().and_then(Option::as_ref));
     let config = match section.json("config") {
         Some(found) if found.value.is_object() => Located { value: found.value.to_string(), place: found.place },
@@ -424,6 +432,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<Pl
         host_grants,
         unstated_grants,
         follow,
+        table,
         owner,
     })
 }

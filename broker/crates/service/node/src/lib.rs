@@ -293,6 +293,7 @@ impl Node {
         );
         let most_indexes = options.plugins.state.indexes();
         let indexes = Arc::new(Indexes::new(Arc::clone(&io), plugins.clone(), Arc::clone(&state_files), most_indexes));
+        plugins.set_table_source(&io, Arc::<StateFiles>::clone(&state_files));
         let task_starts = TaskStarts::default();
         let follow = FollowStage::new(Arc::clone(&io), plugins.clone(), state_files, task_starts.clone());
         let following = keep_running("plugins at the follow stage", follow, FollowStage::run);

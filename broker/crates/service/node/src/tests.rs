@@ -46,6 +46,7 @@ fn topic(id: TopicId) -> NewTopic {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     };

@@ -10,10 +10,12 @@ use std::time::Duration;
 /// The time for which the problem stays after the last such batch.
 const LISTED: Duration = Duration::from_secs(600);
 /// The first-party plugins that read values as JSON. Some of them refuse no record, but drop it or route it to a default.
-const READING_JSON: [&str; 15] = [
+const READING_JSON: [&str; 17] = [
     "cast-fields",
     "encrypt-fields",
+    "encrypt-per-person",
     "enrich",
+    "enrich-as-of",
     "filter-fields",
     "flatten",
     "hash-fields",

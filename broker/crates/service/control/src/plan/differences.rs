@@ -107,7 +107,7 @@ fn paired<'a>(
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 21] = [
+const PARTS: [(&str, PartOf); 22] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
     (".owner", |one| Some(one.owner.as_ref()?.principal.as_str().into())),
@@ -132,7 +132,8 @@ const PARTS: [(&str, PartOf); 21] = [
     (".upstream-idle", |one| Some(format!("{}ms", one.follow.as_ref()?.time.upstream_idle_ms?).into())),
     (".state", |one| Some(exact_bytes(one.follow.as_ref()?.state_bytes?).into())),
     (".table", |one| {
-        let table = one.follow.as_ref()?.table.as_ref()?;
+        let table = one.lookup_table()?;
         Some(json!({"topic": table.topic, "memory": exact_bytes(table.memory_bytes)}))
     }),
+    (".table.history", |one| Some(format!("{}ms", one.lookup_table()?.history_ms?).into())),
 ];

@@ -2,10 +2,9 @@
 
 use super::Desired;
 use millrace_config::Problem;
-use millrace_files::Located;
 use millrace_files::follow::FollowOptions;
 use millrace_files::topic::PluginUse;
-use millrace_metadata::{Attachment, Follow, Image, LookupTable, MAX_TOPIC_NAME, REPARTITION_PREFIX};
+use millrace_metadata::{Attachment, Follow, Image, MAX_TOPIC_NAME, REPARTITION_PREFIX};
 use std::collections::BTreeSet;
 
 /// Checks the outputs of the desired topics in the image that will have them.
@@ -23,6 +22,9 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
             let place = plugin.dead_letter_topic.as_ref().map_or(&plugin.component.place, |topic| &topic.place);
             problems.push(place.problem(reason));
         }
+        if let Some(table) = plugin.lookup_table() {
+            problems.extend(image.check_table(&table.value).err().map(|reason| table.place.problem(reason)));
+        }
         let (PluginUse { follow: Some(options), component, .. }, Some(follow)) = (plugin, &attachment.follow) else {
             continue;
         };
@@ -30,7 +32,7 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
             let reason = format!("two plugins at the follow stage are called {}; give one a name = \"…\"", follow.name);
             problems.push(component.place.problem(reason));
         }
-        problems.extend(check_stores(&topic.file.name.value, options, follow, image).err());
+        problems.extend(check_state(&topic.file.name.value, options, follow).err());
         if let (Some(keep), Err(reason)) = (&options.keep, image.check_deletion(name, follow)) {
             problems.push(keep.place.problem(reason));
         }
@@ -40,16 +42,15 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
     problems
 }
 
-/// Checks the state and the table of a plugin.
-fn check_stores(topic: &str, options: &FollowOptions, follow: &Follow, image: &Image) -> Result<(), Problem> {
+/// Checks the state of a plugin.
+fn check_state(topic: &str, options: &FollowOptions, follow: &Follow) -> Result<(), Problem> {
     if let Some(state) = &options.state
         && follow.changelog(topic).len() > MAX_TOPIC_NAME
     {
         let reason = format!("the name of its topic, __state.TOPIC.NAME, would exceed {MAX_TOPIC_NAME} characters");
         return Err(state.place.problem(reason));
     }
-    let Some(Located { value: LookupTable { topic, .. }, place }) = &options.table else { return Ok(()) };
-    image.check_table(topic).map_err(|reason| place.problem(reason))
+    Ok(())
 }
 
 /// Returns the internal topic to which a plugin writes, if it has one.

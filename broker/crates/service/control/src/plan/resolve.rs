@@ -154,6 +154,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         outputs: plugin.follow.as_ref().map(|options| options.outputs.value.clone()).unwrap_or_default(),
         follow,
         dead_letter_topic,
+        table: plugin.table.as_ref().map(|table| table.value.clone()),
         host_grants: (version >= MetadataVersion::V7).then_some(plugin.host_grants),
         owner: None,
     }

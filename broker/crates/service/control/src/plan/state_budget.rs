@@ -12,9 +12,9 @@ pub(super) fn check_files(
     before: &Image,
     after: &Image,
 ) -> Result<(), Problem> {
-    let options = desired.iter().flat_map(|topic| &topic.file.plugins).filter_map(|plugin| plugin.follow.as_ref());
-    let mut places =
-        options.filter_map(|it| it.table.as_ref().map(|it| &it.place).or(it.state.as_ref().map(|it| &it.place)));
+    let mut places = desired.iter().flat_map(|topic| &topic.file.plugins).filter_map(|plugin| {
+        plugin.lookup_table().map(|it| &it.place).or_else(|| Some(&plugin.follow.as_ref()?.state.as_ref()?.place))
+    });
     let Some(place) = places.next_back() else { return Ok(()) };
     check_images(limits, before, after).map_err(|reason| place.problem(reason))
 }

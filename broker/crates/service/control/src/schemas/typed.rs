@@ -24,7 +24,7 @@ use uses::Configured;
 /// The first-party plugins that replace the fields of their config by strings.
 const HIDING: [&str; 3] = ["encrypt-fields", "hash-fields", "mask-fields"];
 /// Those whose results hardly ever fit the schema of their input.
-const RESHAPING: [&str; 5] = ["enrich", "flatten", "rename-fields", "split", "unwrap-debezium"];
+const RESHAPING: [&str; 6] = ["enrich", "enrich-as-of", "flatten", "rename-fields", "split", "unwrap-debezium"];
 /// The advice for a result that no schema of the topic can hold.
 const AS_JSON: &str = "run the plugin in a view or at the follow stage, and set \"millrace.value.format\" = \"json\" \
     in [topic.config] of that view or of the output topic";

@@ -22,7 +22,7 @@ use millrace_metadata::{Attachment, Stage};
 use millrace_model::record::Records;
 use millrace_model::{Batch, Clock, PartitionId};
 use millrace_partition::{RecordOffsets, StageContext};
-use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Sandbox, StoredValue, Stores};
+use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Sandbox, Stores};
 use results::{PipelineRuns, not_run};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -175,6 +175,11 @@ impl Trial<'_> {
                     .extend(attachments.iter().flat_map(|it| results::notes_on_plugin(topic, it, SANDBOX_MEMORY)));
                 match plugins.sandbox(&planned, (topic, first.stage), &attachments).await {
                     Ok(sandbox) => {
+                        for (at, later) in attachments.iter().enumerate().skip(1) {
+                            if let Some(table) = self.table(later).await? {
+                                sandbox.set_table(at, table);
+                            }
+                        }
                         let (topic, sandbox, table) = (topic.clone(), Arc::new(sandbox), self.table(first).await?);
                         self.pipelines.push(Pipeline { topic, attachments, sandbox, table, states: BTreeMap::new() });
                     }
@@ -187,10 +192,8 @@ impl Trial<'_> {
 
     /// Reads the table of a plugin, if it has one.
     async fn table(&mut self, attachment: &Attachment) -> Result<Option<KeyedStore>, ControlError> {
-        let Some(name) = attachment.follow.as_ref().and_then(|it| Some(&it.table.as_ref()?.topic)) else {
-            return Ok(None);
-        };
-        let table = KeyedStore::new(0);
+        let Some(lookup) = attachment.lookup_table() else { return Ok(None) };
+        let (name, table) = (&lookup.topic, KeyedStore::table(lookup.history_ms));
         // The same files may create it.
         if self.service.metadata.image().topic(name).is_none() {
             return Ok(Some(table));
@@ -200,10 +203,12 @@ impl Trial<'_> {
         let until = Instant::now() + READ_TIME;
         while Instant::now() < until && table.bytes() < STORE_BYTES {
             let page = reader.page(4096, READ_TIME).await?;
-            for section in page.found.iter().flat_map(|it| &it.whole).map(|it| it.decoded.records_section()) {
+            for batch in page.found.iter().flat_map(|it| &it.whole).map(|it| &it.decoded) {
+                let section = batch.records_section();
                 let Some(record) = Records::new(&section, 1).flatten().next() else { continue };
-                let value = record.value().map(|value| StoredValue { bytes: value.into(), expires: None });
-                record.key().into_iter().zip([value]).for_each(|(key, value)| table.restore((key.into(), value)));
+                let Some(key) = record.key() else { continue };
+                let timestamp = batch.header().base_timestamp.plus_ms(record.timestamp_delta());
+                table.insert_row(key, record.value(), timestamp.get());
             }
             if page.answer.complete {
                 return Ok(Some(table));

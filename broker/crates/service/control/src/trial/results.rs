@@ -163,7 +163,7 @@ pub(super) fn notes_on_plugin(topic: &str, attachment: &Attachment, memory: u64)
         (attachment.limits.memory_bytes > memory, format!("has {} MiB of memory", memory >> 20)),
         (has_state, "begins with an empty state, and only these records close its windows".to_owned()),
         (
-            follow.is_some_and(|follow| follow.table.is_some()),
+            attachment.lookup_table().is_some_and(|table| table.history_ms.is_none()),
             "looks up the current rows of its table, not earlier ones".to_owned(),
         ),
         (is_repartitioned, format!("gets at most {RESULTS} results of each record from the plugin before it")),

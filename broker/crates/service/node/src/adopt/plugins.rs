@@ -30,6 +30,7 @@ fn attachment(plugin: PluginReference) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     }

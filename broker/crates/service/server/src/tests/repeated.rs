@@ -83,6 +83,7 @@ fn masked(hash: ContentHash) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        table: None,
         host_grants: None,
         owner: None,
     }

@@ -152,6 +152,8 @@ impl<'a> Builder<'a> {
                 self.link(last.map(|(from, _)| from), Some(part), EdgeKind::Records, Some(usage.records));
                 last = Some((part, Some(usage.kept)));
             }
+            let table = attachment.lookup_table().and_then(|table| self.topic(&table.topic));
+            self.link(table, Some(part), EdgeKind::Table, None);
             let keeps_late = attachment.follow.as_ref().is_some_and(|it| it.time.keeps_late);
             let dead_letters = usage.balance.dead_letters + if keeps_late { usage.balance.late } else { 0 };
             let target = attachment.dead_letters().and_then(|name| self.entry(name));
@@ -170,8 +172,6 @@ impl<'a> Builder<'a> {
         for output in &attachment.outputs {
             self.link(Some(plugin), self.entry(output), EdgeKind::Records, records);
         }
-        let table = attachment.follow.as_ref().and_then(|it| self.topic(&it.table.as_ref()?.topic));
-        self.link(table, Some(plugin), EdgeKind::Table, None);
     }
 
     fn add_connector(&mut self, connector: &Connector, groups: &GroupStats) {

@@ -92,6 +92,7 @@ async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Resul
         follow: None,
         dead_letter_topic: None,
         // Without these, `${env:NAME}` in a condition stays a text, and is no reference to a secret.
+        table: None,
         host_grants: None,
         owner: None,
     };

@@ -57,9 +57,9 @@ impl SchemaService {
 
 /// Returns the reason why the tags of a record do not describe the results of a plugin. `later` is the plugin that needs them.
 fn loses_tags(image: &Image, attachment: &Attachment, effects: Option<&Effects>, later: &str) -> Option<String> {
-    let (name, mut tables) = (&attachment.plugin.name, attachment.follow.iter().flat_map(|it| &it.table));
+    let (name, table) = (&attachment.plugin.name, attachment.lookup_table());
     let moves = format!("{later} might miss tagged fields, which {name} may move; put {later} before {name}");
-    match (effects, tables.find(|table| image.topic(&table.topic).is_some_and(|it| is_typed(it)))) {
+    match (effects, table.filter(|table| image.topic(&table.topic).is_some_and(|it| is_typed(it)))) {
         (None, _) => Some(format!("{moves}, or use a version of {name} that declares which fields it changes")),
         (Some(effects), _) if !effects.in_place => Some(moves),
         (_, Some(table)) => Some(format!(

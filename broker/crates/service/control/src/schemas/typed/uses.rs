@@ -10,11 +10,12 @@ use serde_json::Value;
 pub(super) type Names = Vec<String>;
 
 /// The plugins that leave every field where it is, with its type unless their config names it.
-const IN_PLACE: [&str; 14] = [
+const IN_PLACE: [&str; 15] = [
     "add-headers",
     "cast-fields",
     "dedupe",
     "encrypt-fields",
+    "encrypt-per-person",
     "filter-fields",
     "hash-fields",
     "mask-fields",
@@ -99,6 +100,9 @@ impl<'a> Configured<'a> {
             "mask-fields" => mask(self.config.get("with").unwrap_or(&Value::Null)),
             "hash-fields" => each("0123456789abcdef".repeat(4)),
             "encrypt-fields" if self.text("mode") != Some("decrypt") => each(format!("enc:v1:1:{}", "A".repeat(40))),
+            "encrypt-per-person" if self.text("mode") != Some("decrypt") => {
+                each(format!("enc:v1:{}:{}", "A".repeat(12), "A".repeat(40)))
+            }
             _ => None,
         }
     }
@@ -115,11 +119,15 @@ impl<'a> Configured<'a> {
             "encrypt-fields" | "hash-fields" => {
                 vec![of_value("fields", hides.clone()), all(Part::Key, "key-fields", hides)]
             }
+            "encrypt-per-person" => {
+                let effect = if self.written().is_some() { hides } else { Effect::Converts };
+                vec![of_value("fields", effect), of_value("person", Effect::Reads)]
+            }
             "project-fields" => vec![of_value("remove", hides), of_value("keep", Effect::Reads)],
             "cast-fields" => vec![of_value("fields", Effect::Converts)],
             "timestamp" if self.text("from") == Some("record") => Vec::new(),
             "timestamp" if self.text("to") != Some("record") => vec![of_value("field", Effect::Converts)],
-            "enrich" | "rename-fields" | "route-by-field" | "set-key" | "split" | "timestamp" => {
+            "enrich" | "enrich-as-of" | "rename-fields" | "route-by-field" | "set-key" | "split" | "timestamp" => {
                 vec![of_value("field", Effect::Reads), of_value("fields", Effect::Reads)]
             }
             "sample" => vec![of_value("by", Effect::Reads)],

@@ -1,0 +1,344 @@
+//! The copy of the compacted topic in which a plugin looks up keys. It has all partitions, and is in memory or in a file.
+//!
+//! Invariants:
+//! - A caller gets the copy only when it has all records that were committed before the call.
+//! - No record is applied twice, because a plugin that runs meanwhile would see a deleted key return.
+//! - The topic is the only durable copy. After a restart, a node reads all of it again.
+
+use crate::Plugins;
+use millrace_client::{OffsetSpec, PartitionRef};
+use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
+use millrace_metadata::{LookupTable, Topic};
+use millrace_model::record::{RecordView, Records};
+use millrace_model::{Batch, Offset, PartitionId, TopicId, lock};
+use millrace_plugin_host::{KeyedStore, Values};
+use millrace_plugin_types::{Effect, Fault};
+use millrace_schema::{Lookups, Part, ReadError};
+use millrace_topic_io::{TopicError, TopicIo};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
+use thiserror::Error;
+use tokio::time::{Instant, timeout_at};
+
+/// The time for which a producer or the consumer of a view waits for a table. A fetch gives its plugins a second.
+const CLIENT_WAIT: Duration = Duration::from_millis(750);
+
+type Report<'a> = &'a (dyn Fn(String) + Sync);
+/// Gets the reason why a record of a table, or the whole table, cannot be used.
+pub(super) type OwnedReport = Box<dyn Fn(String, Effect) + Send + Sync>;
+
+/// Creates the files of tables that are too large for memory.
+pub trait TableFiles: Send + Sync {
+    /// Creates an empty file with a cache of this many bytes. Blocks.
+    fn create_for_table(&self, cache: u64) -> io::Result<Box<dyn Values>>;
+}
+
+/// What the tables of a node share.
+#[derive(Default)]
+pub(super) struct TableSource {
+    pub access: OnceLock<(Weak<TopicIo>, Arc<dyn TableFiles>)>,
+    /// The last version of any copy.
+    version: AtomicU64,
+}
+
+/// The reason why a table cannot be read.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum TableError {
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    #[error("the table {0} does not exist")]
+    Missing(String),
+    #[error("the table {table} cannot be decoded: {reason}")]
+    Unreadable { table: String, reason: String },
+    #[error("the table {table} exceeds `table.memory`, and its file has failed: {fault}")]
+    File { table: String, fault: Fault },
+}
+
+/// The table of an attachment on this node. It is read when a batch first needs it.
+#[derive(Debug)]
+pub struct Table {
+    options: LookupTable,
+    copy: tokio::sync::Mutex<Option<TableCopy>>,
+    /// The entries of the last copy that was complete.
+    loaded: Mutex<Option<KeyedStore>>,
+}
+
+#[derive(Debug)]
+struct TableCopy {
+    topic: TopicId,
+    /// What the topic has said about its schemas. Typed keys and values are JSON in the copy.
+    schemas: TopicSchemas,
+    entries: KeyedStore,
+    /// Increases with each change of the entries. No other copy on this node has the same one.
+    version: u64,
+    /// The next offset of each partition.
+    next_offsets: BTreeMap<PartitionId, Offset>,
+    /// It lacks no tombstone that compaction had seen before this time.
+    read_since: Instant,
+    /// Whether it has all records that were committed before that time.
+    is_complete: bool,
+    /// Whether a job changes the entries. If its caller is dropped, it is not known which records they have.
+    is_applying: bool,
+}
+
+/// A record of a table, with JSON in place of a typed key or value.
+struct Row {
+    offset: Offset,
+    timestamp: i64,
+    key: Vec<u8>,
+    value: Option<Vec<u8>>,
+}
+
+/// One update of a copy.
+struct Update<'a> {
+    io: &'a TopicIo,
+    source: &'a TableSource,
+    topic: &'a Topic,
+    options: &'a LookupTable,
+    lookups: Option<Lookups>,
+    report: Report<'a>,
+}
+
+impl Table {
+    /// Creates a table that has read nothing yet.
+    pub fn new(options: LookupTable) -> Self {
+        Self { options, copy: tokio::sync::Mutex::default(), loaded: Mutex::default() }
+    }
+
+    /// Returns the entries, with all records that were committed before this call. `report` gets the reasons for records that are not applied as
+    /// they are.
+    ///
+    /// # Errors
+    /// Fails if the topic cannot be read. The next call continues where this one has ended.
+    pub async fn current(&self, io: &TopicIo, plugins: &Plugins, report: Report<'_>) -> Result<KeyedStore, TableError> {
+        let asked = Instant::now();
+        let mut known = self.copy.lock().await;
+        Ok(self.update(&mut known, asked, io, plugins, report).await?.0)
+    }
+
+    /// Gives [`Self::loaded`] all records that were committed before this call, and returns its version. Returns `None` if that fails, or takes
+    /// longer than a client should wait. The reading then goes on.
+    pub(super) async fn refresh(self: Arc<Self>, plugins: Plugins, report: OwnedReport) -> Option<u64> {
+        let (asked, io) = (Instant::now(), plugins.0.tables.access.get()?.0.upgrade()?);
+        // The cache of a view keeps futures that nobody polls. Such a future must neither hold the lock nor wait for it.
+        let refreshed = tokio::spawn(async move {
+            let mut known = timeout_at(asked + CLIENT_WAIT, self.copy.lock()).await.ok()?;
+            let of_record = |reason: String| report(reason, Effect::Dropped);
+            let updated = self.update(&mut known, asked, &io, &plugins, &of_record).await;
+            updated.map_err(|error| report(error.to_string(), Effect::Halted)).ok().map(|(_, version)| version)
+        });
+        timeout_at(asked + CLIENT_WAIT, refreshed).await.ok()?.ok()?
+    }
+
+    /// Returns the entries, which are at least as new as the last [`Self::refresh`].
+    pub(super) fn loaded(&self) -> Option<KeyedStore> {
+        lock(&self.loaded).clone()
+    }
+
+    /// Makes [`Self::loaded`] return these entries.
+    pub(super) fn set_loaded(&self, entries: KeyedStore) {
+        *lock(&self.loaded) = Some(entries);
+    }
+
+    /// Reads the records that were committed before `asked`. Returns the entries and their version.
+    async fn update(
+        &self,
+        known: &mut Option<TableCopy>,
+        asked: Instant,
+        io: &TopicIo,
+        plugins: &Plugins,
+        report: Report<'_>,
+    ) -> Result<(KeyedStore, u64), TableError> {
+        known.take_if(|copy| copy.is_applying || copy.entries.has_failed());
+        if let Some(copy) = known.as_ref().filter(|copy| copy.is_complete && copy.read_since > asked) {
+            return Ok((copy.entries.clone(), copy.version));
+        }
+        let (began, image, name) = (Instant::now(), io.cluster.image(), &self.options.topic);
+        let topic = image.topic(name).filter(|topic| topic.view_of.is_none());
+        let topic: &Topic = topic.ok_or_else(|| TableError::Missing(name.clone()))?;
+
+        let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
+        let (schemas, source) = (TopicSchemas::of(name, &topic.config), &plugins.0.tables);
+        let lookups = match plugins.catalogs().filter(|_| schemas.is_typed()) {
+            Some(catalogs) => {
+                let catalog =
+                    catalogs.catalog(schemas.registry.as_deref()).map_err(|error| unreadable(topic, &error))?;
+                Some(Lookups::new(catalog, Arc::clone(&schemas.context)))
+            }
+            None => None,
+        };
+        known.take_if(|copy| (copy.topic, &copy.schemas) != (topic.id, &schemas) || !copy.can_reach(&ends, io, topic));
+        let copy = known.get_or_insert_with(|| TableCopy {
+            topic: topic.id,
+            schemas,
+            entries: KeyedStore::table(self.options.history_ms),
+            version: source.next_version(),
+            next_offsets: BTreeMap::new(),
+            read_since: began,
+            is_complete: false,
+            is_applying: false,
+        });
+        let mut update = Update { io, source, topic, options: &self.options, lookups, report };
+        for (partition, end) in ends {
+            update.read(copy, partition, end).await?;
+        }
+        (copy.read_since, copy.is_complete) = (began, true);
+        self.set_loaded(copy.entries.clone());
+        Ok((copy.entries.clone(), copy.version))
+    }
+}
+
+impl TableSource {
+    fn next_version(&self) -> u64 {
+        self.version.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}
+
+impl TableCopy {
+    /// Returns false if a log was truncated, or if compaction may have removed tombstones that the copy lacks.
+    fn can_reach(&self, ends: &BTreeMap<PartitionId, Offset>, io: &TopicIo, topic: &Topic) -> bool {
+        if self.next_offsets == *ends {
+            return true;
+        }
+        settings(io, topic).is_ok_and(|settings| self.read_since.elapsed() < settings.delete_retention)
+            && self.next_offsets.iter().all(|(partition, offset)| Some(offset) <= ends.get(partition))
+    }
+}
+
+impl Update<'_> {
+    /// Reads a partition up to an offset.
+    async fn read(&mut self, copy: &mut TableCopy, partition: PartitionId, end: Offset) -> Result<(), TableError> {
+        let (io, topic) = (self.io, self.topic);
+        let mut next = match copy.next_offsets.get(&partition) {
+            Some(offset) => *offset,
+            None => io.client.offset(topic, partition, OffsetSpec::LogStart).await.map_err(TopicError::from)?,
+        };
+        while next < end {
+            let chunk = io.read(topic, partition, next..end).await?;
+            let is_dense = usize::try_from(chunk.next.since(next)).is_ok_and(|offsets| offsets == chunk.offsets.len());
+            if self.options.history_ms.is_some()
+                && !is_dense
+                && has_gaps(io, topic, partition, next..chunk.next).await?
+            {
+                let lag = i64::try_from(settings(io, topic)?.min_compaction_lag.as_millis()).unwrap_or(i64::MAX);
+                copy.entries.note_compacted(io.clock.now().get().saturating_sub(lag));
+                copy.version = self.source.next_version();
+            }
+            if let Some(batch) = &chunk.records {
+                let rows = self.rows(&copy.schemas, partition, batch, &chunk.offsets).await?;
+                (copy.is_applying, copy.version) = (true, self.source.next_version());
+                self.apply(copy.entries.clone(), partition, rows).await?;
+                copy.is_applying = false;
+            }
+            next = chunk.next;
+            copy.next_offsets.insert(partition, next);
+        }
+        copy.next_offsets.insert(partition, next);
+        Ok(())
+    }
+
+    /// Decodes the records of a chunk. One whose value cannot be decoded counts as a tombstone.
+    async fn rows(
+        &mut self,
+        schemas: &TopicSchemas,
+        partition: PartitionId,
+        batch: &Batch,
+        offsets: &[Offset],
+    ) -> Result<Vec<Row>, TableError> {
+        let (section, mut rows) = (batch.records_section(), Vec::new());
+        for (record, offset) in Records::new(&section, batch.header().records_count).zip(offsets) {
+            let record = record.map_err(TopicError::from)?;
+            let ([key, value], error) = decode(schemas, &record, self.lookups.as_mut()).await;
+            if let Some(error) = error {
+                let failure = unreadable(self.topic, &format!("its record at {partition}:{offset}: {error}"));
+                if matches!(error, ReadError::Catalog(_) | ReadError::UnknownId(_)) {
+                    return Err(failure);
+                }
+                (self.report)(format!("{failure}; the key has no value until it gets another one"));
+            }
+            let timestamp = batch.header().base_timestamp.plus_ms(record.timestamp_delta()).get();
+            rows.extend(key.map(|key| Row { offset: *offset, timestamp, key, value }));
+        }
+        Ok(rows)
+    }
+
+    /// Inserts rows on another thread, because the entries may be in a file.
+    async fn apply(&mut self, entries: KeyedStore, partition: PartitionId, rows: Vec<Row>) -> Result<(), TableError> {
+        let (files, memory) = (self.source.access.get().map(|(_, files)| Arc::clone(files)), self.options.memory_bytes);
+        let insert = move || {
+            let mut disordered = None;
+            for Row { offset, timestamp, key, value } in rows {
+                if entries.insert_row(&key, value.as_deref(), timestamp) {
+                    disordered = Some(offset);
+                }
+            }
+            let create =
+                || files.ok_or_else(|| io::Error::other("the node is still starting"))?.create_for_table(memory);
+            entries.spill(memory, create).map(|()| disordered)
+        };
+        let (inserted, table) = (self.io.compute(insert).await?, &self.topic.name);
+        if let Some(offset) = inserted.map_err(|fault| TableError::File { table: table.clone(), fault })? {
+            (self.report)(format!(
+                "the record at {partition}:{offset} of the table {table} has replaced versions of its key with later \
+                 timestamps; write the versions of a key in the order of their time"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the key and the value of a record, typed ones as JSON. A part that cannot be decoded is missing, and there is an error.
+async fn decode(
+    schemas: &TopicSchemas,
+    record: &RecordView<'_>,
+    mut lookups: Option<&mut Lookups>,
+) -> ([Option<Vec<u8>>; 2], Option<ReadError>) {
+    let (mut parts, mut failure) = ([record.key(), record.value()].map(|bytes| bytes.map(<[u8]>::to_vec)), None);
+    for (part, bytes) in Part::BOTH.into_iter().zip(&mut parts) {
+        let is_typed = part.of(&schemas.key, &schemas.value).format == RecordFormat::Registry;
+        if let (Some(typed), Some(lookups), true) = (&bytes, &mut lookups, is_typed) {
+            let header = record.headers().last(part.header()).and_then(|header| header.value);
+            let json = lookups.json_of(part, typed, header).await;
+            *bytes = json.map_err(|error| failure = Some(error)).ok();
+        }
+    }
+    (parts, failure)
+}
+
+/// Returns true if records with offsets in a range are no longer in the log. Markers and aborted records are no gaps.
+async fn has_gaps(
+    io: &TopicIo,
+    topic: &Topic,
+    partition: PartitionId,
+    Range { start: mut offset, end }: Range<Offset>,
+) -> Result<bool, TopicError> {
+    while offset < end {
+        let (batches, _) = io.client.stable_batches(PartitionRef::of(topic, partition), offset).await?;
+        let before = offset;
+        for header in batches.iter().map(Batch::header).take_while(|header| header.base_offset < end) {
+            if header.base_offset > offset || header.records_count <= header.last_offset_delta {
+                return Ok(true);
+            }
+            offset = header.next_offset();
+        }
+        if offset <= before {
+            let uncommitted = TopicError::Uncommitted { topic: topic.name.clone(), partition, offset };
+            return if batches.is_empty() { Err(uncommitted) } else { Ok(true) };
+        }
+    }
+    Ok(false)
+}
+
+fn settings(io: &TopicIo, topic: &Topic) -> Result<TopicSettings, TopicError> {
+    Ok(TopicSettings::of(topic, &io.broker_keys(&io.cluster.image()))?)
+}
+
+fn unreadable(table: &Topic, reason: &dyn Display) -> TableError {
+    TableError::Unreadable { table: table.name.clone(), reason: reason.to_string() }
+}
