@@ -1,12 +1,14 @@
-//! Tables that other plugins fill.
+//! Tables: those that plugins and sources fill, their history, and those of views and of the produce stage.
 
-use crate::aggregates::{apply, expect_values, read};
-use crate::commands::done;
+use crate::aggregates::{apply, expect_values, files, read};
+use crate::commands::{done, run};
 use crate::problems::{await_problem, list};
 use millrace_tests::broker::{Broker, skipped_on_kafka};
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, PATIENCE, until};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use serde_json::json;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 const COMPACTED: &str = "config = { 'cleanup.policy' = 'compact' }\n";
 const READER: &str = "topic orders, plugin enrich";
@@ -139,4 +141,131 @@ fn plugins_that_fill_their_own_tables_or_those_of_each_other_do_not_wait() {
     for table in ["a", "b", "c", "d"] {
         expect_values(&broker, table, &row(1));
     }
+}
+
+/// Returns the error of topic files that cannot be applied.
+fn refusal(broker: &Broker, topics: &[(&str, &str)]) -> String {
+    let (code, out, error) = run(broker, &["apply", files(topics).path().to_str().unwrap()], "");
+    assert_ne!(code, 0, "{out}");
+    error
+}
+
+/// Produces records with the key `EUR`, each at so many seconds after `start`.
+fn produce_at(broker: &Broker, topic: &str, start: i64, records: &[(i64, Option<String>)]) {
+    let producer: Closing<BaseProducer> = config(&broker.bootstrap()).create().map(Closing::new).unwrap();
+    for (seconds, value) in records {
+        let mut record = BaseRecord::<str, str>::to(topic).key("EUR").timestamp(start + 1000 * seconds);
+        record.payload = value.as_deref();
+        producer.send(record).unwrap();
+    }
+    producer.flush(PATIENCE).unwrap();
+}
+
+#[test]
+fn a_record_gets_the_row_of_its_time_from_a_file_also_after_a_restart() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let mut broker = Broker::start();
+    let orders = "[[plugin]]\nuse = 'enrich-as-of'\nstage = 'follow'\noutputs = ['out']\non-fault = 'dead-letter'\n\
+        table = { topic = 'rates', history = '1m', memory = '1KiB' }\nconfig = { into = 'rate', missing = 'keep' }\n\
+        limits.time = '10s'\n";
+    let lagging = "config = { 'cleanup.policy' = 'compact', 'min.compaction.lag.ms' = 3600000 }\n";
+    let all = |rates| [("orders", orders), ("rates", rates), ("out", ""), ("orders-dead-letters", "")];
+    let error = refusal(&broker, &all(COMPACTED));
+    assert!(error.contains(r#"set "min.compaction.lag.ms" = "60000" for rates"#), "{error}");
+    apply(&broker, &all(lagging));
+    let error = refusal(&broker, &[("rates", COMPACTED)]);
+    assert!(error.contains("compaction would remove versions"), "{error}");
+
+    let start = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap() - 200_000;
+    // The history begins at second 40. Second 70 has a tombstone.
+    let rates = Vec::from_iter((0..=50).map(|at| (2 * at, (at != 35).then(|| (2 * at).to_string()))));
+    produce_at(&broker, "rates", start, &rates);
+    let orders = [55, 39, 40, 71, 150].map(|at| (at, Some(json!({"at": at}).to_string())));
+    let expected = r#"{"at":55,"rate":54} {"at":40,"rate":40} {"at":71} {"at":150,"rate":100}"#;
+    produce_at(&broker, "orders", start, &orders);
+    expect_values(&broker, "out", expected);
+    expect_values(&broker, "orders-dead-letters", r#"{"at":39}"#);
+    let has_file = |dir: &std::path::PathBuf| dir.join("plugins/state").read_dir().is_ok_and(|it| it.count() > 0);
+    assert!(broker.data_dirs().iter().any(has_file), "the table is in memory");
+
+    broker.kill();
+    broker.restart();
+    produce_at(&broker, "orders", start, &orders);
+    expect_values(&broker, "out", &format!("{expected} {expected}"));
+}
+
+#[test]
+fn the_tombstone_of_a_key_erases_the_fields_of_its_person_from_every_view() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let mut broker = Broker::start();
+    let plugin = |stage: &str, mode: &str| {
+        format!(
+            "[[plugin]]\nuse = 'encrypt-per-person'\nstage = '{stage}'\ntable.topic = 'keys'\nlimits.time = '10s'\n\
+             config = {{ mode = '{mode}', person = 'id', fields = ['email'] }}\n"
+        )
+    };
+    let (orders, view) =
+        (plugin("produce", "encrypt"), format!("kind = 'view'\nof = 'orders'\n{}", plugin("fetch", "decrypt")));
+    let keys = format!("partitions = 3\n{COMPACTED}");
+    apply(&broker, &[("keys", &keys), ("orders", &orders), ("plain", &view), ("support", &view)]);
+    let order = |id: u32, email: Option<&str>| format!(r#"{{"id":{id},"email":{},"total":12}}"#, json!(email));
+    let (ada, bob, erased) = (order(1, Some("ada@example.com")), order(2, Some("bob@example.com")), order(1, None));
+    let store_key = |broker: &Broker, id: &str, letter: char| {
+        done(broker, &["produce", "keys", &format!("{letter:A<43}="), "--key", id], "");
+    };
+    let expect_in_views = |broker: &Broker, values: &[&str]| {
+        ["plain", "support"].iter().for_each(|view| expect_values(broker, view, &values.join(" ")));
+    };
+
+    let (code, _, error) = run(&broker, &["produce", "orders", &ada], "");
+    assert!(code == 1 && error.contains("needs a key for its person"), "{error}");
+    store_key(&broker, "1", 'A');
+    store_key(&broker, "2", 'B');
+    done(&broker, &["produce", "orders"], &format!("{ada}\n{bob}\n"));
+    assert!(read(&broker.bootstrap(), "orders").iter().all(|(_, value)| !value.contains('@')));
+    expect_in_views(&broker, &[&ada, &bob]);
+
+    // The views have the decrypted batch in their cache.
+    done(&broker, &["produce", "keys", "--key", "1", "--tombstone"], "");
+    expect_in_views(&broker, &[&erased, &bob]);
+    let (code, _, error) = run(&broker, &["topic", "delete", "keys"], "");
+    assert!(code == 1 && error.contains("it is the table of the plugin"), "{error}");
+
+    broker.kill();
+    broker.restart();
+    expect_in_views(&broker, &[&erased, &bob]);
+    store_key(&broker, "1", 'C');
+    done(&broker, &["produce", "orders", &ada], "");
+    expect_in_views(&broker, &[&erased, &bob, &ada]);
+}
+
+#[test]
+fn a_look_up_waits_until_the_source_of_its_rows_has_caught_up() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let apply_source = |name: &str, line: &str| {
+        let (dir, lines, file) = (dir.path(), dir.path().join(name), dir.path().join("source.toml"));
+        std::fs::write(&lines, format!("{line}\n")).unwrap();
+        let text = format!(
+            "[connector]\nname = 'rows'\nuse = 'file-source'\ngrants.read = [{dir:?}]\n\
+             config = {{ file = {lines:?}, topic = 'raw', format = 'json' }}\n"
+        );
+        std::fs::write(&file, text).unwrap();
+        run(&broker, &["apply", file.to_str().unwrap()], "")
+    };
+    apply_join(&broker, &set_key("fill", "outputs = ['customers']"));
+    // The file is applied, whether or not the command sees the task fail.
+    apply_source("broken", "no JSON");
+    done(&broker, &["produce", "orders"], &row(1));
+    let held = await_problem(broker.http(), "table-held", READER).to_string();
+    assert!(held.contains("the source rows, which writes to raw, has not caught up"), "{held}");
+    let (code, _, error) = apply_source("whole", &row(1));
+    assert_eq!(code, 0, "{error}");
+    expect_values(&broker, "joined", &joined(1));
 }
