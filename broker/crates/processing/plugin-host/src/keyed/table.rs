@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn only_the_last_value_of_a_key_outlasts_the_history() {
         let table = table_of(&[(1, Some(1), 1), (1, Some(2), 2), (2, Some(3), 3), (2, None, 4), (3, Some(4), 14)], 10);
-        assert_eq!(table.first(9).unwrap().len(), 2);
+        assert_eq!(table.lock().first(9).len(), 2);
         assert_eq!(table.lock().row(&[0]).unwrap().as_deref(), Some([2].as_slice()));
         assert!(table.insert_row(&[0; 3], None, 13), "the version at 14 is replaced");
     }
