@@ -39,7 +39,7 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 17] = [
+pub(crate) const OURS: [&str; 18] = [
     "types",
     "connector-types",
     "logging",
