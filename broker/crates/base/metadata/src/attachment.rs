@@ -3,7 +3,7 @@
 
 use crate::names::CHANGELOGS;
 use crate::security::Owner;
-use crate::{Feed, Image, Input, MetadataVersion, is_merged};
+use crate::{Feed, Image, Input, MetadataVersion, Predecessor, is_merged};
 use millrace_model::ContentHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -197,7 +197,10 @@ impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if self.passes_on() || has(|it| !it.inputs.is_empty()) || self.outputs.iter().any(|it| is_merged(it)) {
+        if self.passes_on()
+            || has(|it| !it.inputs.is_empty() || it.continues.is_some())
+            || self.outputs.iter().any(|it| is_merged(it))
+        {
             (MetadataVersion::V12, "inputs, partitions, and plugins without outputs")
         } else if self.table.is_some() || self.lookup_table().is_some_and(|it| it.history_ms.is_some()) {
             (MetadataVersion::V12, "table.history, and tables at the stages produce and fetch")
@@ -282,6 +285,9 @@ pub struct Follow {
     /// It is there if the attachment only copies its topic for an aggregate with `inputs`, and runs no plugin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed: Option<Feed>,
+    /// The attachment at whose offsets its chain begins, if it is the last step of a chain that has replaced another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continues: Option<Predecessor>,
 }
 
 /// The options of an aggregate for its stream time and for late records.
@@ -337,6 +343,7 @@ impl Follow {
             retracts: false,
             inputs: Vec::new(),
             feed: None,
+            continues: None,
         }
     }
 

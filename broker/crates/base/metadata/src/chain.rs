@@ -4,6 +4,17 @@
 //! a chain of one step.
 
 use crate::{Attachment, Topic};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A former attachment that has written to an internal topic which remains. If its successor began anew, that topic would get the records twice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Predecessor {
+    /// Its name.
+    pub name: String,
+    /// The index of the command that had added or reset it.
+    pub since: u64,
+}
 
 /// The steps of a chain, in order. There is at least one.
 pub type Chain<'a> = Vec<&'a Attachment>;

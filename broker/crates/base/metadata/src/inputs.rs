@@ -11,7 +11,9 @@
 //! that knows the readers of a topic knows them.
 
 use crate::names::compare_loosely;
-use crate::{Attachment, FaultPolicy, Follow, Grants, Image, REPARTITION_PREFIX, StartAt, Topic, topic_of_file};
+use crate::{
+    Attachment, FaultPolicy, Follow, Grants, Image, Predecessor, REPARTITION_PREFIX, StartAt, Topic, topic_of_file,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,6 +35,16 @@ pub struct Input {
     /// Whether the copy has ended, because the aggregate was removed from its file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub closed: bool,
+    /// The attachment at whose offsets the copy begins, if it has replaced one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continues: Option<Predecessor>,
+}
+
+impl Input {
+    /// Returns an input whose records are divided by their keys.
+    pub const fn new(topic: String, from: StartAt) -> Self {
+        Self { topic, from, broadcast: false, closed: false, continues: None }
+    }
 }
 
 /// How an attachment copies an [`Input`].
@@ -82,7 +94,7 @@ impl Attachment {
             on_fault: FaultPolicy::Halt,
             grants: Grants::default(),
             outputs: vec![topic.to_owned()],
-            follow: Some(Follow { from: input.from, feed, ..Follow::named(name) }),
+            follow: Some(Follow { from: input.from, feed, continues: input.continues.clone(), ..Follow::named(name) }),
             ..self.clone()
         }
     }

@@ -92,7 +92,7 @@ pub use attachment::{
     TimeOptions,
 };
 pub use broker::{Address, Broker, BrokerEpoch, BrokerRegistration};
-pub use chain::{Chain, chain_of, chains};
+pub use chain::{Chain, Predecessor, chain_of, chains};
 pub use command::{
     AlterPartition, Command, ConfigOf, CreatedTopic, DeletedTopic, ElectionKind, Move, NewPartitions, NewTopic,
     Placement, ProducerIds, Reassignment, Response,

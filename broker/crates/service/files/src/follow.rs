@@ -163,7 +163,7 @@ fn read_inputs(section: &Section<'_, '_>, from: StartAt) -> Located<Vec<Input>> 
                 section.complain(key, format!("a plugin reads at most {MOST_INPUTS} further topics"));
                 break;
             }
-            inputs.push(Input { topic, from, broadcast, closed: false });
+            inputs.push(Input { broadcast, ..Input::new(topic, from) });
         }
     }
     Located { value: inputs, place: section.place_of(if section.has("inputs") { "inputs" } else { "broadcast" }) }

@@ -147,10 +147,16 @@ fn merge_before(
                 last.from = from;
             }
         }
-        None => follow.inputs.value.insert(0, Input { topic: own.clone(), from, broadcast: false, closed: false }),
+        None => follow.inputs.value.insert(0, Input::new(own.clone(), from)),
     }
     let partitions = follow.partitions.as_ref().map(|count| at(&count.place, count.value));
-    Ok(internal_topic(file, at(&place, name), partitions))
+    let mut merged = internal_topic(file, at(&place, name), partitions);
+    // The inputs have different schemas, or none.
+    if follow.inputs.value.iter().any(|input| input.topic != *own) {
+        merged.config.retain(|key, _| !SCHEMA_SOURCES.contains(&key.as_str()));
+        merged.config.extend(VIEW_KEYS.map(|key| (key.to_owned(), at(&place, "json".to_owned()))));
+    }
+    Ok(merged)
 }
 
 /// Sets the defaults of a plugin that reads an internal topic.

@@ -178,7 +178,12 @@ impl FileService {
     async fn wait_until_in_force(&self, applied: &[Desired]) -> Result<(), Problems> {
         let image = self.metadata.image();
         let name = |topic: &Desired| Some((image.topic(&topic.file.name.value)?.id, topic.file.name.place.clone()));
-        let places: BTreeMap<TopicId, FileLocation> = applied.iter().filter_map(name).collect();
+        let mut places: BTreeMap<TopicId, FileLocation> = applied.iter().filter_map(name).collect();
+        for inputs in applied.iter().flat_map(|it| &it.file.plugins).flat_map(|it| &it.follow).map(|it| &it.inputs) {
+            for input in inputs.value.iter().filter_map(|input| image.topic(&input.topic)) {
+                places.entry(input.id).or_insert_with(|| inputs.place.clone());
+            }
+        }
         let failed = in_force(&*self.metadata, &*self.store, places.keys().copied().collect()).await;
         let problem = |(topic, error): (TopicId, PluginError)| {
             let place = FileLocation { key: "topic".to_owned(), ..places.get(&topic)?.clone() };

@@ -4,7 +4,7 @@ use super::{Count, Counter, Counts, Offsets, harmless, offsets};
 use crate::redrive::retried;
 use millrace_api::Impact;
 use millrace_follow::VersionHistory;
-use millrace_metadata::{Attachment, Command, Follow, FollowAction, Image, MetadataVersion, StartAt, Topic};
+use millrace_metadata::{Attachment, Command, Follow, FollowAction, Image, MetadataVersion, StartAt, Topic, chain_of};
 use millrace_model::{Offset, PartitionId};
 use millrace_topic_io::TopicError;
 
@@ -24,13 +24,37 @@ impl<'a> Attached<'a> {
     }
 
     fn all(image: &'a Image) -> Vec<Self> {
-        image.topics().flat_map(|topic| Self::of(topic, &topic.attachments)).collect()
+        image
+            .topics()
+            .flat_map(|topic| Self::of(topic, &topic.attachments).chain(Self::of(topic, &topic.feeds)))
+            .collect()
     }
 
     /// Returns the plugin with its topic and its name in another image.
     fn within(self, image: &Image) -> Option<Attached<'_>> {
         let topic = image.topic_by_id(self.topic.id)?;
-        Attached::of(topic, &topic.attachments).find(|it| it.follow.name == self.follow.name)
+        let (attachment, follow) = topic.followers().find(|(_, it)| it.name == self.follow.name)?;
+        Some(Attached { topic, attachment, follow })
+    }
+
+    /// Returns the steps of its chain, among the present attachments of its topic or else the previous ones.
+    fn chain(self) -> impl Iterator<Item = Self> {
+        let (topic, name) = (self.topic, &self.follow.name);
+        let is_present = topic.followers().any(|(it, _)| std::ptr::eq(it, self.attachment));
+        let steps = if is_present { topic.chain_of(name) } else { chain_of(&topic.previous_attachments, name) };
+        steps
+            .into_iter()
+            .filter_map(move |attachment| Some(Self { topic, attachment, follow: attachment.follow.as_ref()? }))
+    }
+
+    /// Returns true if a step of its chain is in another image, so that the chain has the same offsets there.
+    fn has_chain_in(self, image: &Image) -> bool {
+        self.chain().any(|step| step.within(image).is_some())
+    }
+
+    /// Returns the outputs of its chain.
+    fn outputs(self) -> &'a [String] {
+        self.chain().last().map_or(&[], |last| &last.attachment.outputs)
     }
 
     fn since(self) -> Option<u64> {
@@ -38,7 +62,8 @@ impl<'a> Attached<'a> {
     }
 
     fn start(self) -> StartAt {
-        self.topic.control(&self.follow.name).reset.map_or(self.follow.from, |(start, _)| start)
+        let from = self.chain().map(|step| step.follow.from).find(|from| *from != StartAt::Beginning);
+        self.topic.control(&self.follow.name).reset.map_or(from.unwrap_or(StartAt::Beginning), |(start, _)| start)
     }
 
     fn group(self) -> String {
@@ -46,7 +71,7 @@ impl<'a> Attached<'a> {
     }
 
     fn shares_output(self, other: Attached<'_>) -> bool {
-        self.attachment.outputs.iter().any(|output| other.attachment.outputs.contains(output))
+        self.outputs().iter().any(|output| other.outputs().contains(output))
     }
 
     fn subject(self) -> String {
@@ -65,14 +90,27 @@ struct Progress {
 impl Counter<'_> {
     pub(super) async fn of_plugins(&self, after: &Image) -> Vec<Impact> {
         let mut removed = Attached::all(self.image);
-        removed.retain(|old| old.within(after).is_none());
+        let successors =
+            Vec::from_iter(Attached::all(after).into_iter().filter(|new| new.within(self.image).is_none()));
+        let is_continued = |old: &Attached<'_>| {
+            let names = |new: &Attached<'_>| new.follow.continues.as_ref().is_some_and(|it| it.name == old.follow.name);
+            successors.iter().any(|new| new.topic.id == old.topic.id && names(new))
+        };
+        // The last step stands for a chain.
+        removed.retain(|old| !old.attachment.passes_on() && !old.has_chain_in(after) && !is_continued(old));
         let (mut impacts, mut replaced) = (Vec::new(), Vec::new());
         for new in Attached::all(after) {
             let old = new.within(self.image);
             let is_replaced = |old: &&Attached<'_>| old.shares_output(new);
             let here = removed.iter().filter(is_replaced).find(|old| old.topic.id == new.topic.id).copied();
             let elsewhere = removed.iter().find(is_replaced).copied();
+            let sibling = new.chain().find_map(|step| step.within(self.image));
             impacts.extend(match (old, here, elsewhere) {
+                _ if new.attachment.passes_on() => None,
+                (None, ..) if let Some(old) = sibling => self.changed(old, new).await,
+                (None, ..) if let Some(old) = &new.follow.continues => {
+                    Some(harmless(new.subject(), format!("it continues at the offsets of {}", old.name)))
+                }
                 (Some(old), ..) if old.since() != new.since() => Some(self.reset(old, new).await),
                 (Some(old), ..) => self.changed(old, new).await,
                 (None, Some(old), _) => {
@@ -184,11 +222,10 @@ impl Counter<'_> {
 
     /// A plugin that keeps its name keeps its offset.
     async fn changed(&self, old: Attached<'_>, new: Attached<'_>) -> Option<Impact> {
-        let mut added = new.attachment.outputs.clone();
-        added.retain(|output| !old.attachment.outputs.contains(output));
+        let mut added = new.outputs().to_vec();
+        added.retain(|output| !old.outputs().contains(output));
         if added.is_empty() {
-            let is_changed =
-                old.follow.from != new.follow.from || old.attachment.outputs.len() != new.attachment.outputs.len();
+            let is_changed = old.follow.from != new.follow.from || old.outputs().len() != new.outputs().len();
             return is_changed.then(|| harmless(new.subject(), "it continues at its offsets".to_owned()));
         }
         let counts = async {
@@ -216,7 +253,8 @@ impl Counter<'_> {
     pub async fn continuations(&self, topic: &Topic) -> Result<Vec<Command>, TopicError> {
         let (image, mut commands) = (self.image, Vec::new());
         let mut returning: Vec<_> = Attached::of(topic, &topic.previous_attachments).collect();
-        returning.retain(|old| old.within(image).is_none() && image.version() >= MetadataVersion::V9);
+        // A step that returns to a chain which has run on begins at the offsets of that.
+        returning.retain(|old| !old.has_chain_in(image) && image.version() >= MetadataVersion::V9);
         for old in returning {
             let has_state =
                 old.follow.state_bytes.is_none() || image.topic(&old.follow.changelog(&topic.name)).is_some();

@@ -104,10 +104,20 @@ fn paired<'a>(
     left.into_iter().map(|(at, old)| (at, Some(old), None)).chain(pairs).collect()
 }
 
+/// Returns the topics that are copied for an aggregate, each with its beginning unless that is the default.
+fn inputs(attachment: &Attachment, broadcast: bool) -> Option<Value> {
+    let inputs = attachment.follow.as_ref()?.open_inputs().filter(|input| input.broadcast == broadcast);
+    let names = Vec::from_iter(inputs.map(|input| match input.from {
+        millrace_metadata::StartAt::Beginning => input.topic.clone(),
+        from => format!("{} from {from}", input.topic),
+    }));
+    (!names.is_empty()).then(|| names.into())
+}
+
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 22] = [
+const PARTS: [(&str, PartOf); 24] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
     (".owner", |one| Some(one.owner.as_ref()?.principal.as_str().into())),
@@ -120,7 +130,9 @@ const PARTS: [(&str, PartOf); 22] = [
     (".network", |one| Some(one.grants.network.clone()).filter(|all| !all.is_empty()).map(Into::into)),
     (".dirs", |one| Some(one.grants.dirs.clone()).filter(|all| !all.is_empty()).map(Into::into)),
     (".name", |one| one.follow.as_ref().map(|follow| follow.name.as_str().into())),
-    (".outputs", |one| one.follow.as_ref().map(|_| one.outputs.clone().into())),
+    (".outputs", |one| one.follow.as_ref().filter(|_| !one.passes_on()).map(|_| one.outputs.clone().into())),
+    (".inputs", |one| inputs(one, false)),
+    (".broadcast", |one| inputs(one, true)),
     (".from", |one| one.follow.as_ref().map(|follow| follow.from.to_string().into())),
     (".dead-letter-topic", |one| one.dead_letters().map(Into::into)),
     (".keep", |one| one.follow.as_ref()?.deletes_processed.then_some(false.into())),

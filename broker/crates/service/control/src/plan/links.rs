@@ -1,10 +1,12 @@
 //! Checks the topics that plugins write to and look up in: outputs, dead-letter topics, changelogs and tables.
 
-use super::Desired;
+use super::{Desired, successors};
 use millrace_config::Problem;
 use millrace_files::follow::FollowOptions;
 use millrace_files::topic::PluginUse;
-use millrace_metadata::{Attachment, Follow, Image, MAX_TOPIC_NAME, REPARTITION_PREFIX};
+use millrace_metadata::{
+    Attachment, Follow, Image, MAX_TOPIC_NAME, MetadataVersion, REPARTITION_PREFIX, topic_of_file,
+};
 use std::collections::BTreeSet;
 
 /// Checks the outputs of the desired topics in the image that will have them.
@@ -36,6 +38,8 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
         if let (Some(keep), Err(reason)) = (&options.keep, image.check_deletion(name, follow)) {
             problems.push(keep.place.problem(reason));
         }
+        let refused = follow.open_inputs().filter_map(|input| image.check_input(name, &input.topic).err());
+        problems.extend(refused.map(|reason| options.inputs.place.problem(reason)));
         let refused = attachment.outputs.iter().filter_map(|output| image.check_output(name, output).err());
         problems.extend(refused.map(|reason| options.outputs.place.problem(reason)));
     }
@@ -61,9 +65,16 @@ pub(super) fn internal_output(attachment: &Attachment) -> Option<&String> {
 /// Refuses to add a plugin whose internal topic remains from an earlier one. The plugin that reads it would get the records twice.
 pub(super) fn check_unused(topic: &str, attachments: &[Attachment], image: &Image) -> Result<(), String> {
     let attached = image.topic(topic).map_or(&[][..], |topic| &topic.attachments);
-    let is_left_over =
-        |name: &&String| image.topic(name).is_some() && !attached.iter().any(|one| one.outputs.contains(name));
-    attachments.iter().filter_map(internal_output).find(is_left_over).map_or(Ok(()), |name| {
+    // From this version on, a new writer continues at the offsets of the one before it.
+    let in_use = (image.version() >= MetadataVersion::V12).then(|| successors::in_use(image, topic_of_file(topic)));
+    let is_left_over = |name: &&str| {
+        let is_written = attached.iter().any(|one| one.outputs.iter().any(|output| output == name));
+        image.topic(name).is_some() && !is_written && !in_use.as_ref().is_some_and(|all| all.contains(name))
+    };
+    let mut inputs = attachments.iter().flat_map(|it| &it.follow).flat_map(Follow::open_inputs);
+    let copied = inputs.any(|input| input.topic == topic_of_file(topic)).then_some(topic);
+    let mut internal = attachments.iter().filter_map(internal_output).map(String::as_str).chain(copied);
+    internal.find(is_left_over).map_or(Ok(()), |name| {
         Err(format!(
             "{name} remains from an earlier plugin, and its records would count twice; use `millrace topic delete {name}`, and apply the topic file"
         ))

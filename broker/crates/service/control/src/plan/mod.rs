@@ -10,6 +10,7 @@ mod preconditions;
 mod resolve;
 mod state_budget;
 mod state_loss;
+mod successors;
 #[cfg(test)]
 mod tests;
 mod warnings;
@@ -25,7 +26,7 @@ use millrace_files::follow::StateLimits;
 use millrace_files::topic::{Component, TopicFile};
 use millrace_metadata::{
     ApplyError, Attachment, Command, Follow, Image, NewPartitions, NewTopic, Placement, Plugin, REPARTITION_PREFIX,
-    Topic,
+    StartAt, Topic, chains, is_merged, topic_of_file,
 };
 use millrace_model::{NodeId, PartitionId, Random, TopicId};
 use resolve::FILE_VERSION;
@@ -93,6 +94,18 @@ impl Plan {
             });
             problems.extend(added.err());
         }
+        for (command, warning) in successors::close_inputs(desired, image) {
+            if let Command::SetAttachments { topic, attachments } = &command
+                && let Some(topic) = image.topic_by_id(*topic)
+            {
+                let mut differences = Differences::of(&topic.name);
+                differences.attachments(&topic.attachments, attachments);
+                plan.differences.extend(differences.all);
+            }
+            tried = tried.apply(tried.index() + 1, &command).0;
+            plan.commands.push(command);
+            plan.warnings.push(warning);
+        }
         if problems.is_empty() {
             problems = links::check(desired, &tried);
             problems.extend(desired.iter().filter_map(|topic| {
@@ -112,8 +125,7 @@ impl Plan {
             let topic = image.topic(&planned.name);
             plan.warnings.extend(warnings::of_change(topic.map(|topic| &**topic), planned, &tried));
             let Some(topic) = topic else { continue };
-            let follows = wanted.attachments.iter().filter_map(|attachment| attachment.follow.clone());
-            let new = follows.filter(|follow| !topic.followed_since.contains_key(&follow.name));
+            let new = chains(&wanted.attachments).into_iter().filter_map(|chain| beginning(&chain, topic));
             plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
         }
         Ok(plan)
@@ -168,6 +180,15 @@ impl From<Plan> for PlanAnswer {
     }
 }
 
+/// Returns the step that says where a chain begins, unless the chain continues at offsets that the topic has.
+fn beginning(chain: &[&Attachment], topic: &Topic) -> Option<Follow> {
+    let mut steps = chain.iter().filter_map(|step| step.follow.as_ref());
+    if steps.clone().any(|step| step.continues.is_some() || topic.followed_since.contains_key(&step.name)) {
+        return None;
+    }
+    steps.clone().find(|step| step.from != StartAt::Beginning).or(steps.next()).cloned()
+}
+
 type PlannedPart = Result<(Vec<Difference>, Vec<Command>), Problem>;
 
 /// Refuses to turn a topic into a view, a view into a topic, or a view into one of another topic. Its consumers would not notice.
@@ -201,7 +222,9 @@ fn placement(
         differences.push("replica-assignment", None, Some(lists.clone().into()));
         return Ok(Placement::Assigned((0..).map(PartitionId::new).zip(node_ids(lists)).collect()));
     }
-    let partitions = file.partitions.as_ref().map_or(defaults.partitions, |found| found.value);
+    let source = image.topic(topic_of_file(&file.name.value)).filter(|_| is_merged(&file.name.value));
+    let default = source.and_then(|it| i32::try_from(it.partitions.len()).ok()).unwrap_or(defaults.partitions);
+    let partitions = file.partitions.as_ref().map_or(default, |found| found.value);
     let factor = file.replication_factor.as_ref().map_or(defaults.replication_factor, |found| found.value);
     differences.push("partitions", None, Some(partitions.into()));
     differences.push("replication-factor", None, Some(factor.into()));

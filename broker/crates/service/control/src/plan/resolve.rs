@@ -49,6 +49,7 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
         all.push(desired);
     }
     Problems::check(problems)?;
+    super::successors::name_predecessors(&mut all, image);
     Ok(all)
 }
 
@@ -139,6 +140,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         retracts: options.retracts,
         inputs: options.inputs.value.clone(),
         feed: None,
+        continues: None,
     });
     Attachment {
         plugin: reference,

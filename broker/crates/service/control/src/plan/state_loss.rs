@@ -1,13 +1,13 @@
 //! Warns of changes after which an aggregate has lost its state, or has one that no longer fits.
 //!
-//! A state belongs to the name of an attachment and to the topic that it reads. After `repartition`, that topic is
-//! named after the step before it. So this module compares all steps of a topic file, and not one topic at a time.
+//! A state belongs to the name of an attachment and to the topic that it reads. That can be an internal one, which
+//! depends on the steps before it. So this module compares all steps of a topic file, and not one topic at a time.
 
 use super::Desired;
 use millrace_builtins::builtins;
 use millrace_config::units;
-use millrace_metadata::{Attachment, Follow, Image, topic_of_file};
 use millrace_plugin_host::zone_rules;
+use millrace_metadata::{Attachment, Follow, Image, is_merged, topic_of_file};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -65,7 +65,8 @@ fn steps<'a>(image: &'a Image, file: &str) -> Vec<FileStep<'a>> {
             continue;
         }
         for (attachment, follow) in topic.followers() {
-            topics.extend(attachment.next_steps(&topic.name).filter_map(|name| image.topic(name)));
+            let next = attachment.next_steps(&topic.name).filter(|name| topic_of_file(name) == file);
+            topics.extend(next.filter_map(|name| image.topic(name)));
             steps.push(FileStep { topic: &topic.name, attachment, follow });
         }
     }
@@ -74,8 +75,8 @@ fn steps<'a>(image: &'a Image, file: &str) -> Vec<FileStep<'a>> {
 
 /// Compares the steps of one file. `added` has the new aggregates, which start with an empty state.
 fn compare(old: &[FileStep<'_>], new: &[FileStep<'_>], added: &[FileStep<'_>]) -> Vec<String> {
-    // A rollback changes one topic, so it cannot restore a file with repartition topics.
-    let can_roll_back = old.iter().all(|step| step.topic == topic_of_file(step.topic));
+    // A rollback changes one topic, so it cannot restore a file with repartition topics. Nor can it take a chain back to an earlier offset.
+    let can_roll_back = old.iter().all(|step| step.topic == topic_of_file(step.topic) && !step.attachment.passes_on());
     let aggregates = old.iter().filter(|step| step.has_state());
     aggregates
         .filter_map(|&step| match step.within(new) {
@@ -93,6 +94,17 @@ fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool)
         None => "it is removed; to prevent that, keep it attached".to_owned(),
         Some(new) if new.topic == topic => {
             format!("it is renamed to {} and {empty}; to prevent that, write name = \"{name}\"", new.follow.name)
+        }
+        Some(new) if is_merged(new.topic) && !is_merged(topic) && new.follow.inputs.is_empty() => format!(
+            "a step before it may change keys, so it reads {} and {empty}; if those steps change no keys, give them \
+             `repartition = false`",
+            new.topic
+        ),
+        Some(new) if is_merged(new.topic) && is_merged(topic) => {
+            format!("it is renamed to {} and {empty}; to prevent that, write name = \"{name}\"", new.follow.name)
+        }
+        Some(new) if is_merged(topic) => {
+            format!("it reads {} instead of {topic} and {empty}; to prevent that, give it `partitions`", new.topic)
         }
         Some(new) => format!(
             "it reads {} instead of {topic} and {empty}; to prevent that, do not add, remove or rename steps before it",

@@ -1,6 +1,6 @@
 //! Consequences of a change of a topic that its differences do not show.
 
-use super::{Desired, links};
+use super::{Desired, links, successors};
 use millrace_config::FileLocation;
 use millrace_metadata::{Attachment, Follow, Image, Stage, Topic, topic_of_file};
 use std::collections::BTreeMap;
@@ -12,8 +12,24 @@ pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image
     let of_one = |one| [dead_letters(one, image), outdated_values(one, planned, image), old_keys(one, planned, image)];
     let of_new = new.flat_map(of_one).flatten();
     let Some(existing) = existing else { return of_new.collect() };
-    let followers = existing.followers().filter_map(|(attachment, old)| follower(attachment, old, planned, image));
-    of_new.chain(moved_keys(existing, planned)).chain(followers).collect()
+    let own = existing.followers().filter(|(attachment, _)| !attachment.is_feed());
+    let followers = own.filter_map(|(attachment, old)| follower(attachment, old, planned, image));
+    of_new.chain(moved_keys(existing, planned)).chain(followers).chain(joined_chains(existing, planned)).collect()
+}
+
+/// Returns a warning for each chain whose steps have had offsets of their own.
+fn joined_chains(existing: &Topic, planned: &Topic) -> Vec<String> {
+    let of_chain = |chain: Vec<&Attachment>| {
+        let steps = chain.into_iter().filter_map(|step| step.follow.as_ref());
+        let known = Vec::from_iter(steps.filter(|step| existing.followed_since.contains_key(&step.name)));
+        let main = &known.iter().find(|step| step.state_bytes.is_some()).or(known.last())?.name;
+        let other = known.iter().find(|step| !existing.chain_of(main).iter().any(|it| it.is_step(&step.name)))?;
+        Some(format!(
+            "{} and {main} of {} have read the topic independently; as one chain they continue at the offsets of {main}",
+            other.name, planned.name
+        ))
+    };
+    planned.chains().into_iter().filter_map(of_chain).collect()
 }
 
 /// A plugin at the follow stage that writes to some topic.
@@ -49,7 +65,7 @@ pub(super) fn of_shared_outputs(desired: &[Desired], before: &Image) -> Vec<Stri
             let reason = format!(
                 "{first} (line {line}) and {second} both write to {output}, but do not get each other's results, so \
                  what one of them masks or drops can still arrive there through the other; to run them in sequence, \
-                 replace `outputs` of {first} with `repartition = PARTITIONS`, and put {second} directly after it"
+                 remove `outputs` from {first}, and put {second} directly after it"
             );
             warnings.push(later.place.problem(reason).to_string());
         }
@@ -103,7 +119,7 @@ fn follower(attachment: &Attachment, old: &Follow, planned: &Topic, image: &Imag
     let (topic, name) = (&planned.name, &old.name);
     let new = planned.followers().find(|(_, new)| new.name == old.name);
     if let Some(internal) = links::internal_output(attachment).filter(|name| image.topic(name).is_some())
-        && new.is_none_or(|(new, _)| new.outputs != attachment.outputs)
+        && !successors::in_use(image, topic_of_file(topic)).contains(internal.as_str())
     {
         return Some(format!(
             "the plugin after {name} still processes the rest of {internal}; then use `millrace topic delete {internal}`"

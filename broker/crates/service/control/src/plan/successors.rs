@@ -1,0 +1,103 @@
+//! Keeps the internal topics of a file whole when the steps that write to them change.
+//!
+//! A chain continues at its offsets as long as one of its steps remains. If none does, but an internal topic behind it remains, the new chain takes
+//! over the offsets of the old one. So the aggregate behind that topic keeps its state, and gets each record once.
+
+use super::Desired;
+use millrace_metadata::{
+    Attachment, Command, Follow, Image, Input, MetadataVersion, Predecessor, REPARTITION_PREFIX, Topic, chains,
+    is_merged, topic_of_file,
+};
+use std::collections::BTreeSet;
+
+/// The most internal topics through which a record is followed.
+const MOST_TOPICS: usize = 64;
+
+/// Returns the internal topics that the results of a step reach. `last_of` returns the last step that reads one.
+fn reached<'a>(step: &'a Attachment, last_of: impl Fn(&str) -> Option<&'a Attachment>) -> BTreeSet<&'a str> {
+    let internal = |step: &'a Attachment| step.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX));
+    let topics = std::iter::successors(internal(step), |topic| internal(last_of(topic)?));
+    topics.take(MOST_TOPICS).map(String::as_str).collect()
+}
+
+fn reached_in<'a>(image: &'a Image, step: &'a Attachment) -> BTreeSet<&'a str> {
+    reached(step, |name| image.topic(name)?.attachments.last())
+}
+
+/// Returns the internal topics that get the records of a topic.
+pub(super) fn in_use<'a>(image: &'a Image, topic: &str) -> BTreeSet<&'a str> {
+    let steps = image.topic(topic).into_iter().flat_map(|topic| topic.followers());
+    steps.flat_map(|(step, _)| reached_in(image, step)).collect()
+}
+
+/// Returns the chain of a topic that has written to one of these internal topics, unless one of its steps remains.
+fn predecessor(image: &Image, topic: &Topic, internal: &BTreeSet<&str>, wanted: &[Attachment]) -> Option<Predecessor> {
+    let remains =
+        |step: &&Attachment| step.follow.as_ref().is_some_and(|old| wanted.iter().any(|it| it.is_step(&old.name)));
+    let ended = topic.chains().into_iter().filter(|chain| !chain.iter().any(remains));
+    let mut writers = ended.filter_map(|mut chain| chain.pop());
+    let name = &writers.find(|last| !reached_in(image, last).is_disjoint(internal))?.follow.as_ref()?.name;
+    Some(Predecessor { name: name.clone(), since: *topic.followed_since.get(name)? })
+}
+
+/// Gives the new chains of topic files their predecessors, and the others those that they have.
+pub(super) fn name_predecessors(desired: &mut [Desired], image: &Image) {
+    if image.version() < MetadataVersion::V12 {
+        return;
+    }
+    let all = desired.to_vec();
+    let of = |name: &str| all.iter().find(|it| it.file.name.value == name).map(|it| &it.attachments[..]);
+    let last_of = |name: &str| of(name)?.last();
+    for Desired { file, attachments, .. } in desired {
+        let (name, wanted) = (file.name.value.as_str(), of(&file.name.value).unwrap_or_default());
+        let existing = image.topic(name);
+        for chain in chains(wanted) {
+            let Some((last, follow)) = chain.last().and_then(|last| Some((*last, last.follow.as_ref()?))) else {
+                continue;
+            };
+            let present = |step: &&Attachment| present(existing?, &step.follow.as_ref()?.name);
+            let continues = match chain.iter().filter_map(present).next_back() {
+                Some(old) => old.continues.clone(),
+                None => existing.and_then(|topic| predecessor(image, topic, &reached(last, last_of), wanted)),
+            };
+            let own = attachments.iter_mut().filter_map(|it| it.follow.as_mut()).find(|it| it.name == follow.name);
+            own.into_iter().for_each(|own| own.continues.clone_from(&continues));
+        }
+        // The copy of the file's topic is a chain of that topic.
+        let (source, readers) = (topic_of_file(name), attachments.iter_mut().filter_map(|it| it.follow.as_mut()));
+        for input in readers.flat_map(|it| &mut it.inputs).filter(|input| input.topic == source) {
+            let mut inputs = existing.into_iter().flat_map(|it| it.followers()).flat_map(|(_, it)| it.open_inputs());
+            let mut internal = wanted.last().map(|last| reached(last, last_of)).unwrap_or_default();
+            internal.insert(name);
+            input.continues = match inputs.find(|old| old.topic == source) {
+                Some(old) => old.continues.clone(),
+                None => {
+                    image.topic(source).and_then(|it| predecessor(image, it, &internal, of(source).unwrap_or_default()))
+                }
+            };
+        }
+    }
+}
+
+fn present<'a>(topic: &'a Topic, name: &str) -> Option<&'a Follow> {
+    topic.followers().map(|(_, follow)| follow).find(|follow| follow.name == name)
+}
+
+/// Returns the commands that end the copies for the aggregates which their files no longer have, each with a warning. Those process the rest of
+/// their internal topics.
+pub(super) fn close_inputs(desired: &[Desired], image: &Image) -> Vec<(Command, String)> {
+    let is_desired = |name: &str| desired.iter().any(|it| it.file.name.value == name);
+    let internal = image.topics().filter(|it| is_merged(&it.name) && !is_desired(&it.name));
+    let left = internal.filter(|topic| is_desired(topic_of_file(&topic.name)));
+    let close = |topic: &std::sync::Arc<Topic>| {
+        let (_, reader) = topic.followers().find(|(_, follow)| follow.open_inputs().next().is_some())?;
+        let mut attachments = topic.attachments.clone();
+        let inputs = attachments.iter_mut().filter_map(|it| it.follow.as_mut()).flat_map(|it| &mut it.inputs);
+        inputs.for_each(|input: &mut Input| input.closed = true);
+        let (name, internal) = (&reader.name, &topic.name);
+        let warning =
+            format!("{name} still processes the rest of {internal}; then use `millrace topic delete {internal}`");
+        Some((Command::SetAttachments { topic: topic.id, attachments }, warning))
+    };
+    left.filter_map(close).collect()
+}
