@@ -73,6 +73,7 @@ use millrace_connector_config::ConnectorPolicy;
 use millrace_dead_letters::ProduceStageWriter;
 use millrace_metadata::{
     Attachment, Command, ContentHash, FaultPolicy, Grants, HostGrants, Image, Plugin as Registration, Stage, Topic,
+    is_merged,
 };
 use millrace_metrics::{Metrics, PluginUsage};
 use millrace_model::{Clock, TopicId, lock};
@@ -422,6 +423,11 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
         }
         (Kind::Router, Stage::Follow) if attachment.on_fault == FaultPolicy::Pass => {
             Err("a router has no fault policy pass, because only the router knows the output of a record")
+        }
+        (Kind::Router, Stage::Follow)
+            if attachment.passes_on() || attachment.outputs.iter().any(|it| is_merged(it)) =>
+        {
+            Err("a router chooses among topics, so it needs outputs, and is the last step of its chain")
         }
         (Kind::Router, Stage::Follow) => Ok(()),
         (Kind::Router, _) => Err("this plugin is a router, which needs stage = \"follow\" and outputs"),

@@ -304,7 +304,8 @@ impl Pipeline {
         states: Vec<Arc<AttachmentState>>,
     ) -> Result<Self, AttachmentError> {
         let mut started = Vec::new();
-        for (attachment, state) in attachments.iter().zip(states) {
+        // A feed only converts typed records.
+        for (attachment, state) in attachments.iter().zip(states).filter(|(attachment, _)| !attachment.is_feed()) {
             started.push((plugins.attach(Arc::clone(topic), attachment).await?, state));
         }
         let retracts = attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.retracts);

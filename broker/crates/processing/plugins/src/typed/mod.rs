@@ -48,12 +48,24 @@ type CatalogOf<'a> = dyn Fn(&TypedTopic) -> Result<Arc<dyn Catalog>, CatalogErro
 pub struct TypedTopic {
     name: Arc<str>,
     schemas: TopicSchemas,
+    /// Whether it lies between two plugins.
+    is_mixed: bool,
 }
 
 impl TypedTopic {
     /// Reads the configs of a topic.
     pub fn new(name: &str, configs: &BTreeMap<String, String>) -> Self {
-        Self { name: name.into(), schemas: TopicSchemas::of(name, configs) }
+        Self {
+            name: name.into(),
+            schemas: TopicSchemas::of(name, configs),
+            is_mixed: name.starts_with(REPARTITION_PREFIX),
+        }
+    }
+
+    /// Returns what stands for its records on their way from one step of a chain to the next.
+    #[must_use]
+    pub fn between_steps(&self) -> Self {
+        Self { is_mixed: true, ..self.clone() }
     }
 
     /// Returns what a topic of an image says. One that does not exist says nothing.
@@ -95,9 +107,9 @@ impl TypedTopic {
         self.part(part).format == RecordFormat::Registry
     }
 
-    /// Returns true for the internal topic between two plugins. It has typed records as far as they fit their schemas, and otherwise JSON.
-    fn is_mixed(&self) -> bool {
-        self.name.starts_with(REPARTITION_PREFIX)
+    /// Returns true between two plugins. There, records are typed as far as they fit their schemas, and otherwise JSON.
+    const fn is_mixed(&self) -> bool {
+        self.is_mixed
     }
 }
 
@@ -173,15 +185,21 @@ impl Typing {
     /// Returns the typing of these plugins of a topic or a view.
     pub fn in_image(image: &Image, topic: &str, stage: Stage, attachments: &[Attachment]) -> Arc<Self> {
         let source = image.topic(topic).map_or(topic, |topic| &image.source(topic).name);
+        let origin = origin_of(image, source).unwrap_or(source);
+        let [mut source, origin] = [source, origin].map(|name| TypedTopic::in_image(image, name));
+        let step = attachments.first().and_then(|it| it.follow.as_ref());
+        let chain = image.topic(topic).zip(step).map(|(topic, step)| topic.chain_of(&step.name)).unwrap_or_default();
+        if chain.first().zip(step).is_some_and(|(first, step)| !first.is_step(&step.name)) {
+            source = source.between_steps();
+        }
         let targets = match stage {
             Stage::Produce | Stage::Fetch => vec![TypedTopic::in_image(image, topic)],
+            Stage::Follow if attachments.iter().any(Attachment::passes_on) => vec![source.between_steps()],
             Stage::Follow => {
                 attachments.iter().flat_map(|it| &it.outputs).map(|name| TypedTopic::in_image(image, name)).collect()
             }
         };
-        let origin = origin_of(image, source).unwrap_or(source);
-        let [source, origin] = [source, origin].map(|name| TypedTopic::in_image(image, name));
-        let (mut traits, later) = (PipelineTraits::of(attachments), LaterSteps::of(image, attachments));
+        let (mut traits, later) = (PipelineTraits::of(attachments), LaterSteps::of(image, attachments, &chain));
         // The records can lose their schemas on the way to those steps, so their tags are found here.
         traits.tags.extend(later.with_tags.iter().flat_map(PipelineTraits::tags_in));
         traits.tags.sort();
@@ -205,7 +223,7 @@ impl Typing {
         !self.traits.tags.is_empty()
     }
 
-    /// Returns the configs of the steps after a `repartition` that select fields by tags.
+    /// Returns the configs of the later steps that select fields by tags.
     pub(crate) fn later_steps(&self) -> &[serde_json::Value] {
         &self.later.with_tags
     }
@@ -255,7 +273,7 @@ impl Typing {
     }
 }
 
-/// What happens to the results of a pipeline after the internal topic of a `repartition`.
+/// What happens to the results of a pipeline in the later steps of its file.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct LaterSteps {
     /// The configs of the steps that select fields by tags.
@@ -269,13 +287,17 @@ struct LaterSteps {
 }
 
 impl LaterSteps {
-    fn of(image: &Image, attachments: &[Attachment]) -> Self {
-        let next = |plugin: &Attachment| {
-            let internal = plugin.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX))?;
-            image.topic(internal)?.attachments.first()
-        };
-        let steps = std::iter::successors(attachments.first().and_then(next), |step| next(step));
-        let steps = Vec::from_iter(steps.take(MOST_STEPS));
+    /// `chain` has the steps that run with the first of these plugins.
+    fn of(image: &Image, attachments: &[Attachment], chain: &[&Attachment]) -> Self {
+        let name = attachments.first().and_then(|it| it.follow.as_ref()).map_or("", |follow| &follow.name);
+        let mut steps = Vec::from_iter(chain.iter().copied().skip_while(|step| !step.is_step(name)).skip(1));
+        while steps.len() < MOST_STEPS
+            && let Some(last) = steps.last().copied().or(attachments.first())
+            && let Some(internal) = last.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX))
+            && let Some(next) = image.topic(internal).and_then(|topic| topic.chains().into_iter().next())
+        {
+            steps.extend(next);
+        }
         let configs = steps.iter().filter_map(|step| serde_json::from_str(&step.config).ok());
         let have_allow_list = configs.clone().any(|config| hiding::lists_kept_fields(&config));
         let is_json = |name: &String| TypedTopic::in_image(image, name).schemas.value.format == RecordFormat::Json;

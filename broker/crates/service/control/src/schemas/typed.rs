@@ -4,6 +4,7 @@
 
 mod conditions;
 mod fields;
+mod keys;
 mod tags;
 mod uses;
 mod watch;
@@ -14,7 +15,7 @@ use crate::plan::{Desired, Plan};
 use fields::Root;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key};
 use millrace_config::{Problem, Problems};
-use millrace_metadata::{Attachment, Command, Image, REPARTITION_PREFIX, Stage, Topic};
+use millrace_metadata::{Attachment, Command, Image, REPARTITION_PREFIX, Stage, Topic, topic_of_file};
 use millrace_plugins::typed::PipelineTraits;
 use millrace_schema::{
     Catalog as _, ChangeOfMeaning, Part, Query, TaggedFields, Writer, renumbered_fields, unknown_fields,
@@ -139,6 +140,7 @@ impl SchemaService {
         let values = self.values(image, topic, at, &mut findings).await;
         if let Some(attachment) = topic.attachments.get(at) {
             findings.refusals.extend(self.reason_against_tags(image, &values, &Configured::new(attachment)).await);
+            findings.refusals.extend(self.reason_against_inputs(image, topic, attachment).await);
             findings.check(&values, attachment);
         }
         (findings, values)
@@ -180,8 +182,14 @@ impl SchemaService {
         let Some((attachment, earlier)) = topic.attachments.get(..=at).and_then(<[_]>::split_last) else {
             return values;
         };
-        let earlier = earlier.iter().filter(|it| it.stage == attachment.stage && attachment.follow.is_none());
-        values.earlier.extend(earlier.map(Configured::new));
+        let in_chain = earlier.iter().rev().take_while(|it| it.passes_on() && attachment.follow.is_some()).count();
+        let is_earlier = |(at, it): &(usize, &Attachment)| {
+            it.stage == attachment.stage && (attachment.follow.is_none() || at + in_chain >= earlier.len())
+        };
+        values.earlier.extend(earlier.iter().enumerate().filter(is_earlier).map(|(_, it)| Configured::new(it)));
+        let reshaping = values.earlier.iter().find(|it| RESHAPING.contains(&it.name) && attachment.follow.is_some());
+        let [_, of_values] = &mut values.untyped_by;
+        *of_values = of_values.or(reshaping.map(|it| it.name));
         values.keeps_key_schema = attachment.follow.is_none()
             && TopicSchemas::of(&topic.name, &topic.config).key.format != RecordFormat::Json;
         let is_aggregate = PipelineTraits::of(std::slice::from_ref(attachment)).is_aggregate;
@@ -237,9 +245,11 @@ impl SchemaService {
 fn upstream<'a>(image: &'a Image, mut topic: &'a Topic) -> (&'a Topic, Vec<Configured<'a>>) {
     let mut plugins = Vec::new();
     while topic.name.starts_with(REPARTITION_PREFIX) && plugins.len() < REPARTITIONS {
-        let mut all = image.topics().flat_map(|topic| topic.attachments.iter().map(move |it| (&**topic, it)));
-        let Some((input, attachment)) = all.find(|(_, it)| it.outputs.contains(&topic.name)) else { break };
-        plugins.insert(0, Configured::new(attachment));
+        let own = image.topics_of_file(topic_of_file(&topic.name));
+        let mut all = own.flat_map(|topic| topic.chains().into_iter().map(move |it| (&**topic, it)));
+        let writes = |chain: &[&Attachment]| chain.last().is_some_and(|it| it.outputs.contains(&topic.name));
+        let Some((input, chain)) = all.find(|(_, chain)| writes(chain)) else { break };
+        plugins.splice(..0, chain.into_iter().filter(|it| !it.is_feed()).map(Configured::new));
         topic = input;
     }
     (topic, plugins)
