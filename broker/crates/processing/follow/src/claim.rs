@@ -1,14 +1,23 @@
-//! The committed offset of an attachment, and the producer that may commit the next one with its outputs.
+//! The committed offset of a chain, and the producer that may commit the next one with its outputs.
 //!
-//! The offset belongs to a consumer group, so Kafka's tools and the metrics show the lag of the attachment.
+//! The offset belongs to a consumer group, so Kafka's tools and the metrics show the lag. Each step has a group, and a transaction commits the same
+//! offset in all of them. So a chain continues at its offset as long as one of its steps remains.
+//!
+//! A task uses the transactional id of its main step. Before it commits anything else, it names that step in the offsets of the others, each time
+//! under the id of the other step. So a later task that has any step in common with it fences it, whichever steps it has besides.
 
+use crate::merge::Cursor;
 use crate::progress::Progress;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{GroupOffset, PendingOffsets, Producer};
 use millrace_metadata::Command;
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
 use millrace_topic_io::TopicIo;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The word of the offset metadata that names the group of the main step, if that is another one.
+const MAIN: &str = "main=";
 
 /// Identifies the committed offset of an attachment in a partition.
 #[derive(Clone, Debug)]
@@ -25,24 +34,41 @@ pub(crate) struct OffsetKey {
     pub epoch: LeaderEpoch,
 }
 
+/// The offsets of a chain in a partition.
+#[derive(Clone, Debug)]
+pub(crate) struct OffsetKeys {
+    /// That of the main step.
+    pub main: OffsetKey,
+    /// Those of all steps, in their order.
+    pub steps: Vec<OffsetKey>,
+    /// That of a step which this chain has replaced. It counts as long as the chain has none of its own.
+    pub predecessor: Option<OffsetKey>,
+}
+
 /// The committed offset and the producer of a task that has fenced the earlier ones.
 #[derive(Debug)]
 pub(crate) struct Claim {
     pub producer: Producer,
     /// The offset as the task has found it, if there was one, with the leader epoch under which it was committed.
     pub found: Option<(Offset, LeaderEpoch)>,
-    /// The versions that are committed with each offset.
-    pub history: VersionHistory,
+    /// Whether the main step has had that offset, so that its state belongs to it.
+    pub has_state: bool,
+    /// Whether all steps have had it, as steps of this chain.
+    pub is_settled: bool,
+    /// For each step, the versions that are committed with each offset.
+    pub histories: Vec<VersionHistory>,
     /// The times that are committed with each offset.
     pub progress: Progress,
+    /// The same for the merge, if the topic is merged.
+    pub cursor: Cursor,
 }
 
-impl OffsetKey {
-    /// Returns the transactional id of the task.
-    fn transactional_id(&self) -> String {
-        format!("{}/{}", self.group, self.partition)
-    }
+/// Returns the group of the main step that the metadata of an offset names.
+fn main_of(saved: &GroupOffset) -> Option<&str> {
+    saved.metadata.split(' ').find_map(|word| word.strip_prefix(MAIN))
+}
 
+impl OffsetKeys {
     /// Fences the earlier tasks, and reads the committed offset.
     ///
     /// The producer epoch fences the producer before it, but a former leader could get a new one. So the caller must
@@ -52,27 +78,85 @@ impl OffsetKey {
     /// Fails if the task of a later leader has committed.
     pub async fn claim(&self, io: &TopicIo) -> Result<Claim, FollowError> {
         // Without this first look, each attempt of a former leader would abort a transaction of its successor.
-        self.committed(io, PendingOffsets::Ignore).await?;
-        let producer = Producer::transactional(&io.client, &self.transactional_id()).await?;
-        let saved = self.committed(io, PendingOffsets::Fail).await?;
-        let history = saved.as_ref().map(|saved| VersionHistory::parse(&saved.metadata).1).unwrap_or_default();
-        let progress = saved.as_ref().map(|saved| Progress::parse(&saved.metadata)).unwrap_or_default();
-        let found = saved.map(|saved| (Offset::new(saved.offset), saved.leader_epoch));
-        Ok(Claim { producer, found, history, progress })
+        let first = self.committed(io, PendingOffsets::Ignore).await?;
+        let replaced = self.predecessor.as_ref().filter(|_| first.iter().all(Option::is_none));
+        let mut groups = BTreeSet::from_iter(self.steps.iter().chain(replaced).map(|key| key.group.clone()));
+        groups.extend(first.iter().flatten().filter_map(main_of).map(str::to_owned));
+        let mut producers = BTreeMap::new();
+        let (saved, inherited) = loop {
+            for group in std::mem::take(&mut groups) {
+                let id = format!("{group}/{}", self.main.partition);
+                producers.insert(group, Producer::transactional(&io.client, &id).await?);
+            }
+            let saved = self.committed(io, PendingOffsets::Fail).await?;
+            let inherited = match replaced {
+                Some(key) => key.committed(io, PendingOffsets::Fail).await?,
+                None => None,
+            };
+            let named = saved.iter().chain([&inherited]).flatten().filter_map(main_of);
+            groups.extend(named.filter(|group| !producers.contains_key(*group)).map(str::to_owned));
+            if groups.is_empty() {
+                break (saved, inherited);
+            }
+        };
+        let all = || self.steps.iter().zip(&saved);
+        for (key, saved) in all().filter(|(key, _)| key.group != self.main.group) {
+            let stale = saved.as_ref().filter(|saved| main_of(saved) != Some(&self.main.group));
+            if let Some((saved, producer)) = stale.zip(producers.get_mut(&key.group)) {
+                let others = Vec::from_iter(saved.metadata.split(' ').filter(|word| !word.starts_with(MAIN)));
+                let metadata = format!("{} {MAIN}{}", others.join(" "), self.main.group);
+                producer.commit_with(&key.group, &[GroupOffset { metadata, ..saved.clone() }]).await?;
+            }
+        }
+        let of_main = all().find(|(key, _)| key.group == self.main.group).and_then(|(_, saved)| saved.as_ref());
+        let chosen = of_main.or(saved.iter().flatten().next_back()).or(inherited.as_ref());
+        let (metadata, offset) = (chosen.map_or("", |it| &it.metadata), chosen.map(|it| it.offset));
+        let history =
+            |saved: &Option<GroupOffset>| VersionHistory::parse(saved.as_ref().map_or("", |it| &it.metadata)).1;
+        Ok(Claim {
+            producer: producers.remove(&self.main.group).ok_or(FollowError::NotOpen)?,
+            found: chosen.map(|saved| (Offset::new(saved.offset), saved.leader_epoch)),
+            has_state: of_main.is_some(),
+            is_settled: saved.iter().all(|it| it.as_ref().map(|it| it.offset) == offset)
+                && of_main.is_some_and(|it| main_of(it).is_none()),
+            histories: saved.iter().map(history).collect(),
+            progress: Progress::parse(metadata),
+            cursor: Cursor::parse(metadata),
+        })
     }
 
     /// Commits the open transaction with a new offset.
     pub async fn commit(&self, claim: &mut Claim, offset: Offset) -> Result<(), FollowError> {
-        let offset = GroupOffset {
-            topic: Arc::clone(&self.topic),
-            partition: self.partition,
-            offset: offset.get(),
-            leader_epoch: self.epoch,
-            metadata: format!("{}{}{}", self.since, claim.history, claim.progress),
-        };
-        Ok(claim.producer.commit_with(&self.group, &[offset]).await?)
+        let Claim { producer, histories, progress, cursor, .. } = claim;
+        let mut of_main = Vec::new();
+        for (key, history) in self.steps.iter().zip(&*histories) {
+            let mut saved = GroupOffset {
+                topic: Arc::clone(&key.topic),
+                partition: key.partition,
+                offset: offset.get(),
+                leader_epoch: key.epoch,
+                metadata: format!("{}{history}{progress}{cursor}", key.since),
+            };
+            if key.group == self.main.group {
+                of_main.push(saved);
+            } else {
+                saved.metadata = format!("{} {MAIN}{}", saved.metadata, self.main.group);
+                producer.add_offsets(&key.group, &[saved]).await?;
+            }
+        }
+        Ok(producer.commit_with(&self.main.group, &of_main).await?)
     }
 
+    async fn committed(&self, io: &TopicIo, pending: PendingOffsets) -> Result<Vec<Option<GroupOffset>>, FollowError> {
+        let mut saved = Vec::new();
+        for key in &self.steps {
+            saved.push(key.committed(io, pending).await?);
+        }
+        Ok(saved)
+    }
+}
+
+impl OffsetKey {
     async fn committed(&self, io: &TopicIo, pending: PendingOffsets) -> Result<Option<GroupOffset>, FollowError> {
         let wanted = [(Arc::clone(&self.topic), self.partition)];
         let Some(saved) = io.client.group_offsets(&self.group, Some(&wanted), pending).await?.pop() else {
@@ -105,5 +189,6 @@ impl OffsetKey {
 #[cfg(feature = "testing")]
 pub async fn commit_as_leader(io: &TopicIo, topic: &str, epoch: LeaderEpoch) -> Result<(), FollowError> {
     let key = OffsetKey { group: "task".to_owned(), topic: topic.into(), partition: 0, since: 1, epoch };
-    key.commit(&mut key.claim(io).await?, Offset::ZERO).await
+    let keys = OffsetKeys { main: key.clone(), steps: vec![key], predecessor: None };
+    keys.commit(&mut keys.claim(io).await?, Offset::ZERO).await
 }

@@ -29,6 +29,8 @@ pub enum FollowError {
     RedrivenHalted { offset: Offset, inbox: String, source: Box<Self> },
     #[error("a dead letter is refused: {reason}")]
     DeadLetterRefused { reason: String, record: Option<Offset> },
+    #[error("the record at offset {0} of the internal topic does not say where it comes from")]
+    NoStamp(Offset),
     #[error("there is no dead-letter topic")]
     NoDeadLetterTopic,
     #[error("the partition is not open")]

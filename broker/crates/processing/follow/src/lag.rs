@@ -42,17 +42,17 @@ pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<LagWatch>) {
     let lag: Arc<PartitionLag> =
         Arc::new(move || watched.offsets().map_or(0, |(offset, end)| end.since(offset).max(0).unsigned_abs()));
     let probe: Arc<dyn Probe> = watch.clone();
-    task.attached.stage.add_lag(&lag);
+    task.chain.steps.iter().for_each(|step| step.stage.add_lag(&lag));
     problems.add_probe(&probe);
     (lag, watch)
 }
 
 /// Reports that the records at these offsets of its topic or its inbox were deleted before the task had read them.
 pub(crate) fn report_skipped(task: &Task, topic: &str, Range { start, end }: Range<Offset>) {
-    let partition = task.offset_key.partition;
+    let partition = task.keys.main.partition;
     tracing::warn!(topic, partition, offset = %start, from = %end, "the next records of a plugin at the follow stage were deleted");
     let slot = || task.io.cluster.problems().slot(Code::RecordsSkipped, task.subject());
-    task.attached.skipped.get_or_init(slot).report_for(
+    task.chain.skipped.get_or_init(slot).report_for(
         SKIPPED_FOR,
         format!(
             "up to {} records, starting at offset {start}, were deleted from partition \
@@ -105,11 +105,14 @@ impl LagWatch {
 
     /// Returns the reason for which the task has stopped, if that happened after a time.
     fn reason(&self, since: Timestamp) -> Option<String> {
-        let Task { plugins, offset_key, attached, .. } = &*self.task;
-        let (mut refusals, plugin) = (plugins.refusals(&offset_key.topic), attached.attachment.plugin.to_string());
-        refusals
-            .retain(|it| it.effect == Effect::Halted && it.partition == offset_key.partition && it.plugin == plugin);
-        let halt = refusals.pop()?;
+        let Task { plugins, keys, chain, .. } = &*self.task;
+        let step_of = |plugin: &str| chain.steps.iter().find(|step| step.attachment.plugin.to_string() == plugin);
+        let mut refusals = plugins.refusals(&keys.main.topic);
+        refusals.retain(|it| it.effect == Effect::Halted && it.partition == keys.main.partition);
+        let (mut halt, step) = refusals.into_iter().rev().find_map(|it| step_of(&it.plugin).map(|step| (it, step)))?;
+        if step.follow.name != chain.main.follow.name {
+            halt.reason = format!("the step {} of its chain has stopped: {}", step.follow.name, halt.reason);
+        }
         // The task can have stopped between two checks, just after it had moved.
         let is_current = halt.time_ms >= since.get().saturating_sub(1000);
         is_current.then(|| match halt.offset {
@@ -179,6 +182,8 @@ impl LagWatch {
 impl Probe for LagWatch {
     fn check(&self) {
         let Some((offset, end)) = self.offsets() else { return };
+        // Records that wait for their turns are the problem of the writer that holds them back.
+        let offset = offset.max(Offset::new(self.task.scanned.load(Ordering::Relaxed)));
         let mut seen = lock(&self.seen);
         let (io, is_paused) = (&self.task.io, self.task.control.paused);
         let is_open = io.partitions.get(self.task.at).is_some_and(|partition| end < partition.high_watermark());

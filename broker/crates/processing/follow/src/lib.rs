@@ -6,7 +6,8 @@
 //!        └────────────────────────── progress: the offset of a consumer group ◀──────────┘
 //! ```
 //!
-//! The leader of a partition runs a task for each attachment. It is an ordinary transactional producer, and sends Kafka's requests to the leaders
+//! An attachment without outputs passes its records to the next one. Together they are the *steps* of a *chain* (`follow/chain.rs`).
+//! The leader of a partition runs a task for each chain. It is an ordinary transactional producer, and sends Kafka's requests to the leaders
 //! of the outputs and to the coordinators, which may be this node.
 //!
 //! Invariants:
@@ -44,6 +45,12 @@
 //! Before each transaction, the copy of a table catches up with the last stable offsets of its topic
 //! (`follow/table.rs`). If other plugins fill the table, new records first wait for them (`follow/table_writers.rs`).
 //!
+//! # Merged topics
+//!
+//! The broker puts an internal topic before an aggregate that has several inputs, or whose records may have new keys. Its writers stamp each record
+//! with its origin and with the time that their own partition has reached (`follow/stamp.rs`). The task of the aggregate takes the records in the
+//! order of these times, as soon as no writer can write an earlier one (`follow/merge.rs`). So its results do not depend on which writer was faster.
+//!
 //! # Stream time
 //!
 //! With its offset, each task commits the times that it has read and written (`follow/progress.rs`). If other plugins
@@ -61,6 +68,7 @@
 //! compares the two.
 
 mod backoff;
+mod chain;
 mod changelog;
 mod claim;
 mod error;
@@ -68,9 +76,11 @@ mod history;
 mod index;
 mod lag;
 mod lineage;
+mod merge;
 mod portion;
 mod progress;
 mod retraction;
+mod stamp;
 mod state_file;
 mod table;
 mod table_writers;
@@ -90,10 +100,11 @@ pub use state_file::StateFiles;
 pub use task_starts::TaskStarts;
 pub use upstream::SURVEY_DELAY;
 
+use chain::{Chain, Step};
 use changelog::StateCopy;
-use claim::OffsetKey;
+use claim::{OffsetKey, OffsetKeys};
 use futures::future::BoxFuture;
-use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, Topic};
+use millrace_metadata::{Attachment, Change, Delta, Follow, FollowControl, Image, Partition, Topic};
 use millrace_model::{LeaderEpoch, PartitionId, TopicId, TopicPartition};
 use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
@@ -101,18 +112,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
-use task::{AttachedPlugin, Task};
+use task::Task;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 /// The time between two deletions of processed records. Each syncs a checkpoint file.
 const DELETION_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A partition, and the name of an attachment to its topic.
+/// A partition, and the name of the main step of a chain.
 type TaskKey = (PartitionId, String);
 
-/// The leader epoch (`None` for a standby), the index of the command that added or reset the attachment, and what operators have set.
-type Leadership = (Option<LeaderEpoch>, u64, FollowControl);
+/// The leader epoch (`None` for a standby), for each step the index of the command that added or reset it, and what operators have set.
+type Leadership = (Option<LeaderEpoch>, Vec<u64>, FollowControl);
 
 /// Runs the attachments at the follow stage for the partitions that this node leads. Clones refer to the same tasks.
 #[derive(Clone, Debug)]
@@ -174,9 +185,8 @@ impl FollowStage {
             return;
         }
         // A deletion survives a power loss, so the outputs, the state and the commit must, too. Those on other nodes rely on their replicas.
-        let attachments =
-            topics.values().filter(|topic| topic.deletes_processed()).flat_map(|topic| &topic.attachments);
-        let outputs: Vec<_> = attachments.flat_map(|attached| attached.attachment.targets()).collect();
+        let steps = topics.values().filter(|topic| topic.deletes_processed()).flat_map(FollowedTopic::steps);
+        let outputs: Vec<_> = steps.flat_map(|step| step.attachment.targets()).collect();
         for partition in self.io.partitions.all() {
             let topic = &**partition.topic();
             if (topic.starts_with("__") || outputs.contains(&topic))
@@ -202,28 +212,42 @@ impl FollowStage {
     fn follow(&self, topic: &Arc<Topic>, mut before: FollowedTopic) -> FollowedTopic {
         let mut now = FollowedTopic::default();
         let node = self.io.cluster.node_id();
-        for (attachment, follow) in topic.followers() {
-            let since = topic.followed_since.get(&follow.name).copied().unwrap_or_default();
-            let known = before.attachments.iter().find(|attached| attached.attachment == *attachment).cloned();
-            let attached = known.unwrap_or_else(|| {
-                let stage = self.plugins.follow_stage(topic, attachment);
-                AttachedPlugin::new(attachment.clone(), follow.clone(), stage)
-            });
-            let has_task = |it: &Partition| it.leader == node || follow.standby && it.replicas.contains(&node);
+        for steps in topic.chains() {
+            let Some(chain) = self.chain(topic, &steps, &before) else { continue };
+            let Follow { name, standby, .. } = &chain.main.follow;
+            let since = |step: &Arc<Step>| topic.followed_since.get(&step.follow.name).copied().unwrap_or_default();
+            let (since, control) = (Vec::from_iter(chain.steps.iter().map(since)), topic.control(name));
+            let has_task = |it: &Partition| it.leader == node || *standby && it.replicas.contains(&node);
             for (index, partition) in topic.numbered().filter(|(_, partition)| has_task(partition)) {
-                let key = (index, follow.name.clone());
-                let leadership =
-                    ((partition.leader == node).then_some(partition.leader_epoch), since, topic.control(&follow.name));
-                let former = before.tasks.remove(&key).filter(|former| Arc::ptr_eq(&former.task.attached, &attached));
+                let key = (index, name.clone());
+                let leadership = ((partition.leader == node).then_some(partition.leader_epoch), since.clone(), control);
+                let former = before.tasks.remove(&key).filter(|former| Arc::ptr_eq(&former.task.chain, &chain));
                 let running = match former {
                     Some(running) if running.leadership == leadership => running,
-                    former => self.start(topic, index, Arc::clone(&attached), leadership, former),
+                    former => self.start(topic, index, Arc::clone(&chain), leadership, former),
                 };
                 now.tasks.insert(key, running);
             }
-            now.attachments.push(attached);
+            now.chains.push(chain);
         }
         now
+    }
+
+    /// Returns the chain of these attachments. It is the one from before if they have not changed, and otherwise has those steps that have not.
+    fn chain(&self, topic: &Topic, attachments: &[&Attachment], before: &FollowedTopic) -> Option<Arc<Chain>> {
+        let is_same = |chain: &&Arc<Chain>| chain.steps.iter().map(|it| &it.attachment).eq(attachments.iter().copied());
+        let step = |attachment: &&Attachment| {
+            before.steps().find(|step| step.attachment == **attachment).cloned().or_else(|| {
+                let (follow, stage) = (attachment.follow.clone()?, self.plugins.follow_stage(topic, attachment));
+                Some(Step::new(Attachment::clone(attachment), follow, stage))
+            })
+        };
+        before
+            .chains
+            .iter()
+            .find(is_same)
+            .cloned()
+            .or_else(|| Chain::new(attachments.iter().filter_map(step).collect()))
     }
 
     /// Starts a task. It takes over the copy of the state from the former one.
@@ -231,23 +255,35 @@ impl FollowStage {
         &self,
         topic: &Topic,
         index: PartitionId,
-        attached: Arc<AttachedPlugin>,
-        leadership @ (epoch, since, control): Leadership,
+        chain: Arc<Chain>,
+        leadership: Leadership,
         former: Option<RunningTask>,
     ) -> RunningTask {
-        let limit = attached.follow.state_bytes.unwrap_or(0);
+        let (epoch, _, control) = leadership;
+        let limit = chain.main.follow.state_bytes.unwrap_or(0);
         let empty = || Arc::new(StateCopy::new(limit, &self.state_files).into());
-        let (group, name) = (attached.follow.group(&topic.name), topic.name.as_str().into());
-        let offset_key =
-            OffsetKey { group, topic: name, partition: index.get(), since, epoch: epoch.unwrap_or(LeaderEpoch::NONE) };
+        let key = |follow: &Follow, since: Option<u64>| OffsetKey {
+            group: follow.group(&topic.name),
+            topic: topic.name.as_str().into(),
+            partition: index.get(),
+            since: since.or(topic.followed_since.get(&follow.name).copied()).unwrap_or_default(),
+            epoch: epoch.unwrap_or(LeaderEpoch::NONE),
+        };
+        let predecessor = chain.last.follow.continues.as_ref().filter(|_| control.reset.is_none());
+        let keys = OffsetKeys {
+            main: key(&chain.main.follow, None),
+            steps: chain.steps.iter().map(|step| key(&step.follow, None)).collect(),
+            predecessor: predecessor.map(|it| key(&Follow::named(it.name.clone()), Some(it.since))),
+        };
         let task = Arc::new(Task {
             io: Arc::clone(&self.io),
             plugins: self.plugins.clone(),
-            attached,
+            chain,
             at: topic.at(index),
-            offset_key,
+            keys,
             control,
             committed: AtomicI64::new(0),
+            scanned: AtomicI64::new(0),
             copy: former.map_or_else(empty, |former| Arc::clone(&former.task.copy)),
         });
         let (mut running, own) = (JoinSet::new(), Arc::clone(&task));
@@ -259,16 +295,20 @@ impl FollowStage {
     }
 }
 
-/// The attachments of a topic, and their tasks for the partitions that this node leads.
+/// The chains of a topic, and their tasks for the partitions that this node leads.
 #[derive(Debug, Default)]
 struct FollowedTopic {
-    attachments: Vec<Arc<AttachedPlugin>>,
+    chains: Vec<Arc<Chain>>,
     tasks: BTreeMap<TaskKey, RunningTask>,
 }
 
 impl FollowedTopic {
     fn deletes_processed(&self) -> bool {
-        self.attachments.iter().any(|attached| attached.follow.deletes_processed)
+        self.chains.iter().any(|chain| chain.deletes_processed())
+    }
+
+    fn steps(&self) -> impl Iterator<Item = &Arc<Step>> {
+        self.chains.iter().flat_map(|chain| &chain.steps)
     }
 }
 

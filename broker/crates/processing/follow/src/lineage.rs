@@ -1,7 +1,7 @@
 //! The place of an attachment among the plugins at the follow stage: which of them write to its topic, and which depend on its time.
 
 use crate::progress::Progress;
-use millrace_metadata::{Follow, Image, MetadataVersion, REPARTITION_PREFIX, Stage, Topic};
+use millrace_metadata::{Follow, Image, MetadataVersion, REPARTITION_PREFIX, Stage, Topic, is_merged};
 use millrace_model::TopicId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -95,7 +95,12 @@ fn ancestors<'a>(image: &'a Image, of: &'a Topic) -> Vec<(&'a Topic, &'a Follow)
 
 fn since(image: &Image, topic: &Topic, follow: &Follow) -> u64 {
     let all = ancestors(image, topic).into_iter().chain([(topic, follow)]);
-    all.filter_map(|(topic, follow)| topic.followed_since.get(&follow.name).copied()).fold(1, u64::max)
+    // A step that is added to a chain does not let it begin anew.
+    let of_chain = |(topic, follow): (&Topic, &Follow)| {
+        let steps = topic.chain_of(&follow.name).into_iter().filter_map(|step| step.follow.as_ref());
+        steps.filter_map(|step| topic.followed_since.get(&step.name).copied()).min()
+    };
+    all.filter_map(of_chain).fold(1, u64::max)
 }
 
 /// Returns false if the order of each partition is that of its time: only clients write to the topic, it is at the end of a chain of single
@@ -105,8 +110,8 @@ fn is_mixed(image: &Image, topic: &Topic) -> bool {
         return false;
     }
     let ancestors = ancestors(image, topic);
-    if ancestors.is_empty() {
-        // It still has the records of a plugin that was removed.
+    if ancestors.is_empty() || is_merged(&topic.name) {
+        // It may still have the records of a plugin that was removed.
         return topic.name.starts_with(REPARTITION_PREFIX);
     }
     let mut chain = ancestors.into_iter().map(|(source, _)| source).chain([topic]);
@@ -115,7 +120,7 @@ fn is_mixed(image: &Image, topic: &Topic) -> bool {
 
 /// Returns the aggregates that the records of an attachment reach.
 fn aggregates_after<'a>(image: &'a Image, topic: &'a Topic, follow: &Follow) -> Vec<&'a Follow> {
-    let own = topic.followers().filter(|(_, it)| it.name == follow.name);
+    let own = topic.chain_of(&follow.name).into_iter().filter_map(|step| Some((step, step.follow.as_ref()?)));
     let (mut next, mut seen, mut found) = (Vec::from_iter(own), BTreeSet::new(), Vec::new());
     while let Some((attachment, _)) = next.pop() {
         let outputs = attachment.outputs.iter().filter(|name| seen.insert(*name)).filter_map(|name| image.topic(name));

@@ -32,6 +32,8 @@ pub(crate) struct Progress {
     pub has_open_windows: bool,
     /// Whether the plugin has closed a window without a record, and has given the result a time inside it.
     pub stamps_windows: bool,
+    /// The time in the last [stamp](crate::stamp) that it has written.
+    pub stamp: i64,
 }
 
 impl Progress {
@@ -44,6 +46,7 @@ impl Progress {
                 ("read", time) => progress.read = time.parse().unwrap_or(0),
                 ("written", time) => progress.written = time.parse().unwrap_or(0),
                 ("time", time) => progress.time = time.parse().unwrap_or(0),
+                ("stamp", time) => progress.stamp = time.parse().unwrap_or(0),
                 ("sets-times", _) => progress.sets_times = true,
                 ("waits", _) => progress.waits = true,
                 ("open-windows", _) => progress.has_open_windows = true,
@@ -54,22 +57,24 @@ impl Progress {
         progress
     }
 
-    /// Notes that a plugin has handled the first `handled` records of a batch. `results` is `None` if it has returned them unchanged.
+    /// Notes that a plugin has handled the first `handled` records of a batch. `results` is `None` if it has returned them unchanged. In a chain,
+    /// the records of one step count as read, and the results of another as written.
     pub fn note(
         &mut self,
         records: &Batch,
         handled: Option<usize>,
         results: Option<&Batch>,
+        (are_read, are_written): (bool, bool),
     ) -> Result<(), FollowError> {
         let read = match handled {
             None => records.header().max_timestamp.get(),
             Some(handled) => timestamps(records)?.into_iter().take(handled).max().unwrap_or(0),
         };
-        self.read = self.read.max(read);
+        self.read = self.read.max(if are_read { read } else { 0 });
         let results = results.unwrap_or(records).header();
         if results.records_count > 0 {
             let written = results.max_timestamp.get();
-            self.written = self.written.max(written);
+            self.written = self.written.max(if are_written { written } else { 0 });
             self.sets_times = self.sets_times || written != read && !timestamps(records)?.contains(&written);
         }
         Ok(())
@@ -106,11 +111,14 @@ pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
 impl fmt::Display for Progress {
     /// Writes each word after a space.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { lineage, read, written, time, sets_times, waits, has_open_windows, stamps_windows } = *self;
+        let Self { lineage, read, written, time, sets_times, waits, has_open_windows, stamps_windows, stamp } = *self;
         if lineage == 0 {
             return Ok(());
         }
         write!(f, " lineage={lineage} read={read} written={written} time={time}")?;
+        if stamp > 0 {
+            write!(f, " stamp={stamp}")?;
+        }
         let flags = [
             (sets_times, " sets-times"),
             (waits, " waits"),
@@ -146,8 +154,10 @@ pub(crate) mod tests {
             waits: true,
             has_open_windows: true,
             stamps_windows: true,
+            stamp: 6,
         };
-        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 sets-times waits open-windows stamps-windows";
+        let text =
+            "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 sets-times waits open-windows stamps-windows";
         assert_eq!((format!("17 0:p@1:00{progress}").as_str(), Progress::parse(text)), (text, progress));
         assert_eq!(VersionHistory::parse(text), VersionHistory::parse("17 0:p@1:00"));
         assert_eq!(Progress::parse("17 0:p@1:00"), Progress::default());
@@ -184,9 +194,9 @@ pub(crate) mod tests {
     #[test]
     fn deferred_records_do_not_count_and_a_new_timestamp_is_noticed() {
         let mut progress = Progress::default();
-        progress.note(&batch(&[10, 20, 30]), Some(2), Some(&batch(&[10]))).unwrap();
+        progress.note(&batch(&[10, 20, 30]), Some(2), Some(&batch(&[10])), (true, true)).unwrap();
         assert_eq!((progress.read, progress.written, progress.sets_times), (20, 10, false));
-        progress.note(&batch(&[30]), None, Some(&batch(&[15]))).unwrap();
+        progress.note(&batch(&[30]), None, Some(&batch(&[15])), (true, true)).unwrap();
         assert_eq!((progress.read, progress.written, progress.sets_times), (30, 15, true));
     }
 }

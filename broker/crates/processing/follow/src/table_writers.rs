@@ -17,6 +17,7 @@
 //! - No attachment waits for one that depends on it, through topics or tables. So waits have no cycle.
 //! - A task that waits has no open transaction and no turn, and can be dropped.
 
+use crate::chain::Step;
 use crate::lineage::writers;
 use crate::task::Task;
 use crate::upstream::HELD;
@@ -74,8 +75,15 @@ pub(crate) struct TableWriters {
 impl TableWriters {
     /// Waits until the table is complete for the record at `offset`, if that is before the last stable offset `stable`.
     /// Returns the offset before which the task may process records.
-    pub async fn admit(&self, task: &Task, awaited: &mut Awaited, offset: Offset, stable: Offset) -> Offset {
-        let Some(rounds) = self.rounds(task) else { return Offset::new(i64::MAX) };
+    pub async fn admit(
+        &self,
+        task: &Task,
+        step: &Step,
+        awaited: &mut Awaited,
+        offset: Offset,
+        stable: Offset,
+    ) -> Offset {
+        let Some(rounds) = self.rounds(task, step) else { return Offset::new(i64::MAX) };
         if let Some((known, end)) = &awaited.0
             && *known == rounds
             && offset < *end
@@ -83,20 +91,20 @@ impl TableWriters {
             return *end;
         }
         if offset < stable {
-            self.wait(task).await;
+            self.wait(task, step).await;
             awaited.0 = Some((rounds, stable));
         }
         stable
     }
 
     /// Waits until the table has all rows that follow from the records which were committed before this call.
-    pub async fn wait(&self, task: &Task) {
+    pub async fn wait(&self, task: &Task, step: &Step) {
         let asked = Instant::now();
         let mut complete_at = self.complete_at.lock().await;
         while complete_at.is_none_or(|at| at <= asked) {
             let began = Instant::now();
-            let Some(rounds) = self.rounds(task) else { return };
-            if self.pass(task, &rounds).await {
+            let Some(rounds) = self.rounds(task, step) else { return };
+            if self.pass(task, step, &rounds).await {
                 *complete_at = Some(began);
                 return;
             }
@@ -104,9 +112,9 @@ impl TableWriters {
     }
 
     /// Returns the rounds in the current metadata, unless there is nothing to wait for.
-    fn rounds(&self, task: &Task) -> Option<Arc<Rounds>> {
-        let follow = &task.attached.follow;
-        let table = follow.table.as_ref()?;
+    fn rounds(&self, task: &Task, step: &Step) -> Option<Arc<Rounds>> {
+        // The last step stands for a chain, because it is the one that writes.
+        let (table, follow) = (step.follow.table.as_ref()?, &task.chain.last.follow);
         let (image, mut known) = (task.io.cluster.image(), lock(&self.rounds));
         if known.0 != image.index() {
             let mut rounds = Rounds::new();
@@ -119,13 +127,13 @@ impl TableWriters {
     }
 
     /// Waits for each round. Returns false as soon as a writer was added, reset or removed.
-    async fn pass(&self, task: &Task, rounds: &Arc<Rounds>) -> bool {
+    async fn pass(&self, task: &Task, step: &Step, rounds: &Arc<Rounds>) -> bool {
         let held = task.io.cluster.problems().slot(Code::TableHeld, task.subject());
         for round in rounds.iter() {
             let began = Instant::now();
             let mut goals: Vec<_> = round.iter().map(Goal::new).collect();
             loop {
-                if self.rounds(task).as_ref() != Some(rounds) {
+                if self.rounds(task, step).as_ref() != Some(rounds) {
                     return false;
                 }
                 let image = task.io.cluster.image();
@@ -199,8 +207,8 @@ fn depends_on<'a>(image: &'a Image, attachment: (&'a Topic, &'a Follow), reader:
         if source.id == reader.0 && follow.name == reader.1 {
             return true;
         }
-        let table = follow.table.as_ref().and_then(|table| image.topic(&table.topic)).map(|table| &**table);
-        for input in table.into_iter().chain([source]) {
+        let tables = source.chain_of(&follow.name).into_iter().filter_map(|step| step.follow.as_ref()?.table.as_ref());
+        for input in tables.filter_map(|table| image.topic(&table.topic)).map(|table| &**table).chain([source]) {
             if seen.insert(input.id) {
                 next.extend(writers(image, input));
             }

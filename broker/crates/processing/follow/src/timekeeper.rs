@@ -9,14 +9,15 @@
 
 use crate::FollowError;
 use crate::lineage::Lineage;
+use crate::merge::Merge;
 use crate::progress::{Progress, timestamps};
 use crate::task::Task;
 use crate::upstream::{Survey, Surveys, Watcher};
-use crate::watermark::Watermark;
+use crate::watermark::{Releases, Watermark};
 use millrace_metadata::PluginReference;
 use millrace_model::{Batch, Clock, Offset, Timestamp, lock};
 use millrace_partition::{PartitionHandle, Waiter};
-use millrace_plugins::{KeyedStore, Processed, window_lifetime};
+use millrace_plugins::{KeyedStore, Processed, ResultOrdering, window_lifetime};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::chunk::{self, Chunk};
 use std::sync::{Arc, Mutex, Weak};
@@ -46,7 +47,7 @@ impl SharedTime {
     fn lineage(&self, task: &Task) -> Arc<Lineage> {
         let (image, mut known) = (task.io.cluster.image(), lock(&self.lineage));
         if known.0 != image.index() {
-            *known = (image.index(), Arc::new(Lineage::of(&image, task.at.topic, &task.attached.follow)));
+            *known = (image.index(), Arc::new(Lineage::of(&image, task.at.topic, &task.chain.main.follow)));
         }
         Arc::clone(&known.1)
     }
@@ -79,6 +80,11 @@ pub(crate) struct Timekeeper {
     survey: Option<Arc<Survey>>,
     first_survey_by: Instant,
     watermark: Watermark,
+    /// The records that wait for their turns, if the topic is merged. The task finds them again whenever it begins.
+    pub merge: Option<Merge>,
+    releases: Releases,
+    /// What the aggregate has declared.
+    pub ordering: ResultOrdering,
     /// The progress, including the open transaction.
     progress: Progress,
     /// The size plus the grace period of the windows in the config of an aggregate.
@@ -105,13 +111,17 @@ impl Timekeeper {
             survey: None,
             first_survey_by: Instant::now(),
             watermark: Watermark::default(),
+            merge: None,
+            releases: Releases::default(),
+            ordering: ResultOrdering::default(),
             progress: Progress::default(),
             window_lifetime: task
-                .attached
+                .chain
+                .main
                 .follow
                 .state_bytes
-                .and_then(|_| window_lifetime(&task.attached.attachment.config)),
-            plugin: task.attached.attachment.plugin.clone(),
+                .and_then(|_| window_lifetime(&task.chain.main.attachment.config)),
+            plugin: task.chain.main.attachment.plugin.clone(),
             last_read: task.io.clock.monotonic(),
             clock: Arc::clone(&task.io.clock),
             timed_out: 0,
@@ -145,11 +155,17 @@ impl Timekeeper {
                 && (committed.lineage != 0 || !self.lineage.feeders.is_empty())
                 && self.progress(offset, state) != committed;
             let is_due = state.is_some_and(|state| state.is_due(self.wake_until(offset)));
-            if stable > offset && postponed.is_none() || is_news || is_due {
+            let has_records = match &self.merge {
+                Some(merge) => {
+                    stable > merge.cursor().scanned || merge.next_time().is_some_and(|it| it < self.released_before())
+                }
+                None => stable > offset && postponed.is_none(),
+            };
+            if has_records || is_news || is_due {
                 return Ok(());
             }
             let may_time_out =
-                task.attached.follow.time.idle_timeout_ms.is_some() && state.is_some_and(|it| it.is_due(i64::MAX));
+                task.chain.main.follow.time.idle_timeout_ms.is_some() && state.is_some_and(|it| it.is_due(i64::MAX));
             let timer = postponed.into_iter().chain(may_time_out.then(|| Instant::now() + IDLE_CHECK)).min();
             let surveyed = async { self.watcher.as_mut()?.1.changed().await.ok() };
             tokio::select! {
@@ -164,12 +180,13 @@ impl Timekeeper {
 
     /// Takes the current lineage. After a reset upstream, the earlier times say nothing about the next records.
     fn follow_lineage(&mut self, task: &Task, committed: Progress, state: Option<&KeyedStore>) {
-        let follow = &task.attached.follow;
-        let lineage = task.attached.time.lineage(task);
+        let follow = &task.chain.main.follow;
+        let lineage = task.chain.time.lineage(task);
         if lineage.since != self.lineage.since {
             (self.watermark, self.first_survey_by) = (Watermark::default(), Instant::now() + FIRST_SURVEY);
+            self.releases = Releases::default();
         }
-        let anew = Progress { lineage: lineage.since, ..Progress::default() };
+        let anew = Progress { lineage: lineage.since, stamp: committed.stamp, ..Progress::default() };
         self.progress = if committed.lineage >= lineage.since { committed } else { anew };
         state.inspect(|state| state.hold_time(lineage.is_mixed));
         let needs_time = lineage.is_mixed && (state.is_some() || lineage.feeds_aggregate);
@@ -177,7 +194,7 @@ impl Timekeeper {
         if !needs_time && (lineage.feeders.is_empty() || !needs_idleness) {
             self.watcher = None;
         } else if self.watcher.is_none() {
-            let watcher = task.attached.time.watcher(task);
+            let watcher = task.chain.time.watcher(task);
             self.watcher = Some((Arc::clone(&watcher), watcher.surveys.clone()));
         }
         self.lineage = lineage;
@@ -196,6 +213,17 @@ impl Timekeeper {
         self.survey =
             survey.filter(|it| it.lineage == self.lineage.since && task.io.cluster.live_controller().is_some());
         if !self.lineage.is_mixed {
+            return Ok(());
+        }
+        if let Some(merge) = &self.merge {
+            self.releases.pass(merge.cursor().scanned);
+            if let Some((survey, (watcher, _))) = self.survey.as_ref().zip(self.watcher.as_ref()) {
+                let idle = self.lineage.upstream_idle;
+                let time = self.watermark.expected(survey, idle, [merge.latest, i64::MAX]);
+                watcher.note_read(merge.latest);
+                self.releases.update(survey, (time, idle), self.ordering.is_any_order, partition.log_end());
+                self.releases.pass(merge.cursor().scanned);
+            }
             return Ok(());
         }
         self.watermark.pass(offset, if committed == self.progress { committed.time } else { 0 });
@@ -222,7 +250,7 @@ impl Timekeeper {
 
     /// Returns the time up to which `idle-timeout` closes windows now.
     fn time_out(&self, task: &Task, partition: &PartitionHandle, offset: Offset) -> Option<i64> {
-        let timeout = Duration::from_millis(task.attached.follow.time.idle_timeout_ms?);
+        let timeout = Duration::from_millis(task.chain.main.follow.time.idle_timeout_ms?);
         let idle = Duration::from_millis(self.clock.monotonic().since(self.last_read).unsigned_abs());
         if idle < timeout || offset < partition.log_end() {
             return None;
@@ -248,7 +276,27 @@ impl Timekeeper {
 
     /// Returns the stream time for the records from an offset on, or 0 if they set it themselves.
     pub fn stream_time(&self, offset: Offset) -> i64 {
-        if self.lineage.is_mixed { self.watermark.at(offset) } else { 0 }
+        match &self.merge {
+            Some(merge) => self.releases.current.time.min(merge.next_time().unwrap_or(i64::MAX)),
+            None if self.lineage.is_mixed => self.watermark.at(offset),
+            None => 0,
+        }
+    }
+
+    /// Returns the time before which the records of a merged topic need not wait any longer.
+    pub fn released_before(&self) -> i64 {
+        let full = self.merge.as_ref().filter(|merge| merge.is_full()).and_then(Merge::next_time);
+        self.releases.current.before.max(full.map_or(0, |time| time.saturating_add(1)))
+    }
+
+    /// Returns the most that the stamps of released records may make the stream time. Those of a plugin that takes any order do not wait for it.
+    pub const fn most_time_of_records(&self) -> i64 {
+        if self.ordering.is_any_order { self.releases.current.time } else { i64::MAX }
+    }
+
+    /// Notes that more of a merged topic is scanned.
+    pub fn note_scanned(&mut self) {
+        self.merge.iter().for_each(|merge| self.releases.pass(merge.cursor().scanned));
     }
 
     /// Returns the time up to which windows close before the record at an offset.
@@ -281,17 +329,32 @@ impl Timekeeper {
         Ok(Some(offset))
     }
 
-    /// Notes records that the plugin has got in the open transaction.
-    pub fn note_records(&mut self, records: &Batch, processed: &Processed) -> Result<(), FollowError> {
-        (self.last_read, self.timed_out) = (self.clock.monotonic(), 0);
-        self.progress.note(records, processed.deferred, processed.batch.as_ref())
+    /// Notes records that a step has got in the open transaction, and whether they count as read and its results as written.
+    pub fn note_step(
+        &mut self,
+        records: &Batch,
+        processed: &Processed,
+        roles: (bool, bool),
+    ) -> Result<(), FollowError> {
+        if roles.0 {
+            (self.last_read, self.timed_out) = (self.clock.monotonic(), 0);
+        }
+        self.progress.note(records, processed.deferred, processed.batch.as_ref(), roles)
     }
 
-    /// Notes results that it has emitted without a record. `first_end` was the earliest end of its windows before that.
-    pub fn note_results(&mut self, results: &Batch, first_end: Option<i64>) {
-        let written = results.header().max_timestamp.get();
-        self.progress.written = self.progress.written.max(written);
-        self.progress.stamps_windows |= first_end.is_some_and(|end| written < end);
+    /// Notes results that the aggregate has emitted without a record. `first_end` was the earliest end of its windows before that.
+    pub fn note_woken(&mut self, results: &Batch, first_end: Option<i64>) {
+        self.progress.stamps_windows |= first_end.is_some_and(|end| results.header().max_timestamp.get() < end);
+    }
+
+    /// Notes the progress of a [`Stamper`](crate::stamp::Stamper).
+    pub const fn note_stamps(&mut self, Progress { stamp, sets_times, .. }: Progress) {
+        (self.progress.stamp, self.progress.sets_times) = (stamp, sets_times);
+    }
+
+    /// Returns the times that the task has read and written, including the open transaction.
+    pub const fn current(&self) -> Progress {
+        self.progress
     }
 
     /// Returns the progress that is committed with an offset.
@@ -300,12 +363,16 @@ impl Timekeeper {
         if lineage == 0 {
             return Progress::default();
         }
-        let input = if self.lineage.is_mixed { self.watermark.at(offset) } else { read };
+        let input = if self.lineage.is_mixed { self.stream_time(offset) } else { read };
+        let delay = self.ordering.delay;
         // A plugin that never asks to be woken cannot have an `idle-timeout`, so nothing could end a wait for its windows.
         let first_end = state.filter(|state| state.is_due(i64::MAX)).and_then(KeyedStore::first_window_end);
         let time = match (sets_times, self.lineage.is_mixed) {
             // The results of earlier windows are still to come.
             _ if state.is_some_and(|state| state.is_due(input)) => time,
+            // A task that has begun again has no release yet.
+            _ if self.merge.is_some() && input == 0 => time,
+            _ if delay.is_some() && first_end.is_none() => input.saturating_sub(delay.unwrap_or(0)).max(0),
             _ if self.window_lifetime.is_some() || first_end.is_some() => {
                 self.progress.time_of_windows(input, self.window_lifetime, first_end)
             }
@@ -315,7 +382,9 @@ impl Timekeeper {
         };
         let is_idle = self.survey.as_ref().is_some_and(|it| it.slowest(self.lineage.upstream_idle).0.is_none());
         let is_fed = !self.lineage.feeders.is_empty() && !is_idle;
-        let has_open_windows = !is_fed && first_end.is_some() && self.progress.owes_window_times(&self.plugin);
+        let owes_results = delay.is_some() && state.is_some_and(|state| state.is_due(i64::MAX))
+            || first_end.is_some() && self.progress.owes_window_times(&self.plugin);
+        let has_open_windows = !is_fed && owes_results;
         Progress { time, waits: is_fed || has_open_windows, has_open_windows, ..self.progress }
     }
 
@@ -334,7 +403,7 @@ impl Timekeeper {
         }
         self.late_records += records;
         let total = self.late_records;
-        let (topic, partition, follow) = (&task.offset_key.topic, task.at.partition, &task.attached.follow);
+        let (topic, partition, follow) = (&task.keys.main.topic, task.at.partition, &task.chain.main.follow);
         let fate = match follow.dead_letter_topic.as_ref().filter(|_| follow.time.keeps_late) {
             Some(dead_letter_topic) => format!("they were written to the dead-letter topic {dead_letter_topic}"),
             None => "they were dropped, because the topic file does not set late = \"dead-letter\" for the plugin"

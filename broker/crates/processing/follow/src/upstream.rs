@@ -78,6 +78,11 @@ impl Survey {
         (of(false), of(true))
     }
 
+    /// Returns the time of the slowest partition that has records left.
+    pub fn slowest_reader(&self) -> Option<i64> {
+        self.partitions.values().filter(|it| it.activity == Activity::Reading).map(|it| it.progress.time).min()
+    }
+
     /// Returns the largest timestamp that any partition has written.
     pub fn latest(&self) -> i64 {
         self.partitions.values().map(|it| it.progress.written).max().unwrap_or(0)
@@ -150,7 +155,7 @@ pub(crate) struct Watcher {
 impl Watcher {
     /// Starts to watch the upstream partitions of the attachment of a task.
     pub fn start(of: &Task) -> Self {
-        let (io, topic, follow) = (Arc::clone(&of.io), of.at.topic, of.attached.follow.clone());
+        let (io, topic, follow) = (Arc::clone(&of.io), of.at.topic, of.chain.main.follow.clone());
         let ((sender, surveys), held) =
             (watch::channel(None), io.cluster.problems().slot(Code::TimeHeld, of.subject()));
         let read = Arc::<AtomicI64>::default();

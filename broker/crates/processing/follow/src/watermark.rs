@@ -78,7 +78,16 @@ impl Watermark {
 
     /// Takes the time from a survey that has ended before the log had this end. `read` is the largest timestamp that the task has read itself,
     /// which counts if clients write to the topic. The time is at most `most`.
-    pub fn update(&mut self, survey: &Survey, idle: Duration, [read, most]: [i64; 2], end: Offset) {
+    pub fn update(&mut self, survey: &Survey, idle: Duration, times: [i64; 2], end: Offset) {
+        let time = self.expected(survey, idle, times);
+        // With a new mark for each survey, a few very old records in a long backlog would hold the time for ever.
+        if self.reached >= self.mark.time && time > self.reached {
+            self.mark = Mark { time, from: end };
+        }
+    }
+
+    /// Returns the time of the records that are written after a survey. The arguments are those of [`Self::update`].
+    pub fn expected(&mut self, survey: &Survey, idle: Duration, [read, most]: [i64; 2]) -> i64 {
         let latest = survey.latest().max(read);
         let is_new = |(at, time): &(Instant, i64)| *time < latest && at.elapsed() >= idle / SAMPLES;
         if self.samples.back().map_or(self.delayed < latest, is_new) {
@@ -87,17 +96,10 @@ impl Watermark {
         while let Some((_, time)) = self.samples.pop_front_if(|(at, _)| *at + idle <= survey.began) {
             self.delayed = time;
         }
-        // With a new mark for each survey, a few very old records in a long backlog would hold the time for ever.
-        if self.reached < self.mark.time {
-            return;
-        }
         let (active, idle) = survey.slowest(idle);
         // Records that a plugin has left out release the time, but do not advance it.
         let written = survey.latest().max(self.delayed).min(most);
-        let time = active.into_iter().chain(idle.map(|time| time.max(self.delayed))).fold(written, i64::min);
-        if time > self.reached {
-            self.mark = Mark { time, from: end };
-        }
+        active.into_iter().chain(idle.map(|time| time.max(self.delayed))).fold(written, i64::min)
     }
 
     /// Returns the offsets that have to be read ahead before the mark says anything about earlier records.
@@ -120,6 +122,43 @@ impl Watermark {
         }
         self.scanned = chunk.unreadable.as_ref().map_or(chunk.next, |(_, after)| *after);
         Ok(())
+    }
+}
+
+/// What the writers of a merged topic allow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Release {
+    /// The stream time, unless an earlier record still waits.
+    pub time: i64,
+    /// The records with earlier stamps need not wait any longer.
+    pub before: i64,
+}
+
+/// The releases of a merged topic. One holds only when all records that were in the log at its survey have been scanned.
+#[derive(Debug, Default)]
+pub(crate) struct Releases {
+    pub current: Release,
+    next: Option<(Release, Offset)>,
+}
+
+impl Releases {
+    /// Takes the release from a survey that has ended before the log had this end. `time` is its [expected](Watermark::expected) time.
+    pub fn update(&mut self, survey: &Survey, (time, idle): (i64, Duration), is_any_order: bool, end: Offset) {
+        // A writer that is not idle can still write a record with its present time.
+        let before = match is_any_order {
+            true => survey.slowest_reader().unwrap_or(i64::MAX),
+            false => survey.slowest(idle).0.unwrap_or(i64::MAX).min(time.saturating_add(1)).max(self.current.before),
+        };
+        self.current.before = self.current.before.min(before);
+        // With a new end for each survey, a task that is behind would never reach one.
+        self.next.get_or_insert((Release { time: time.max(self.current.time), before }, end));
+    }
+
+    /// Notes the offset up to which the log is scanned.
+    pub fn pass(&mut self, scanned: Offset) {
+        if let Some((release, _)) = self.next.take_if(|(_, end)| *end <= scanned) {
+            self.current = release;
+        }
     }
 }
 
@@ -152,6 +191,19 @@ mod tests {
         assert_eq!(times(&[(900, CaughtUp, 9), (100, CaughtUp, 1)]).await, [100, 100]);
         assert_eq!(times(&[(900, CaughtUp, 9), (100, CaughtUp, 9)]).await, [100, 900]);
         assert_eq!(times(&[(900, Reading, 0), (500, Reading, 0), (0, CaughtUp, 9)]).await, [0, 500]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_record_waits_for_the_writers_that_can_still_write_one_with_its_time() {
+        let before = |partitions: &[_], is_any_order, scanned| {
+            let mut releases = Releases::default();
+            releases.update(&survey(partitions), (100, IDLE), is_any_order, Offset::new(5));
+            releases.pass(Offset::new(scanned));
+            releases.current.before
+        };
+        let (quiet, idle, busy) = ([(100, CaughtUp, 1)], [(100, CaughtUp, 9)], [(100, Reading, 0)]);
+        assert_eq!([before(&quiet, false, 5), before(&idle, false, 5), before(&idle, false, 4)], [100, 101, 0]);
+        assert_eq!([before(&quiet, true, 5), before(&busy, true, 5)], [i64::MAX, 100]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,17 +1,22 @@
-//! The part of a task that processes its inbox: the dead letters that were given back to this plugin alone.
+//! The part of a task that processes the inboxes of its steps: the dead letters that were given back to one plugin alone.
 //!
 //! The offset in the inbox is committed with the outputs and the state, as that in the topic is. It remains when the
-//! plugin is reset.
+//! plugin is reset. The result of an earlier step continues at the step that has failed on it. A stored record passes the whole chain, which may
+//! have got further steps since.
 
-use super::{RECORDS_OF_AGGREGATE, Task};
+use super::Task;
+use super::steps::{Passage, Work};
+use crate::chain::RECORDS_OF_AGGREGATE;
 use crate::changelog::Changelog;
-use crate::claim::{Claim, OffsetKey};
+use crate::claim::OffsetKey;
+use crate::merge::{Collector, Merged};
+use crate::stamp::Stamp;
 use crate::{FollowError, lag};
 use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
 use millrace_dead_letters::inbox;
-use millrace_metadata::{Image, Topic};
-use millrace_metrics::RecordBalance;
-use millrace_model::{Offset, PartitionId};
+use millrace_metadata::{Image, Topic, topic_of_file};
+use millrace_model::record::{NewRecord, Records};
+use millrace_model::{Batch, Offset, PartitionId};
 use millrace_topic_io::TopicIo;
 use millrace_topic_io::chunk::Chunk;
 use std::ops::Range;
@@ -32,18 +37,25 @@ pub(super) struct Arrival {
     chunk: Chunk,
 }
 
-/// Waits for records in the inbox of a task. It has a task of its own, so that an inbox without a leader does not hold up the topic.
+/// Waits for records in the inboxes of a task, and has the positions of the steps whose inboxes are watched. Each has a task of its own, so that
+/// an inbox without a leader does not hold up the topic.
 #[derive(Debug, Default)]
-pub(super) struct InboxWatch(JoinSet<Arrival>);
+pub(super) struct InboxWatch(JoinSet<(usize, Arrival)>, Vec<usize>);
 
 impl InboxWatch {
-    /// Returns the records after the committed offset. Dropping the future loses nothing.
-    pub async fn next(&mut self, task: &Task) -> Result<Arrival, FollowError> {
-        if self.0.is_empty() {
-            self.0.spawn(watch(Arc::clone(&task.io), task.offset_key.clone()));
+    /// Returns the position of a step, and the records after the committed offset of its inbox. Dropping the future loses nothing.
+    pub async fn next(&mut self, task: &Task) -> Result<(usize, Arrival), FollowError> {
+        let Self(tasks, watched) = self;
+        for (at, key) in task.keys.steps.iter().enumerate() {
+            if !watched.contains(&at) {
+                let watching = watch(Arc::clone(&task.io), key.clone());
+                tasks.spawn(async move { (at, watching.await) });
+                watched.push(at);
+            }
         }
-        let ended = self.0.join_next().await.ok_or(FollowError::NotWatched)?;
-        ended.map_err(FollowError::InboxWatch)
+        let arrived = tasks.join_next().await.ok_or(FollowError::NotWatched)?.map_err(FollowError::InboxWatch)?;
+        watched.retain(|at| *at != arrived.0);
+        Ok(arrived)
     }
 }
 
@@ -79,44 +91,61 @@ async fn look(io: &TopicIo, inbox: &Arc<Topic>, key: &OffsetKey) -> Result<Optio
 }
 
 impl Task {
-    /// Processes records of the inbox in one transaction. `offset` is that in the topic, which does not change.
+    /// Processes records of the inbox of a step in one transaction. `offset` is that in the topic, which does not change.
     pub(super) async fn process_redriven(
         &self,
-        Arrival { inbox, deleted, chunk }: Arrival,
-        claim: &mut Claim,
+        (at, Arrival { inbox, deleted, chunk }): (usize, Arrival),
+        work: Work<'_>,
         changelog: Option<&Changelog>,
         offset: Offset,
     ) -> Result<(), FollowError> {
-        let _turn = self.attached.turns.acquire().await.map_err(FollowError::Closed)?;
+        let _turn = self.chain.turns.acquire().await.map_err(FollowError::Closed)?;
         if !deleted.is_empty() {
             lag::report_skipped(self, &inbox.name, deleted);
         }
-        let (name, start) = (&inbox.name, self.control.reset.map_or(self.attached.follow.from, |(start, _)| start));
+        let (key, history) = self.keys.steps.get(at).zip(work.claim.histories.get(at)).ok_or(FollowError::NotOpen)?;
+        let (name, start) = (&inbox.name, self.control.reset.map_or(self.chain.start(), |(start, _)| start));
         // A plugin that has begun anew since the redrive may read the record from its topic.
-        let is_wanted = |offset, since| since == self.offset_key.since || !claim.history.reads(start, offset);
-        let (Chunk { records, offsets, codec, mut next, .. }, origins) = inbox::restore(chunk, is_wanted)?;
-        let mut balance = RecordBalance::default();
+        let is_wanted = |offset, since| since == key.since || !history.reads(start, offset);
+        let (Chunk { records, offsets, codec, mut next, .. }, origins, are_results) = inbox::restore(chunk, is_wanted)?;
+        let mut work = Work { codec, is_redrive: true, ..work };
         if let Some(records) = records {
-            let stores = self.stores(changelog).await?;
             let failed = |error: FollowError| match error.record() {
                 Some(offset) => FollowError::RedrivenHalted { offset, inbox: name.clone(), source: Box::new(error) },
                 None => error,
             };
-            let origins = Arc::from(origins);
-            let processed = self.call_plugin(&records, &origins, &stores).await.map_err(failed)?;
+            let (first, passage) = (if are_results { at } else { 0 }, self.redriven(records, origins, are_results)?);
+            let passage = self.with_causes(passage, &work)?;
+            let processed = self.call(first, &passage, &work).await.map_err(failed)?;
             next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
-            // The record has retracted its key when it became a dead letter. Doing so again would delete the values
-            // that came after it.
-            let produced = self.produce(&mut claim.producer, (records, origins), processed, codec, false);
-            balance = produced.await.map_err(failed)?;
+            self.pass_on((first, passage, processed), false, &mut work).await.map_err(failed)?;
         }
+        let Work { claim, timekeeper, balances, .. } = work;
         if let Some(changelog) = changelog {
             changelog.write(&self.io, &mut claim.producer, offset).await?;
         }
         let read = GroupOffset::new(name, self.at.partition, next, inbox.id.get().to_string());
-        claim.producer.add_offsets(&self.offset_key.group, &[read]).await?;
-        self.offset_key.commit(claim, offset).await?;
-        self.attached.stage.plugin_metrics().inspect(|metrics| metrics.count(balance));
+        claim.producer.add_offsets(&key.group, &[read]).await?;
+        claim.progress.stamp = claim.progress.stamp.max(timekeeper.current().stamp);
+        self.keys.commit(claim, offset).await?;
+        let metrics = self.chain.steps.iter().filter_map(|step| step.stage.plugin_metrics());
+        metrics.zip(balances).for_each(|(metrics, balance)| metrics.count(balance));
         Ok(())
+    }
+
+    /// Returns redriven records that have had these offsets. Those of a merged topic get their origins from their stamps.
+    fn redriven(&self, records: Batch, offsets: Vec<Offset>, are_results: bool) -> Result<Passage, FollowError> {
+        if are_results || !self.is_merged() {
+            let topic = topic_of_file(&self.keys.main.topic);
+            return Ok(Passage { are_results, ..Passage::stored(records, offsets, topic, self.at.partition.get()) });
+        }
+        let (header, mut all) = (records.header(), Collector::default());
+        for (record, offset) in Records::new(&records.records_section(), header.records_count).zip(offsets) {
+            let record = record?;
+            let own = Stamp { time: 0, partition: 0, offset: 0, topic: topic_of_file(&self.keys.main.topic) };
+            all.push(NewRecord::of(header, &record), offset, Stamp { time: 0, ..Stamp::of(&record).unwrap_or(own) })?;
+        }
+        let Merged { records, offsets, origins } = all.finish()?.ok_or(FollowError::NotOpen)?;
+        Ok(Passage { records, offsets: offsets.into(), origins: origins.into(), causes: [].into(), are_results })
     }
 }

@@ -1,73 +1,111 @@
-//! The part of a transaction that writes: the results of the plugin, and the dead letters for its faults.
+//! The part of a transaction that writes: the results of the last step, and the dead letters for the faults of each.
 
 use super::Task;
+use super::steps::{Passage, Work};
 use crate::error::offset_at;
+use crate::stamp::{Stamp, Stamper};
 use crate::{FollowError, retraction};
 use millrace_client::Producer;
 use millrace_dead_letter_format::AttachmentMark;
 use millrace_dead_letters::follow::{Origin, collect, reference};
-use millrace_metadata::FaultPolicy;
-use millrace_metrics::RecordBalance;
+use millrace_metadata::topic_of_file;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::{NewRecord, Records};
 use millrace_model::{Batch, Compression, Offset};
 use millrace_partition::{RecordOffsets, RecordRejection};
-use millrace_plugins::Processed;
+use millrace_plugins::{Processed, RecordOrigins};
+use millrace_topic_io::output::OutputBatch;
 use millrace_topic_io::{TopicError, output};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Task {
-    /// Produces the results of the plugin for records with these offsets. Returns what has become of those.
+    /// Produces what the step at a position has made of records: its dead letters, and its results if it is the last one.
     pub(super) async fn produce(
         &self,
-        producer: &mut Producer,
-        (records, offsets): (Batch, Arc<[Offset]>),
-        processed: Processed,
-        codec: Compression,
-        retracts: bool,
-    ) -> Result<RecordBalance, FollowError> {
-        let partition = self.at.partition;
-        let outputs = self.attached.outputs(&self.io)?;
-        let Processed { batch: kept, mut dead_letters, late_dead_letters, unfit, routes, balances, deferred, .. } =
-            processed;
-        dead_letters.extend(late_dead_letters);
-        let mut balance = balances.first().copied().unwrap_or_default();
-        let (kept, to) = (kept.unwrap_or_else(|| records.clone()), Arc::clone(&outputs));
-        let retracted = retracts.then(|| records.clone());
-        let distribute = move || match &retracted {
-            None => output::distribute(&kept, &routes, partition, codec, &to.plugin),
-            Some(read) => retraction::distribute((read, deferred), &kept, &routes, partition, codec, &to.plugin),
-        };
-        let batches = self.io.compute(distribute).await??;
-        let mut refused = self.io.produce(producer, batches).await?;
-        refused.extend(unfit);
-        let context = self.context(RecordOffsets::Each(Arc::clone(&offsets)));
+        at: usize,
+        passage: &Passage,
+        mut processed: Processed,
+        work: &mut Work<'_>,
+    ) -> Result<(), FollowError> {
+        let (step, offsets) = (self.step(at)?, &passage.offsets);
+        let mut balance = processed.balances.first().copied().unwrap_or_default();
+        let mut refused = std::mem::take(&mut processed.unfit);
+        let mut dead_letters = std::mem::take(&mut processed.dead_letters);
+        dead_letters.append(&mut processed.late_dead_letters);
+        if !step.attachment.passes_on() {
+            let batches = self.distribute(passage, processed, work).await?;
+            refused.extend(self.io.produce(&mut work.claim.producer, batches).await?);
+        }
         let sources = BTreeSet::from_iter(refused.iter().map(|record| record.index)).len() as u64;
-        let (results, is_dead_letter) =
-            (refused.len() as u64, self.attached.attachment.on_fault == FaultPolicy::DeadLetter);
-        balance.refuse(sources, results, is_dead_letter);
-        let refused = self.attached.stage.refused_by_output(refused, &context);
-        dead_letters.extend(refused.map_err(|halt| FollowError::halted(halt, &offsets))?);
+        balance.refuse(sources, refused.len() as u64, step.has_dead_letters());
+        work.count(at, balance);
+        let refused = step.stage.refused_by_output(refused, &self.context(RecordOffsets::Each(Arc::clone(offsets))));
+        dead_letters.extend(refused.map_err(|halt| FollowError::halted(halt, offsets))?);
         if dead_letters.is_empty() {
-            return Ok(balance);
+            return Ok(());
         }
         // Several outputs may refuse the same record.
         dead_letters.sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
-        let (now, from, rejections) = (self.io.clock.now(), self.origin(Arc::clone(&offsets)), dead_letters.clone());
-        let refused =
-            self.send_dead_letters(producer, codec, move || collect(now, &records, &rejections, &from)).await?;
-        for RecordRejection { index, reason } in refused {
-            let Some(dead_letter) = usize::try_from(index).ok().and_then(|it| dead_letters.get(it)) else {
-                return Err(FollowError::DeadLetterRefused { reason, record: None });
-            };
-            let error = FollowError::DeadLetterRefused { reason, record: offset_at(&offsets, dead_letter.index) };
-            self.send_reference(producer, &dead_letter.reason, error).await?;
+        let (now, rejections, producer) = (self.io.clock.now(), dead_letters.clone(), &mut work.claim.producer);
+        let from = self.origin(at, Arc::clone(offsets), passage.are_results)?;
+        // After a redrive, an aggregate must still know the input of a record.
+        let records = match self.is_merged() && !passage.are_results {
+            true => with_stamps(&passage.records, &passage.origins)?,
+            false => passage.records.clone(),
+        };
+        let letters = move || collect(now, &records, &rejections, &from);
+        for RecordRejection { index, reason } in self.send_dead_letters(at, producer, work.codec, letters).await? {
+            let dead_letter = usize::try_from(index).ok().and_then(|it| dead_letters.get(it));
+            let record = dead_letter.and_then(|it| offset_at(offsets, it.index));
+            let error = FollowError::DeadLetterRefused { reason, record };
+            // The topic does not have the result of an earlier step.
+            let Some(dead_letter) = dead_letter.filter(|_| !passage.are_results) else { return Err(error) };
+            self.send_reference(at, producer, &dead_letter.reason, error).await?;
         }
-        Ok(balance)
+        Ok(())
     }
 
-    /// Applies the fault policy to the batch at an offset, whose records cannot be read. Returns the error if the
-    /// plugin must stop before it.
+    /// Divides the results of the last step among the partitions of its outputs.
+    async fn distribute(
+        &self,
+        passage: &Passage,
+        Processed { batch, routes, deferred, .. }: Processed,
+        work: &mut Work<'_>,
+    ) -> Result<Vec<OutputBatch>, FollowError> {
+        let (partition, codec, to) = (self.at.partition, work.codec, self.chain.outputs(&self.io)?);
+        let kept = batch.unwrap_or_else(|| passage.records.clone());
+        if !self.chain.writes_merged_topic() {
+            // A second tombstone for a redriven record would delete the values that came after it.
+            let retracted = (self.chain.last.follow.retracts && !work.is_redrive).then(|| passage.records.clone());
+            let distribute = move || match &retracted {
+                None => output::distribute(&kept, &routes, partition, codec, &to.results),
+                Some(read) => retraction::distribute((read, deferred), &kept, &routes, partition, codec, &to.results),
+            };
+            return Ok(self.io.compute(distribute).await??);
+        }
+        let mut stamper = Stamper {
+            topic: topic_of_file(&self.keys.main.topic).into(),
+            partition,
+            is_broadcast: self.chain.last.follow.feed.is_some_and(|feed| feed.broadcast),
+            is_mixed: work.timekeeper.is_mixed(),
+            ordering: work.timekeeper.ordering,
+            progress: work.timekeeper.current(),
+        };
+        let (causes, now) = (Arc::clone(&passage.causes), passage.offsets.first().copied().unwrap_or_default());
+        let distribute = move || {
+            let cause_of = |position| causes.get(usize::try_from(position).ok()?).copied();
+            let output = to.results.first().ok_or(TopicError::NoOutput)?;
+            stamper.distribute((&kept, now), cause_of, codec, output).map(|batches| (batches, stamper.progress))
+        };
+        let (batches, progress) = self.io.compute(distribute).await??;
+        work.timekeeper.note_stamps(progress);
+        Ok(batches)
+    }
+
+    /// Applies the fault policy of the first step to the batch at an offset, whose records cannot be read. Returns the error if the
+    /// chain must stop before it.
     pub(super) async fn skip(
         &self,
         producer: &mut Producer,
@@ -76,18 +114,19 @@ impl Task {
     ) -> Result<Option<FollowError>, FollowError> {
         let reason = format!("the batch at offset {at} cannot be read: {error}");
         let error = FollowError::Halted { reason: reason.clone(), record: Some(at) };
-        match self.attached.stage.unreadable(&reason, &self.context(RecordOffsets::From(at))) {
-            Ok(true) => self.send_reference(producer, &reason, error).await?,
+        match self.step(0)?.stage.unreadable(&reason, &self.context(RecordOffsets::From(at))) {
+            Ok(true) => self.send_reference(0, producer, &reason, error).await?,
             Ok(false) => {}
             Err(halt) => return Ok(Some(FollowError::halted(halt, &[]))),
         }
         Ok(None)
     }
 
-    /// Writes a dead letter that only names the record of an error. Fails with that error if this is impossible, too,
+    /// Writes a dead letter of a step that only names the record of an error. Fails with that error if this is impossible, too,
     /// or if the record would be deleted.
     async fn send_reference(
         &self,
+        step: usize,
         producer: &mut Producer,
         reason: &str,
         error: FollowError,
@@ -96,28 +135,40 @@ impl Task {
         let is_kept =
             image.topic_by_id(self.at.topic).is_some_and(|it| it.followers().all(|(_, it)| !it.deletes_processed));
         let Some(offset) = error.record().filter(|_| is_kept) else { return Err(error) };
-        let dead_letter = reference(self.io.clock.now(), reason, &self.origin([offset].into()));
-        let refused = self.send_dead_letters(producer, Compression::None, move || dead_letter).await?;
+        let dead_letter = reference(self.io.clock.now(), reason, &self.origin(step, [offset].into(), false)?);
+        let refused = self.send_dead_letters(step, producer, Compression::None, move || dead_letter).await?;
         if refused.is_empty() { Ok(()) } else { Err(error) }
     }
 
-    /// Produces a batch to the dead-letter topic. Returns the records that it refuses.
+    /// Produces a batch to the dead-letter topic of a step. Returns the records that it refuses.
     async fn send_dead_letters(
         &self,
+        step: usize,
         producer: &mut Producer,
         codec: Compression,
         dead_letters: impl FnOnce() -> Result<Batch, TopicError> + Send + 'static,
     ) -> Result<Vec<RecordRejection>, FollowError> {
-        let (partition, output) = (self.at.partition, self.attached.outputs(&self.io)?.dead_letters.clone());
-        let output = output.ok_or(FollowError::NoDeadLetterTopic)?;
+        let (partition, output) = (self.at.partition, self.chain.outputs(&self.io)?.dead_letters.get(step).cloned());
+        let output = output.flatten().ok_or(FollowError::NoDeadLetterTopic)?;
         let distribute = move || output::distribute(&dead_letters()?, &[], partition, codec, &[output]);
         Ok(self.io.produce(producer, self.io.compute(distribute).await??).await?)
     }
 
-    fn origin(&self, offsets: Arc<[Offset]>) -> Origin {
-        let (topic, plugin) = (Arc::clone(&self.offset_key.topic), self.attached.attachment.plugin.clone());
-        let name = self.attached.follow.name.clone();
-        let mark = AttachmentMark { topic: self.at.topic, since: self.offset_key.since, name };
-        Origin { topic, partition: self.at.partition, offsets, plugin, mark }
+    fn origin(&self, at: usize, offsets: Arc<[Offset]>, is_result: bool) -> Result<Origin, FollowError> {
+        let (step, since) = (self.step(at)?, self.keys.steps.get(at).map_or(0, |key| key.since));
+        let mark = AttachmentMark { topic: self.at.topic, since, name: step.follow.name.clone(), is_result };
+        let (topic, plugin) = (Arc::clone(&self.keys.main.topic), step.attachment.plugin.clone());
+        Ok(Origin { topic, partition: self.at.partition, offsets, plugin, mark })
     }
+}
+
+/// Returns records with the stamps of their origins.
+fn with_stamps(records: &Batch, origins: &RecordOrigins) -> Result<Batch, FollowError> {
+    let (header, mut stamped, mut text) = (records.header(), BatchBuilder::new(), String::new());
+    for (record, origin) in Records::new(&records.records_section(), header.records_count).zip(&origins.records) {
+        let topic = origins.topics.get(origin.topic as usize).map_or("", |topic| topic);
+        let stamp = Stamp { time: origin.time, partition: origin.partition, offset: origin.offset, topic };
+        stamp.lend(NewRecord::of(header, &record?), &mut text, |it| it.append_to(&mut stamped))?;
+    }
+    Ok(stamped.build()?)
 }

@@ -1,0 +1,168 @@
+//! The steps that one task runs, and what the tasks of all partitions share.
+
+use crate::FollowError;
+use crate::table::Table;
+use crate::table_writers::TableWriters;
+use crate::timekeeper::SharedTime;
+use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, StartAt, is_merged};
+use millrace_model::{LogLimiter, lock};
+use millrace_plugins::TopicStage;
+use millrace_problems::Slot;
+use millrace_topic_io::TopicIo;
+use millrace_topic_io::output::Output;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// The most partitions whose records a chain processes at the same time, because each takes several megabytes.
+const AT_ONCE: usize = 16;
+/// The most records that an aggregate gets at a time, because all that it emits for them is in memory.
+pub(crate) const RECORDS_OF_AGGREGATE: usize = 4096;
+/// The intended time for which the steps of a chain work on one chunk.
+const CHUNK_TIME: Duration = Duration::from_secs(1);
+
+/// One attachment. It remains when other steps of its chain change, so its plugin and its table stay loaded.
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub attachment: Attachment,
+    pub follow: Follow,
+    pub stage: Arc<TopicStage>,
+    pub table: Option<Table>,
+    pub table_writers: TableWriters,
+}
+
+impl Step {
+    pub fn new(attachment: Attachment, follow: Follow, stage: Arc<TopicStage>) -> Arc<Self> {
+        let (table, table_writers) = (follow.table.clone().map(Table::new), TableWriters::default());
+        Arc::new(Self { attachment, follow, stage, table, table_writers })
+    }
+
+    pub const fn has_state(&self) -> bool {
+        self.follow.state_bytes.is_some()
+    }
+
+    pub fn has_dead_letters(&self) -> bool {
+        self.attachment.on_fault == FaultPolicy::DeadLetter
+    }
+
+    /// Returns true if its plugin can wait for other systems.
+    fn can_wait(&self) -> bool {
+        self.attachment.grants != Grants::default()
+    }
+}
+
+/// The topics to which a chain writes.
+#[derive(Debug, Default)]
+pub(crate) struct Outputs {
+    /// Those for the results of its last step.
+    pub results: Vec<Output>,
+    /// For each step, the one for refused records.
+    pub dead_letters: Vec<Option<Output>>,
+}
+
+/// Attachments that pass their records on, followed by one with outputs.
+#[derive(Debug)]
+pub(crate) struct Chain {
+    pub steps: Vec<Arc<Step>>,
+    /// The step with state, or else the last one. The tasks are named after it.
+    pub main: Arc<Step>,
+    /// Its position among the steps.
+    pub main_at: usize,
+    pub last: Arc<Step>,
+    pub turns: Semaphore,
+    pub reported: LogLimiter,
+    /// The problem of records that were deleted before it had read them.
+    pub skipped: OnceLock<Slot>,
+    pub time: SharedTime,
+    /// Held by the task that creates the changelog.
+    pub creating: tokio::sync::Mutex<()>,
+    /// The outputs, as they are in the metadata with this index.
+    outputs: Mutex<(u64, Arc<Outputs>)>,
+    /// The records that its steps have lately handled within [`CHUNK_TIME`].
+    fitting: AtomicUsize,
+}
+
+impl Chain {
+    /// Returns `None` if there is no step.
+    pub fn new(steps: Vec<Arc<Step>>) -> Option<Arc<Self>> {
+        let last = Arc::clone(steps.last()?);
+        let main_at = steps.iter().position(|step| step.has_state()).unwrap_or(steps.len() - 1);
+        let can_wait = steps.iter().any(|step| step.can_wait());
+        Some(Arc::new(Self {
+            main: Arc::clone(steps.get(main_at)?),
+            main_at,
+            last,
+            steps,
+            turns: Semaphore::new(AT_ONCE),
+            reported: LogLimiter::default(),
+            skipped: OnceLock::new(),
+            time: SharedTime::default(),
+            creating: tokio::sync::Mutex::default(),
+            outputs: Mutex::default(),
+            fitting: AtomicUsize::new(if can_wait { 1 } else { RECORDS_OF_AGGREGATE }),
+        }))
+    }
+
+    fn options(&self) -> impl Iterator<Item = &Follow> {
+        self.steps.iter().map(|step| &step.follow)
+    }
+
+    /// Returns where it begins. Like `rate` and `keep`, any of its steps can say that.
+    pub fn start(&self) -> StartAt {
+        self.options().map(|it| it.from).find(|from| *from != StartAt::Beginning).unwrap_or(StartAt::Beginning)
+    }
+
+    /// Returns the most offsets that it reads from a partition in a second.
+    pub fn rate(&self) -> u32 {
+        self.options().filter_map(|it| it.rate).min().map_or(u32::MAX, |rate| rate.max(1))
+    }
+
+    pub fn deletes_processed(&self) -> bool {
+        self.options().any(|it| it.deletes_processed)
+    }
+
+    pub fn can_wait(&self) -> bool {
+        self.steps.iter().any(|step| step.can_wait())
+    }
+
+    /// Returns true if its results need stamps.
+    pub fn writes_merged_topic(&self) -> bool {
+        self.last.attachment.outputs.iter().any(|output| is_merged(output))
+    }
+
+    /// Returns the first step whose owner lacks a right, with the reason.
+    pub fn objection(&self) -> Option<(&Step, String)> {
+        self.steps.iter().find_map(|step| Some((&**step, step.stage.objection()?)))
+    }
+
+    /// Returns the most records of a chunk. Only the first step can leave records of the log for the next transaction, and only if it gets them
+    /// in their order. Otherwise the whole chunk has to be processed, so its size follows the time that this takes.
+    pub fn chunk_records(&self, is_merged: bool) -> usize {
+        let most = if self.main.has_state() { RECORDS_OF_AGGREGATE } else { usize::MAX };
+        if self.steps.len() > 1 || is_merged { most.min(self.fitting.load(Ordering::Relaxed)) } else { most }
+    }
+
+    /// Notes the time that the steps have taken for so many records. The size of chunks grows at most to twice that number.
+    pub fn measure(&self, records: usize, took: Duration) {
+        let fitting = (records as u128 * CHUNK_TIME.as_micros()) / took.as_micros().max(1);
+        let most = self.fitting.load(Ordering::Relaxed).max(2 * records);
+        self.fitting.store(usize::try_from(fitting).unwrap_or(usize::MAX).clamp(1, most), Ordering::Relaxed);
+    }
+
+    /// Returns the outputs as they are now.
+    pub fn outputs(&self, io: &TopicIo) -> Result<Arc<Outputs>, FollowError> {
+        let image = io.cluster.image();
+        let mut known = lock(&self.outputs);
+        if known.0 != image.index() {
+            let find = |name: &String| io.output(&image, name);
+            let dead_letters = self.options().map(|follow| follow.dead_letter_topic.as_ref().map(find).transpose());
+            let outputs = Outputs {
+                results: self.last.attachment.outputs.iter().map(find).collect::<Result<_, _>>()?,
+                dead_letters: dead_letters.collect::<Result<_, _>>()?,
+            };
+            *known = (image.index(), Arc::new(outputs));
+        }
+        Ok(Arc::clone(&known.1))
+    }
+}

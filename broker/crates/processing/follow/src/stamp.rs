@@ -1,0 +1,185 @@
+//! The header by which the records of a merged topic say where they come from, and when it is their turn.
+//!
+//! ```text
+//! millrace.origin: TIME PARTITION OFFSET TOPIC
+//! ```
+//!
+//! `TOPIC` is the topic of the writer's file. `TIME` is the largest timestamp that the writer had seen in its partition, so it never decreases,
+//! and the records of one writer keep their order. It depends on nothing but the writer's records, unless several plugins write those in no
+//! particular order. The header is the last one of its record, so a producer's header of the same name has no effect.
+
+use crate::FollowError;
+use crate::progress::Progress;
+use millrace_model::codec::Compression;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::record::{NewRecord, RecordView, Records};
+use millrace_model::{Batch, Offset, PartitionId};
+use millrace_plugins::{ResultOrdering, RoutePartition};
+use millrace_topic_io::output::{Batches, Output, OutputBatch};
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+
+const HEADER: &[u8] = b"millrace.origin";
+
+/// The value of the header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stamp<'a> {
+    pub time: i64,
+    pub partition: i32,
+    pub offset: i64,
+    pub topic: &'a str,
+}
+
+impl<'a> Stamp<'a> {
+    /// Returns the stamp of a record, if it has one.
+    pub fn of(record: &RecordView<'a>) -> Option<Self> {
+        let header = record.headers().iter().last().filter(|header| header.key == HEADER)?;
+        let mut words = str::from_utf8(header.value?).ok()?.split(' ');
+        let (time, partition) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some(Self { time, partition, offset: words.next()?.parse().ok()?, topic: words.next()? })
+    }
+
+    /// Calls `write` with a record that has this stamp, too. `text` is a buffer.
+    pub fn lend<T>(self, record: NewRecord<'_>, text: &mut String, write: impl FnOnce(NewRecord<'_>) -> T) -> T {
+        text.clear();
+        // Writing to a string cannot fail.
+        _ = write!(text, "{self}");
+        let (own, mut all) = ([(HEADER, Some(text.as_bytes()))], record.headers.to_pairs());
+        if all.is_empty() {
+            return write(NewRecord { headers: HeaderSource::Pairs(&own), ..record });
+        }
+        all.extend(own);
+        write(NewRecord { headers: HeaderSource::Pairs(&all), ..record })
+    }
+}
+
+impl fmt::Display for Stamp<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {} {}", self.time, self.partition, self.offset, self.topic)
+    }
+}
+
+/// Calls `write` with a record without its stamp.
+pub(crate) fn without_stamp<T>(record: NewRecord<'_>, write: impl FnOnce(NewRecord<'_>) -> T) -> T {
+    if matches!(record.headers, HeaderSource::Encoded(all) if all.len() == 1 && all.last(HEADER).is_some()) {
+        return write(NewRecord { headers: HeaderSource::None, ..record });
+    }
+    let mut others = record.headers.to_pairs();
+    others.pop_if(|(key, _)| *key == HEADER);
+    write(NewRecord { headers: HeaderSource::Pairs(&others), ..record })
+}
+
+/// What the stamps of results need to know about the record that a task has read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cause {
+    pub offset: Offset,
+    pub timestamp: i64,
+    /// The time that its partition had reached with it.
+    pub reached: i64,
+}
+
+/// Makes the stamps of one task's results.
+#[derive(Clone, Debug)]
+pub(crate) struct Stamper {
+    /// The topic of its file.
+    pub topic: Arc<str>,
+    pub partition: PartitionId,
+    /// Whether every partition of the output gets all records.
+    pub is_broadcast: bool,
+    /// Whether the timestamps of the records that it reads can be ahead of the time of their partition.
+    pub is_mixed: bool,
+    pub ordering: ResultOrdering,
+    /// Its progress, including the results that have got their stamps.
+    pub progress: Progress,
+}
+
+impl Stamper {
+    /// Returns the time in the stamp of the next result. There is no cause if the plugin was called without a record.
+    fn time(&mut self, timestamp: i64, cause: Option<&Cause>) -> i64 {
+        let progress = &mut self.progress;
+        let time = match (self.ordering, cause) {
+            // Such results come in no particular order, and the reader sorts them.
+            (ResultOrdering { is_any_order: true, .. }, _) => return timestamp.max(0),
+            (ResultOrdering { delay: Some(delay), .. }, Some(cause)) => cause.reached.saturating_sub(delay),
+            (ResultOrdering { delay: Some(_), .. }, None) => progress.time,
+            (_, Some(cause)) => {
+                progress.sets_times |= timestamp != cause.timestamp;
+                match (progress.sets_times, self.is_mixed) {
+                    (false, _) => cause.reached,
+                    (true, true) => timestamp.min(cause.reached),
+                    (true, false) => timestamp,
+                }
+            }
+            (_, None) => {
+                progress.sets_times = true;
+                timestamp
+            }
+        };
+        progress.stamp = progress.stamp.max(time);
+        progress.stamp
+    }
+
+    /// Returns the batches for a merged topic. `cause_of` is given the offset delta of a result. One without a cause gets the offset `now`.
+    pub fn distribute(
+        &mut self,
+        (results, now): (&Batch, Offset),
+        cause_of: impl Fn(i32) -> Option<Cause>,
+        codec: Compression,
+        output: &Output,
+    ) -> Result<Vec<OutputBatch>, FollowError> {
+        let (header, mut batches, mut text) = (results.header(), Batches::new(codec), String::new());
+        let (topic, from) = (Arc::clone(&self.topic), self.partition);
+        let copies = if self.is_broadcast { output.partitions.unsigned_abs() } else { 1 };
+        for record in Records::new(&results.records_section(), header.records_count) {
+            let record = record?;
+            let (position, result) = (record.offset_delta(), NewRecord::of(header, &record));
+            let cause = cause_of(position);
+            let (time, offset) = (self.time(result.timestamp.get(), cause.as_ref()), cause.map_or(now, |it| it.offset));
+            let stamp = Stamp { time, partition: from.get(), offset: offset.get(), topic: &topic };
+            let choice = |copy| if self.is_broadcast { RoutePartition::Number(copy) } else { RoutePartition::ByKey };
+            stamp.lend(result, &mut text, |stamped| {
+                (0..copies).try_for_each(|copy| batches.append(output, (from, choice(copy)), stamped, position))
+            })?;
+        }
+        Ok(batches.close()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_model::Timestamp;
+    use millrace_model::builder::BatchBuilder;
+
+    fn times(ordering: ResultOrdering, results: &[(i64, i64, i64)]) -> Vec<i64> {
+        let (topic, partition, progress) = ("in".into(), PartitionId::new(0), Progress::default());
+        let mut stamper = Stamper { topic, partition, is_broadcast: false, is_mixed: false, ordering, progress };
+        let time = |&(result, timestamp, reached): &(i64, i64, i64)| {
+            stamper.time(result, Some(&Cause { offset: Offset::ZERO, timestamp, reached }))
+        };
+        results.iter().map(time).collect()
+    }
+
+    #[test]
+    fn the_times_of_a_writer_never_decrease_unless_its_order_has_no_meaning() {
+        let plain = ResultOrdering::default();
+        assert_eq!(times(plain, &[(10, 10, 10), (8, 8, 30), (31, 31, 31)]), [10, 30, 31], "a dropped record counts");
+        assert_eq!(times(plain, &[(10, 900, 900), (8, 901, 901), (12, 902, 902)]), [10, 10, 12], "new timestamps");
+        let any_order = ResultOrdering { is_any_order: true, delay: Some(5) };
+        assert_eq!(times(any_order, &[(10, 10, 10), (8, 8, 30)]), [10, 8]);
+    }
+
+    #[test]
+    fn a_header_of_the_producer_is_neither_taken_for_the_stamp_nor_removed() {
+        let forged: [(&[u8], Option<&[u8]>); 1] = [(HEADER, Some(b"9 9 9 other"))];
+        let (timestamp, headers) = (Timestamp::new(1), HeaderSource::Pairs(&forged));
+        let (stamp, mut batch) = (Stamp { time: 1, partition: 2, offset: 3, topic: "in" }, BatchBuilder::new());
+        let record = NewRecord { timestamp, key: None, value: None, headers };
+        stamp.lend(record, &mut String::new(), |it| it.append_to(&mut batch)).unwrap();
+        let batch = batch.build().unwrap();
+        let section = batch.records_section();
+        let stored = Records::new(&section, 1).next().unwrap().unwrap();
+        assert_eq!(Stamp::of(&stored), Some(stamp));
+        without_stamp(NewRecord::of(batch.header(), &stored), |it| assert_eq!(it.headers.to_pairs(), forged));
+    }
+}

@@ -1,0 +1,115 @@
+//! The part of a transaction that reads a merged topic.
+
+use super::steps::{Passage, Work};
+use super::{Extent, Task};
+use crate::FollowError;
+use crate::changelog::Changelog;
+use crate::merge::{Cursor, Merge, Merged};
+use millrace_model::Offset;
+use millrace_partition::PartitionHandle;
+use millrace_topic_io::chunk::{self, Chunk};
+use std::ops::Range;
+use tokio::time::Instant;
+
+impl Task {
+    /// Finds the records that wait for their turns, from the committed offset on.
+    pub(super) async fn restore_merge(
+        &self,
+        partition: &PartitionHandle,
+        offset: Offset,
+        cursor: &mut Cursor,
+    ) -> Result<Merge, FollowError> {
+        cursor.scanned = cursor.scanned.max(offset);
+        let mut merge = Merge::new(cursor.clone());
+        self.read_again(partition, offset..cursor.scanned, &mut merge).await?;
+        Ok(merge)
+    }
+
+    async fn read_again(
+        &self,
+        partition: &PartitionHandle,
+        mut range: Range<Offset>,
+        merge: &mut Merge,
+    ) -> Result<(), FollowError> {
+        range.start = range.start.max(partition.log_start());
+        while !range.is_empty() {
+            let chunk = readable(chunk::read(&self.io, partition, range.clone(), usize::MAX).await?)?;
+            // A new leader has these records, but may not know yet that they are committed.
+            if chunk.next <= range.start {
+                return Err(FollowError::NotOpen);
+            }
+            merge.add(&chunk)?;
+            range.start = chunk.next;
+        }
+        Ok(())
+    }
+
+    /// Processes the records whose turn has come, and scans the log for further ones. Returns the offset before which none waits. The caller must
+    /// abort the transaction after an error, because the merge is then ahead of the results.
+    pub(super) async fn process_merged(
+        &self,
+        partition: &PartitionHandle,
+        changelog: Option<&Changelog>,
+        Extent { end, time, stopped_at, .. }: Extent,
+        work: &mut Work<'_>,
+    ) -> Result<Offset, FollowError> {
+        let began = Instant::now();
+        let offset = loop {
+            let (before, most) = (work.timekeeper.released_before(), self.chain.chunk_records(true));
+            let merge = work.timekeeper.merge.as_mut().ok_or(FollowError::NotOpen)?;
+            let is_released = merge.next_time().is_some_and(|time| time < before);
+            let scanned = merge.cursor().scanned;
+            let taken = if is_released {
+                while let Some(missing) = merge.take_missing() {
+                    self.read_again(partition, missing, merge).await?;
+                }
+                merge.take(before, most, stopped_at)?
+            } else if scanned < end {
+                merge.scan(&readable(self.read(partition, scanned..end).await?)?)?
+            } else {
+                None
+            };
+            let (offset, is_idle) = (merge.offset(), !is_released && merge.cursor().scanned == scanned);
+            work.codec = merge.codec;
+            work.timekeeper.note_scanned();
+            let has_records = taken.is_some();
+            if let Some(taken) = taken {
+                self.process_taken(taken, is_released, work).await?;
+            }
+            self.close_windows(offset, work).await?;
+            // The records before one at which the chain has stopped are committed without it.
+            if is_idle || began.elapsed() >= time || has_records && stopped_at.is_some() {
+                break offset;
+            }
+            if let Some(changelog) = changelog.filter(|_| has_records) {
+                changelog.write(&self.io, &mut work.claim.producer, offset).await?;
+            }
+        };
+        if let Some(changelog) = changelog {
+            changelog.write(&self.io, &mut work.claim.producer, offset).await?;
+        }
+        Ok(offset)
+    }
+
+    /// Passes records through the chain. Those that have missed their turns do not advance the stream time.
+    async fn process_taken(&self, taken: Merged, is_in_turn: bool, work: &mut Work<'_>) -> Result<(), FollowError> {
+        let (Merged { records, offsets, mut origins }, began) = (taken, Instant::now());
+        let most = if is_in_turn { work.timekeeper.most_time_of_records() } else { 0 };
+        origins.records.iter_mut().for_each(|origin| origin.time = origin.time.min(most));
+        let (count, offsets, origins) = (offsets.len(), offsets.into(), origins.into());
+        let passage =
+            self.with_causes(Passage { records, offsets, origins, causes: [].into(), are_results: false }, work)?;
+        let processed = self.call(0, &passage, work).await?;
+        self.pass_on((0, passage, processed), true, work).await?;
+        self.chain.measure(count, began.elapsed());
+        Ok(())
+    }
+}
+
+/// Fails for a batch that cannot be read. Only the broker writes to a merged topic, so no fault policy applies.
+fn readable(chunk: Chunk) -> Result<Chunk, FollowError> {
+    match chunk {
+        Chunk { records: None, unreadable: Some((error, _)), .. } => Err(error.into()),
+        chunk => Ok(chunk),
+    }
+}

@@ -1,0 +1,190 @@
+//! The part of a transaction that passes records through the steps of a chain.
+//!
+//! A step can defer records. The first one leaves them in the log, for the next call. A later one gets them again when the steps after it are done
+//! with its results. So few records are in memory, and the outputs get them in order.
+
+use super::Task;
+use crate::FollowError;
+use crate::chain::Step;
+use crate::claim::Claim;
+use crate::error::offset_at;
+use crate::progress::timestamps;
+use crate::stamp::Cause;
+use crate::timekeeper::Timekeeper;
+use millrace_metrics::RecordBalance;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::{NewRecord, Records};
+use millrace_model::{Batch, Compression, Offset};
+use millrace_partition::RecordOffsets;
+use millrace_plugins::{Processed, RecordOrigin, RecordOrigins, Stores};
+use std::sync::Arc;
+
+/// Records on their way through a chain. They are numbered from 0.
+#[derive(Clone, Debug)]
+pub(super) struct Passage {
+    pub records: Batch,
+    /// For each of them, the offset of the record of the task's topic that has caused it.
+    pub offsets: Arc<[Offset]>,
+    pub origins: Arc<RecordOrigins>,
+    /// The same for their stamps. It is empty if they need none, or if no record has caused them.
+    pub causes: Arc<[Cause]>,
+    /// Whether an earlier step has made them.
+    pub are_results: bool,
+}
+
+impl Passage {
+    /// Returns stored records that are at these offsets of a partition.
+    pub fn stored(records: Batch, offsets: Vec<Offset>, topic: &str, partition: i32) -> Self {
+        let origin = |offset: &Offset| RecordOrigin { topic: 0, partition, offset: offset.get(), time: 0 };
+        let origins = RecordOrigins { topics: vec![topic.into()], records: offsets.iter().map(origin).collect() };
+        Self { records, offsets: offsets.into(), origins: origins.into(), causes: [].into(), are_results: false }
+    }
+
+    /// Returns those records of a batch whose offset deltas are at least `first`. The deltas are positions among these records.
+    fn select(&self, batch: &Batch, first: usize) -> Result<Option<Self>, FollowError> {
+        let (header, mut records, mut sources) = (batch.header(), BatchBuilder::new(), Vec::new());
+        for record in Records::new(&batch.records_section(), header.records_count) {
+            let record = record?;
+            if let Some(source) = usize::try_from(record.offset_delta()).ok().filter(|source| *source >= first) {
+                NewRecord::of(header, &record).append_to(&mut records)?;
+                sources.push(source);
+            }
+        }
+        if sources.is_empty() {
+            return Ok(None);
+        }
+        let origins =
+            RecordOrigins { topics: self.origins.topics.clone(), records: pick(&self.origins.records, &sources) };
+        Ok(Some(Self {
+            records: records.build()?,
+            offsets: pick(&self.offsets, &sources).into(),
+            origins: origins.into(),
+            causes: pick(&self.causes, &sources).into(),
+            are_results: self.are_results,
+        }))
+    }
+
+    /// Returns the position of the first of these records whose result has another key.
+    fn changed_key(&self, results: &Batch) -> Result<Option<i32>, FollowError> {
+        let (section, count) = (self.records.records_section(), self.records.header().records_count);
+        let keys = Records::new(&section, count).map(|it| it.map(|it| it.key())).collect::<Result<Vec<_>, _>>()?;
+        for result in Records::new(&results.records_section(), results.header().records_count) {
+            let result = result?;
+            if usize::try_from(result.offset_delta()).ok().and_then(|at| keys.get(at)) != Some(&result.key()) {
+                return Ok(Some(result.offset_delta()));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn pick<T: Copy>(all: &[T], positions: &[usize]) -> Vec<T> {
+    positions.iter().filter_map(|at| all.get(*at)).copied().collect()
+}
+
+/// An open transaction.
+pub(super) struct Work<'a> {
+    pub claim: &'a mut Claim,
+    pub timekeeper: &'a mut Timekeeper,
+    /// For each step, its state and its table.
+    pub stores: Vec<Stores>,
+    /// For each step, what has become of its records.
+    pub balances: Vec<RecordBalance>,
+    /// The codec of the records that were read last.
+    pub codec: Compression,
+    /// Whether its records are redriven. Those say nothing about the time, and have retracted their keys when they became dead letters.
+    pub is_redrive: bool,
+}
+
+impl Work<'_> {
+    pub fn count(&mut self, step: usize, balance: RecordBalance) {
+        self.balances.iter_mut().skip(step).take(1).for_each(|sum| *sum += balance);
+    }
+}
+
+impl Task {
+    /// Adds what the stamps of their results need to records that were read.
+    pub(super) fn with_causes(&self, passage: Passage, work: &Work<'_>) -> Result<Passage, FollowError> {
+        if !self.chain.writes_merged_topic() {
+            return Ok(passage);
+        }
+        let (keeper, first) = (&*work.timekeeper, passage.offsets.first().copied().unwrap_or_default());
+        let mut reached = if keeper.is_mixed() { keeper.stream_time(first) } else { keeper.current().read };
+        let records = timestamps(&passage.records)?.into_iter().zip(&*passage.offsets).zip(&passage.origins.records);
+        let causes = records.map(|((timestamp, &offset), origin)| {
+            reached = match (self.is_merged(), keeper.is_mixed()) {
+                (true, _) => origin.time,
+                (false, true) => reached,
+                (false, false) => reached.max(timestamp),
+            };
+            Cause { offset, timestamp, reached }
+        });
+        Ok(Passage { causes: causes.collect(), ..passage })
+    }
+
+    /// Calls the step at a position. The transaction does not change, but the state may.
+    pub(super) async fn call(&self, at: usize, passage: &Passage, work: &Work<'_>) -> Result<Processed, FollowError> {
+        let (step, Passage { records, offsets, origins, .. }) = (self.step(at)?, passage);
+        let stores = Stores { origins: Some(Arc::clone(origins)), ..work.stores.get(at).cloned().unwrap_or_default() };
+        let context = self.context(RecordOffsets::Each(Arc::clone(offsets)));
+        let processed = step.stage.follow(records.clone(), context, stores).await;
+        let mut processed = processed.map_err(|halt| FollowError::halted(halt, offsets))?;
+        if step.attachment.is_feed() {
+            processed.balances = vec![RecordBalance::all_written(processed.deferred.unwrap_or(offsets.len()) as u64)];
+        }
+        let precedes_state = at < self.chain.main_at && self.chain.main.has_state();
+        let results = processed.batch.as_ref().filter(|_| precedes_state);
+        match results.map(|results| passage.changed_key(results)).transpose()?.flatten() {
+            Some(position) => Err(self.refuse_new_key(step, offset_at(offsets, position))),
+            None => Ok(processed),
+        }
+    }
+
+    /// Reports a key that a step has changed before an aggregate. No fault policy applies, because the topic file is wrong.
+    fn refuse_new_key(&self, step: &Step, record: Option<Offset>) -> FollowError {
+        let (name, aggregate) = (&step.follow.name, &self.chain.main.follow.name);
+        let reason = format!(
+            "{name} has changed the key of the record, so {aggregate} would count it in the wrong partition; remove \
+             `repartition = false` from {name}, or give {aggregate} `partitions`"
+        );
+        self.report_halt(step, record, reason.clone());
+        FollowError::Halted { reason, record }
+    }
+
+    /// Takes the results of the step at a position through the rest of the chain and to its outputs. With `finishes`, the step also gets the
+    /// records that it has deferred. After an error, the transaction must be aborted.
+    pub(super) async fn pass_on(
+        &self,
+        (mut at, mut passage, mut processed): (usize, Passage, Processed),
+        finishes: bool,
+        work: &mut Work<'_>,
+    ) -> Result<(), FollowError> {
+        let (first, mut waiting) = (at, Vec::new());
+        loop {
+            if let Some(deferred) = processed.deferred.filter(|_| finishes || at > first) {
+                waiting.extend(passage.select(&passage.records, deferred)?.map(|rest| (at, rest)));
+            }
+            let is_last = at + 1 == self.chain.steps.len();
+            if !work.is_redrive {
+                let reader = if self.chain.main.has_state() { self.chain.main_at } else { 0 };
+                // The results of a call without records stand in for records, but say nothing about the time of the topic.
+                let is_read = at == reader && !(passage.are_results && at == first);
+                work.timekeeper.note_step(&passage.records, &processed, (is_read, is_last))?;
+            }
+            let results = match &processed.batch {
+                _ if is_last => None,
+                Some(results) => passage.select(results, 0)?,
+                None => Some(passage.clone()),
+            };
+            if let Some(results) = results.map(|results| Passage { are_results: true, ..results }) {
+                // The time of an aggregate advances only with the records that reach it.
+                let is_read = at + 1 == self.chain.main_at && self.chain.main.has_state();
+                waiting.push((at + 1, if is_read { self.with_causes(results, work)? } else { results }));
+            }
+            self.produce(at, &passage, processed, work).await?;
+            let Some(next) = waiting.pop() else { return Ok(()) };
+            (at, passage) = next;
+            processed = self.call(at, &passage, work).await?;
+        }
+    }
+}
