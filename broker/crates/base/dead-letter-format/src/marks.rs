@@ -104,6 +104,8 @@ pub struct AttachmentMark {
     /// The index of the command that had last added or reset it.
     pub since: u64,
     pub name: String,
+    /// Whether the record is the result of an earlier step of its chain, and so not in the topic. The last word is then `result`.
+    pub is_result: bool,
 }
 
 impl AttachmentMark {
@@ -111,13 +113,14 @@ impl AttachmentMark {
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let (topic, since) = (TopicId::new(words.next()?.parse().ok()?), words.next()?.parse().ok()?);
-        Some(Self { topic, since, name: words.next()?.to_owned() })
+        Some(Self { topic, since, name: words.next()?.to_owned(), is_result: words.next() == Some("result") })
     }
 }
 
 impl fmt::Display for AttachmentMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.topic.get().simple(), self.since, self.name)
+        let kind = if self.is_result { " result" } else { "" };
+        write!(f, "{} {} {}{kind}", self.topic.get().simple(), self.since, self.name)
     }
 }
 

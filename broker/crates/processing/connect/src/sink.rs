@@ -171,7 +171,7 @@ impl SinkTask<'_> {
         let (known_as, name, from) = (assigned.for_sink(at), Arc::clone(&assigned.topic), assigned.next);
         let topic = Arc::clone(assigned.origin());
         let (chunk, origins) = match assigned.inbox_of {
-            Some(_) => inbox::restore(chunk, |_, _| true).map(|(chunk, origins)| (chunk, Some(origins)))?,
+            Some(_) => inbox::restore(chunk, |_, _| true).map(|(chunk, origins, _)| (chunk, Some(origins)))?,
             None => (chunk, None),
         };
         let (Chunk { records, mut offsets, mut next, .. }, began) = (chunk, Instant::now());

@@ -5,11 +5,11 @@
 //! consumer group. A record has the time of the redrive, so that retention counts from then, and one more header:
 //!
 //! ```text
-//! millrace.redriven: OFFSET TIMESTAMP SINCE
+//! millrace.redriven: OFFSET TIMESTAMP SINCE [result]
 //! ```
 //!
 //! These are its offset and its timestamp in the source, and the index of the command that had last added or reset the
-//! plugin.
+//! plugin. The last word is there if an earlier step of the plugin's chain has made the record.
 
 use millrace_client::{OffsetSpec, Retry};
 use millrace_metadata::Topic;
@@ -47,21 +47,31 @@ pub async fn prepare(io: &TopicIo, name: &str, source: &Topic, dead_letters: &To
 }
 
 /// Returns a record with an offset in its source as the inbox stores it.
-pub fn wrap(mut record: OwnedRecord, offset: Offset, since: u64, now: Timestamp) -> OwnedRecord {
-    let text = format!("{offset} {} {since}", std::mem::replace(&mut record.timestamp, now).get());
+pub fn wrap(mut record: OwnedRecord, offset: Offset, (since, is_result): (u64, bool), now: Timestamp) -> OwnedRecord {
+    let kind = if is_result { " result" } else { "" };
+    let text = format!("{offset} {} {since}{kind}", std::mem::replace(&mut record.timestamp, now).get());
     record.headers.push((HEADER.into(), Some(text.into())));
     record
 }
 
 /// Restores the records of an inbox for which `is_wanted` returns true, given their offset in the source and `SINCE`.
-/// Returns them with their offsets in the inbox, and the offset of each in the source.
-pub fn restore(chunk: Chunk, is_wanted: impl Fn(Offset, u64) -> bool) -> Result<(Chunk, Vec<Offset>), TopicError> {
+/// Returns them with their offsets in the inbox, the offset of each in the source, and whether they are results. The chunk ends
+/// where that changes.
+pub fn restore(
+    mut chunk: Chunk,
+    is_wanted: impl Fn(Offset, u64) -> bool,
+) -> Result<(Chunk, Vec<Offset>, bool), TopicError> {
     let (mut records, mut offsets, mut origins) = (BatchBuilder::new(), Vec::new(), Vec::new());
+    let mut are_results = None;
     for (at, mut record) in chunk.owned_records()? {
         let header = record.headers.pop().filter(|(key, _)| key == HEADER.as_bytes());
-        let (origin, timestamp, since) = header
+        let (origin, timestamp, since, is_result) = header
             .and_then(|(_, text)| parse(&text?))
             .ok_or(TopicError::InvalidHeader { offset: at, header: HEADER })?;
+        if *are_results.get_or_insert(is_result) != is_result {
+            chunk.next = at;
+            break;
+        }
         if is_wanted(origin, since) {
             OwnedRecord { timestamp, ..record }.lend(|record| record.append_to(&mut records))?;
             offsets.push(at);
@@ -69,13 +79,13 @@ pub fn restore(chunk: Chunk, is_wanted: impl Fn(Offset, u64) -> bool) -> Result<
         }
     }
     let records = (!records.is_empty()).then(|| records.build()).transpose()?;
-    Ok((Chunk { records, offsets, ..chunk }, origins))
+    Ok((Chunk { records, offsets, ..chunk }, origins, are_results == Some(true)))
 }
 
-fn parse(text: &[u8]) -> Option<(Offset, Timestamp, u64)> {
+fn parse(text: &[u8]) -> Option<(Offset, Timestamp, u64, bool)> {
     let mut words = str::from_utf8(text).ok()?.split(' ');
     let (offset, timestamp) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-    Some((Offset::new(offset), Timestamp::new(timestamp), words.next()?.parse().ok()?))
+    Some((Offset::new(offset), Timestamp::new(timestamp), words.next()?.parse().ok()?, words.next() == Some("result")))
 }
 
 #[cfg(test)]

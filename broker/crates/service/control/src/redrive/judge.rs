@@ -423,6 +423,11 @@ fn identity(dead_letter: &DeadLetter) -> [i64; 4] {
     ]
 }
 
+/// Returns true if the record of a dead letter is the result of an earlier step. Its topic has only the record that has caused it.
+pub(super) const fn is_result(dead_letter: &DeadLetter) -> bool {
+    matches!(&dead_letter.sender, Sender::Follow { mark: Some(mark), .. } if mark.is_result)
+}
+
 /// Reads the record of a dead letter from its topic. The stored records of a view are not those that its readers got.
 pub(super) async fn original(
     io: &TopicIo,
@@ -435,6 +440,7 @@ pub(super) async fn original(
         matches!(&dead_letter.sender, Sender::Follow { mark: Some(mark), .. } if mark.topic != topic.id);
     if topic.view_of.is_some()
         || is_other_topic
+        || is_result(dead_letter)
         || !(find(OffsetSpec::LogStart).await?..find(OffsetSpec::LastStable).await?).contains(&offset)
     {
         return Ok(None);

@@ -52,8 +52,7 @@ impl<'a> RightsCheck<'a> {
             }
             Reader::Plugin { name, .. } => {
                 self.require(Right::topic(Operation::Alter, of_file))?;
-                let plugin = image.topic(topic).and_then(|topic| topic.followers().find(|(_, it)| it.name == *name));
-                let Some((attachment, _)) = plugin else { return Ok(()) };
+                let Some(attachment) = image.topic(topic).and_then(|it| it.chain_of(name).pop()) else { return Ok(()) };
                 let own = rights::own_outputs(topic, attachment).map(|it| Right::topic(Operation::Write, it));
                 own.chain(rights::of_later_steps(&image, topic, attachment)).try_for_each(|it| self.require(it))
             }

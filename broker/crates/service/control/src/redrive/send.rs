@@ -132,9 +132,12 @@ impl Dispatcher<'_> {
             }
             let record = match target.reader {
                 Reader::Plugin { since, .. } => {
-                    inbox::wrap(dead_letter.record, dead_letter.offset, since, self.io.clock.now())
+                    let is_result = judge::is_result(&dead_letter);
+                    inbox::wrap(dead_letter.record, dead_letter.offset, (since, is_result), self.io.clock.now())
                 }
-                Reader::Sink { .. } => inbox::wrap(dead_letter.record, dead_letter.offset, 0, self.io.clock.now()),
+                Reader::Sink { .. } => {
+                    inbox::wrap(dead_letter.record, dead_letter.offset, (0, false), self.io.clock.now())
+                }
                 _ => dead_letter.record,
             };
             deliveries.entry(Arc::clone(target)).or_default().push((position, dead_letter.partition, record));
