@@ -99,6 +99,8 @@ pub fn of_attachment(image: &Image, topic: &str, input: &str, attachment: &Attac
         attachment.dead_letters().map(|dead_letters| Right::topic(Write, dead_letters).needed_for("dead letters")),
     );
     rights.extend(attachment.lookup_table().map(|table| Right::topic(Read, &table.topic).needed_for("a table")));
+    let inputs = attachment.follow.iter().flat_map(|follow| follow.open_inputs());
+    rights.extend(inputs.map(|it| Right::topic(Read, &it.topic).needed_for("an input")));
     if attachment.follow.as_ref().is_some_and(|follow| follow.deletes_processed) && topic == input {
         rights.push(Right::topic(Delete, input).needed_for("keep = false"));
     }

@@ -5,7 +5,7 @@ use crate::ControlError;
 use crate::plan::{Desired, Plan};
 use millrace_access::{Caller, Operation, Resource, Right, rights};
 use millrace_files::topic::TopicFile;
-use millrace_metadata::{Attachment, Command, Delta, Image, Topic};
+use millrace_metadata::{Attachment, Command, Delta, Image, Topic, chains};
 
 impl Guard {
     /// Decides whether a file may be compared with a topic. The refusal does not show a stranger whether the topic exists.
@@ -72,6 +72,14 @@ impl Guard {
                     self.authorizer.owner(image, caller)
                 }
             };
+        }
+        // Each step gets what the steps before it have added. So whoever changes a chain takes over all of it.
+        let known = existing.map(|it| chains(&it.attachments)).unwrap_or_default();
+        let changed = chains(&*attachments).into_iter().filter(|chain| chain.len() > 1 && !known.contains(chain));
+        let steps = Vec::from_iter(changed.flatten().filter_map(|step| Some(step.follow.as_ref()?.name.clone())));
+        for step in attachments.iter_mut().filter(|it| steps.iter().any(|name| it.is_step(name))) {
+            new.extend(rights::of_attachment(image, topic, input, step));
+            step.owner = self.authorizer.owner(image, caller);
         }
         if existing.is_some_and(|existing| existing.attachments != attachments) {
             self.authorize_topic(caller, Operation::AlterConfigs, topic)?;
