@@ -4,9 +4,11 @@ use super::{ExportedFile, IsRegistered, Owners};
 use millrace_config::kafka_keys::{BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, QueueSettings, QueueStart};
 use millrace_config::units::{date_text, exact_bytes};
 use millrace_files::queue;
+use millrace_files::repartition::is_known_to_keep_keys;
 use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
 use millrace_metadata::{
-    Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic,
+    Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic, is_merged,
+    topic_of_file,
 };
 use millrace_secrets::withheld;
 use serde_json::{Map, Value};
@@ -47,9 +49,10 @@ pub fn topic_file(
     file
 }
 
-/// Writes the plugins of a topic. After one that repartitions follows the one that reads its internal topic.
+/// Writes the plugins of a topic. After one that writes to an internal topic follow those that read it.
 fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered: IsRegistered<'_>, owners: Owners) {
-    for attachment in &topic.attachments {
+    let is_internal = topic.name.starts_with(REPARTITION_PREFIX);
+    for (at, attachment) in topic.attachments.iter().enumerate() {
         let internal = attachment.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX));
         let internal = internal.and_then(|name| image.topic(name));
         file.table("[[plugin]]");
@@ -59,12 +62,21 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
         if let Some(follow) = &attachment.follow {
             file.set("name", (key == "path" || follow.name != attachment.plugin.name).then_some(follow.name.as_str()));
             match internal {
+                Some(internal) if is_merged(&internal.name) => {}
                 Some(internal) => file.set("repartition", internal.partitions.len()),
                 None => file.set("outputs", attachment.outputs.clone()),
             }
+            let mut later = topic.chain_of(&follow.name).into_iter().skip_while(|it| *it != attachment).skip(1);
+            let is_known = key == "use" && is_known_to_keep_keys(&attachment.plugin.name);
+            if !is_known && later.any(|it| it.follow.as_ref().is_some_and(|it| it.state_bytes.is_some())) {
+                file.set("repartition", false);
+            }
             // By default, only the readers of internal topics delete what they have processed.
-            let is_default = follow.deletes_processed == topic.name.starts_with(REPARTITION_PREFIX);
+            let is_default = follow.deletes_processed == (is_internal && at == 0);
             file.set("keep", (!is_default).then_some(!follow.deletes_processed));
+            if is_merged(&topic.name) && at == 0 {
+                write_inputs(file, topic, follow);
+            }
             write_follow(file, follow);
             if topic.control(&follow.name).paused {
                 file.notes.push(format!("the plugin {} is paused, and would run in another cluster", follow.name));
@@ -74,10 +86,25 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
         file.owner(attachment.owner.as_ref(), owners);
         internal.into_iter().for_each(|internal| plugins(file, image, internal, is_registered, owners));
     }
+    // An aggregate that is the first step of its chain gets a copy of the topic.
+    let copies = topic.feeds.iter().flat_map(|feed| &feed.outputs).filter(|name| topic_of_file(name) == topic.name);
+    for merged in copies.filter_map(|name| image.topic(name)) {
+        plugins(file, image, merged, is_registered, owners);
+    }
+}
+
+/// Writes what the aggregate of a merged topic reads.
+fn write_inputs(file: &mut ExportedFile, merged: &Topic, follow: &Follow) {
+    for (key, broadcast) in [("inputs", false), ("broadcast", true)] {
+        let others =
+            follow.inputs.iter().filter(|it| it.broadcast == broadcast && it.topic != topic_of_file(&merged.name));
+        file.set(key, Vec::from_iter(others.map(|input| input.topic.clone())));
+    }
+    file.set("partitions", merged.partitions.len());
 }
 
 fn write_follow(file: &mut ExportedFile, follow: &Follow) {
-    let from = match follow.from {
+    let from = match follow.inputs.first().map_or(follow.from, |input| input.from) {
         StartAt::Beginning => None,
         StartAt::Now => Some("now".to_owned()),
         StartAt::Offset(offset) => Some(offset.to_string()),

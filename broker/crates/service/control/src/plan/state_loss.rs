@@ -6,8 +6,8 @@
 use super::Desired;
 use millrace_builtins::builtins;
 use millrace_config::units;
-use millrace_plugin_host::zone_rules;
 use millrace_metadata::{Attachment, Follow, Image, is_merged, topic_of_file};
+use millrace_plugin_host::zone_rules;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -143,11 +143,17 @@ impl<'a> Builder<'a> {
         let (Some(own), all, image) = (self.topic(&topic.name), self.usage, self.image) else { return };
         // The part from which the next plugin before the topic gets its records, with their number.
         let mut last = topic.view_of.and_then(|_| Some((self.topic(&image.source(topic).name)?, None)));
+        // The part from which the next plugin at the follow stage gets them.
+        let mut source = own;
         for (at, attachment) in topic.attachments.iter().enumerate() {
             let usage = usage_of(topic, at, all.get(&topic.name).into_iter().flatten()).cloned().unwrap_or_default();
             let part = own + 1 + at;
-            if attachment.follow.is_some() {
-                self.link_follower(own, part, attachment, &usage);
+            if let Some(follow) = &attachment.follow {
+                for input in follow.open_inputs() {
+                    self.link(self.topic(&input.topic), Some(own), EdgeKind::Records, None);
+                }
+                self.link_follower(source, part, attachment, &usage);
+                source = if attachment.passes_on() { part } else { own };
             } else {
                 self.link(last.map(|(from, _)| from), Some(part), EdgeKind::Records, Some(usage.records));
                 last = Some((part, Some(usage.kept)));
