@@ -36,9 +36,9 @@
 //!
 //! # Aggregates and tables
 //!
-//! [`macro@aggregate`] keeps [`State`] and emits any number of records; [`window`] groups records by time. A plugin of any kind
-//! can [`look_up`] keys in a compacted topic, and [`look_up_at`] finds their earlier values. An aggregate can read several [`inputs`], and write
-//! [to](NewRecord::to) several outputs.
+//! [`macro@aggregate`] keeps [`State`] and emits any number of records; [`window`] groups records by time, and a [`timer`] acts later.
+//! A plugin of any kind can [`look_up`] keys in a compacted topic, and [`look_up_at`] finds their earlier values.
+//! An aggregate can read several [`inputs`], and write [to](NewRecord::to) several outputs.
 //!
 //! ```
 //! use millrace::testing::{TestBatch, TestRecord};
@@ -102,12 +102,15 @@ pub mod http;
 pub mod inputs;
 #[cfg(not(target_arch = "wasm32"))]
 mod native_state;
+#[cfg(not(target_arch = "wasm32"))]
+mod native_timers;
 mod outputs;
 mod reads;
 mod record;
 mod route;
 mod state;
 pub mod testing;
+pub mod timer;
 pub mod window;
 
 pub use aggregate::IntoEmitted;

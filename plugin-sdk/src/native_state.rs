@@ -19,6 +19,14 @@ struct Store {
     /// The stream time before the current record, and the entries that were replaced since.
     time_before: i64,
     replaced: Vec<(Vec<u8>, Option<Entry>)>,
+    firing: Option<Firing>,
+}
+
+/// The time of a timer that fires, and the stream time and the record's time that apply again after it.
+#[derive(Clone, Copy)]
+pub(crate) struct Firing {
+    pub time: i64,
+    pub times: (i64, i64),
 }
 
 thread_local! {
@@ -51,6 +59,7 @@ pub(crate) fn clear() {
 pub(crate) fn begin_record(timestamp: i64) -> i64 {
     STATE.with_borrow_mut(|store| {
         store.replaced.clear();
+        store.firing = None;
         (store.time_before, store.record_time) = (store.time, store.time.max(timestamp));
         if !store.is_held {
             store.time = store.record_time;
@@ -99,6 +108,31 @@ pub(crate) fn wake_at(time: i64) {
 
 pub(crate) fn requested_wake() -> Option<i64> {
     STATE.with_borrow(|store| store.wake_at)
+}
+
+pub(crate) fn firing() -> Option<Firing> {
+    STATE.with_borrow(|store| store.firing)
+}
+
+/// Sets the stream time back to that of a timer.
+pub(crate) fn begin_firing(firing: Firing, time: i64) {
+    STATE.with_borrow_mut(|store| (store.firing, store.time, store.record_time) = (Some(firing), time, time));
+}
+
+/// Restores the stream time and the record's time. Returns them, and the stream time that the timers have reached.
+pub(crate) fn end_firing() -> ((i64, i64), i64) {
+    STATE.with_borrow_mut(|store| {
+        let reached = if store.firing.is_some() { store.time } else { store.time_before };
+        if let Some(firing) = store.firing.take() {
+            (store.time, store.record_time) = firing.times;
+        }
+        ((store.time, store.record_time), reached)
+    })
+}
+
+/// Returns the timestamp of the current record if it is ahead of the stream time.
+pub(crate) fn time_if_ahead() -> Option<i64> {
+    STATE.with_borrow(|store| (store.record_time > store.time).then_some(store.record_time))
 }
 
 pub(crate) fn late(_index: u32) {

@@ -33,9 +33,9 @@ pub fn look_up_at(key: impl AsRef<[u8]>, time: i64) -> Result<Option<Vec<u8>>, S
 /// Changes are committed together with the emitted records. Those for a record that is rejected, or on which the plugin fails, are undone.
 #[derive(Debug)]
 pub struct State {
-    time: i64,
+    pub(crate) time: i64,
     /// The timestamp of the current record.
-    timestamp: i64,
+    pub(crate) timestamp: i64,
     /// The index of the current record in its batch, or `None` in a call without records.
     pub(crate) index: Option<u32>,
     /// The earliest time for which this call has asked to be woken.

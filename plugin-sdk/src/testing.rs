@@ -34,6 +34,7 @@
 
 use crate::answer::{AS_IT_WAS, DROP, KEEP, NULL, RECORD, REJECT, VALUE, put_bytes};
 use crate::inputs::LazyOrigins;
+use crate::timer::{Timer, after_timers};
 use crate::{Batch, Change, Changes, IntoEmitted, Keep, NewRecord, Output, Record, Routes, State};
 
 /// Sets the topics in the `outputs` of the attachment. They are those of this thread, so each test has its own.
@@ -115,6 +116,18 @@ pub fn advance_time<R: IntoEmitted>(
         emitted.extend(wake(&mut state()).into_emitted()?);
     }
     Ok(emitted)
+}
+
+/// Advances the stream time as [`advance_time`] does. Calls `fire` with each timer on the way, and returns what it emits.
+///
+/// # Errors
+/// Fails with the first error of `fire`.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn fire_timers<R: IntoEmitted>(
+    time: i64,
+    mut fire: impl FnMut(&Timer, &mut State) -> R,
+) -> Result<Vec<NewRecord>, String> {
+    advance_time(time, |state| after_timers(state, &mut fire, |_| None))
 }
 
 /// Returns the number of records that were reported as late on this thread.
@@ -244,6 +257,15 @@ impl TestBatch {
         let mut state = State::new();
         let process = |record| crate::aggregate::process(record, &mut state, |record, state| aggregate(&record, state));
         self.batch().records().map(process).collect()
+    }
+
+    /// Like [`Self::aggregate`], but calls `fire` with the timers that are due before each record. Their results come before those of the record.
+    pub fn aggregate_with_timers<R: IntoEmitted, T: IntoEmitted>(
+        &self,
+        mut aggregate: impl FnMut(&Record<'_>, &mut State) -> R,
+        mut fire: impl FnMut(&Timer, &mut State) -> T,
+    ) -> Vec<Result<Vec<NewRecord>, String>> {
+        self.aggregate(|record, state| after_timers(state, &mut fire, |state| aggregate(record, state)))
     }
 
     /// Calls a router of the `batch` form and returns its answer for each record: the outputs, or the reason why it is rejected.

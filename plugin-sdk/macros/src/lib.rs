@@ -62,6 +62,8 @@ pub fn route(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// `#[millrace::aggregate(wake = close)]` names a second function, which has the same parameters without the record. It is called when
 /// the stream time reaches a time that was passed to `State::wake_at`, so windows can close without a further record. An error stops the plugin.
+///
+/// `#[millrace::aggregate(timer = alert)]` names the function that gets the timers of `millrace::timer`. It has `&Timer` in place of the record.
 #[proc_macro_attribute]
 pub fn aggregate(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand(&AGGREGATE, arguments.into(), item.into()).unwrap_or_else(|error| error.to_compile_error()).into()
@@ -117,7 +119,7 @@ const AGGREGATE: Kind = Kind {
 };
 
 fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
-    let Arguments { whole_batch, reads, wake, caller } = Arguments::parse(kind, arguments)?;
+    let Arguments { whole_batch, reads, wake, timer, caller } = Arguments::parse(kind, arguments)?;
     let has_reads = reads.is_some();
     let declare = reads.map(|reads| {
         quote! {
@@ -134,18 +136,21 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
         (false, false) => Signature::of(&function, 1, "`&Record`"),
     }?;
     let config = &signature.config;
-    let call = call(kind, whole_batch, &function.sig.ident, &signature);
+    let call = call(kind, whole_batch, (&function.sig.ident, timer.as_ref()), &signature);
     let call = match function.sig.asyncness {
         Some(keyword) => call_async(kind, whole_batch || has_reads, &function.sig.ident, &signature)
             .map_err(|message| syn::Error::new(keyword.span, message))?,
         None => call,
     };
+    let declare_timers = timer.is_some().then(|| quote!(::millrace::bindings::timers::declare();));
     let declare_wake = wake.is_some().then(|| quote!(::millrace::bindings::event_time::declare();));
-    let wake = wake.map(|wake| {
+    let wake = (wake.is_some() || timer.is_some()).then(|| {
         let config = signature.wants_config.then(|| quote!(, config));
+        let nothing = quote!(::core::option::Option::<::millrace::NewRecord>::None);
+        let wake = after_timers(timer.as_ref(), &signature, wake.map_or(nothing, |wake| quote!(#wake(state #config))));
         quote! {
             if batch.index.is_empty() {
-                return ::millrace::__private::aggregate_wake(|state| #wake(state #config));
+                return ::millrace::__private::aggregate_wake(|state| #wake);
             }
         }
     });
@@ -166,6 +171,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
                     CONFIG.set(&setup.config, &setup.context)?;
                     #declare
                     #declare_wake
+                    #declare_timers
                     #expect_caller
                     ::core::result::Result::Ok(())
                 }
@@ -219,8 +225,22 @@ fn caller_parts(wanted: &Expr) -> (Tokens, Tokens) {
     (check, export)
 }
 
+/// Generates code that fires the timers, if the plugin has a function for them, and then evaluates `rest`.
+fn after_timers(timer: Option<&syn::Path>, signature: &Signature, rest: Tokens) -> Tokens {
+    let Some(timer) = timer else { return rest };
+    let config = signature.wants_config.then(|| quote!(, config));
+    quote! {
+        ::millrace::timer::after_timers(state, |__timer, state| #timer(__timer, state #config), |state| { let _ = &state; #rest })
+    }
+}
+
 /// Generates the call of the plugin's function.
-fn call(kind: &Kind, whole_batch: bool, function: &Ident, signature: &Signature) -> Tokens {
+fn call(
+    kind: &Kind,
+    whole_batch: bool,
+    (function, timer): (&Ident, Option<&syn::Path>),
+    signature: &Signature,
+) -> Tokens {
     let config = signature.wants_config.then(|| quote!(, config));
     let unused = (!signature.wants_config).then(|| quote!(let _ = config;));
     if whole_batch && let Some(call_batch) = kind.call_batch.map(ident) {
@@ -229,7 +249,8 @@ fn call(kind: &Kind, whole_batch: bool, function: &Ident, signature: &Signature)
     let call_each = ident(kind.call_each);
     let record = if signature.borrows_record { quote!(&record) } else { quote!(record) };
     let state = kind.has_state.then(|| quote!(, state));
-    quote! {{ #unused ::millrace::__private::#call_each(&batch, |record #state| #function(#record #state #config)) }}
+    let each = after_timers(timer, signature, quote!(#function(#record #state #config)));
+    quote! {{ #unused ::millrace::__private::#call_each(&batch, |record #state| #each) }}
 }
 
 /// Generates the calls of a function that awaits requests. `has_arguments` is true with `batch` or `reads`.
@@ -264,6 +285,7 @@ struct Arguments {
     whole_batch: bool,
     reads: Option<Expr>,
     wake: Option<syn::Path>,
+    timer: Option<syn::Path>,
     caller: Option<Expr>,
 }
 
@@ -277,11 +299,13 @@ impl Arguments {
                 found.whole_batch = true;
             } else if argument.path.is_ident("wake") && kind.has_state {
                 found.wake = Some(argument.value()?.parse()?);
+            } else if argument.path.is_ident("timer") && kind.has_state {
+                found.timer = Some(argument.value()?.parse()?);
             } else if argument.path.is_ident("caller") && [FILTER.name, TRANSFORM.name].contains(&kind.name) {
                 let has_value = argument.input.peek(syn::Token![=]);
                 found.caller = Some(if has_value { argument.value()?.parse()? } else { syn::parse_quote!(true) });
             } else {
-                let known = "there is `reads = …`, for filters and transforms `caller`, for aggregates `wake = …`, and for other plugins `batch`";
+                let known = "there is `reads = …`, for filters and transforms `caller`, for aggregates `wake = …` and `timer = …`, and for other plugins `batch`";
                 return Err(argument.error(format!("unknown argument: {known}")));
             }
             Ok(())

@@ -488,6 +488,248 @@ pub mod millrace {
                 }
             }
         }
+        /// Timers by record time, for an aggregate. It needs the grant `state`. The broker stores the timers and says when they fire.
+        ///
+        /// For each record, the plugin calls `state.begin-record`, then `next` until that returns none, and only then handles the record. In a call
+        /// without records (see `event-time.declare`), it does the same after `state.begin-record` with 0. It emits the results of a timer for the
+        /// index of that record, and sets all their parts. If it fails on a timer, it rejects that record. The broker then fires the timer in a call
+        /// without records, so that the failure stops the plugin and no record is lost.
+        ///
+        /// The timers are entries of the state whose keys begin with `timer/` and `timers/`, so they are committed and undone with it.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod timers {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            use super::super::super::_rt;
+            /// A timer that fires. It is no longer set.
+            #[derive(Clone)]
+            pub struct Timer {
+                pub key: _rt::Vec<u8>,
+                /// The time for which it was set.
+                pub time: i64,
+                pub value: _rt::Vec<u8>,
+                /// The stream time until the next call of `next`. It is later than `time` only if the timer was set for a time that had passed.
+                pub stream_time: i64,
+            }
+            impl ::core::fmt::Debug for Timer {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("Timer")
+                        .field("key", &self.key)
+                        .field("time", &self.time)
+                        .field("value", &self.value)
+                        .field("stream-time", &self.stream_time)
+                        .finish()
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Call it in `configure`. From then on, `aggregate` can get a batch without records. Without this call, the import of the interface has no
+            /// effect, and its other functions trap.
+            #[allow(async_fn_in_trait)]
+            pub fn declare() -> () {
+                unsafe {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "declare"]
+                        fn wit_import0();
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import0() {
+                        unreachable!()
+                    }
+                    wit_import0();
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Sets the timer of a key, and replaces the one that it has. If the current record is ahead of the stream time, that happens when the
+            /// stream time reaches the record, so the earlier timer can still fire.
+            ///
+            /// Fails if the time is negative, if key and value together have more than 64 KiB, or if a timer fires and the time is not after that of
+            /// this timer. The plugin should reject the record with the error.
+            #[allow(async_fn_in_trait)]
+            pub fn set(
+                key: &[u8],
+                time: i64,
+                value: &[u8],
+            ) -> ::core::result::Result<(), _rt::String> {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 3 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 3
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let vec0 = key;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let vec1 = value;
+                    let ptr1 = vec1.as_ptr().cast::<u8>();
+                    let len1 = vec1.len();
+                    let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "set"]
+                        fn wit_import3(
+                            _: *mut u8,
+                            _: usize,
+                            _: i64,
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                        );
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import3(
+                        _: *mut u8,
+                        _: usize,
+                        _: i64,
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import3(
+                        ptr0.cast_mut(),
+                        len0,
+                        _rt::as_i64(&time),
+                        ptr1.cast_mut(),
+                        len1,
+                        ptr2,
+                    );
+                    let l4 = i32::from(*ptr2.add(0).cast::<u8>());
+                    let result8 = match l4 {
+                        0 => {
+                            let e = ();
+                            Ok(e)
+                        }
+                        1 => {
+                            let e = {
+                                let l5 = *ptr2
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l6 = *ptr2
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let len7 = l6;
+                                let bytes7 = _rt::Vec::from_raw_parts(
+                                    l5.cast(),
+                                    len7,
+                                    len7,
+                                );
+                                _rt::string_lift(bytes7)
+                            };
+                            Err(e)
+                        }
+                        _ => _rt::invalid_enum_discriminant(),
+                    };
+                    result8
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Removes the timer of a key, if it has one. For a record that is ahead of the stream time, it waits as `set` does.
+            #[allow(async_fn_in_trait)]
+            pub fn cancel(key: &[u8]) -> () {
+                unsafe {
+                    let vec0 = key;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "cancel"]
+                        fn wit_import1(_: *mut u8, _: usize);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: *mut u8, _: usize) {
+                        unreachable!()
+                    }
+                    wit_import1(ptr0.cast_mut(), len0);
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns the next timer that the stream time has reached, in the order of time and key, and sets the stream time back to that of the
+            /// timer. If there is none, the stream time is that of `state.begin-record` again.
+            ///
+            /// A call without records gets at most 1,000 timers, and the broker makes further calls. A call with records ends with a trap after 10,000.
+            /// The broker then fires them in calls without records, and passes the record again. A large timer counts as several.
+            #[allow(async_fn_in_trait)]
+            pub fn next() -> ::core::option::Option<Timer> {
+                unsafe {
+                    #[repr(align(8))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 24 + 4 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 24
+                            + 4 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "next"]
+                        fn wit_import1(_: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: *mut u8) {
+                        unreachable!()
+                    }
+                    wit_import1(ptr0);
+                    let l2 = i32::from(*ptr0.add(0).cast::<u8>());
+                    let result11 = match l2 {
+                        0 => None,
+                        1 => {
+                            let e = {
+                                let l3 = *ptr0.add(8).cast::<*mut u8>();
+                                let l4 = *ptr0
+                                    .add(8 + 1 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let len5 = l4;
+                                let l6 = *ptr0
+                                    .add(8 + 2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<i64>();
+                                let l7 = *ptr0
+                                    .add(16 + 2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l8 = *ptr0
+                                    .add(16 + 3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let len9 = l8;
+                                let l10 = *ptr0
+                                    .add(16 + 4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<i64>();
+                                Timer {
+                                    key: <_ as From<
+                                        _rt::Vec<_>,
+                                    >>::from(_rt::Vec::from_raw_parts(l3.cast(), len5, len5)),
+                                    time: l6,
+                                    value: <_ as From<
+                                        _rt::Vec<_>,
+                                    >>::from(_rt::Vec::from_raw_parts(l7.cast(), len9, len9)),
+                                    stream_time: l10,
+                                }
+                            };
+                            Some(e)
+                        }
+                        _ => _rt::invalid_enum_discriminant(),
+                    };
+                    result11
+                }
+            }
+        }
         /// A compacted topic as a table, for plugins of any kind at any stage. The topic file grants it with `table`.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod table {
@@ -6194,9 +6436,9 @@ mod _rt {
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2775] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xbd\x14\x01A\x02\x01\
-A!\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\x04\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2950] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xec\x15\x01A\x02\x01\
+A#\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\x04\
 \0\x0bundo-record\x01\x01\x01p}\x01k\x02\x01@\x01\x03key\x02\0\x03\x04\0\x03get\x01\
 \x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03put\x01\
 \x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01p\x08\
@@ -6205,59 +6447,63 @@ millrace:plugin/state@0.1.0\x05\0\x01B\x0e\x01@\0\x01\0\x04\0\x07declare\x01\0\x
 @\x01\x04timex\x01\0\x04\0\x07wake-at\x01\x01\x01@\x01\x05indexy\x01\0\x04\0\x04\
 late\x01\x02\x01p}\x01@\x03\x03key\x03\x05value\x03\x05untilx\x01\0\x04\0\x04kee\
 p\x01\x04\x01kx\x01o\x02\x03\x05\x01k\x06\x01@\x01\x03key\x03\0\x07\x04\0\x04kep\
-t\x01\x08\x03\0\x20millrace:plugin/event-time@0.1.0\x05\x01\x01B\x04\x01p}\x01k\0\
-\x01@\x01\x03key\0\0\x01\x04\0\x03get\x01\x02\x03\0\x1bmillrace:plugin/table@0.1\
-.0\x05\x02\x01B\x05\x01p}\x01k\0\x01j\x01\x01\x01s\x01@\x02\x03key\0\x04timex\0\x02\
-\x04\0\x06get-at\x01\x03\x03\0#millrace:plugin/table-history@0.1.0\x05\x03\x01B\x14\
-\x01o\x02ss\x01p\0\x01p}\x01r\x04\x06methods\x03urls\x07headers\x01\x04body\x02\x04\
-\0\x07request\x03\0\x03\x01r\x03\x06status{\x07headers\x01\x04body\x02\x04\0\x08\
-response\x03\0\x05\x01k\x06\x01ks\x01r\x03\x05indexy\x08response\x07\x07failure\x08\
-\x04\0\x04turn\x03\0\x09\x01k\x02\x01p\x0b\x01@\x01\x04keys\x0c\x01\0\x04\0\x05b\
-egin\x01\x0d\x01@\x01\x07request\x04\x01\0\x04\0\x04send\x01\x0e\x01k\x0a\x01@\0\
-\0\x0f\x04\0\x04next\x01\x10\x03\0\x1amillrace:plugin/http@0.1.0\x05\x04\x01B\x02\
-\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\x04\0\x07declare\x01\0\x03\
-\0\x1bmillrace:plugin/reads@0.1.0\x05\x05\x01B\x0e\x01o\x02ss\x01p\0\x04\0\x08se\
-ttings\x03\0\x01\x01m\x05\x04text\x08password\x07boolean\x07integer\x05texts\x04\
-\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04kind\x04\x08required\x7f\x07\
-default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\x01r\x02\x05fields\x06rea\
-sons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09retriable\x7f\x04\0\x07fa\
-ilure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05county\x06config\x02\x04\0\x04\
-task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.0\x05\x06\x01B\x02\x01@\
-\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\0\x03\0\x1dmillrace:plugi\
-n/waiting@0.1.0\x05\x07\x02\x03\0\x06\x07failure\x01B+\x02\x03\x02\x01\x08\x04\0\
-\x07failure\x03\0\0\x01p}\x01k\x02\x01r\x02\x07settings\x07content\x03\x04\0\x05\
-store\x03\0\x04\x01r\x04\x07trusted\x05\x0bcertificate\x05\x03key\x05\x08passwor\
-d\x05\x04\0\x06stores\x03\0\x06\x01m\x03\x04none\x09authority\x04full\x04\0\x0cv\
-erification\x03\0\x08\x01m\x03\x04none\x09requested\x08required\x04\0\x0bclient-\
-auth\x03\0\x0a\x01q\x04\x09handshake\0\0\x04open\0\0\x06closed\0\0\x06failed\x01\
-\x01\0\x04\0\x05state\x03\0\x0c\x01r\x03\x04data\x02\x05reply\x02\x05state\x0d\x04\
-\0\x08received\x03\0\x0e\x04\0\x06config\x03\x01\x04\0\x07session\x03\x01\x01ps\x01\
-i\x10\x01j\x01\x13\x01\x01\x01@\x03\x06stores\x07\x0cverification\x09\x09protoco\
-ls\x12\0\x14\x04\0\x15[static]config.client\x01\x15\x01@\x02\x06stores\x07\x0bcl\
-ient-auth\x0b\0\x14\x04\0\x15[static]config.server\x01\x16\x01h\x10\x01@\x01\x04\
-self\x17\x01\0\x04\0\x1c[method]config.use-for-https\x01\x18\x01i\x11\x01j\x01\x19\
-\x01\x01\x01@\x02\x06config\x17\x04hosts\0\x1a\x04\0\x17[static]session.connect\x01\
-\x1b\x01@\x01\x06config\x17\0\x1a\x04\0\x16[static]session.accept\x01\x1c\x01h\x11\
-\x01@\x02\x04self\x1d\x05bytes\x02\0\x0f\x04\0\x17[method]session.decrypt\x01\x1e\
-\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[method]session.encrypt\x01\x1f\
-\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session.close\x01\x20\x01@\x01\x04s\
-elf\x1d\0\x03\x04\0\x20[method]session.server-end-point\x01!\x03\0\x19millrace:p\
-lugin/tls@0.1.0\x05\x09\x01B\x06\x01ps\x01p}\x01r\x02\x06topics\0\x05index\x01\x04\
-\0\x07origins\x03\0\x02\x01@\0\0\x03\x04\0\x03get\x01\x04\x03\0\x1cmillrace:plug\
-in/inputs@0.1.0\x05\x0a\x01B\x03\x01py\x01@\x01\x07outputs\0\x01\0\x04\0\x06choo\
-se\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.0\x05\x0b\x01B\x04\x01@\0\x01\0\x04\
-\0\x11declare-any-order\x01\0\x01@\x01\x0cmillisecondsx\x01\0\x04\0\x0ddeclare-d\
-elay\x01\x01\x03\0\x1emillrace:plugin/ordering@0.1.0\x05\x0c\x01B\x06\x01p}\x01p\
-y\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\x01r\x02\x05indexy\x06\
-reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.1.0\x05\x0d\
-\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05error\x04\0\x05level\x03\
-\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\x02\x03\0\x1dmillr\
-ace:plugin/logging@0.1.0\x05\x0e\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\0\x1b\
-millrace:plugin/clock@0.1.0\x05\x0f\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\x03\0\
-\x1cmillrace:plugin/random@0.1.0\x05\x10\x04\00millrace:sdk/all-with-all-of-its-\
-exports-removed\x04\0\x0b)\x01\0#all-with-all-of-its-exports-removed\x03\0\0\0G\x09\
-producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rus\
-t\x060.61.1";
+t\x01\x08\x03\0\x20millrace:plugin/event-time@0.1.0\x05\x01\x01B\x0d\x01p}\x01r\x04\
+\x03key\0\x04timex\x05value\0\x0bstream-timex\x04\0\x05timer\x03\0\x01\x01@\0\x01\
+\0\x04\0\x07declare\x01\x03\x01j\0\x01s\x01@\x03\x03key\0\x04timex\x05value\0\0\x04\
+\x04\0\x03set\x01\x05\x01@\x01\x03key\0\x01\0\x04\0\x06cancel\x01\x06\x01k\x02\x01\
+@\0\0\x07\x04\0\x04next\x01\x08\x03\0\x1cmillrace:plugin/timers@0.1.0\x05\x02\x01\
+B\x04\x01p}\x01k\0\x01@\x01\x03key\0\0\x01\x04\0\x03get\x01\x02\x03\0\x1bmillrac\
+e:plugin/table@0.1.0\x05\x03\x01B\x05\x01p}\x01k\0\x01j\x01\x01\x01s\x01@\x02\x03\
+key\0\x04timex\0\x02\x04\0\x06get-at\x01\x03\x03\0#millrace:plugin/table-history\
+@0.1.0\x05\x04\x01B\x14\x01o\x02ss\x01p\0\x01p}\x01r\x04\x06methods\x03urls\x07h\
+eaders\x01\x04body\x02\x04\0\x07request\x03\0\x03\x01r\x03\x06status{\x07headers\
+\x01\x04body\x02\x04\0\x08response\x03\0\x05\x01k\x06\x01ks\x01r\x03\x05indexy\x08\
+response\x07\x07failure\x08\x04\0\x04turn\x03\0\x09\x01k\x02\x01p\x0b\x01@\x01\x04\
+keys\x0c\x01\0\x04\0\x05begin\x01\x0d\x01@\x01\x07request\x04\x01\0\x04\0\x04sen\
+d\x01\x0e\x01k\x0a\x01@\0\0\x0f\x04\0\x04next\x01\x10\x03\0\x1amillrace:plugin/h\
+ttp@0.1.0\x05\x05\x01B\x02\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\
+\x04\0\x07declare\x01\0\x03\0\x1bmillrace:plugin/reads@0.1.0\x05\x06\x01B\x0e\x01\
+o\x02ss\x01p\0\x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08password\x07boole\
+an\x07integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04\
+kind\x04\x08required\x7f\x07default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\
+\x01r\x02\x05fields\x06reasons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09\
+retriable\x7f\x04\0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05cou\
+nty\x06config\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@\
+0.1.0\x05\x07\x01B\x02\x01@\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\
+\0\x03\0\x1dmillrace:plugin/waiting@0.1.0\x05\x08\x02\x03\0\x07\x07failure\x01B+\
+\x02\x03\x02\x01\x09\x04\0\x07failure\x03\0\0\x01p}\x01k\x02\x01r\x02\x07setting\
+s\x07content\x03\x04\0\x05store\x03\0\x04\x01r\x04\x07trusted\x05\x0bcertificate\
+\x05\x03key\x05\x08password\x05\x04\0\x06stores\x03\0\x06\x01m\x03\x04none\x09au\
+thority\x04full\x04\0\x0cverification\x03\0\x08\x01m\x03\x04none\x09requested\x08\
+required\x04\0\x0bclient-auth\x03\0\x0a\x01q\x04\x09handshake\0\0\x04open\0\0\x06\
+closed\0\0\x06failed\x01\x01\0\x04\0\x05state\x03\0\x0c\x01r\x03\x04data\x02\x05\
+reply\x02\x05state\x0d\x04\0\x08received\x03\0\x0e\x04\0\x06config\x03\x01\x04\0\
+\x07session\x03\x01\x01ps\x01i\x10\x01j\x01\x13\x01\x01\x01@\x03\x06stores\x07\x0c\
+verification\x09\x09protocols\x12\0\x14\x04\0\x15[static]config.client\x01\x15\x01\
+@\x02\x06stores\x07\x0bclient-auth\x0b\0\x14\x04\0\x15[static]config.server\x01\x16\
+\x01h\x10\x01@\x01\x04self\x17\x01\0\x04\0\x1c[method]config.use-for-https\x01\x18\
+\x01i\x11\x01j\x01\x19\x01\x01\x01@\x02\x06config\x17\x04hosts\0\x1a\x04\0\x17[s\
+tatic]session.connect\x01\x1b\x01@\x01\x06config\x17\0\x1a\x04\0\x16[static]sess\
+ion.accept\x01\x1c\x01h\x11\x01@\x02\x04self\x1d\x05bytes\x02\0\x0f\x04\0\x17[me\
+thod]session.decrypt\x01\x1e\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[me\
+thod]session.encrypt\x01\x1f\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session\
+.close\x01\x20\x01@\x01\x04self\x1d\0\x03\x04\0\x20[method]session.server-end-po\
+int\x01!\x03\0\x19millrace:plugin/tls@0.1.0\x05\x0a\x01B\x06\x01ps\x01p}\x01r\x02\
+\x06topics\0\x05index\x01\x04\0\x07origins\x03\0\x02\x01@\0\0\x03\x04\0\x03get\x01\
+\x04\x03\0\x1cmillrace:plugin/inputs@0.1.0\x05\x0b\x01B\x03\x01py\x01@\x01\x07ou\
+tputs\0\x01\0\x04\0\x06choose\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.0\x05\
+\x0c\x01B\x04\x01@\0\x01\0\x04\0\x11declare-any-order\x01\0\x01@\x01\x0cmillisec\
+ondsx\x01\0\x04\0\x0ddeclare-delay\x01\x01\x03\0\x1emillrace:plugin/ordering@0.1\
+.0\x05\x0d\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\
+\0\x02\x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillr\
+ace:plugin/types@0.1.0\x05\x0e\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04wa\
+rn\x05error\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\
+\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x0f\x01B\x02\x01@\0\0\
+x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x10\x01B\x02\x01@\0\
+\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x11\x04\00mill\
+race:sdk/all-with-all-of-its-exports-removed\x04\0\x0b)\x01\0#all-with-all-of-it\
+s-exports-removed\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compone\
+nt\x070.258.3\x10wit-bindgen-rust\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

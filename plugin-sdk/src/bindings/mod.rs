@@ -11,6 +11,6 @@ mod worlds;
 pub use interfaces::exports::millrace::plugin::{aggregate, caller, filter, route, sink, source, transform};
 pub use interfaces::millrace::plugin::{
     clock, connector_types, event_time, http, inputs, logging, ordering, outputs, random, reads, state, table,
-    table_history, tls, types, waiting,
+    table_history, timers, tls, types, waiting,
 };
 pub use worlds::*;

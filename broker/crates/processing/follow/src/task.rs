@@ -280,9 +280,9 @@ impl Task {
             }
             self.process(partition, changelog, extent, &mut work).await?
         };
-        let Work { claim, timekeeper, balances, .. } = work;
+        let Work { claim, timekeeper, balances, has_fired_timers, .. } = work;
         let progress = timekeeper.progress(offset, changelog.map(|it| &it.state));
-        let has_changed = offset > extent.start || has_closed || self.is_merged();
+        let has_changed = offset > extent.start || has_closed || has_fired_timers || self.is_merged();
         if has_changed || halted.is_none() && progress != claim.progress {
             claim.progress = progress;
             claim.cursor = timekeeper.merge.as_ref().map(|merge| merge.cursor().clone()).unwrap_or_default();
@@ -333,6 +333,10 @@ impl Task {
                 self.close_windows(next, work).await?;
                 changelog.write(&self.io, &mut work.claim.producer, next).await?;
             }
+            if next == offset {
+                // The record waits for timers. Those that have fired are committed, because the rest can take any time.
+                break;
+            }
             offset = next;
         }
         Ok((offset, None))
@@ -357,7 +361,15 @@ impl Task {
             all.push(stores);
         }
         let balances = vec![RecordBalance::default(); all.len()];
-        Ok(Work { claim, timekeeper, stores: all, balances, codec: Compression::None, is_redrive: false })
+        Ok(Work {
+            claim,
+            timekeeper,
+            stores: all,
+            balances,
+            codec: Compression::None,
+            is_redrive: false,
+            has_fired_timers: false,
+        })
     }
 
     /// Commits a transaction, and then counts the outcomes of its records for each step.

@@ -391,7 +391,10 @@ impl Timekeeper {
     /// Lists a failure in a call without records, and returns it as the error of the task. No lag shows it, because no record waits.
     pub fn fail(&mut self, task: &Task, reason: String) -> FollowError {
         self.has_failed = true;
-        let cause = format!("the plugin cannot close the windows of partition {}: {reason}", task.at.partition);
+        let cause = format!(
+            "the plugin cannot close the windows or fire the timers of partition {}: {reason}",
+            task.at.partition
+        );
         self.halted.report_for(FAILURE_LISTED, cause, "fix the cause; the plugin then continues automatically");
         FollowError::Halted { reason, record: None }
     }

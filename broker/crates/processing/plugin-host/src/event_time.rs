@@ -54,6 +54,11 @@ impl Entries {
         expires.saturating_add(self.record_time() - self.time)
     }
 
+    /// Returns the time up to which the guest is woken if the caller asks for `until`.
+    fn due_until(&self, until: i64) -> i64 {
+        until.max(self.time).max(self.event_time.timers.awaited)
+    }
+
     pub(crate) fn wake_at(&mut self, time: i64) {
         self.event_time.wake_at = Some(self.event_time.wake_at.map_or(time, |earlier| earlier.min(time)));
     }
@@ -84,7 +89,7 @@ impl KeyedStore {
     /// Returns true if the guest has asked to be woken up to this time, or up to the stream time.
     pub fn is_due(&self, until: i64) -> bool {
         let entries = self.lock();
-        entries.event_time.wake_at.is_some_and(|wake_at| wake_at <= until.max(entries.time))
+        entries.event_time.wake_at.is_some_and(|wake_at| wake_at <= entries.due_until(until))
     }
 
     /// Returns false if the guest has been called and has never scanned the state. It then cannot find the windows that a later time closes.
@@ -107,9 +112,9 @@ impl KeyedStore {
     }
 
     /// Advances the stream time to the request of the guest, if that is due. Returns the stream time.
-    fn take_due(&self, until: i64) -> Option<i64> {
+    pub(crate) fn take_due(&self, until: i64) -> Option<i64> {
         let mut entries = self.lock();
-        let until = until.max(entries.time);
+        let until = entries.due_until(until);
         let due = entries.event_time.wake_at.take_if(|wake_at| *wake_at <= until)?;
         entries.advance(due);
         Some(entries.time)

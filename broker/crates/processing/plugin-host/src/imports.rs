@@ -4,7 +4,7 @@
 use crate::error::LoadError;
 use crate::keyed::{Entries, KeyedStore};
 use crate::state::{Level, State};
-use crate::{inputs, wasi, windows};
+use crate::{inputs, timers, wasi, windows};
 use millrace_plugin_types::Fault;
 use std::sync::MutexGuard;
 use wasmtime::component::{Component, ComponentNamedList, Lift, Linker, LinkerInstance, Lower, WasmList};
@@ -39,7 +39,7 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 18] = [
+pub(crate) const OURS: [&str; 19] = [
     "types",
     "connector-types",
     "logging",
@@ -50,6 +50,7 @@ pub(crate) const OURS: [&str; 18] = [
     "state",
     "event-time",
     "windows",
+    "timers",
     "inputs",
     "outputs",
     "ordering",
@@ -85,6 +86,7 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         "state" => define_state(instance),
         "event-time" => define_event_time(instance),
         "windows" => windows::define(instance),
+        "timers" => timers::define(instance),
         "inputs" => inputs::define_inputs(instance),
         "outputs" => inputs::define_outputs(instance),
         "ordering" => inputs::define_ordering(instance),

@@ -12,6 +12,7 @@
 mod table;
 
 use crate::ordered::OrderedMap;
+use crate::timers::TimerProgress;
 use crate::values::{InMemory, StoredValue, Values};
 use crate::windows::Addition;
 use millrace_model::lock;
@@ -128,6 +129,11 @@ impl KeyedStore {
         entries.remove_and_accept(most);
     }
 
+    /// Undoes the changes of the last call, including that of the stream time, without waiting for the next one.
+    pub fn undo_call(&self) {
+        self.lock().undo_call();
+    }
+
     /// Returns a few megabytes of the accepted changes that were not taken yet. The last ones come with the stream time.
     pub fn take_changes(&self) -> Result<(Option<i64>, Vec<KeyChange>), Fault> {
         let mut entries = self.lock();
@@ -207,6 +213,7 @@ pub(crate) struct EventTime {
     pub addition: Option<Addition>,
     /// The weight of the windows that the current call has closed, less that of those that it has changed since.
     pub closed: usize,
+    pub timers: TimerProgress,
 }
 
 fn is_live(value: &StoredValue, time: i64) -> bool {
@@ -223,6 +230,7 @@ impl Entries {
     pub(crate) fn begin_record(&mut self, timestamp: i64) -> i64 {
         self.before_record = (self.undo.len(), self.time);
         (self.event_time.timestamp, self.event_time.addition) = (timestamp, None);
+        self.event_time.timers.leave_record();
         if !self.event_time.is_held {
             self.time = self.record_time();
         }
@@ -233,6 +241,11 @@ impl Entries {
     pub(crate) fn begin_record_at(&mut self, timestamp: i64, time: i64) -> i64 {
         self.time = self.begin_record(timestamp).max(time);
         self.time
+    }
+
+    /// Returns the stream time before the current record.
+    pub(crate) const fn time_before_record(&self) -> i64 {
+        self.before_record.1
     }
 
     /// Advances the stream time between two calls.
@@ -251,6 +264,7 @@ impl Entries {
         }
         (self.time, self.event_time.timestamp) = (self.before_record.1, 0);
         self.event_time.addition = None;
+        self.event_time.timers.leave_record();
     }
 
     /// Undoes all changes that were not accepted.
@@ -259,6 +273,7 @@ impl Entries {
         self.undo_record();
         self.event_time.late.clear();
         self.event_time.closed = 0;
+        self.event_time.timers.leave_call();
     }
 
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Arc<[u8]>>, Fault> {

@@ -82,6 +82,7 @@ mod state;
 mod threads;
 mod ticker;
 mod time_limit;
+mod timers;
 mod values;
 mod varint;
 mod wasi;

@@ -60,6 +60,8 @@ pub(crate) struct State {
     pub(crate) can_close_windows: bool,
     /// The windows that the guest has declared.
     pub(crate) windows: Option<Windows>,
+    /// Whether the guest has declared timers.
+    pub(crate) has_timers: bool,
     /// Whether a call may wait, so that its duration says nothing about its work.
     pub(crate) waits: bool,
     /// The cause and the next step, if a source has reported input that waits.
@@ -193,6 +195,7 @@ impl State {
             can_wake: false,
             can_close_windows: false,
             windows: None,
+            has_timers: false,
             shows_exceptions: host.shows_exceptions,
             logs: Arc::clone(&host.logs),
             shared_log: Arc::default(),

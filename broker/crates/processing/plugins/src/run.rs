@@ -5,7 +5,7 @@
 //!   file. So neither the fate of a record nor the number of faults depends on the batch.
 //! - A run has no deadline after which records are given up. At the stages fetch and follow, it ends early instead, and *defers* the rest to
 //!   the next run. It also ends before a record at which the attachment must stop, so the records before that one pass.
-//! - A run defers records only after it has handled one.
+//! - A run defers records only after it has handled one, or if timers must first fire in calls without records. The caller must make those.
 //! - A producer's batch is stored whole or not at all, so nothing of it is deferred.
 //! - A call changes the state of an aggregate only if its answer is applied, so no record counts twice.
 //!
@@ -94,6 +94,8 @@ enum CallError {
     Halts,
     /// The answer is valid, but the results of the run have no room for it.
     NoRoom(Fault),
+    /// The plugin has not finished the timers that fire before a record.
+    Timers,
 }
 
 /// The reason why a run ends before its last record.
@@ -298,7 +300,7 @@ impl<'a> AttachmentRun<'a> {
                 self.stop = Some(Stop::Outgrown(fault));
                 return;
             }
-            CallError::NoRoom(_) | CallError::Halts => return self.defer(),
+            CallError::NoRoom(_) | CallError::Halts | CallError::Timers => return self.defer(),
             CallError::Fault(fault) => fault,
         };
         let open = self.state.breaker.as_ref().filter(|breaker| breaker.is_open());
@@ -352,6 +354,9 @@ impl<'a> AttachmentRun<'a> {
         let took_ns = clock.monotonic_ns().saturating_sub(began);
         self.guest_ns = self.guest_ns.saturating_add(took_ns);
         self.calls += 1;
+        if !answer.as_ref().is_err_and(Fault::is_of_host) && self.waits_for_timers(range.len()) {
+            return Err(CallError::Timers);
+        }
         let answer = answer.map_err(CallError::Fault)?;
         let intended_ns = match self.attached.can_wait() {
             true => RUN_NS,
@@ -364,6 +369,19 @@ impl<'a> AttachmentRun<'a> {
             return Err(CallError::Halts);
         }
         self.apply(range, &answer)
+    }
+
+    /// Returns true if the last call, which had this many records, must be repeated because of its timers. Calls without records fire those of
+    /// the first record of a run: there can be any number of these calls, and a failure in one is not blamed on a record.
+    fn waits_for_timers(&self, records: usize) -> bool {
+        let Some(state) = self.stores.state.as_ref().filter(|state| state.has_unfinished_timers()) else {
+            return false;
+        };
+        let waits = records > 1 || self.state.can_defer && (self.handled > 0 || state.await_timers());
+        if waits {
+            state.undo_call();
+        }
+        waits
     }
 
     fn apply(&mut self, range: Range<usize>, answer: &Answer) -> Result<(), CallError> {

@@ -94,6 +94,8 @@ pub(super) struct Work<'a> {
     pub codec: Compression,
     /// Whether its records are redriven. Those say nothing about the time, and have retracted their keys when they became dead letters.
     pub is_redrive: bool,
+    /// Whether timers have fired in calls without records because a record waited for them.
+    pub has_fired_timers: bool,
 }
 
 impl Work<'_> {
@@ -181,7 +183,13 @@ impl Task {
                 let is_read = at + 1 == self.chain.main_at && self.chain.main.has_state();
                 waiting.push((at + 1, if is_read { self.with_causes(results, work)? } else { results }));
             }
+            let waits_for_timers = at == self.chain.main_at && processed.deferred == Some(0);
             self.produce(at, &passage, processed, work).await?;
+            if let Some(&offset) = passage.offsets.first().filter(|_| waits_for_timers) {
+                // The state knows up to which time they are due. A later one would let them overtake records.
+                let has_fired = Box::pin(self.wake(offset, 0, work)).await?;
+                work.has_fired_timers |= has_fired;
+            }
             let Some(next) = waiting.pop() else { return Ok(()) };
             (at, passage) = next;
             processed = self.call(at, &passage, work).await?;

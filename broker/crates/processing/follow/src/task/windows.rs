@@ -48,8 +48,14 @@ impl Task {
     /// Lets an aggregate close the windows that end before the record at an offset, and passes their results on. Returns
     /// false if there was nothing to do. Otherwise the caller must write the changes of the state.
     pub(super) async fn close_windows(&self, offset: Offset, work: &mut Work<'_>) -> Result<bool, FollowError> {
+        let until = work.timekeeper.wake_until(offset);
+        self.wake(offset, until, work).await
+    }
+
+    /// Does the same for the calls that are [due](KeyedStore::is_due) up to a time.
+    pub(super) async fn wake(&self, offset: Offset, until: i64, work: &mut Work<'_>) -> Result<bool, FollowError> {
         let (stage, stores, began) = (&self.chain.main.stage, self.stores_of_main(work), Instant::now());
-        let (until, mut has_called) = (work.timekeeper.wake_until(offset), false);
+        let mut has_called = false;
         while stores.state.as_ref().is_some_and(|state| state.is_due(until)) && began.elapsed() < LONGEST_TRANSACTION {
             let first_end = stores.state.as_ref().and_then(KeyedStore::first_window_end);
             let woken = stage.wake(stores.clone(), until).await;

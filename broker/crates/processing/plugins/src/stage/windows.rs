@@ -61,7 +61,7 @@ fn wake(
     let began = clock.monotonic_ns();
     let Woken { mut emitted, base_timestamp, calls } = attached.wake(stores, until, cancel).map_err(|fault| {
         metrics.fault(fault.kind());
-        halt(format!("{} cannot close its windows: {fault}", attached.options().name))
+        halt(format!("{} cannot close its windows or fire its timers: {fault}", attached.options().name))
     })?;
     metrics.calls.inc_by(calls);
     metrics.seconds.observe(Duration::from_nanos(clock.monotonic_ns().saturating_sub(began)));
