@@ -31,7 +31,7 @@ typedef struct {
 } rejection;
 
 // The answer, which the broker reads after a call. The next call reuses the buffers.
-static buffer verdicts, data, words, rejected;
+static buffer verdicts, data, words, chosen, rejected;
 static list result[4];
 
 // The record that the plugin is processing, and its changes.
@@ -41,14 +41,23 @@ static struct {
     bool is_rejected, is_dropped, has_new_headers;
     uint32_t spans[WORDS];
     buffer headers;
-    // The spans of each copy.
-    buffer emitted;
+    // The spans of each copy, and its position in `outputs`.
+    buffer emitted, emitted_to;
+    // Whether the plugin handles a timer before the record.
+    bool is_timer;
+    int64_t stream_time;
     // Set when the record first uses the state. So the modules of other kinds of plugins do not import the state.
     void (*undo)(void);
 } current;
 
 // The topics of the attachment, separated by commas.
 static millrace_bytes outputs;
+// The topic of the file and the other inputs, and the topics in `broadcast`, in the same form.
+static millrace_bytes inputs, broadcast;
+// The number of calls so far, by which millrace_inputs.c notices a new batch.
+uint64_t millrace_calls;
+// The number of records of this call that the state has begun.
+static uint32_t begun;
 
 __attribute__((import_module("millrace:plugin/logging@0.1.0"), import_name("log"))) void millrace_log(int, const char *, size_t);
 
@@ -112,6 +121,9 @@ EXPORT("lifecycle", "configure") void *millrace_configure(char *config, size_t l
     for (size_t i = 0; i < count; i++) {
         if (context[i][0].length == 6 && !memcmp(context[i][0].data, "caller", 6)) gets_caller = true;
         if (context[i][0].length == 7 && !memcmp(context[i][0].data, "outputs", 7)) outputs = context[i][1];
+        if (context[i][0].length == 6 && !memcmp(context[i][0].data, "inputs", 6)) inputs = context[i][1];
+        if (context[i][0].length == 5 && !memcmp(context[i][0].data, "topic", 5) && !inputs.data) inputs = context[i][1];
+        if (context[i][0].length == 9 && !memcmp(context[i][0].data, "broadcast", 9)) broadcast = context[i][1];
     }
     const char *reason = plugin_configure(checked(strndup(config, length)));
     if (!reason && caller.is_wanted && !gets_caller) {
@@ -124,7 +136,9 @@ EXPORT("lifecycle", "configure") void *millrace_configure(char *config, size_t l
 
 static void begin(void) {
     for (size_t at = 0; at < rejected.length; at += sizeof(rejection)) free(((rejection *)(rejected.data + at))->reason.items);
-    verdicts.length = data.length = words.length = rejected.length = 0;
+    verdicts.length = data.length = words.length = chosen.length = rejected.length = 0;
+    millrace_calls++;
+    begun = 0;
 }
 
 // Frees the arguments, and completes the result, whose last list has the rejections.
@@ -166,10 +180,14 @@ EXPORT("filter", "filter") list *millrace_filter(char *batch, size_t length, uin
 
 static const uint32_t unchanged[WORDS] = {0, UNCHANGED, 0, UNCHANGED, 0, UNCHANGED, 0, 1u << 31};
 
-static inline void begin_changes(void) {
+static inline void forget_changes(void) {
     current.is_dropped = current.has_new_headers = false;
-    current.emitted.length = 0;
     memcpy(current.spans, unchanged, sizeof unchanged);
+}
+
+static inline void begin_changes(void) {
+    current.emitted.length = current.emitted_to.length = 0;
+    forget_changes();
 }
 
 static inline void end_headers(void) {
@@ -212,26 +230,57 @@ EXPORT("route", "route") list *millrace_route(char *batch, size_t length, uint32
     return end(batch, index, 1);
 }
 
-// For millrace_windows.c, which sets the function.
+// For the other files of the SDK. They set these functions, so that a plugin imports only what it uses.
 void (*millrace_close_windows)(void);
+bool (*millrace_fire_timer)(void);
+// It is millrace_stream_time if the plugin has timers.
+int64_t (*millrace_begin_record)(void);
+void (*millrace_choose_outputs)(const uint32_t *, size_t);
 uint32_t millrace_record_index(void) { return current.index; }
+bool millrace_is_timer(void) { return current.is_timer; }
+
+// Makes the record stand for a timer.
+void millrace_begin_timer(const millrace_timer *timer, int64_t stream_time) {
+    current.stream_time = stream_time;
+    current.is_timer = true;
+    millrace_set_key(timer->key);
+    millrace_set_value((millrace_bytes){0});
+    millrace_set_timestamp(timer->time);
+    millrace_remove_headers();
+}
+
+// Sets the output of the last copy.
+void millrace_set_output(uint32_t output) {
+    memcpy(current.emitted_to.data + current.emitted_to.length - sizeof output, &output, sizeof output);
+}
+
+static void fire_timers(void) {
+    int64_t stream_time = millrace_begin_record();
+    while (!current.is_rejected && millrace_fire_timer()) {}
+    current.stream_time = stream_time;
+    current.is_timer = false;
+    forget_changes();
+}
 
 EXPORT("aggregate", "aggregate") list *millrace_aggregate(char *batch, size_t length, uint32_t *index, size_t count) {
-    // A call without records closes windows. Its record has no key, no value and no headers.
+    // A call without records fires timers and closes windows. Its record has no key, no value and no headers.
     static const uint32_t empty[WORDS] = {0, NULL_LENGTH, 0, NULL_LENGTH};
     begin();
     for (uint32_t i = 0; i < (count ? count / WORDS : 1); i++) {
         begin_changes();
         current.undo = NULL;
         const millrace_record *record = read_record(batch, count ? index : empty, i);
-        if (count) plugin_aggregate(record);
+        if (millrace_fire_timer) fire_timers();
+        if (count && !current.is_rejected) plugin_aggregate(record);
         if (millrace_close_windows && !current.is_rejected) millrace_close_windows();
         if (current.is_rejected && current.undo) current.undo();
         for (size_t at = 0; at < current.emitted.length && !current.is_rejected; at += sizeof current.spans) {
             append(&words, &i, sizeof i);
             append(&words, current.emitted.data + at, sizeof current.spans);
         }
+        if (!current.is_rejected) append(&chosen, current.emitted_to.data, current.emitted_to.length);
     }
+    if (millrace_choose_outputs) millrace_choose_outputs((const uint32_t *)chosen.data, chosen.length / sizeof(uint32_t));
     result[0] = (list){data.data, data.length};
     result[1] = (list){words.data, words.length / sizeof(uint32_t)};
     return end(batch, index, 2);
@@ -240,6 +289,7 @@ EXPORT("aggregate", "aggregate") list *millrace_aggregate(char *batch, size_t le
 void millrace_emit(void) {
     end_headers();
     append(&current.emitted, current.spans, sizeof current.spans);
+    append(&current.emitted_to, &(uint32_t){0}, sizeof(uint32_t));
 }
 
 typedef struct {
@@ -256,10 +306,10 @@ STATE("delete") void millrace_host_delete(const char *, size_t);
 STATE("scan") void millrace_host_scan(const char *, size_t, int, const char *, size_t, uint32_t, list *);
 
 int64_t millrace_stream_time(void) {
-    static int64_t time;
-    if (!current.undo) time = millrace_host_begin(current.record.timestamp);
+    // The broker counts the records to find their stream times, so those that have not used the state are begun, too, without a timestamp.
+    for (; begun <= current.index; begun++) current.stream_time = millrace_host_begin(begun == current.index ? current.record.timestamp : 0);
     current.undo = millrace_host_undo;
-    return time;
+    return current.stream_time;
 }
 
 millrace_bytes millrace_get(millrace_bytes key) {
@@ -385,6 +435,17 @@ int millrace_output(const char *topic) {
     }
     return -1;
 }
+
+static millrace_bytes topic_at(millrace_bytes topics, size_t position) {
+    for (size_t start = 0, stop; start < topics.length; start = stop + 1) {
+        for (stop = start; stop < topics.length && topics.data[stop] != ',';) stop++;
+        if (!position--) return (millrace_bytes){topics.data + start, stop - start};
+    }
+    return (millrace_bytes){0};
+}
+
+millrace_bytes millrace_input(size_t position) { return topic_at(inputs, position); }
+millrace_bytes millrace_broadcast(size_t position) { return topic_at(broadcast, position); }
 
 void millrace_write(int output, uint32_t partition) {
     uint32_t copy[] = {current.index, output, partition};

@@ -96,8 +96,7 @@ void millrace_delete(millrace_bytes key);
 // Calls `visit` with the keys from `start` on and before `end`, which may be null, until it returns false.
 void millrace_scan(millrace_bytes start, millrace_bytes end, bool (*visit)(millrace_bytes key, millrace_bytes value, void *context), void *context);
 
-// For aggregates: windows by record time. wit/world.wit needs `import millrace:plugin/windows@0.1.0;`. They are stored in the state, with keys
-// that begin with "window/", "sessions/" and "times/".
+// For aggregates: windows by record time. They are stored in the state, with keys that begin with "window/", "sessions/" and "times/".
 
 // A window of one key. Its bytes are valid until the function that gets it returns.
 typedef struct {
@@ -120,6 +119,54 @@ const char *millrace_use_windows(const char *config, millrace_merge *merge, mill
 // Adds a value to the open windows of a key at this time, and calls `changed`, which may be NULL, with each of them. A null key is the empty
 // one. It rejects the record if the time is negative, if the key has more than 500 KiB, or if the record is late and `late` is "reject".
 void millrace_add_to_windows(millrace_bytes key, int64_t time, millrace_bytes value, millrace_visit_window *changed);
+
+// For aggregates: timers by record time. They are stored in the state, with keys that begin with "timer/" and "timers/".
+
+// A timer that fires. It is no longer set. Its bytes are valid until the function that gets it returns.
+typedef struct {
+    millrace_bytes key;
+    // The time for which it was set.
+    int64_t time;
+    millrace_bytes value;
+} millrace_timer;
+
+// For plugin_configure. `fire` gets the timers in the order of time and key, before the record that advances the stream time to them. It can use
+// the state and set timers. For each result, it changes the record and calls millrace_emit. The record has the timer's key and time, a null
+// value and no headers. A rejection stops the plugin under every fault policy.
+void millrace_use_timers(void (*fire)(const millrace_timer *timer));
+// Sets the timer of a key, and replaces the one that it has. Null is the empty key or value. It rejects the record if the time is negative, if
+// key and value together have more than 64 KiB, or if a timer fires and the time is not after its own.
+void millrace_set_timer(millrace_bytes key, int64_t time, millrace_bytes value);
+// Removes the timer of a key, if it has one.
+void millrace_cancel_timer(millrace_bytes key);
+
+// For every kind of plugin, but not for plugin_configure: the compacted topic that the attachment names as its `table`. A null key has no value.
+// A value is valid until the next call of one of these two functions.
+
+// Returns the last value of a key, or null.
+millrace_bytes millrace_look_up(millrace_bytes key);
+// Returns the value that a key had at a time, or null. The table needs a `history`. If that does not reach back far enough, it rejects the record.
+millrace_bytes millrace_look_up_at(millrace_bytes key, int64_t time);
+
+// The place of a record. The topic is valid until the plugin's function returns.
+typedef struct {
+    millrace_bytes topic;
+    int32_t partition;
+    int64_t offset;
+} millrace_origin;
+
+// Returns the place of the record. Its topic is null for a timer, in a call without records, and at other stages than follow.
+millrace_origin millrace_record_origin(void);
+// Returns the input at a position, or null after the last one. The first is the topic of the plugin's file. plugin_configure may call it.
+millrace_bytes millrace_input(size_t position);
+// Does the same for the topics in the attachment's `broadcast`.
+millrace_bytes millrace_broadcast(size_t position);
+// For aggregates: like millrace_emit, but the copy is written to this result of millrace_output instead of the first output.
+void millrace_emit_to(int output);
+// For plugin_configure: declares that an aggregate gives the same set of results in any order of its records, which then wait for no quiet input.
+void millrace_declare_any_order(void);
+// For plugin_configure: declares that the timestamp of a result can be this far behind the stream time. Later aggregates wait that much longer.
+void millrace_declare_delay(int64_t milliseconds);
 
 // For routers: the partition that Kafka's producers choose for the key, and the one with the number of the record's source.
 #define MILLRACE_BY_KEY UINT32_MAX

@@ -1,5 +1,4 @@
-// The types of http.js, for a filter, a transform or a router at the stage follow. wit/world.wit needs `import millrace:plugin/http@0.1.0;`,
-// and the attachment needs the grant `network`.
+// The types of http.js, for a filter, a transform or a router at the stage follow. The attachment needs the grant `network`.
 //
 // A plugin has no event loop, so its function is a generator, and `yield*` takes the place of `await`. The broker runs the function for many
 // records at once, but for those with the same key one after the other. It repeats a request while its service is down, so the function never

@@ -94,13 +94,21 @@ export interface Functions<Config> {
 /** For the other files of the SDK. A plugin must not use it. */
 export const internal: {
   bytes(content: Uint8Array | string): Uint8Array;
-  text(content: Uint8Array): string | null;
+  text(content: Uint8Array | null): string | null;
   collect(results: Results | void | Record): void;
+  callHost<R>(hostFunction: () => R): R;
   position(): number;
   open(batch: unknown): number;
   rejection(index: number, error: unknown): { reason: string };
   leave(): unknown;
   enter(position: number, saved?: unknown): Record;
+  batch(): object;
+  context(name: string): string | undefined;
+  standFor(parts?: { key: Uint8Array; value: null; headers: Uint8Array; timestamp: number }): void;
+  withOutput(result: Record | Copy, output: number): Copy;
+  isFiring: boolean;
+  fire?: (record: Record) => void;
+  choose?: (outputs: number[]) => void;
   close?: (record: Record, isWoken: boolean) => void;
 };
 

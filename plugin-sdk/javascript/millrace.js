@@ -28,14 +28,41 @@ let topics = [];
 let client;
 /** True on the author's machine, where the text of an exception may be shown. */
 let showsExceptions = false;
+/** The `context` of `configure`. */
+let context = new Map();
 
 // The batch of the current call, and the position in its index of the record that the plugin is processing.
 let buffer, start, index, at;
 // What the plugin has done with that record: its changed parts, the last thing that it has assigned, and the parts of each copy.
 let changes, assigned, emitted, isDropped;
 
-/** For state.js and windows.js, which only aggregates can import. The first replaces `process`, and the second sets `close`. */
-export const internal = { bytes, text, collect, position: () => at / WORDS, process: (record, call) => call(record), close: undefined };
+/** For the optional modules. state.js replaces `process`, windows.js sets `close`, timers.js `fire`, and outputs.js `choose`. */
+export const internal = {
+  bytes,
+  text,
+  collect,
+  callHost,
+  position: () => at / WORDS,
+  batch: () => index,
+  context: (name) => context.get(name),
+  // The record has these parts instead of its own, or its own again.
+  standFor: (parts) => void ((changes = parts), (assigned = undefined)),
+  withOutput: (result, output) => new Copy({ ...Copy.partsOf(result), output }),
+  process: (record, call) => call(record),
+  isFiring: false,
+  close: undefined,
+  fire: undefined,
+  choose: undefined,
+};
+
+/** Calls a function of the broker, whose error is the reason for a rejection. */
+function callHost(hostFunction) {
+  try {
+    return hostFunction();
+  } catch (error) {
+    throw typeof error?.payload === "string" ? new Reject(error.payload) : error;
+  }
+}
 
 // For http.js, in which the records of a batch take turns.
 Object.assign(internal, {
@@ -64,8 +91,9 @@ export function plugin({ configure = (config) => config, usesCaller = false, fil
       configure(setup) {
         packed.declare();
         nextRandom = () => (random.next() / 2 ** 64) % 1;
-        topics = new Map(setup.context).get("outputs")?.split(",") ?? [];
-        showsExceptions = new Map(setup.context).has("exceptions");
+        context = new Map(setup.context);
+        topics = context.get("outputs")?.split(",") ?? [];
+        showsExceptions = context.has("exceptions");
         try {
           config = configure(JSON.parse(setup.config));
         } catch (error) {
@@ -73,7 +101,7 @@ export function plugin({ configure = (config) => config, usesCaller = false, fil
           throw showsExceptions ? describe(error) : String(error);
         }
         if (config instanceof Promise) throw "configure must not be async";
-        if (usesCaller && !new Map(setup.context).has("caller")) {
+        if (usesCaller && !context.has("caller")) {
           throw "the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface";
         }
       },
@@ -279,11 +307,12 @@ function routeBatch(count, route, config) {
 }
 
 function aggregateBatch(count, aggregate, config) {
-  const [changed, spans, rejected] = [new Writer(), [], []];
-  // A call without records closes windows. Its record has no key, no value and no headers.
+  const [changed, spans, outputs, rejected] = [new Writer(), [], [], []];
+  // A call without records fires timers and closes windows. Its record has no key, no value and no headers.
   const isWoken = count === 0;
   if (isWoken) index = Int32Array.of(0, -1, 0, -1, 0, 0, 0, 0);
   const call = (record) => {
+    internal.fire?.(record);
     if (!isWoken) collect(aggregate(record, config));
     internal.close?.(record);
   };
@@ -294,12 +323,14 @@ function aggregateBatch(count, aggregate, config) {
       internal.process(record, call);
       for (const copy of emitted ?? []) {
         spans.push(i);
+        if (internal.choose) outputs.push(copy.output ?? 0);
         writeChanges(copy, changed, spans);
       }
     } catch (error) {
       rejected.push(rejection(i, error));
     }
   }
+  internal.choose?.(outputs);
   return { data: changed.bytes(), spans: new Uint32Array(spans), rejected };
 }
 
@@ -390,7 +421,7 @@ const PLACE = /([\w.-]+\.[cm]?[jt]s:\d+)[:\d]*\)?$/;
  */
 function frames(error) {
   const lines = String(error.stack).split("\n");
-  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|http|state|windows)\.js:/.test(line));
+  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|http|state|timers|windows)\.js:/.test(line));
 }
 
 /**

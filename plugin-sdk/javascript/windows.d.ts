@@ -1,4 +1,4 @@
-// The types of windows.js, which only aggregates can import. wit/world.wit needs `import millrace:plugin/windows@0.1.0;`.
+// The types of windows.js, which only aggregates can import.
 
 import type { Content, Record, Results } from "./millrace.js";
 

@@ -18,7 +18,7 @@ export class Windows {
    */
   constructor(table, functions) {
     if (typeof functions?.merge !== "function") throw new Error("the windows need a function `merge`");
-    call(() => host.declare(JSON.stringify({ window: table })));
+    internal.callHost(() => host.declare(JSON.stringify({ window: table })));
     this.#functions = functions;
     internal.close = (record) => this.#close(record);
   }
@@ -33,7 +33,7 @@ export class Windows {
     if (!Number.isSafeInteger(time)) throw new Reject("the time of a window must be an integer below 2 ** 53");
     const [bytes, added] = [internal.bytes(key ?? ""), encode(value)];
     const [changed, values] = [/** @type {Window<T>[]} */ ([]), /** @type {Uint8Array[]} */ ([])];
-    for (const { bounds, stored } of call(() => host.beginAdd(bytes, time, internal.position()))) {
+    for (const { bounds, stored } of internal.callHost(() => host.beginAdd(bytes, time, internal.position()))) {
       // Each merge gets a value of its own, because it may change its arguments.
       let merged = JSON.parse(added);
       for (const other of stored) merged = this.#functions.merge(decode(other), merged);
@@ -46,27 +46,12 @@ export class Windows {
 
   /** @param {Record} record */
   #close(record) {
-    const closed = call(host.takeClosed);
+    const closed = internal.callHost(host.takeClosed);
     if (!this.#functions.close) return;
     for (const { key, start, end, value } of closed) {
       record.timestamp = end - 1;
       internal.collect(this.#functions.close({ key, start, end, value: decode(value) }, record));
     }
-  }
-}
-
-/**
- * Calls a function of the broker, whose error is the reason for a rejection.
- * @template R
- * @param {() => R} hostFunction
- * @returns {R}
- */
-function call(hostFunction) {
-  try {
-    return hostFunction();
-  } catch (error) {
-    const reason = /** @type {{ payload?: unknown }} */ (error)?.payload;
-    throw typeof reason === "string" ? new Reject(reason) : error;
   }
 }
 

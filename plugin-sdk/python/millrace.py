@@ -27,6 +27,8 @@ _KEEP, _DROP, _REJECT, _VALUE, _CHANGE, _SEVERAL = 0, 1, 2, 3, 4, 5
 _BY_KEY, _SAME_PARTITION = 0xFFFFFFFF, 0xFFFFFFFE
 
 _RETURNED = "the plugin must yield its results or return a list of them, and must not be async"
+# The modules that call the functions of a plugin.
+_SDK = (__name__, "millrace_timers")
 # The default of a part that may be None.
 _AS_IT_IS: Any = object()
 
@@ -45,6 +47,12 @@ _client: Optional["Identity"] = None
 _shows_exceptions: bool = False
 #: The `Windows` of millrace_windows.py, if the plugin has them.
 _windows: Any = None
+#: The `Timers` of millrace_timers.py, if the plugin has them.
+_timers: Any = None
+#: The function of millrace_outputs.py that gets the output of each result, if the plugin imports that module.
+_choose: Optional[Callable[[list[int]], None]] = None
+#: The `context` of `configure`.
+_context: dict[str, str] = {}
 #: The position in its batch of the record that an aggregate is processing.
 _position: int = 0
 
@@ -440,7 +448,8 @@ def aggregate_plugin(
             global _position
             data, state, rejected = bytearray(), State(host), []
             spans: list[int] = []
-            # A call without records closes windows. Its record has no key, no value and no headers, and the stream time.
+            outputs: list[int] = []
+            # A call without records fires timers and closes windows. Its record has no key, no value and no headers, and the stream time.
             is_woken = len(batch.data) == batch.index[0]
             if is_woken:
                 batch = Batch(Struct("<IiIi8xq").pack(0, -1, 0, -1, host.begin_record(0)), [0])
@@ -448,6 +457,8 @@ def aggregate_plugin(
                 key, value, state.time = record.key, record.value, host.begin_record(record.timestamp)
                 _position = record._at
                 try:
+                    if _timers:
+                        _timers._fire_all(record, state)
                     result = None if is_woken else add(record, state, _config)
                     if result is not None and result is not record:
                         record._collect(result)
@@ -458,9 +469,13 @@ def aggregate_plugin(
                             record._collect(result)
                     index, copies = record._at, record._change().emitted
                     spans += [word for it in copies for word in (index, *_words(it, key, value, data))]
+                    if _choose:
+                        outputs += [it[4] if len(it) > 4 else 0 for it in copies]
                 except Exception as error:
                     host.undo_record()
                     rejected.append(_rejection(record, error))
+            if _choose and any(outputs):
+                _choose(outputs)
             return Emitted(bytes(data), spans, rejected)
 
     return _lifecycle(configure), Aggregate
@@ -490,6 +505,7 @@ def _lifecycle(configure: Configure) -> type:
         def configure(self, setup: Any) -> None:
             global _config, _topics, _shows_exceptions
             packed.declare()
+            _context.update(setup.context)
             if _uses_caller and "caller" not in dict(setup.context):
                 raise Err("the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface")
             _topics = dict(setup.context).get("outputs", "").replace(",", " ").split()
@@ -506,9 +522,9 @@ def _lifecycle(configure: Configure) -> type:
 
 def _rejection(record: Record, error: Exception) -> Rejection:
     reason = str(error) if isinstance(error, Reject) else type(error).__name__
-    # The frames of this file are followed by that of the plugin's function. Its last line in that file is the most useful one.
+    # The frames of the SDK are followed by that of the plugin's function. Its last line in that file is the most useful one.
     frame = error.__traceback__
-    while frame and frame.tb_frame.f_globals is globals():
+    while frame and frame.tb_frame.f_globals.get("__name__") in _SDK:
         frame = frame.tb_next
     if frame and not isinstance(error, Reject):
         file, line = frame.tb_frame.f_code.co_filename, frame.tb_lineno
@@ -531,7 +547,7 @@ def _describe(error: BaseException, causes: int = 3) -> str:
     while frame:
         code = frame.tb_frame.f_code
         # The first part of a path is the directory in which the build has mounted the file.
-        if frame.tb_frame.f_globals is not globals() and not code.co_filename.startswith(("<frozen", "/2/")):
+        if frame.tb_frame.f_globals.get("__name__") not in _SDK and not code.co_filename.startswith(("<frozen", "/2/")):
             calls.insert(0, f"    at {code.co_name} ({code.co_filename.split('/', 2)[-1]}:{frame.tb_lineno})")
         frame = frame.tb_next
     if len(calls) > 20:

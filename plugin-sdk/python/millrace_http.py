@@ -1,6 +1,6 @@
 """Requests to HTTP services, for a filter, a transform or a router at the stage follow.
 
-wit/world.wit needs `import millrace:plugin/http@0.1.0;`, and the attachment needs the grant `network`.
+The attachment needs the grant `network`.
 
 Make the exports with the functions of this module, make the plugin's function `async`, and await one request at a
 time. The broker runs the function for many records at once, but for those with the same key one after the other. It

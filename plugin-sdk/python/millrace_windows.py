@@ -1,4 +1,4 @@
-"""Windows by record time, for aggregates. wit/world.wit needs `import millrace:plugin/windows@0.1.0;`.
+"""Windows by record time, for aggregates.
 
 They are stored in the state, with keys that begin with `window/`, `sessions/` and `times/`.
 """

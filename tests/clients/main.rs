@@ -98,6 +98,7 @@ mod stock_tools;
 mod streams;
 mod swap;
 mod tables;
+mod timers;
 mod times;
 mod transactions;
 mod trials;

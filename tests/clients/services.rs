@@ -150,15 +150,11 @@ fn attach(broker: &Broker, attachment: &str) {
     apply(broker, &[("in", attachment), ("out", "partitions = 1")]);
 }
 
-/// Returns a new transform in a language, whose world imports the interface. Without that, its guest must not build.
+/// Returns a new transform in a language, with the guest that calls a service.
 fn project(author: &Author, language: &str, extension: &str) -> PathBuf {
     let project = author.creates("ask", language, "transform");
     let source = paths::root().join(format!("tests/guests/languages/ask.{extension}"));
     fs::copy(source, project.join(format!("plugin.{extension}"))).unwrap();
-    let said = author.types("! millrace plugin build 2>&1", &project);
-    assert!(said.contains("millrace:plugin/http@0.1.0") && said.contains("wit/world.wit"), "{said}");
-    let world = project.join("wit/world.wit");
-    fs::write(&world, fs::read_to_string(&world).unwrap().replace("// import", "import")).unwrap();
     project
 }
 

@@ -254,13 +254,10 @@ fn edit(path: &Path, from: &str, to: &str) {
     fs::write(path, text.replace(from, to)).unwrap();
 }
 
-/// Returns the component of the guest in `tests/guests/languages`. Its first build lacks the import, and must say so.
+/// Returns the component of the guest in `tests/guests/languages`. The build adds the import of the windows.
 fn build_guest(author: &Author, project: &Path, extension: &str) -> Vec<u8> {
     let source = paths::root().join(format!("tests/guests/languages/windows.{extension}"));
     fs::copy(source, project.join(format!("plugin.{extension}"))).unwrap();
-    let said = author.types("! millrace plugin build 2>&1", project);
-    assert!(said.contains("millrace:plugin/windows@0.1.0") && said.contains("wit/world.wit"), "{said}");
-    edit(&project.join("wit/world.wit"), "// import", "import");
     author.types("millrace plugin build", project);
     fs::read(project.join("totals.wasm")).unwrap()
 }

@@ -29,7 +29,7 @@ type rejection struct {
 var answer struct {
 	result         [4]list
 	verdicts, data []byte
-	words          []uint32
+	words, outputs []uint32
 	rejected       []rejection
 	reasons        [][]byte
 }
@@ -42,12 +42,13 @@ var configureResult struct {
 
 var current Record
 
-// position is that of the current record of an aggregate in its batch.
+// position is that of the current record in its batch.
 var position int
 
 //go:wasmexport millrace:plugin/lifecycle@0.1.0#configure
 func configure(config, configLength, context, contextLength uint32) unsafe.Pointer {
 	defer explainPanic(false)
+	defer release(0)
 	begin()
 	getsCaller := false
 	for _, entry := range lift[[2]list](list{context, contextLength}) {
@@ -56,6 +57,7 @@ func configure(config, configLength, context, contextLength uint32) unsafe.Point
 		if string(lift[byte](entry[0])) == "outputs" {
 			Outputs = strings.Split(string(lift[byte](entry[1])), ",")
 		}
+		noteInputs(string(lift[byte](entry[0])), string(lift[byte](entry[1])))
 	}
 	err := errors.New("the plugin must call Filter, Transform, Route or Aggregate from init, not from main")
 	if plugin.configure != nil {
@@ -91,10 +93,11 @@ func introduce(isClient bool, principal, principalLength, name, nameLength, grou
 //go:wasmexport millrace:plugin/filter@0.1.0#filter
 func filter(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	defer explainPanic(true)
+	defer release(0)
 	batch, records := open(plugin.filter != nil, list{data, dataLength}, list{index, indexLength})
 	answer.verdicts = append(answer.verdicts, make([]byte, (len(records)+7)/8)...)
 	for i := range records {
-		if keep, err := plugin.filter(read(batch, &records[i])); err != nil {
+		if keep, err := plugin.filter(read(batch, records, i)); err != nil {
 			reject(i, err)
 		} else if keep {
 			answer.verdicts[i>>3] |= 1 << (i & 7)
@@ -107,9 +110,10 @@ func filter(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 //go:wasmexport millrace:plugin/transform@0.1.0#transform
 func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	defer explainPanic(true)
+	defer release(0)
 	batch, records := open(plugin.transform != nil, list{data, dataLength}, list{index, indexLength})
 	for i := range records {
-		record, verdict := read(batch, &records[i]), byte(verdictKeep)
+		record, verdict := read(batch, records, i), byte(verdictKeep)
 		switch err := plugin.transform(record); {
 		case err != nil:
 			verdict = verdictReject
@@ -118,6 +122,9 @@ func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 			verdict = verdictSeveral
 			answer.words = append(answer.words, uint32(len(record.emitted)))
 			for _, copied := range record.emitted {
+				if !copied.output.IsZero() {
+					panic("only an aggregate can use EmitTo")
+				}
 				writeAll(&copied)
 			}
 		case record.dropped:
@@ -138,9 +145,10 @@ func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 //go:wasmexport millrace:plugin/route@0.1.0#route
 func route(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	defer explainPanic(true)
+	defer release(0)
 	batch, records := open(plugin.route != nil, list{data, dataLength}, list{index, indexLength})
 	for i := range records {
-		outputs, err := plugin.route(read(batch, &records[i]))
+		outputs, err := plugin.route(read(batch, records, i))
 		if err != nil {
 			reject(i, err)
 			continue
@@ -159,27 +167,27 @@ func route(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 //go:wasmexport millrace:plugin/aggregate@0.1.0#aggregate
 func aggregate(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	defer explainPanic(true)
-	used := arguments.used
-	batch, records := open(plugin.aggregate != nil, list{data, dataLength}, list{index, indexLength})
-	// What the state returns must not overwrite the batch.
-	arguments.used = used
 	defer release(0)
+	batch, records := open(plugin.aggregate != nil, list{data, dataLength}, list{index, indexLength})
 	process := plugin.aggregate
 	if len(records) == 0 {
-		// A call without records closes windows. Its record has no key, no value and no headers.
+		// A call without records fires timers and closes windows. Its record has no key, no value and no headers.
 		process, records = plugin.wake, [][words]uint32{{0, null, 0, null}}
 	}
 	for i := range records {
-		record := read(batch, &records[i])
-		position = i
+		record := read(batch, records, i)
 		if err := process(record); err != nil {
 			reject(i, err)
 			continue
 		}
 		for _, copied := range record.emitted {
 			answer.words = append(answer.words, uint32(i))
+			answer.outputs = append(answer.outputs, max(copied.output.number, 1)-1)
 			writeAll(&copied)
 		}
+	}
+	if plugin.chooseOutputs != nil {
+		plugin.chooseOutputs(answer.outputs)
 	}
 	answer.result = [4]list{lower(answer.data), lower(answer.words), lower(answer.rejected)}
 	return unsafe.Pointer(&answer.result)
@@ -188,9 +196,10 @@ func aggregate(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 // release lets the host overwrite all that it has passed, except for the first bytes.
 func release(kept uintptr) { arguments.used = kept }
 
-// begin discards the last answer, and lets the arguments of the next call overwrite those of this one.
+// begin discards what is left of the last call. The caller must release the arguments when it returns: what the host returns until then must
+// not overwrite them.
 func begin() {
-	arguments.used = 0
+	origins.isKnown, answer.outputs = false, answer.outputs[:0]
 	answer.verdicts, answer.data, answer.words = answer.verdicts[:0], answer.data[:0], answer.words[:0]
 	answer.rejected, answer.reasons = answer.rejected[:0], nil
 }
@@ -199,20 +208,21 @@ func open(isRegistered bool, data, index list) ([]byte, [][words]uint32) {
 	if !isRegistered {
 		panic("the plugin registers another kind of function than wit/world.wit names")
 	}
+	begin()
 	batch, records := lift[byte](data), lift[[words]uint32](list{index.address, index.length / words})
 	if plugin.prepare != nil {
 		all := make([]Record, len(records))
 		for i := range records {
-			all[i] = *read(batch, &records[i])
+			all[i] = *read(batch, records, i)
 		}
-		// Until begin, what the broker returns does not overwrite the batch.
 		plugin.prepare(all)
 	}
-	begin()
 	return batch, records
 }
 
-func read(batch []byte, index *[words]uint32) *Record {
+func read(batch []byte, records [][words]uint32, at int) *Record {
+	index := &records[at]
+	position = at
 	for part := range current.parts {
 		if start, length := index[2*part], index[2*part+1]; length == null {
 			current.parts[part] = nil

@@ -20,8 +20,8 @@ type Response struct {
 	Body    []byte
 }
 
-// HTTP sends the requests of one record, one at a time, until the plugin's function returns. It needs the stage follow, the grant network,
-// and the line "import millrace:plugin/http@0.1.0;" in wit/world.wit. A unit test passes a function of its own.
+// HTTP sends the requests of one record, one at a time, until the plugin's function returns. It needs the stage follow and the grant network.
+// A unit test passes a function of its own.
 //
 // The broker runs the plugin's function for many records at once, each in a goroutine, but for those with the same key one after the other.
 // Only one of them computes at a time. The broker repeats a request while its service is down, so the function never sees that.

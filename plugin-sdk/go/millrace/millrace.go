@@ -31,6 +31,10 @@ var plugin struct {
 	wake func(*Record) error
 	// closeWindows is nil unless the plugin has windows.
 	closeWindows func(*Record) error
+	// fireTimers is nil unless the plugin has timers.
+	fireTimers func(*Record) error
+	// chooseOutputs is nil until the plugin has chosen the output of a result.
+	chooseOutputs func([]uint32)
 }
 
 // Filter registers a function that returns true if a record is kept.

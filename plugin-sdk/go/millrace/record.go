@@ -22,6 +22,10 @@ type Record struct {
 	changed uint8
 	dropped bool
 	emitted []Record
+	// output is that of a copy which EmitTo has made.
+	output Output
+	// isTimer is true if the record stands for a timer.
+	isTimer bool
 }
 
 // A Header has a nil Value if its value is null.

@@ -35,6 +35,12 @@ var returned struct {
 type hostState int64
 
 func registerAggregate(add func(*Record, State) error) {
+	fire := func(record *Record) error {
+		if plugin.fireTimers == nil {
+			return nil
+		}
+		return plugin.fireTimers(record)
+	}
 	finish := func(record *Record, err error) error {
 		if err == nil && plugin.closeWindows != nil {
 			err = plugin.closeWindows(record)
@@ -45,11 +51,16 @@ func registerAggregate(add func(*Record, State) error) {
 		return err
 	}
 	plugin.aggregate = func(record *Record) error {
-		return finish(record, add(record, hostState(hostBegin(record.timestamp))))
+		state := hostState(hostBegin(record.timestamp))
+		err := fire(record)
+		if err == nil {
+			err = add(record, state)
+		}
+		return finish(record, err)
 	}
 	plugin.wake = func(record *Record) error {
 		record.timestamp = hostBegin(0)
-		return finish(record, nil)
+		return finish(record, fire(record))
 	}
 }
 

@@ -13,7 +13,7 @@ type Window[T any] struct {
 	Value      T
 }
 
-// Windows group the records of an aggregate by their time. wit/world.wit needs the line "import millrace:plugin/windows@0.1.0;".
+// Windows group the records of an aggregate by their time.
 //
 // The values are stored as JSON in the state, with keys that begin with "window/", "sessions/" and "times/". So a plugin can have one
 // Windows, and the fields of T must be exported. The methods need a broker or "millrace plugin test": in go test they fail.

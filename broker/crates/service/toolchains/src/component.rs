@@ -1,6 +1,6 @@
 //! Makes components of the core modules that the compilers of Go and C write.
 
-use crate::{BuildError, Sources, cache};
+use crate::{BuildError, Sources, cache, world};
 use std::path::{Path, PathBuf};
 use wasi_preview1_component_adapter_provider::{
     WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME as ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER as ADAPTER,
@@ -19,15 +19,21 @@ pub(crate) fn module_path() -> Result<PathBuf, BuildError> {
 /// Makes the component from a core module for WASI 0.1 and the world in `wit/`, and removes the module.
 pub(crate) fn componentize(sources: &Sources, module: &Path) -> Result<(), BuildError> {
     let read = std::fs::read(module).and_then(|bytes| std::fs::remove_file(module).map(|()| bytes));
+    let copy = module.with_extension("wit");
     let mut module = read.map_err(|error| BuildError::of_path(module, error))?;
+    // A component imports only those interfaces of its world that its module calls.
+    world::write_with_imports(sources, &world::OPTIONAL, &copy)?;
     let mut wit = Resolve::default();
-    let component = wit.push_dir(sources.path("wit")).and_then(|(package, _)| {
+    let pushed = wit.push_dir(&copy);
+    drop(std::fs::remove_dir_all(&copy));
+    let component = pushed.and_then(|(package, _)| {
         embed_component_metadata(&mut module, &wit, wit.select_world(&[package], None)?, StringEncoding::UTF8)?;
         // A broker validates the component when it compiles it.
         ComponentEncoder::default().module(&module)?.adapter(ADAPTER_NAME, ADAPTER)?.encode()
     });
     sources.write_component(&component.map_err(|error| {
-        BuildError::new(format!("the compiled module cannot become a component: {error:#}"))
+        let error = format!("{error:#}").replace(&*copy.to_string_lossy(), "wit");
+        BuildError::new(format!("the compiled module cannot become a component: {error}"))
             .next("wit/world.wit must name the kind of the plugin, and all interfaces that it imports")
     })?)
 }

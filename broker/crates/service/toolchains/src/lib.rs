@@ -15,6 +15,7 @@ mod python;
 mod rust;
 mod sources;
 mod tool;
+mod world;
 
 pub use error::BuildError;
 pub use inputs::inputs_of;

@@ -12,7 +12,7 @@ mod digest;
 mod libraries;
 
 use crate::tool::{check_version, run};
-use crate::{BuildError, Sources, cache, inputs};
+use crate::{BuildError, Sources, cache, inputs, world};
 use libraries::{Libraries, pip};
 use millrace_model::ContentHash;
 use std::fs::{self, File};
@@ -40,8 +40,9 @@ pub(super) fn build(sources: &Sources, note: &mut dyn FnMut(&str)) -> Result<(),
     for report in ["error.txt", "warnings.txt", "used.txt"] {
         drop(fs::remove_file(tool.libraries.work.join(report)));
     }
-    tool.pack(note)?;
     let before = digest::hash_files(sources, &tool.libraries.packages);
+    world::write_with_imports(sources, &world::of_python(sources), &tool.wit())?;
+    tool.pack(note)?;
     let ran = tool.run("_millrace_main")?;
     let report = |name| fs::read_to_string(tool.libraries.work.join(name)).unwrap_or_default();
     if ran.status.success() {
@@ -64,6 +65,11 @@ struct Tool<'a> {
 }
 
 impl Tool<'_> {
+    /// Returns the directory for the copy of `wit/`.
+    fn wit(&self) -> PathBuf {
+        self.libraries.work.join("wit")
+    }
+
     /// Writes the packs that are missing.
     fn pack(&self, note: &mut dyn FnMut(&str)) -> Result<(), BuildError> {
         let is_packed = || self.shared.join("standard.pack").exists() && self.libraries.is_packed();
@@ -94,7 +100,8 @@ impl Tool<'_> {
     fn run(&self, module: &str) -> Result<process::Output, BuildError> {
         let program = self.venv.join("bin/componentize-py");
         let mut command = self.sources.command(&program);
-        command.args(["--wit-path", "wit", "componentize", module, "--output", &self.sources.component]);
+        command.arg("--wit-path").arg(self.wit());
+        command.args(["componentize", module, "--output", &self.sources.component]);
         // The interpreter sees these as /0 to /3.
         for dir in [Path::new("."), &self.libraries.packages, &self.shared, &self.libraries.work] {
             command.arg("--python-path").arg(dir);

@@ -4,8 +4,9 @@
 // QuickJS has only the language itself. The files in guest/ add globals of the web, each only if the bundle names one.
 
 import { createHash } from "node:crypto";
-import { existsSync, writeFileSync } from "node:fs";
-import { relative } from "node:path";
+import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { componentize } from "componentize-qjs";
 import * as esbuild from "esbuild";
@@ -21,6 +22,10 @@ const GLOBALS = Object.entries({
 	"clone.js": /\bstructuredClone\b/,
 	"locale.js": /\b(toLocale|localeCompare)/,
 });
+
+/** The imports of interfaces that a world can have in addition to those of its kind. */
+const OPTIONAL =
+	/(?<= from ")millrace:plugin\/(windows|timers|table|table-history|inputs|outputs|ordering|http)@0\.1\.0/g;
 
 /** The name that the source map gives to the generated entry. */
 const ENTRY = "<entry>";
@@ -92,6 +97,34 @@ function hashSection(code) {
 }
 
 /**
+ * Returns the component of a bundle. It uses a copy of wit/ whose world also has the optional interfaces that the bundle
+ * imports, so that the author need not list them.
+ * @param {string} jsSource
+ * @returns {Promise<Uint8Array>}
+ */
+async function componentizeWithImports(jsSource) {
+	const witPath = mkdtempSync(join(tmpdir(), "millrace-wit-"));
+	try {
+		cpSync("wit", witPath, { recursive: true, dereference: true });
+		const path = join(witPath, "world.wit");
+		if (existsSync(path)) {
+			const world = readFileSync(path, "utf8");
+			const code = world.replace(/\/\/.*/g, "");
+			const missing = [...new Set(jsSource.match(OPTIONAL))].filter((name) => !code.includes(name));
+			const imports = missing.map((name) => ` import ${name};`).join("");
+			writeFileSync(path, world.replace(/^\s*world .*?\{/m, `$&${imports}`));
+		}
+		// The broker calls plugins synchronously.
+		return (await componentize({ witPath, jsSource, sync: true })).component;
+	} catch (error) {
+		if (error instanceof Error) error.message = error.message.replaceAll(witPath, "wit");
+		throw error;
+	} finally {
+		rmSync(witPath, { recursive: true, force: true });
+	}
+}
+
+/**
  * Returns the component of a module. That runs the module's top level.
  * @param {string} contents
  * @returns {Promise<Uint8Array>}
@@ -99,8 +132,7 @@ function hashSection(code) {
 async function compile(contents) {
 	const { code, map } = await bundle(contents);
 	const jsSource = withPlaces(code, map, [ENTRY, BUNDLER]);
-	// The broker calls plugins synchronously.
-	const { component } = await componentize({ witPath: "wit", jsSource, sync: true });
+	const component = await componentizeWithImports(jsSource);
 	const section = hashSection(jsSource);
 	const all = new Uint8Array(component.length + section.length);
 	all.set(component);

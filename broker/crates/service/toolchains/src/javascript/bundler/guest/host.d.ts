@@ -12,7 +12,7 @@ declare module "millrace:plugin/random@0.1.0" {
 
 declare const MILLRACE_PLACES: { files: (string | null)[]; rows: Uint8Array };
 
-// For windows.js of the SDK, which is checked together with these files.
+// For the optional modules of the SDK, which are checked together with these files.
 declare module "millrace:plugin/windows@0.1.0" {
 	const windows: {
 		declare(config: string): void;
@@ -32,4 +32,39 @@ declare module "millrace:plugin/http@0.1.0" {
 		next(): { index: number; response: (Message & { status: number }) | null; failure: string | null } | null;
 	};
 	export default http;
+}
+
+declare module "millrace:plugin/timers@0.1.0" {
+	const host: {
+		declare(): void;
+		set(key: Uint8Array, time: number, value: Uint8Array): void;
+		cancel(key: Uint8Array): void;
+		next(): { key: Uint8Array; time: number; value: Uint8Array; streamTime: number } | null;
+	};
+	export default host;
+}
+
+declare module "millrace:plugin/table@0.1.0" {
+	const host: { get(key: Uint8Array): Uint8Array | null };
+	export default host;
+}
+
+declare module "millrace:plugin/table-history@0.1.0" {
+	const host: { getAt(key: Uint8Array, time: number): Uint8Array | null };
+	export default host;
+}
+
+declare module "millrace:plugin/inputs@0.1.0" {
+	const host: { get(): { topics: string[]; index: Uint8Array } };
+	export default host;
+}
+
+declare module "millrace:plugin/outputs@0.1.0" {
+	const host: { choose(outputs: Uint32Array): void };
+	export default host;
+}
+
+declare module "millrace:plugin/ordering@0.1.0" {
+	const host: { declareAnyOrder(): void; declareDelay(milliseconds: number): void };
+	export default host;
 }

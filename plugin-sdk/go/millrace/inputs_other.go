@@ -1,0 +1,11 @@
+//go:build !wasm
+
+package millrace
+
+func currentOrigin() (Origin, bool) { return Origin{}, false }
+
+func useOutputs() {}
+
+func declareAnyOrder() {}
+
+func declareDelay(int64) {}

@@ -1,0 +1,52 @@
+// The imports of inputs.wit. The linker leaves each out of a plugin that does not call its function in inputs.go.
+
+package millrace
+
+import (
+	"encoding/binary"
+	"unsafe"
+)
+
+//go:wasmimport millrace:plugin/inputs@0.1.0 get
+func hostOrigins(result unsafe.Pointer)
+
+//go:wasmimport millrace:plugin/outputs@0.1.0 choose
+func hostChoose(outputs unsafe.Pointer, count uint32)
+
+//go:wasmimport millrace:plugin/ordering@0.1.0 declare-any-order
+func declareAnyOrder()
+
+//go:wasmimport millrace:plugin/ordering@0.1.0 declare-delay
+func declareDelay(milliseconds int64)
+
+// origins has the places of the records of the current call, once the plugin has asked for one.
+var origins struct {
+	isKnown  bool
+	returned struct{ topics, index list }
+	topics   []string
+	index    [][16]byte
+}
+
+func currentOrigin() (Origin, bool) {
+	if !origins.isKnown {
+		defer release(arguments.used)
+		hostOrigins(unsafe.Pointer(&origins.returned))
+		index := origins.returned.index
+		origins.isKnown, origins.topics = true, origins.topics[:0]
+		origins.index = append(origins.index[:0], lift[[16]byte](list{index.address, index.length / 16})...)
+		for _, topic := range lift[list](origins.returned.topics) {
+			origins.topics = append(origins.topics, string(lift[byte](topic)))
+		}
+	}
+	if position >= len(origins.index) {
+		return Origin{}, false
+	}
+	entry, order := origins.index[position][:], binary.LittleEndian
+	return Origin{origins.topics[order.Uint32(entry)], int32(order.Uint32(entry[4:])), int64(order.Uint64(entry[8:]))}, true
+}
+
+func useOutputs() {
+	plugin.chooseOutputs = func(outputs []uint32) {
+		hostChoose(unsafe.Pointer(unsafe.SliceData(outputs)), uint32(len(outputs)))
+	}
+}
