@@ -6,6 +6,7 @@ use crate::table_writers::TableWriters;
 use crate::timekeeper::SharedTime;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, StartAt, is_merged};
 use millrace_model::{LogLimiter, lock};
+use millrace_partition::BatchStage as _;
 use millrace_plugins::TopicStage;
 use millrace_problems::Slot;
 use millrace_topic_io::TopicIo;

@@ -47,12 +47,18 @@ struct Turn {
 }
 
 /// How far a merge has come. It is part of the metadata of the committed offset.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
     /// The offset up to which the log was scanned, unless that is 0.
     pub scanned: Offset,
     /// The turn of the last record that was taken.
     taken: Option<Turn>,
+}
+
+impl Default for Cursor {
+    fn default() -> Self {
+        Self { scanned: Offset::ZERO, taken: None }
+    }
 }
 
 impl Cursor {
@@ -331,7 +337,7 @@ mod tests {
     fn records_wait_for_their_turns_and_one_that_has_missed_its_turn_comes_at_once() {
         let log = Log(vec![("b", 1), ("b", 5), ("b", 9), ("a", 5), ("a", 6), ("c", 2), ("c", 7)]);
         let mut merge = Merge::new(Cursor::default());
-        assert_eq!(offsets(merge.scan(&log.read(range(0, 5), 1)).unwrap()), []);
+        assert!(merge.scan(&log.read(range(0, 5), 1)).unwrap().is_none());
         assert_eq!(offsets(merge.take(6, 99, None).unwrap()), [0, 3, 1], "the name of the topic decides a tie");
         assert_eq!(offsets(merge.scan(&log.read(range(5, 7), 1)).unwrap()), [5]);
         let alone = Some(Offset::new(6));

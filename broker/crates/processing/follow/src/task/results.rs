@@ -93,7 +93,7 @@ impl Task {
             ordering: work.timekeeper.ordering,
             progress: work.timekeeper.current(),
         };
-        let (causes, now) = (Arc::clone(&passage.causes), passage.offsets.first().copied().unwrap_or_default());
+        let (causes, now) = (Arc::clone(&passage.causes), passage.offsets.first().copied().unwrap_or(Offset::ZERO));
         let distribute = move || {
             let cause_of = |position| causes.get(usize::try_from(position).ok()?).copied();
             let output = to.results.first().ok_or(TopicError::NoOutput)?;

@@ -110,7 +110,7 @@ impl Task {
         if !self.chain.writes_merged_topic() {
             return Ok(passage);
         }
-        let (keeper, first) = (&*work.timekeeper, passage.offsets.first().copied().unwrap_or_default());
+        let (keeper, first) = (&*work.timekeeper, passage.offsets.first().copied().unwrap_or(Offset::ZERO));
         let mut reached = if keeper.is_mixed() { keeper.stream_time(first) } else { keeper.current().read };
         let records = timestamps(&passage.records)?.into_iter().zip(&*passage.offsets).zip(&passage.origins.records);
         let causes = records.map(|((timestamp, &offset), origin)| {
