@@ -159,7 +159,7 @@ impl Task {
             timekeeper.ordering = self.chain.main.stage.ordering().await.map_err(windows::stopped)?;
         }
         if self.is_merged() {
-            timekeeper.merge = Some(self.restore_merge(&partition, offset, &mut claim.cursor).await?);
+            timekeeper.begin_merge(self.restore_merge(&partition, offset, &mut claim.cursor).await?);
         }
         let (mut took, mut inbox) = (Duration::ZERO, InboxWatch::default());
         let mut awaited = Vec::from_iter(self.chain.steps.iter().map(|_| Awaited::default()));

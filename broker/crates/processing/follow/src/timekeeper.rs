@@ -294,6 +294,11 @@ impl Timekeeper {
         if self.ordering.is_any_order { self.releases.current.time } else { i64::MAX }
     }
 
+    /// Takes the merge of a task that begins. An aborted transaction may have scanned further than that, so its release does not hold.
+    pub fn begin_merge(&mut self, merge: Merge) {
+        (self.merge, self.releases) = (Some(merge), Releases::default());
+    }
+
     /// Notes that more of a merged topic is scanned.
     pub fn note_scanned(&mut self) {
         self.merge.iter().for_each(|merge| self.releases.pass(merge.cursor().scanned));
