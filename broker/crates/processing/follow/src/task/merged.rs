@@ -2,9 +2,9 @@
 
 use super::steps::{Passage, Work};
 use super::{Extent, Task};
-use crate::FollowError;
 use crate::changelog::Changelog;
 use crate::merge::{Cursor, Merge, Merged};
+use crate::{FollowError, lag};
 use millrace_model::Offset;
 use millrace_partition::PartitionHandle;
 use millrace_topic_io::chunk::{self, Chunk};
@@ -31,7 +31,11 @@ impl Task {
         mut range: Range<Offset>,
         merge: &mut Merge,
     ) -> Result<(), FollowError> {
-        range.start = range.start.max(partition.log_start());
+        let deleted = range.start..partition.log_start().min(range.end);
+        if !deleted.is_empty() {
+            range.start = deleted.end;
+            lag::report_skipped(self, &self.keys.main.topic, deleted);
+        }
         while !range.is_empty() {
             let chunk = readable(chunk::read(&self.io, partition, range.clone(), usize::MAX).await?)?;
             // A new leader has these records, but may not know yet that they are committed.
