@@ -106,11 +106,15 @@ fn since(image: &Image, topic: &Topic, follow: &Follow) -> u64 {
 /// Returns false if the order of each partition is that of its time: only clients write to the topic, it is at the end of a chain of single
 /// partitions, or its leaders set the timestamps.
 fn is_mixed(image: &Image, topic: &Topic) -> bool {
+    // Only the times of its writers release its records, whatever its configs are.
+    if is_merged(&topic.name) {
+        return true;
+    }
     if topic.config.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime") {
         return false;
     }
     let ancestors = ancestors(image, topic);
-    if ancestors.is_empty() || is_merged(&topic.name) {
+    if ancestors.is_empty() {
         // It may still have the records of a plugin that was removed.
         return topic.name.starts_with(REPARTITION_PREFIX);
     }
