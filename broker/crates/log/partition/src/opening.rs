@@ -91,7 +91,8 @@ impl Partitions {
         let (dirs, node) = (&self.options().dirs, self.local().node);
         let are_trusted = dirs.iter().all(|(_, dir)| !dir.is_foreign() && (dir.same_boot() || dir.was_clean()));
         let mut deferred = BTreeMap::new();
-        for topic in image.topics().filter(|topic| are_trusted && !topic.internal && topic.attachments.is_empty()) {
+        let topics = image.topics().filter(|topic| topic.attachments.is_empty() && topic.feeds.is_empty());
+        for topic in topics.filter(|topic| are_trusted && !topic.internal) {
             let name = Arc::<str>::from(topic.name.as_str());
             let is_known = |at| dirs.iter().any(|(_, dir)| dir.stored(Checkpoint::RecoveryPoint, &name, at).is_some());
             let alone = topic.numbered().filter(|(index, partition)| partition.replicas == [node] && is_known(*index));
