@@ -7,7 +7,7 @@ use crate::names::{
 };
 use crate::replicas::MIN_INSYNC_REPLICAS;
 use crate::spread::{Layout, Placed};
-use crate::{Command, Image, MetadataVersion, Move, Topic};
+use crate::{Command, Image, MetadataVersion, Move, Topic, topic_of_file};
 use std::collections::BTreeMap;
 
 /// The replicas of the internal topics that have no config for it.
@@ -81,7 +81,10 @@ impl Image {
             |(topic, factor): &(&Topic, usize)| topic.partitions.iter().any(|it| it.target().len() < *factor);
         let outputs = self.topics().flat_map(|source| {
             let names = source.followers().flat_map(|(attachment, _)| &attachment.outputs);
-            let internal = names.filter(|name| name.starts_with(REPARTITION_PREFIX));
+            // The other inputs of an aggregate have files of their own, which say nothing about its internal topic.
+            let file = topic_of_file(&source.name);
+            let internal =
+                names.filter(move |name| name.starts_with(REPARTITION_PREFIX) && topic_of_file(name) == file);
             internal.filter_map(|name| Some((&**self.topic(name)?, source.replication_factor())))
         });
         let short: Vec<_> = outputs.filter(is_short).collect();
