@@ -294,7 +294,8 @@ impl Timekeeper {
         if self.ordering.is_any_order { self.releases.current.time } else { i64::MAX }
     }
 
-    /// Takes the merge of a task that begins. An aborted transaction may have scanned further than that, so its release does not hold.
+    /// Takes the merge of a task that begins. An aborted transaction may have scanned further than that, so its
+    /// release does not hold.
     pub fn begin_merge(&mut self, merge: Merge) {
         (self.merge, self.releases) = (Some(merge), Releases::default());
     }
