@@ -7,7 +7,7 @@
 use crate::client::Outcome;
 use crate::node::{TOPIC, View};
 use millrace_coordinator::group::records::GroupRecord;
-use millrace_metadata::{CONSUMER_OFFSETS, Image};
+use millrace_metadata::{CONSUMER_OFFSETS, INBOXES, Image};
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
 use millrace_model::{Batch, Offset, PartitionId, ProducerId, rewrite};
@@ -35,7 +35,7 @@ pub const CONDITION: &str = "$value contains '1'";
 const TEXT: &str = "1";
 
 /// The key, the value and the timestamp of a record.
-type Stored = (Vec<u8>, Option<Vec<u8>>, i64);
+pub type Stored = (Vec<u8>, Option<Vec<u8>>, i64);
 
 /// Compares the committed records of the topics.
 pub fn compare(views: &[View]) -> Outcome<()> {
@@ -75,7 +75,7 @@ pub fn compare(views: &[View]) -> Outcome<()> {
 }
 
 /// Returns the results of the counter for the records of a partition with these timestamps.
-fn count(times: impl Iterator<Item = i64>) -> impl Iterator<Item = String> {
+pub fn count(times: impl Iterator<Item = i64>) -> impl Iterator<Item = String> {
     let (mut windows, mut stream_time) = (BTreeMap::<i64, u64>::new(), 0);
     times.filter_map(move |time| {
         let (start, end) = (time - time % WINDOW_MS, time - time % WINDOW_MS + WINDOW_MS);
@@ -86,13 +86,14 @@ fn count(times: impl Iterator<Item = i64>) -> impl Iterator<Item = String> {
 }
 
 /// Checks that the leader epochs in the positions of each plugin never go back, and end with the present one.
-fn check_positions(views: &[View], image: &Image) -> Outcome<()> {
+pub fn check_positions(views: &[View], image: &Image) -> Outcome<()> {
     let mut epochs = BTreeMap::new();
     for (index, _) in image.topic(CONSUMER_OFFSETS).ok_or("no position was committed")?.numbered() {
         for (key, value, _) in read(views, image, CONSUMER_OFFSETS, index)? {
             if let Ok(GroupRecord::Offset { group, topic, partition, value: Some(position) }) =
                 GroupRecord::decode(&key, value.as_deref())
                 && image.is_group_of_follower(&group)
+                && !topic.starts_with(INBOXES)
                 && epochs.insert((group.clone(), topic, partition), position.leader_epoch) > Some(position.leader_epoch)
             {
                 return Err(format!("a former leader of partition {partition} has committed to {group}"));
@@ -121,7 +122,8 @@ fn text((_, value, _): Stored) -> String {
     String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
 }
 
-/// Returns the committed positions by group and partition, as far as the running nodes have them.
+/// Returns the committed positions by group and partition, as far as the running nodes have them. In a merged topic,
+/// that is the end of the scanned part, because records may wait for their turns for ever.
 pub fn positions(views: &[View], image: &Image) -> BTreeMap<(String, i32), i64> {
     let mut positions = BTreeMap::new();
     let Some(topic) = image.topic(CONSUMER_OFFSETS) else { return positions };
@@ -129,23 +131,25 @@ pub fn positions(views: &[View], image: &Image) -> BTreeMap<(String, i32), i64> 
         let replicas = views.iter().filter_map(|view| view.partitions.get(topic.at(index)));
         let Some(replica) = replicas.max_by_key(PartitionHandle::high_watermark) else { continue };
         for (open, (key, value, _)) in records(&replica, replica.high_watermark()).unwrap_or_default() {
-            if let (None, Ok(GroupRecord::Offset { group, partition, value: Some(position), .. })) =
+            if let (None, Ok(GroupRecord::Offset { group, topic, partition, value: Some(position) })) =
                 (open, GroupRecord::decode(&key, value.as_deref()))
+                && !topic.starts_with(INBOXES)
             {
-                positions.insert((group.to_string(), partition), position.offset.get());
+                let scanned = position.metadata.split(' ').find_map(|word| word.strip_prefix("scanned=")?.parse().ok());
+                positions.insert((group.to_string(), partition), scanned.unwrap_or(position.offset.get()));
             }
         }
     }
     positions
 }
 
-fn read(views: &[View], image: &Image, topic: &str, index: PartitionId) -> Outcome<Vec<Stored>> {
+pub fn read(views: &[View], image: &Image, topic: &str, index: PartitionId) -> Outcome<Vec<Stored>> {
     let at = image.locate(topic, index).ok_or("the topic does not exist")?;
     let leader = views.iter().find_map(|view| view.partitions.get(at));
     committed(&leader.ok_or_else(|| format!("{topic}-{index} has no leader"))?)
 }
 
-fn equal(name: &str, found: &[String], expected: &[String]) -> Outcome<()> {
+pub fn equal(name: &str, found: &[String], expected: &[String]) -> Outcome<()> {
     if found == expected {
         return Ok(());
     }

@@ -53,13 +53,20 @@ impl Goal {
                 let probes = [Probe::Writer(index.get()), Probe::Reader(index.get())];
                 goals.extend(probes.into_iter().filter(|_| is_probed).map(|probe| Self::Client { probe, offset }));
                 goals.extend(topic.followers().map(|(_, follow)| {
-                    let (name, group) = (follow.name.clone(), follow.group(&topic.name));
+                    let (name, group) = (main_step(topic, &follow.name), follow.group(&topic.name));
                     Self::Plugin { topic: topic.name.clone(), name, group, at, offset }
                 }));
             }
         }
         goals
     }
+}
+
+/// Returns the name under which the list of problems has the chain of a step: that of its aggregate, or else of
+/// its last step.
+fn main_step(topic: &Topic, name: &str) -> String {
+    let steps = Vec::from_iter(topic.chain_of(name).into_iter().filter_map(|step| step.follow.as_ref()));
+    steps.iter().find(|step| step.state_bytes.is_some()).or(steps.last()).unwrap().name.clone()
 }
 
 /// The state of a run at one moment.
@@ -154,12 +161,31 @@ impl<'a> Situation<'a> {
                 let topic = self.image.topic(CONSUMER_OFFSETS)?;
                 topic.numbered().find_map(|(index, _)| self.excuse_of_partition(topic.at(index)))
             }
-            Goal::Plugin { topic, name, at, .. } => self.excuse_of_partition(*at).or_else(|| {
-                let is_hindered = self.has_stuck_partition() || self.half_connected().next().is_some();
-                let subject = format!("topic {topic}, plugin {name}");
-                self.entry(&[Code::PluginHalted, Code::TableHeld, Code::LagGrowing], &subject, |_| is_hindered)
-            }),
+            Goal::Plugin { topic, name, at, .. } => self.excuse_of_plugin(topic, name, *at),
         }
+    }
+
+    fn excuse_of_plugin(&self, topic: &str, name: &str, at: TopicPartition) -> Option<String> {
+        self.excuse_of_partition(at).or_else(|| {
+            if !self.has_stuck_partition() && self.half_connected().next().is_none() {
+                return None;
+            }
+            let subject = format!("topic {topic}, plugin {name}");
+            self.entry(&[Code::PluginHalted, Code::LagGrowing], &subject, |_| true)
+                .or_else(|| self.entry(&[Code::TableHeld], &subject, |cause| self.are_writers_excused(cause)))
+        })
+    }
+
+    /// Returns false if the cause of a `table-held` blames a plugin that has no excuse itself.
+    fn are_writers_excused(&self, cause: &str) -> bool {
+        self.image.topics().all(|topic| {
+            let mut tasks =
+                topic.followers().flat_map(|(_, it)| topic.numbered().map(move |(index, _)| (&it.name, index)));
+            tasks.all(|(name, index)| {
+                !cause.contains(&format!(": {name} in partition {index} of {} is ", topic.name))
+                    || self.excuse_of_plugin(&topic.name, &main_step(topic, name), topic.at(index)).is_some()
+            })
+        })
     }
 
     fn excuse_of_partition(&self, at: TopicPartition) -> Option<String> {

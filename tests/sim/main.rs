@@ -29,6 +29,7 @@ mod names;
 mod network;
 mod node;
 mod operator;
+mod pipelines;
 mod probes;
 mod producers;
 mod queues;

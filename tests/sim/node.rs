@@ -7,7 +7,9 @@ use crate::history::History;
 use crate::machine::Machine;
 use crate::names::{machine, name_for_clients, name_for_nodes};
 use crate::network::{Network, Stop, Uplink};
+use crate::pipelines;
 use crate::queues::{JOBS, QUEUE};
+use crate::scenario::FollowPlugins;
 use crate::seeded::Seeded;
 use millrace_api::ApplyRequest;
 use millrace_cluster::{ClusterHandle, StartProgress};
@@ -30,7 +32,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The topic to which clients produce.
 pub const TOPIC: &str = "cards";
@@ -65,8 +67,8 @@ pub struct Setup {
     pub flush: bool,
     /// True if there is a topic with a share group.
     pub has_queue: bool,
-    /// True if a plugin copies records of the topic to another one.
-    pub copies: bool,
+    /// The plugins that read the topic at the follow stage.
+    pub follow: Option<FollowPlugins>,
     pub has_two_disks: bool,
     pub is_operated: bool,
     /// True if the nodes have an authorizer. Resources without ACLs are open.
@@ -160,7 +162,7 @@ impl Setup {
             );
             files.push(SourceFile { file: "accounts.toml".to_owned(), text });
         }
-        if self.copies {
+        if self.follow == Some(FollowPlugins::Copies) {
             let [first, routed] = ROUTED;
             let plugin = format!(
                 "\n[[plugin]]\nuse = \"filter-fields@1\"\nstage = \"follow\"\noutputs = [\"{COPIES}\"]\n\
@@ -196,6 +198,10 @@ impl Setup {
             }
             text.push_str(&plugin);
         }
+        if self.follow == Some(FollowPlugins::Pipelines) {
+            files.extend(pipelines::files(text.split("[[plugin]]").next().unwrap_or_default()));
+            text.push_str(&pipelines::plugins());
+        }
         if self.has_queue {
             let text = format!("[topic]\nname = '{JOBS}'\npartitions = 1\nreplication-factor = {replicas}\n{QUEUE}");
             files.push(SourceFile { file: "jobs.toml".to_owned(), text });
@@ -221,6 +227,8 @@ pub struct Console {
     problems: Arc<Mutex<Option<Vec<Problem>>>>,
     /// False before the machine is added to the cluster, and after it is lost.
     pub is_member: Arc<AtomicBool>,
+    /// Asks the node for a redrive. That runs on its machine, so a crash interrupts it.
+    pub redrive: Arc<Notify>,
 }
 
 impl Console {
@@ -276,6 +284,7 @@ impl Server {
                 view: Arc::default(),
                 problems: Arc::default(),
                 is_member: Arc::new((number <= setup.nodes).into()),
+                redrive: Arc::default(),
             },
             was_member: number <= setup.nodes,
             must_restart: false,
@@ -500,9 +509,17 @@ impl Start {
                 tokio::time::sleep(PROBLEMS_INTERVAL).await;
             }
         };
+        let redrive = async {
+            loop {
+                console.redrive.notified().await;
+                let outcome = pipelines::redrive(&node).await;
+                setup.history.note(format!("{machine}: {outcome}"));
+            }
+        };
         tokio::select! {
             biased;
             _ = shutdown.wait_for(|is_due| *is_due) => {}
+            () = redrive => {}
             () = list_problems, if setup.lists_problems => {}
         }
         console.clear();

@@ -14,7 +14,7 @@ use crate::cleaning::CLEANED;
 use crate::client::Outcome;
 use crate::copies::TABLE;
 use crate::node::{View, node_at};
-use millrace_metadata::{Image, Partition};
+use millrace_metadata::{Image, Partition, is_merged};
 use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
 use millrace_partition::PartitionHandle;
 use std::collections::BTreeMap;
@@ -125,7 +125,11 @@ impl Referee {
                 }
             }
             let start = partition.log_start();
-            if start > Offset::ZERO && ![CLEANED, BALLAST].contains(&&**partition.topic()) {
+            // The processed records of a merged topic are deleted.
+            if start > Offset::ZERO
+                && ![CLEANED, BALLAST].contains(&&**partition.topic())
+                && !is_merged(partition.topic())
+            {
                 return Err(format!("{}: node {node} has deleted the fresh records before {start}", name(&partition)));
             }
             self.watch_commits(&partition, node, epoch)?;
@@ -189,8 +193,9 @@ impl Referee {
     /// Returns the checksums of the batches that all replicas must have. Each replica is cleaned at its own times, so clients check those topics.
     fn batches(&self, partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
         let topic = &**partition.topic();
-        let is_cleaned =
-            [CLEANED, TABLE, BALLAST].contains(&topic) || self.has_stepping_clocks && topic.starts_with("__");
+        let is_cleaned = [CLEANED, TABLE, BALLAST].contains(&topic)
+            || is_merged(topic)
+            || self.has_stepping_clocks && topic.starts_with("__");
         if is_cleaned { Ok(BTreeMap::new()) } else { checksums(partition, from, upto) }
     }
 

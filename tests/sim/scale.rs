@@ -83,7 +83,7 @@ pub fn run(partitions: usize) -> Outcome<()> {
     let setup = Setup {
         nodes: NODES,
         flush: false,
-        copies: false,
+        follow: None,
         has_two_disks: false,
         is_operated: false,
         has_authorizer: false,

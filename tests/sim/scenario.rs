@@ -12,9 +12,20 @@ pub struct Scenario {
     pub lanes: &'static [&'static [Fault]],
     /// The faults that stay in place while liveness is checked. Without any, it is not checked.
     pub lasting: &'static [Fault],
-    /// True if plugins copy records to other topics meanwhile.
-    pub copies: bool,
+    /// The plugins that run at the follow stage meanwhile.
+    pub follow: Option<FollowPlugins>,
 }
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowPlugins {
+    /// The single attachments of `copies.rs`.
+    Copies,
+    /// The chains and the aggregates behind merged topics of `pipelines.rs`.
+    Pipelines,
+}
+
+const COPIES: Option<FollowPlugins> = Some(FollowPlugins::Copies);
+const PIPELINES: Option<FollowPlugins> = Some(FollowPlugins::Pipelines);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
@@ -83,7 +94,7 @@ const fn alone(name: &'static str, work: Work, lanes: &'static [&'static [Fault]
 }
 
 const fn together(name: &'static str, nodes: u8, work: Work, lanes: &'static [&'static [Fault]]) -> Scenario {
-    Scenario { name, nodes, work, lanes, lasting: &[], copies: false }
+    Scenario { name, nodes, work, lanes, lasting: &[], follow: None }
 }
 
 const fn live(name: &'static str, lanes: &'static [&'static [Fault]], lasting: &'static [Fault]) -> Scenario {
@@ -113,16 +124,19 @@ const SCENARIOS: &[Scenario] = &[
     ),
     together("operated-cluster", 3, Work::Operate, CLUSTER),
     together("large-cluster", 5, Work::Everything, CLUSTER),
-    Scenario { copies: true, ..alone("copies-crash", Work::Transact, &[&[Fault::Crash]]) },
-    Scenario { copies: true, ..together("copies-calm", 3, Work::Everything, &[]) },
-    Scenario { copies: true, ..together("copies-cluster", 3, Work::Everything, CLUSTER) },
+    Scenario { follow: COPIES, ..alone("copies-crash", Work::Transact, &[&[Fault::Crash]]) },
+    Scenario { follow: COPIES, ..together("copies-calm", 3, Work::Everything, &[]) },
+    Scenario { follow: COPIES, ..together("copies-cluster", 3, Work::Everything, CLUSTER) },
+    Scenario { follow: PIPELINES, ..alone("pipelines-crash", Work::Transact, &[&[Fault::Crash]]) },
+    Scenario { follow: PIPELINES, ..together("pipelines-cluster", 3, Work::Everything, CLUSTER) },
     live("live-addresses", &[MOVES, NAMES], &[Fault::Crash, Fault::WrongName]),
     live("live-one-way", &[STOPS, ONE_WAY], ONE_WAY),
     live("live-clocks", &[STOPS, &[Fault::SteppedClock]], &[Fault::SteppedClock]),
     live("live-full-disks", &[STOPS, &[Fault::FullDisk, Fault::AllDisksFull]], &[Fault::AllDisksFull]),
     live("live-cluster", &[MOVES, AILMENTS], AILMENTS),
     Scenario { nodes: 5, ..live("live-large-cluster", &[MOVES, AILMENTS], AILMENTS) },
-    Scenario { copies: true, ..live("live-copies", &[MOVES, AILMENTS], AILMENTS) },
+    Scenario { follow: COPIES, ..live("live-copies", &[MOVES, AILMENTS], AILMENTS) },
+    Scenario { follow: PIPELINES, ..live("live-pipelines", &[MOVES, AILMENTS], AILMENTS) },
 ];
 
 impl Scenario {

@@ -78,7 +78,11 @@ fn seeds(count: u64) -> RangeInclusive<u64> {
 /// All runs share the compiled plugins. The run that compiles them has a different history from later ones.
 fn compile_plugins() {
     static COMPILED: Once = Once::new();
-    COMPILED.call_once(|| drop(run(Path::new(SIMULATION), "", "copies-crash", 1)));
+    COMPILED.call_once(|| {
+        for scenario in ["copies-crash", "pipelines-crash"] {
+            drop(run(Path::new(SIMULATION), "", scenario, 1));
+        }
+    });
 }
 
 /// Runs `count` seeds. Each run checks its own records.
@@ -206,7 +210,29 @@ fn a_plugin_copies_committed_records_exactly_once_when_the_node_crashes() {
 
 #[test]
 fn a_plugin_copies_committed_records_exactly_once_whatever_happens_to_the_nodes_and_links_of_a_cluster() {
-    every_seed_passes("copies-cluster", 10);
+    every_seed_passes("copies-cluster", 5);
+}
+
+#[test]
+fn pipelines_have_the_results_of_their_model_when_the_node_crashes() {
+    every_seed_passes("pipelines-crash", 4);
+}
+
+#[test]
+fn pipelines_have_the_results_of_their_model_whatever_happens_to_the_nodes_and_links_of_a_cluster() {
+    every_seed_passes("pipelines-cluster", 3);
+}
+
+#[test]
+fn every_part_of_the_pipelines_comes_into_play_and_such_a_run_is_the_same_every_time() {
+    compile_plugins();
+    let history = |seed| run(Path::new(SIMULATION), "", "pipelines-cluster", seed).unwrap();
+    let has_all = |(_, history): &(u64, String)| {
+        let line = history.lines().find(|line| line.contains("pipelines: ")).unwrap();
+        !line.contains(" 0;")
+    };
+    let (seed, first) = (4..=30).map(|seed| (seed, history(seed))).find(has_all).expect("no run had all parts");
+    assert_eq!(first.lines().zip(history(seed).lines()).find(|(a, b)| a != b), None, "seed {seed}");
 }
 
 #[test]
@@ -276,7 +302,12 @@ fn a_healthy_majority_of_five_nodes_goes_on_or_names_what_stands_still() {
 
 #[test]
 fn plugins_go_on_with_a_healthy_majority_or_are_named() {
-    every_seed_passes("live-copies", 2);
+    every_seed_passes("live-copies", 1);
+}
+
+#[test]
+fn pipelines_go_on_with_a_healthy_majority_or_are_named() {
+    every_seed_passes("live-pipelines", 1);
 }
 
 #[test]

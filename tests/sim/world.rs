@@ -10,13 +10,14 @@ use crate::history::History;
 use crate::machine::{Machine, Time};
 use crate::network::Network;
 use crate::node::{Server, Setup, TOPIC, View};
-use crate::operator::{Operator, resume_again};
+use crate::operator::{Operator, redrive_again, resume_again};
+use crate::pipelines;
 use crate::probes::{self, Probe, Progress, READERS, WRITERS};
 use crate::producers::produce_and_check;
 use crate::queues;
 use crate::referee::Referee;
 use crate::revocations::revoke_and_check;
-use crate::scenario::{EVERYTHING, Scenario, Work};
+use crate::scenario::{EVERYTHING, FollowPlugins, Scenario, Work};
 use crate::seeded::{Seeded, hash_order};
 use crate::sums::Sums;
 use crate::transactions::transact_and_check;
@@ -61,7 +62,7 @@ impl World {
         let setup = Setup {
             nodes: scenario.nodes,
             flush: scenario.has(Fault::PowerLoss) || scenario.nodes == 1 && power_fails(seed),
-            copies: scenario.copies,
+            follow: scenario.follow,
             has_two_disks: scenario.has(Fault::EmptiedDisk) || scenario.nodes > 1 && seed.is_multiple_of(3),
             is_operated: scenario.work == Work::Operate,
             has_authorizer: scenario.work == Work::Revoke,
@@ -164,16 +165,20 @@ impl World {
     /// Waits until all nodes of a cluster have the same records, and all copies are made.
     fn heal(&mut self) -> Outcome<()> {
         let until = self.time.ms() + HEALING_MS;
-        while self.scenario.nodes > 1 || self.scenario.copies {
+        while self.scenario.nodes > 1 || self.scenario.follow.is_some() {
             let views = self.views();
             if self.clients.is_empty() {
                 self.clients.extend(resume_again(&views).map(|work| (OPERATOR, Machine::start(work))));
+            }
+            if self.clients.is_empty() && self.scenario.follow == Some(FollowPlugins::Pipelines) {
+                let nodes = self.servers.iter().map(|it| it.console.clone()).collect();
+                self.clients.push((OPERATOR, Machine::start(redrive_again(nodes))));
             }
             let is_whole = match self.scenario.nodes {
                 1 => Ok(()),
                 _ => self.referee.compare(&views, self.scenario.nodes.into()),
             };
-            match is_whole.and_then(|()| if self.scenario.copies { self.compare_copies(&views) } else { Ok(()) }) {
+            match is_whole.and_then(|()| self.compare_results(&views)) {
                 Ok(()) => break,
                 Err(reason) if self.time.ms() > until => {
                     return Err(format!("{HEALING_MS} ms after the last fault {reason}"));
@@ -185,9 +190,15 @@ impl World {
         Ok(())
     }
 
-    fn compare_copies(&mut self, views: &[View]) -> Outcome<()> {
-        copies::compare(views)?;
-        let line = self.sums.compare(&self.servers, views)?;
+    /// Checks the results of the plugins at the follow stage.
+    fn compare_results(&mut self, views: &[View]) -> Outcome<()> {
+        let line = match self.scenario.follow {
+            None => return Ok(()),
+            Some(FollowPlugins::Copies) => {
+                copies::compare(views).and_then(|()| self.sums.compare(&self.servers, views))?
+            }
+            Some(FollowPlugins::Pipelines) => pipelines::compare(views)?,
+        };
         self.note(line);
         Ok(())
     }
@@ -200,7 +211,7 @@ impl World {
         let (committed, ledger) = (Committed::default(), queues::Ledger::default());
         let addresses = (0..u8::try_from(count).unwrap()).map(|n| Ipv4Addr::new(10, 0, 1, n).into());
         // A paused plugin would not advance.
-        let redeploys = self.scenario.copies && !self.scenario.checks_liveness();
+        let redeploys = self.scenario.follow.is_some() && !self.scenario.checks_liveness();
         let operator = (self.scenario.work == Work::Operate || redeploys).then_some(OPERATOR);
         for (n, address) in (0_u8..).zip(addresses.chain(operator)) {
             let partition = i32::from(n) % self.setup.partitions();
@@ -215,15 +226,18 @@ impl World {
             };
             let nodes = self.servers.iter().map(|it| it.console.clone()).collect();
             let machine = match work {
-                _ if address == OPERATOR && self.scenario.copies => {
+                _ if address == OPERATOR && self.scenario.follow == Some(FollowPlugins::Copies) => {
                     Machine::start(Operator { client, nodes }.redeploy())
+                }
+                _ if address == OPERATOR && redeploys => {
+                    Machine::start(Operator { client, nodes }.redeploy_and_redrive())
                 }
                 Work::Transact => Machine::start(transact_and_check(client)),
                 Work::CommitOffsets => Machine::start(commit_and_check(client, committed.clone())),
                 Work::Administrate => {
                     let is_live = self.scenario.checks_liveness();
                     // The operator waits until no partition moves. Each move restarts the plugins, which may take seconds on a slow disk.
-                    let may_move = !(self.setup.is_operated || is_live && self.scenario.copies);
+                    let may_move = !(self.setup.is_operated || is_live && self.scenario.follow.is_some());
                     Machine::start(administrate(client, self.setup.has_two_disks, may_move, is_live))
                 }
                 Work::Operate => Machine::start(Operator { client, nodes }.run()),
