@@ -69,6 +69,10 @@ pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {
         }
         if needs_merged_topic(&steps, follow) {
             let merged = merge_before(&file, &mut plugin, &mut steps, source > 0)?;
+            if topics.iter().any(|other| other.name.value == merged.name.value) {
+                let reason = format!("two aggregates are called {}; give one a name = \"…\"", plugin.step_name());
+                return Err(plugin.component.place.problem(reason));
+            }
             add(&mut topics, source, std::mem::take(&mut steps));
             source = topics.len();
             topics.push(merged);
@@ -212,5 +216,81 @@ fn internal_topic(file: &TopicFile, name: Located<String>, partitions: Option<Lo
         plugins: Vec::new(),
         queues: Vec::new(),
         schemas: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::topic::{PluginUse, SourceFile, TopicFile, parse_all};
+    use millrace_metadata::StartAt;
+
+    const COUNT: &str = "count-by-window; state = '1MiB'";
+    const JOIN: &str = "join; inputs = ['b']; state = '1MiB'";
+
+    /// Parses the file of the topic `a`. A step is the name of its plugin and its keys, with semicolons between them.
+    /// The last one writes to `out`.
+    fn parse(steps: &[&str]) -> Result<Vec<TopicFile>, String> {
+        let table = |step: &&str| {
+            let (plugin, keys) = step.split_once("; ").unwrap_or((*step, ""));
+            format!("[[plugin]]\nuse = '{plugin}'\nstage = 'follow'\n{}\n", keys.replace("; ", "\n"))
+        };
+        let text = format!("[topic]\nname = 'a'\n{}outputs = ['out']\n", String::from_iter(steps.iter().map(table)));
+        parse_all(&[SourceFile { file: "a.toml".to_owned(), text }]).map_err(|problems| problems.to_string())
+    }
+
+    /// Returns each topic with the steps that read it. The topics that are copied for a step follow it in brackets.
+    fn layout(steps: &[&str]) -> String {
+        let step = |plugin: &PluginUse| {
+            let inputs = &plugin.follow.as_ref().unwrap().inputs.value;
+            format!(" {}{}", plugin.step_name(), String::from_iter(inputs.iter().map(|it| format!("[{}]", it.topic))))
+        };
+        let topic = |topic: &TopicFile| {
+            let name = topic.name.value.trim_start_matches("__repartition.a.");
+            format!("{name}:{}", String::from_iter(topic.plugins.iter().map(step)))
+        };
+        Vec::from_iter(parse(steps).unwrap().iter().map(topic)).join(" | ")
+    }
+
+    #[test]
+    fn no_topic_lies_between_steps_that_keep_the_keys_or_have_no_state() {
+        assert_eq!(layout(&["set-key", "own", "mask-fields"]), "a: set-key own mask-fields");
+        assert_eq!(layout(&["filter-fields", COUNT, "set-key"]), "a: filter-fields count-by-window set-key");
+        assert_eq!(layout(&["own; repartition = false", COUNT]), "a: own count-by-window");
+    }
+
+    #[test]
+    fn an_aggregate_gets_a_topic_if_its_keys_may_be_new_or_if_it_asks_for_one() {
+        assert_eq!(layout(&["set-key", "split", COUNT]), "a: set-key split | to_count-by-window: count-by-window");
+        assert_eq!(layout(&["own", COUNT, "split"]), "a: own | to_count-by-window: count-by-window split");
+        assert_eq!(layout(&[COUNT, "dedupe; state = '1MiB'"]), "a: count-by-window | to_dedupe: dedupe");
+        assert_eq!(layout(&["dedupe; state = '1MiB'; partitions = 3"]), "a: | to_dedupe: dedupe[a]");
+        assert_eq!(layout(&[JOIN]), "a: | to_join: join[a][b]");
+        assert_eq!(layout(&["split", JOIN]), "a: split | to_join: join[b]");
+    }
+
+    #[test]
+    fn the_topic_of_a_numbered_repartition_is_named_after_its_writer() {
+        let steps = ["split", "set-key; repartition = 2", "flatten", COUNT];
+        assert_eq!(layout(&steps), "a: split set-key | set-key: flatten count-by-window");
+    }
+
+    #[test]
+    fn the_beginning_of_an_aggregate_holds_for_the_named_topics() {
+        let topics = parse(&["split", &format!("{JOIN}; from = 'now'")]).unwrap();
+        let [split, join] = [0, 1].map(|at| topics[at].plugins[0].follow.as_ref().unwrap());
+        assert_eq!([split.from, join.inputs.value[0].from], [StartAt::Now; 2]);
+        assert_eq!(join.from, StartAt::Beginning);
+    }
+
+    #[test]
+    fn a_step_that_cannot_get_its_topic_is_refused_at_its_line() {
+        for (steps, expected) in [
+            (&["join; inputs = ['a']; state = '1MiB'"][..], "a.toml:6: plugin[0].inputs: the plugin already reads a"),
+            (&["set-key; repartition = 2", JOIN], "a.toml:10: plugin[1].inputs: the broker divides the records"),
+            (&["set-key", COUNT, COUNT], "a.toml:12: plugin[2].use: two aggregates are called count-by-window"),
+        ] {
+            let found = parse(steps).unwrap_err();
+            assert!(found.starts_with(expected), "{found}");
+        }
     }
 }
