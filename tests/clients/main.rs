@@ -25,6 +25,7 @@ mod attached;
 mod balances;
 mod batching;
 mod calendar;
+mod chains;
 mod client_metrics;
 mod clocks;
 mod cluster;

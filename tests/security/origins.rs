@@ -70,6 +70,23 @@ fn a_step_stops_when_an_earlier_one_gets_a_table_that_its_owner_may_not_read() {
 }
 
 #[test]
+fn a_change_of_one_step_needs_the_table_and_the_inputs_of_those_before_it() {
+    const JOIN: &str = "use = 'join'\ninputs = ['finance']\nstate = '1MiB'\nconfig.within = '1m'";
+    const ON_INPUT: &str = "READ on the topic \"finance\"";
+    // It gets an internal topic of its own, so it is not in the chain of the join.
+    const DEDUPE: &str = "use = 'dedupe'\nstate = '1MiB'\nconfig.within = '1h'";
+    let site = start();
+    site.create(&["reports"]);
+    let steps = |first, second, output| chain(first, second, output).replace("repartition = 1\n", "");
+    for (first, second, right) in [(ENRICH, QUOTE, ON_TABLE), (JOIN, QUOTE, ON_INPUT), (JOIN, DEDUPE, ON_INPUT)] {
+        site.apply("admin", &[&steps(first, second, "reports")]);
+        site.lacks("bob", "POST /v1/apply", &files(&[&steps(first, second, "orders-copy")]), right);
+    }
+    site.grant("bob", &["all topic orders*", "read topic finance", "read topic customers"]);
+    site.apply("bob", &[&steps(JOIN, DEDUPE, "orders-copy")]);
+}
+
+#[test]
 fn a_changed_step_needs_the_outputs_of_later_ones() {
     let site = start();
     site.apply("admin", &[&chain(QUOTE, QUOTE, "finance")]);

@@ -1,5 +1,6 @@
 //! Typed topics: validation, plugins on Avro, Protobuf and JSON Schema, and the commands. This file has what their tests share.
 
+mod chains;
 mod commands;
 mod conflicts;
 mod cost;

@@ -367,6 +367,7 @@ fn the_formats_of_commands_and_images_match_the_fixtures() {
         (include_str!("../fixtures/commands-18.json"), include_str!("../fixtures/image-18.json")),
         (include_str!("../fixtures/commands-19.json"), include_str!("../fixtures/image-19.json")),
         (include_str!("../fixtures/commands-20.json"), include_str!("../fixtures/image-20.json")),
+        (include_str!("../fixtures/commands-21.json"), include_str!("../fixtures/image-21.json")),
     ];
     for (commands, expected) in fixtures {
         let frozen: serde_json::Value = serde_json::from_str(commands).unwrap();
@@ -377,6 +378,38 @@ fn the_formats_of_commands_and_images_match_the_fixtures() {
         assert_eq!(serde_json::from_value::<Image>(frozen.clone()).unwrap(), image);
         assert_eq!(serde_json::to_value(&image).unwrap(), frozen);
     }
+}
+
+/// Returns an image in which the steps `filter` and `mask` of `orders` precede a join that also reads `rates`. The ids
+/// are 1 for `orders`, 2 for the topic of the join and 3 for `rates`.
+fn with_a_join() -> Image {
+    serde_json::from_str(include_str!("../fixtures/image-21.json")).unwrap()
+}
+
+#[test]
+fn a_feed_lasts_as_long_as_its_input_is_open() {
+    let image = with_a_join();
+    let feeds = |image: &Image| {
+        let rates = image.topic("rates").unwrap();
+        (rates.feeds.len(), rates.followed_since.get("join_of_orders").copied())
+    };
+    let changed = |image: &Image, change: fn(&mut Follow)| {
+        let mut attachments = image.topic_by_id(id(2)).unwrap().attachments.clone();
+        change(attachments[0].follow.as_mut().unwrap());
+        image.apply(image.index() + 1, &Command::SetAttachments { topic: id(2), attachments }).0
+    };
+    assert_eq!(feeds(&changed(&image, |join| join.rate = Some(5))), (1, Some(4)), "it keeps its offsets");
+    assert_eq!(feeds(&changed(&image, |join| join.inputs.clear())), (0, None));
+    let closed = changed(&image, |join| join.inputs[0].closed = true);
+    assert_eq!(feeds(&closed), (0, None));
+    assert_eq!(feeds(&changed(&closed, |join| join.inputs[0].closed = false)), (1, Some(6)));
+    assert_eq!(feeds(&image.apply(5, &Command::DeleteTopics { topics: vec![id(1), id(2)] }).0), (0, None));
+}
+
+#[test]
+fn an_input_cannot_be_deleted_while_it_is_copied() {
+    let refused = with_a_join().in_use(&[id(3)])[&id(3)].to_string();
+    assert!(refused.contains("rates cannot be deleted, because it is an input of the plugin"), "{refused}");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of the checks of a plan.
 
+mod chains;
+
 use super::*;
 use millrace_files::topic::{SourceFile, parse_all};
 use millrace_metadata::{BrokerRegistration, Command, ContentHash, MetadataVersion, Plugin};
@@ -31,7 +33,7 @@ fn cluster(version: MetadataVersion) -> Image {
         Command::RegisterPlugin(Plugin { name: name.into(), version: "1.0.0".into(), hash, size: 1 })
     };
     let plugins =
-        ["filter-fields", "route-by-field", "mask-fields", "set-key", "count-by-window", "dedupe"].map(plugin);
+        ["filter-fields", "route-by-field", "mask-fields", "set-key", "count-by-window", "dedupe", "join"].map(plugin);
     let commands = [Command::Upgrade(version), Command::RegisterBroker(broker)].into_iter().chain(plugins);
     commands.fold(Image::default(), |image, command| after(&image, &command))
 }

@@ -1,0 +1,139 @@
+//! Tests of the plans for chains and for aggregates with several inputs.
+
+use super::{after, cluster_with, count, dedupe, follower, plan_of, plan_of_plugins, problems, problems_at, topic};
+use millrace_export::{Owners, topic_file};
+use millrace_metadata::{Command, Image, MetadataVersion, Predecessor};
+
+const MERGED: &str = "__repartition.in.to_join";
+
+fn join(keys: &str) -> String {
+    follower("join", &format!("inputs = ['other']\nstate = '1MiB'\n{keys}"))
+}
+
+fn step(plugin: &str) -> String {
+    follower(plugin, "")
+}
+
+/// Applies plugins to the topic `in`, and checks that a second plan and that of an export are empty. Returns the new
+/// image and the warnings.
+#[track_caller]
+fn applied(image: &Image, plugins: &str) -> (Image, String) {
+    let plan = plan_of_plugins(image, plugins);
+    let next = after(image, &Command::All(plan.commands));
+    let exported = topic_file(&next, next.topic("in").unwrap(), &[], &|_| true, Owners::Unnamed).text;
+    for again in [plan_of_plugins(&next, plugins), plan_of(&next, &[("in", &exported)]).unwrap()] {
+        assert!(again.is_empty() && again.commands.is_empty(), "{plugins}\n{exported}\n{:?}", again.differences);
+    }
+    (next, plan.warnings.join("\n"))
+}
+
+/// Returns the name of the last step that reads `in`, and the attachment at whose offsets it begins.
+fn reader(image: &Image) -> (&str, Option<&Predecessor>) {
+    let (_, follow) = image.topic("in").unwrap().followers().last().unwrap();
+    (&follow.name, follow.continues.as_ref())
+}
+
+#[test]
+fn a_plan_after_an_apply_and_that_of_an_export_are_empty() {
+    let [filter, key] = ["filter-fields", "set-key"].map(step);
+    let (mask, hourly) = (follower("mask-fields", "outputs = ['out']"), count("tumbling = '1h'"));
+    for plugins in [
+        format!("{filter}{mask}"),
+        format!("{}{hourly}", follower("set-key", "repartition = false")),
+        format!("{key}{filter}{}", dedupe("from = 'now'\npartitions = 3")),
+        format!("{}{filter}{hourly}", follower("set-key", "repartition = 2")),
+        format!("{}{hourly}", follower("dedupe", "state = '1MiB'")),
+        format!("{}{mask}", join("from = '7'\nkeep = true")),
+        format!("{}{mask}", join("").replace("inputs", "broadcast")),
+        format!("{}{filter}{mask}", join("outputs = ['out']")),
+        format!("{filter}{}{key}{hourly}", join("")),
+    ] {
+        applied(&cluster_with(&[]), &plugins);
+    }
+}
+
+#[test]
+fn a_first_step_before_a_join_and_its_removal_continue_at_the_offsets() {
+    let alone = join("outputs = ['out']");
+    let (mut image, _) = applied(&cluster_with(&[]), &alone);
+    assert_eq!(reader(&image), ("join_of_in", None));
+    let of_state = |image: &Image| {
+        [MERGED, "other"].map(|name| image.topic(name).map(|it| (it.id, it.followed_since.clone())).unwrap())
+    };
+    let first = of_state(&image);
+    for (steps, name) in
+        [(step("filter-fields"), "filter-fields"), (step("set-key"), "set-key"), (String::new(), "join_of_in")]
+    {
+        let old = reader(&image).0.to_owned();
+        let expected = Predecessor { since: image.topic("in").unwrap().followed_since[&old], name: old };
+        let plugins = format!("{steps}{alone}");
+        assert!(plan_of_plugins(&image, &plugins).new_followers.is_empty());
+        let (next, warnings) = applied(&image, &plugins);
+        assert_eq!((reader(&next), warnings.as_str()), ((name, Some(&expected)), ""));
+        assert_eq!(of_state(&next), first);
+        image = next;
+    }
+}
+
+#[test]
+fn steps_around_an_aggregate_keep_its_state() {
+    let [filter, key, mask] = ["filter-fields", "set-key", "mask-fields"].map(step);
+    let passing = follower("dedupe", "state = '1MiB'") + &follower("mask-fields", "outputs = ['out']");
+    let (unique, divided) = (dedupe(""), dedupe("partitions = 1"));
+    for (old, new) in [
+        (unique.clone(), format!("{filter}{mask}{unique}")),
+        (unique.clone(), passing.clone()),
+        (format!("{key}{unique}"), format!("{filter}{key}{mask}{unique}")),
+        (format!("{key}{unique}"), format!("{key}{passing}")),
+        (format!("{key}{unique}"), divided),
+    ] {
+        for (old, new) in [(&old, &new), (&new, &old)] {
+            assert_eq!(applied(&cluster_with(&[old]), new).1, "", "{old}\n{new}");
+        }
+    }
+}
+
+#[test]
+fn a_step_that_moves_an_aggregate_gets_a_warning_with_the_way_out() {
+    let (unique, keyed) = (dedupe(""), step("set-key") + &dedupe(""));
+    for (old, new, expected) in
+        [(&unique, &keyed, "give them `repartition = false`"), (&keyed, &unique, "give it `partitions`")]
+    {
+        let (_, found) = applied(&cluster_with(&[old]), new);
+        assert!(found.contains("dedupe of in loses its state") && found.contains(expected), "{found}");
+    }
+}
+
+#[test]
+fn the_inputs_of_a_removed_join_close_and_it_cannot_return_to_its_old_records() {
+    let alone = join("outputs = ['out']");
+    let (image, warnings) = applied(&cluster_with(&[&alone]), "");
+    assert!(warnings.contains(&format!("join still processes the rest of {MERGED}")), "{warnings}");
+    assert!(["in", "other"].iter().all(|name| image.topic(name).unwrap().feeds.is_empty()));
+    let refused = plan_of(&image, &[("in", &(topic("in", &[]) + &alone))]).unwrap_err().to_string();
+    assert!(refused.contains(&format!("{MERGED} remains from an earlier plugin")), "{refused}");
+}
+
+#[test]
+fn an_input_that_is_missing_a_view_or_in_a_cycle_is_refused_at_its_line() {
+    let source = topic("in", &[]) + &join("outputs = ['out']");
+    let view = "[topic]\nname = 'other'\nkind = 'view'\nof = 'out'\n[[plugin]]\nuse = 'mask-fields'\nstage = 'fetch'";
+    let (unrelated, other) = (topic("unrelated", &[]), topic("other", &[]));
+    for (outputs, third, expected) in [
+        (&[][..], unrelated.as_str(), "the topic other does not exist"),
+        (&[], view, "other is a view"),
+        (&["other"], other.as_str(), "the results of this plugin reach other"),
+    ] {
+        let found = problems(&[("in", &source), ("out", &topic("out", outputs)), ("third", third)]);
+        assert!(found.contains(&format!("in:6: plugin[0].inputs: {expected}")), "{found}");
+    }
+}
+
+#[test]
+fn chains_and_inputs_need_an_upgrade() {
+    for plugins in [step("filter-fields") + &dedupe(""), step("set-key") + &dedupe(""), join("outputs = ['out']")] {
+        let (source, out, other) = (topic("in", &[]) + &plugins, topic("out", &[]), topic("other", &[]));
+        let found = problems_at(MetadataVersion::V11, &[("in", &source), ("out", &out), ("other", &other)]);
+        assert!(found.contains("need metadata version 12"), "{found}");
+    }
+}
