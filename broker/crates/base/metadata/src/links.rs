@@ -181,7 +181,9 @@ impl Image {
         while let Some(user) = remaining.pop() {
             let source = user.view_of.and_then(|source| self.topic_by_id(source));
             let source = source.map(|it| (it, ApplyError::HasView { topic: it.name.clone(), view: user.name.clone() }));
-            let linked = user.attachments.iter().flat_map(|attachment| {
+            // A feed stands for an aggregate that is the first step of this topic's file.
+            let is_own = |feed: &&Attachment| feed.outputs.iter().any(|it| crate::topic_of_file(it) == user.name);
+            let linked = user.attachments.iter().chain(user.feeds.iter().filter(is_own)).flat_map(|attachment| {
                 links(&user.name, attachment).filter_map(move |(name, role)| {
                     let topic = self.topic(&name).filter(|topic| topic.id != user.id)?;
                     let (plugin, of) = (&attachment.plugin.name, &user.name);

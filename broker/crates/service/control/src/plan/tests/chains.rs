@@ -115,6 +115,17 @@ fn the_inputs_of_a_removed_join_close_and_it_cannot_return_to_its_old_records() 
 }
 
 #[test]
+fn the_topic_of_a_join_can_be_deleted_only_with_that_of_its_file_or_after_its_removal() {
+    let alone = join("outputs = ['out']");
+    let refusals = |image: &Image, names: &[&str]| {
+        image.in_use(&Vec::from_iter(names.iter().map(|name| image.topic(name).unwrap().id))).len()
+    };
+    let (running, removed) = (cluster_with(&[&alone]), cluster_with(&[&alone, ""]));
+    assert_eq!(refusals(&running, &[MERGED]), 1);
+    assert_eq!([refusals(&running, &["in", MERGED]), refusals(&removed, &[MERGED])], [0, 0]);
+}
+
+#[test]
 fn an_input_that_is_missing_a_view_or_in_a_cycle_is_refused_at_its_line() {
     let source = topic("in", &[]) + &join("outputs = ['out']");
     let view = "[topic]\nname = 'other'\nkind = 'view'\nof = 'out'\n[[plugin]]\nuse = 'mask-fields'\nstage = 'fetch'";
