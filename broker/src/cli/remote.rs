@@ -1,5 +1,6 @@
 //! Commands that use a broker's HTTP port.
 
+use super::attached::steps::with_internal_topics;
 use super::client::{Client, Connection};
 use super::error::CliError;
 use super::oci::{self, Pulled};
@@ -8,7 +9,9 @@ use super::topics::ListOptions;
 use super::{preview, problems, rebuilt};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use millrace_api::{ApplyRequest, BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
+use millrace_api::{
+    ApplyRequest, BrokerInfo, ErrorKind, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo,
+};
 use millrace_config::Problems;
 use millrace_config::units::{show_age, show_bytes};
 use millrace_control::bundle::Bundle;
@@ -248,21 +251,51 @@ pub struct RefusalsOptions {
 
 /// `millrace plugin refusals TOPIC`
 pub fn refusals(options: &RefusalsOptions, output: &mut Output) -> Result<(), CliError> {
-    let path = format!("/v1/topics/{}/refusals", options.topic);
     let client = Client::new(&options.connection)?;
-    let answer: RefusalsAnswer = client.get(&path)?;
+    let get = |topic: &str| client.get::<RefusalsAnswer>(&format!("/v1/topics/{topic}/refusals"));
+    let mut answer = get(&options.topic)?;
+    let mut refusals = Vec::from_iter(answer.refusals.drain(..).map(|refusal| (options.topic.clone(), refusal)));
+    let topics = match with_internal_topics(&options.topic, &options.connection) {
+        // The list hides a topic that the user may read, but not describe.
+        Err(error) if error.class == "not-found" => Vec::new(),
+        topics => topics?,
+    };
+    for topic in topics.iter().skip(1) {
+        let later = match get(topic) {
+            // An internal topic can have the records of topics that the user may not read.
+            Err(error) if error.kind == Some(ErrorKind::Forbidden) => {
+                output.note(format!("note: the refusals of {topic} are missing: {}", error.error));
+                continue;
+            }
+            later => later?,
+        };
+        refusals.extend(later.refusals.into_iter().map(|refusal| (topic.clone(), refusal)));
+        refusals.sort_by_key(|(_, refusal)| refusal.time_ms);
+        answer.unanswered.retain(|broker| later.unanswered.iter().all(|other| other.id != broker.id));
+        answer.unanswered.extend(later.unanswered);
+    }
     if options.connection.json {
-        return output.json(&answer);
+        let mut json = serde_json::json!(answer);
+        if let Some(all) = json.get_mut("refusals").and_then(serde_json::Value::as_array_mut) {
+            for (topic, refusal) in refusals {
+                let mut refusal = serde_json::json!(refusal);
+                if let Some(fields) = refusal.as_object_mut().filter(|_| topic != options.topic) {
+                    fields.insert("topic".to_owned(), topic.into());
+                }
+                all.push(refusal);
+            }
+        }
+        return output.json(&json);
     }
     for broker in &answer.unanswered {
         output.note(format!("broker {} has not answered, so its refusals are missing: {}", broker.id, broker.reason));
     }
-    if answer.refusals.is_empty() {
+    if refusals.is_empty() {
         output.line(format!("no plugin has refused a record for {} since the brokers started", options.topic));
         return Ok(());
     }
     let now = SystemClock::default().now();
-    let row = |refusal: RefusalInfo| {
+    let row = |(topic, refusal): (String, RefusalInfo)| {
         let effect = match refusal.effect {
             Effect::BatchRefused => "batch refused",
             Effect::Dropped => "record dropped",
@@ -271,7 +304,7 @@ pub fn refusals(options: &RefusalsOptions, output: &mut Output) -> Result<(), Cl
             Effect::Halted => "plugin halted",
         };
         let place = match (refusal.partition, refusal.offset, refusal.record) {
-            (partition, Some(offset), _) => format!("{}/{partition}@{offset}", options.topic),
+            (partition, Some(offset), _) => format!("{topic}/{partition}@{offset}"),
             (partition, None, Some(record)) => format!("{record} of a batch for partition {partition}"),
             (partition, None, None) if refusal.effect == Effect::Halted => format!("all of partition {partition}"),
             (partition, None, None) => format!("all of a batch for partition {partition}"),
@@ -279,7 +312,7 @@ pub fn refusals(options: &RefusalsOptions, output: &mut Output) -> Result<(), Cl
         let age = show_age(now.since(Timestamp::new(refusal.time_ms)));
         vec![age, refusal.plugin, place, effect.to_owned(), refusal.reason]
     };
-    output.table(&["age", "plugin", "record", "effect", "reason"], answer.refusals.into_iter().map(row));
+    output.table(&["age", "plugin", "record", "effect", "reason"], refusals.into_iter().map(row));
     Ok(())
 }
 

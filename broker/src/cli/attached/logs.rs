@@ -1,6 +1,7 @@
 //! `millrace plugin logs`: what the plugins of a topic have logged on all nodes.
 
 use super::find_topic;
+use super::steps::with_internal_topics;
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
@@ -8,7 +9,7 @@ use crate::cli::output::{Output, Paint, printable};
 use clap::Args;
 use millrace_api::{ErrorKind, LogsAnswer};
 use millrace_config::client::path_segment;
-use millrace_metadata::PLUGIN_LOGS;
+use millrace_metadata::{PLUGIN_LOGS, topic_of_file};
 use millrace_model::Offset;
 use millrace_node::PluginLog;
 use millrace_plugins::connector_subject;
@@ -46,7 +47,7 @@ pub fn run(options: &LogsOptions, output: &mut Output) -> Result<(), CliError> {
     tail(&find_topic(&options.topic, &options.tail.connection.http)?.name, &options.tail, output)
 }
 
-/// Prints the log of a subject, which is the name of a topic or `connector/NAME`.
+/// Prints the log of a subject, which is `connector/NAME` or the name of a topic. That includes its internal topics.
 pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result<(), CliError> {
     let http = &options.connection.http;
     let mut exists = find_topic(PLUGIN_LOGS, http).is_ok();
@@ -65,7 +66,9 @@ pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result
             exists = exists || kafka.partitions(PLUGIN_LOGS).await.is_ok();
             if exists && let Some(stored) = kafka.ranges(PLUGIN_LOGS, Some(0)).await?.remove(&0) {
                 let keep = |record: Record| {
-                    lines.extend(record.value.filter(|_| record.key.as_deref() == Some(subject.as_bytes())));
+                    let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default());
+                    let is_own = key == subject || topic_of_file(&key) == subject;
+                    lines.extend(record.value.filter(|_| is_own));
                     lines.drain(..lines.len().saturating_sub(most));
                 };
                 kafka.read(PLUGIN_LOGS, 0, stored.start.max(next)..stored.end, keep).await?;
@@ -86,18 +89,37 @@ pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result
 fn tail_over_http(subject: &str, options: &TailOptions, output: &mut Output) -> Result<(), CliError> {
     let (http, connector) = (&options.connection.http, subject.strip_prefix(&connector_subject("")));
     let (kind, name) = connector.map_or(("topics", subject), |name| ("connectors", name));
-    let (client, path) = (Client::new(http)?, format!("/v1/{kind}/{}/logs", path_segment(name)));
-    let mut answer: LogsAnswer = client.get(&format!("{path}?last={}", options.last))?;
-    if answer.next == 0 {
+    let names = if connector.is_some() { vec![name.to_owned()] } else { with_internal_topics(name, http)? };
+    let (client, mut answers) = (Client::new(http)?, Vec::<(String, LogsAnswer)>::new());
+    for other in names {
+        let path = format!("/v1/{kind}/{}/logs", path_segment(&other));
+        match client.get::<LogsAnswer>(&format!("{path}?last={}", options.last)) {
+            // An internal topic can have the records of topics that the user may not read.
+            Err(error) if other != name && error.kind == Some(ErrorKind::Forbidden) => {
+                output.note(format!("note: the lines of {other} are missing: {}", error.error));
+            }
+            answer => answers.push((path, answer?)),
+        }
+    }
+    if answers.iter().all(|(_, answer)| answer.next == 0) {
         output.note("no plugin has logged anything yet");
     }
+    let mut most = options.last;
     loop {
-        let logs = answer.lines.into_iter().filter_map(|line| serde_json::from_value(line).ok());
-        let text: String = logs.map(|log| shown(&log, http.json, output)).collect();
+        let lines = answers.iter_mut().flat_map(|(_, answer)| std::mem::take(&mut answer.lines));
+        let mut logs: Vec<PluginLog> = lines.filter_map(|line| serde_json::from_value(line).ok()).collect();
+        if answers.len() > 1 {
+            logs.sort_by_key(|log| log.time_ms);
+        }
+        let last = logs.iter().skip(logs.len().saturating_sub(most));
+        let text: String = last.map(|log| shown(log, http.json, output)).collect();
         if !output.write(text.as_bytes()) || !options.follow {
             return Ok(());
         }
-        answer = next_lines(&client, &format!("{path}?from={}", answer.next), output)?;
+        most = usize::MAX;
+        for (path, answer) in &mut answers {
+            *answer = next_lines(&client, &format!("{path}?from={}", answer.next), output)?;
+        }
     }
 }
 

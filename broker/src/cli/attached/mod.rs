@@ -6,19 +6,20 @@ pub mod logs;
 pub mod operate;
 pub mod redrive;
 pub mod state;
+pub mod steps;
 pub mod top;
 
 use super::client::{Client, Connection};
 use super::error::CliError;
-use super::output::Output;
 use clap::Args;
 use millrace_api::{AttachmentInfo, TopicInfo};
-use millrace_metadata::{Follow, REPARTITION_PREFIX};
+use millrace_metadata::{Follow, topic_of_file};
+use steps::{FileStep, pipelines};
 
 /// A plugin at the follow stage.
 #[derive(Clone, Debug, Args)]
 pub struct FollowerName {
-    /// The topic to which the plugin is attached
+    /// The topic whose file has the plugin
     pub topic: String,
     /// The name of the plugin, if the topic has several
     #[arg(long)]
@@ -31,11 +32,7 @@ impl FollowerName {
         let topic = &self.topic;
         let all: Vec<_> = plugins.iter().filter_map(|plugin| plugin.follow.clone()).filter(fits).collect();
         let found = match (&self.name, all.as_slice()) {
-            (_, []) => {
-                let next = internal_topic(plugins)
-                    .map(|internal| format!("the plugin after `repartition` is attached to {internal}"));
-                return Err(CliError { next, ..CliError::not_found(format!("{topic} has no plugin {kind}")) });
-            }
+            (_, []) => return Err(CliError::not_found(format!("{topic} has no plugin {kind}"))),
             (None, [only]) => Some(only),
             (name, all) => all.iter().find(|follow| Some(&follow.name) == name.as_ref()),
         };
@@ -44,17 +41,31 @@ impl FollowerName {
             CliError::new(format!("{topic} has these plugins {kind}: {names}")).next("choose one with --name NAME")
         })
     }
-}
 
-/// Returns the topic to which the plugin after `repartition` is attached, if one of these has that key.
-pub fn internal_topic<'a>(plugins: impl IntoIterator<Item = &'a AttachmentInfo>) -> Option<&'a String> {
-    plugins.into_iter().flat_map(|plugin| &plugin.outputs).find(|output| output.starts_with(REPARTITION_PREFIX))
-}
-
-/// Says what a command does not do for the plugin after `repartition`, if one of these has that key.
-pub fn note_repartition<'a>(plugins: impl IntoIterator<Item = &'a AttachmentInfo>, what: &str, output: &mut Output) {
-    if let Some(internal) = internal_topic(plugins) {
-        output.note(format!("note: the plugin after `repartition` is attached to {internal}, and {what}"));
+    /// Returns the topic to which the plugin is attached, and its name. `steps` are those of its file. If that has one
+    /// pipeline, its first step needs no name.
+    fn locate(&self, steps: &[FileStep]) -> Result<(String, String), CliError> {
+        let wanted = self.topic.as_str();
+        let steps_of_topic = steps.iter().filter(|it| it.topic == wanted || topic_of_file(&it.topic) == wanted);
+        let plugins = Vec::from_iter(steps_of_topic.clone().map(|it| it.plugin.clone()));
+        if self.name.is_none()
+            && let [only] = pipelines(steps, wanted).as_slice()
+            && let Some(first) = only.first()
+        {
+            return Ok((first.topic.clone(), first.name().unwrap_or_default().to_owned()));
+        }
+        let name = self.find(&plugins, "at the follow stage", |_| true)?.name;
+        let namesakes = steps_of_topic.filter(|it| it.name() == Some(name.as_str()));
+        let topics = Vec::from_iter(namesakes.map(|it| it.topic.as_str()));
+        let topic = match topics.as_slice() {
+            [only] => *only,
+            several if several.contains(&wanted) => wanted,
+            several => {
+                let error = CliError::new(format!("{wanted} has several plugins with the name {name}"));
+                return Err(error.next(format!("name one of their topics instead: {}", several.join(", "))));
+            }
+        };
+        Ok((topic.to_owned(), name))
     }
 }
 

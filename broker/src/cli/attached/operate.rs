@@ -1,6 +1,7 @@
 //! `millrace plugin pause`, `resume`, `reset` and `rollback`.
 
-use super::{FollowerName, find_topic, note_repartition};
+use super::steps::{FileStep, pipelines, topics_of_file};
+use super::{FollowerName, find_topic};
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -8,7 +9,7 @@ use crate::cli::preview::{DryRun, warn_if_changed};
 use clap::{Args, Subcommand};
 use millrace_api::{ErrorKind, PlanAnswer, PreviewRequest};
 use millrace_files::follow::start_at;
-use millrace_metadata::{FollowAction, StartAt};
+use millrace_metadata::{FollowAction, StartAt, is_merged, topic_of_file};
 use serde_json::{Value, json};
 
 /// The commands of `millrace plugin` for attached plugins.
@@ -21,7 +22,7 @@ pub enum OperateCommand {
     /// Move a plugin at the follow stage to other offsets, and delete its state.
     #[command(after_help = "\
 The outputs keep their records, so they get a second copy of what is processed again. The command first says how many records
-it repeats and skips.
+it repeats and skips. The other steps of its chain start over with it.
 
 Example:
   millrace plugin reset orders --to 2026-12-17T08:30")]
@@ -76,9 +77,8 @@ pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError
 }
 
 fn reset(of: &FollowerOptions, to: StartAt, preview: DryRun, output: &mut Output) -> Result<(), CliError> {
-    let topic = find_topic(&of.plugin.topic, &of.connection)?;
-    let name = of.plugin.find(&topic.plugins, "at the follow stage", |_| true)?.name;
-    let request = PreviewRequest::Reset { topic: topic.name, name, to };
+    let (topic, name) = of.plugin.locate(&FileStep::all(&topics_of_file(&of.plugin.topic, &of.connection)?))?;
+    let request = PreviewRequest::Reset { topic, name, to };
     let Some(impacts) = preview.count(&request, &of.connection, output)? else { return Ok(()) };
     let outcome = control(of, FollowAction::Reset(to), &format!("is reset to {to}"), output);
     warn_if_changed(&impacts, &outcome, output);
@@ -86,18 +86,34 @@ fn reset(of: &FollowerOptions, to: StartAt, preview: DryRun, output: &mut Output
 }
 
 fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mut Output) -> Result<(), CliError> {
-    let plugins = find_topic(&of.plugin.topic, &of.connection)?.plugins;
-    let (topic, name) = (&of.plugin.topic, of.plugin.find(&plugins, "at the follow stage", |_| true)?.name);
+    let steps = FileStep::all(&topics_of_file(&of.plugin.topic, &of.connection)?);
+    let (topic, name) = of.plugin.locate(&steps)?;
     let answer: Value = Client::new(&of.connection)?.post(&format!("/v1/topics/{topic}/plugins/{name}"), &action)?;
     if of.connection.json {
         return output.json(&answer);
     }
-    output.line(format!("the plugin {name} of {topic} {result}"));
+    output.line(format!("the plugin {name} of {} {result}", of.plugin.topic));
     if let FollowAction::Reset(_) = action {
-        let plugin = plugins.iter().filter(|plugin| plugin.follow.as_ref().is_some_and(|follow| follow.name == name));
-        note_repartition(plugin, "keeps its state unless you reset it, too", output);
+        note_other_steps(&steps, (&topic, &name), output);
     }
     Ok(())
+}
+
+/// Says what a reset has done to the steps that are attached to other topics of the file.
+fn note_other_steps(steps: &[FileStep], (topic, name): (&str, &str), output: &mut Output) {
+    let (file, is_it) = (topic_of_file(topic), |step: &FileStep| step.topic == topic && step.name() == Some(name));
+    let pipeline = pipelines(steps, file).into_iter().find(|all| all.iter().any(is_it)).unwrap_or_default();
+    if pipeline.iter().any(|step| is_merged(&step.topic)) {
+        let names = Vec::from_iter(pipeline.iter().filter_map(FileStep::name)).join(", ");
+        return output.note(format!("note: all steps of its pipeline start over, on all their inputs: {names}"));
+    }
+    let later = pipeline.iter().skip_while(|step| !is_it(step)).filter(|step| step.topic != topic && step.has_state());
+    for later in later.filter_map(FileStep::name) {
+        output.note(format!(
+            "note: {later} comes after `repartition`, and keeps its state unless you reset it, too: \
+             `millrace plugin reset {file} --name {later} --to now`"
+        ));
+    }
 }
 
 fn roll_back(topic: &str, preview: DryRun, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
@@ -113,7 +129,6 @@ fn roll_back(topic: &str, preview: DryRun, connection: &Connection, output: &mut
     }
     output.differences(&answer.differences);
     answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
-    note_repartition(&topic.previous_plugins, "is rolled back with that name", output);
     output.note("note: change the topic file as well, or the next `millrace apply` undoes this");
     Ok(())
 }

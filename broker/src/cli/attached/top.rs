@@ -7,6 +7,7 @@ use crate::cli::runtime::in_runtime;
 use clap::Args;
 use millrace_api::{TopicInfo, UsageAnswer};
 use millrace_config::units::show_bytes;
+use millrace_metadata::topic_of_file;
 use millrace_metrics::{PluginUsage, RecordBalance};
 use std::time::Duration;
 
@@ -89,7 +90,13 @@ fn row(one: PluginUsage, topics: &[TopicInfo]) -> Vec<String> {
         Some(task) => format!("{} (task {task})", one.stage),
         None => follower(&one, topics).unwrap_or(one.stage),
     };
-    [one.topic, one.plugin, stage].into_iter().chain(times).chain(balance).chain(others).collect()
+    // The other commands take the topic of the file.
+    [topic_of_file(&one.topic).to_owned(), one.plugin, stage]
+        .into_iter()
+        .chain(times)
+        .chain(balance)
+        .chain(others)
+        .collect()
 }
 
 /// Returns the follow stage with the name of the attachment, which the other commands need, and whether it is paused.

@@ -4,10 +4,10 @@
 
 use super::build::build;
 use super::caller::CallerOptions;
-use super::exceptions;
 use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
 use super::records::JsonRecord;
+use super::{exceptions, left_out};
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, LATEST};
@@ -104,6 +104,7 @@ impl Session<'_> {
         build(&options.project, output)?;
         let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
         let (plugin, examples) = ((attach(&project)?, stores(&project)?), project.sources.path("test/input.jsonl"));
+        left_out::of_project(&project).iter().for_each(|note| output.note(format!("note: in this command, {note}")));
         if examples.exists() {
             let mut records = read(&examples, |line| serde_json::from_str(line))?;
             records.truncate(SHOWN);

@@ -3,21 +3,25 @@
 //! The commands print these sentences, and have them in the field `left_out` of their JSON.
 
 use super::project::Project;
-use crate::cli::attached::internal_topic;
-use millrace_api::AttachmentInfo;
+use crate::cli::attached::steps::FileStep;
 
 const EMPTY_STATE: &str =
     "the plugin begins with an empty state, so it knows no earlier records, and only these records close its windows";
 
+/// Returns what is left out of the state of a step.
+pub(super) fn of_state(step: &FileStep) -> Vec<String> {
+    let empty = step.has_state().then(|| EMPTY_STATE.to_owned());
+    let single = (step.has_state() && step.is_internal())
+        .then(|| "the plugin has one state for all partitions of its internal topic".to_owned());
+    empty.into_iter().chain(single).collect()
+}
+
 /// Returns what is left out when an attachment of a topic runs on this machine.
-pub(super) fn of_attachment(plugin: &AttachmentInfo) -> Vec<String> {
-    let state = plugin.follow.as_ref().and_then(|follow| follow.state_bytes).map(|_| EMPTY_STATE.to_owned());
-    let table = plugin.lookup_table().map(|table| {
+pub(super) fn of_attachment(step: &FileStep) -> Vec<String> {
+    let table = step.plugin.lookup_table().map(|table| {
         format!("the table {} has its current rows, not those that it had when a record was processed", table.topic)
     });
-    let next = internal_topic([plugin])
-        .map(|internal| format!("the plugin after `repartition` is attached to {internal}, and does not run"));
-    [state, table, next].into_iter().flatten().collect()
+    of_state(step).into_iter().chain(table).collect()
 }
 
 /// Returns what is left out in the test of a project.
@@ -29,8 +33,11 @@ pub(super) fn of_project(project: &Project) -> Vec<String> {
         .lookup_table()
         .map(|table| format!("the table has the rows of test/table.jsonl, not those of {}", table.value.topic));
     let plugins = &project.file.plugins;
-    let others = (plugins.len() > 1)
-        .then(|| "the other plugins of topic.toml do not run, so this one gets the records as they are".to_owned());
+    let has_chain = plugins.iter().flat_map(|it| &it.follow).any(|follow| follow.outputs.value.is_empty());
+    let advice = if has_chain && follow.is_some() { "; `millrace plugin test --chain` runs its pipeline" } else { "" };
+    let others = (plugins.len() > 1).then(|| {
+        format!("the other plugins of topic.toml do not run, so this one gets the records as they are{advice}")
+    });
     let repartition = plugins
         .iter()
         .any(|it| it.follow.as_ref().is_some_and(|follow| follow.repartition.is_some()))

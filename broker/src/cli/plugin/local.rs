@@ -25,6 +25,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// How often [`wake`] lets the host make thousands of calls. A timer that sets the next one would never end.
+const WAKE_ROUNDS: usize = 16;
+
 /// Compiles a component as a broker does, with the same limits. The compiled code is kept until another component is compiled.
 pub(super) fn load(component: &[u8]) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
     load_with(component, RuntimeOptions::default())
@@ -90,16 +93,20 @@ pub(super) fn attach_with(project: &Project, runtime: RuntimeOptions) -> Result<
 /// Returns an empty state and the table of the test, if the topic file grants them, and the caller.
 pub(super) fn stores(project: &Project) -> Result<Stores, CliError> {
     let caller = project.caller.identity();
-    let table = project.plugin.lookup_table().map(|table| KeyedStore::table(table.value.history_ms));
-    if let Some(table) = &table {
-        for record in read(&project.sources.path("test/table.jsonl"), |line| serde_json::from_str::<JsonRecord>(line))?
-        {
-            let Some(key) = record.key else { continue };
-            table.insert_row(&key.0, record.value.as_ref().map(|value| &*value.0), record.timestamp);
-        }
-    }
+    let rows = project.sources.path("test/table.jsonl");
+    let table = project.plugin.lookup_table().map(|table| read_table(&rows, table.value.history_ms)).transpose()?;
     let state = project.plugin.follow.as_ref().and_then(|follow| follow.state.as_ref());
     Ok(Stores { state: state.map(|state| KeyedStore::new(state.value)), table, caller, origins: None })
+}
+
+/// Returns a table with the records of a file.
+pub(super) fn read_table(path: &Path, history_ms: Option<u64>) -> Result<KeyedStore, CliError> {
+    let table = KeyedStore::table(history_ms);
+    for record in read(path, |line| serde_json::from_str::<JsonRecord>(line))? {
+        let Some(key) = record.key else { continue };
+        table.insert_row(&key.0, record.value.as_ref().map(|value| &*value.0), record.timestamp);
+    }
+    Ok(table)
 }
 
 /// Reads a file with JSON in each line.
@@ -162,6 +169,12 @@ pub(super) fn run_in_calls(
         );
         time += began.elapsed();
         let mut thrown = attached.take_exceptions();
+        // The timers of one record have the whole call for themselves.
+        if let Some(state) = stores.state.as_ref().filter(|state| range.len() > 1 && state.has_unfinished_timers()) {
+            state.undo_call();
+            ranges.extend(range.rev().map(|at| at..at + 1));
+            continue;
+        }
         let called = called.and_then(|answer| {
             records.apply(range.clone(), &answer, OnRejection::Drop, &mut applied)?;
             stores.state.iter().for_each(KeyedStore::accept);
@@ -174,13 +187,8 @@ pub(super) fn run_in_calls(
                     set(range.start + at, exceptions::add(result, thrown.remove(&at)));
                 }
                 let mut emitted = BTreeMap::<usize, Vec<Value>>::new();
-                for (position, record) in RecordViews::new(applied.section(), applied.count).flatten().enumerate() {
-                    let routes = applied.routes.iter().filter(|route| route.record == position);
-                    let mut result = JsonRecord::from(&record);
-                    result.to = routes.filter_map(|route| destination(route, outputs)).collect();
-                    let result = serde_json::to_value(result).map_err(CliError::new)?;
-                    let at = usize::try_from(record.offset_delta()).unwrap_or_default();
-                    emitted.entry(at).or_default().push(result);
+                for (at, result) in records_of(&applied, outputs) {
+                    emitted.entry(at).or_default().push(serde_json::to_value(result).map_err(CliError::new)?);
                 }
                 for (at, records) in emitted {
                     match &records[..] {
@@ -196,6 +204,45 @@ pub(super) fn run_in_calls(
         }
     }
     Ok((results, time))
+}
+
+/// Returns the results of calls, each with the position of the record that has caused it.
+fn records_of(applied: &Applied, outputs: &[String]) -> Vec<(usize, JsonRecord)> {
+    let mut all = Vec::new();
+    for (position, record) in RecordViews::new(applied.section(), applied.count).flatten().enumerate() {
+        let routes = applied.routes.iter().filter(|route| route.record == position);
+        let mut result = JsonRecord::from(&record);
+        result.to = routes.filter_map(|route| destination(route, outputs)).collect();
+        all.push((usize::try_from(record.offset_delta()).unwrap_or_default(), result));
+    }
+    all
+}
+
+/// Makes the calls without records that are due up to a time. Returns what an aggregate emits in them, and then why
+/// they have ended early.
+pub(super) fn wake(attached: &Attachment, stores: &Stores, until: i64) -> Vec<Result<JsonRecord, Value>> {
+    let is_due = || stores.state.as_ref().is_some_and(|state| state.is_due(until));
+    let mut all = Vec::new();
+    for _ in 0..WAKE_ROUNDS {
+        if !is_due() {
+            return all;
+        }
+        let woken = match attached.wake(stores, until, &CancelToken::default()) {
+            Ok(woken) => woken,
+            Err(fault) => {
+                all.push(Err(json!({"fault": fault.to_string()})));
+                return all;
+            }
+        };
+        for (_, mut record) in records_of(&woken.emitted, &attached.options().outputs) {
+            record.timestamp = record.timestamp.saturating_add(woken.base_timestamp);
+            all.push(Ok(record));
+        }
+    }
+    if is_due() {
+        all.push(Err(json!({"not run": "further timers are left out, because there are too many"})));
+    }
+    all
 }
 
 /// Returns the origins of records at the follow stage. Fails if a record names a topic that the plugin does not read.

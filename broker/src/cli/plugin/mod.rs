@@ -2,6 +2,7 @@
 
 mod build;
 mod caller;
+mod chain_test;
 mod cost;
 mod dev;
 mod exceptions;
@@ -9,6 +10,7 @@ mod inspect;
 mod left_out;
 mod local;
 mod new;
+mod pipeline;
 mod pitfalls;
 mod project;
 mod properties;
@@ -59,6 +61,8 @@ has the result: the record that is stored, {\"dropped\": true}, or {\"rejected\"
 
 With --topic, no results are expected. The plugin must not fail on any stored record, and must give the same results in a new instance and with
 one record in each call. The topic is only read.
+
+--chain runs all steps of the plugin's pipeline at the follow stage, with test/chain/input.jsonl and test/chain/expected.jsonl.
 
 --cost counts the CPU time of one thread, so other work on the machine changes it little. It covers what a broker does for an uncompressed
 batch: it indexes the records, calls the plugin, and encodes the result.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | stored, stage produce | named by the log | the stored record, which is already the output |
 //! | stored, stage follow | named by the committed offset of the attachment | the stored record |
+//! | stored, a later step of a pipeline | the same, but in force now behind an internal topic | the results of the step before it |
 //! | of a view | attached now, as for every consumer | the stored record |
 //! | dead letter | named by its headers | the original record |
 //!
@@ -12,25 +13,30 @@
 
 use super::caller::CallerOptions;
 use super::left_out;
+use super::pipeline::{self, Passing};
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
 use super::typed::{Types, rejected};
 use crate::cli::attached::letters::{original, partition_and_offset, record_at};
+use crate::cli::attached::steps::{FileStep, pipelines, topics_of_file};
 use crate::cli::attached::{find_topic, stored_in};
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
-use crate::cli::kafka::Kafka;
-use crate::cli::output::{Output, Paint, printable};
+use crate::cli::kafka::{Kafka, Record};
+use crate::cli::output::{Output, Paint, counted, printable};
 use crate::cli::runtime::start_log;
 use crate::cli::typed::Reader;
 use clap::Args;
 use millrace_api::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
-use millrace_dead_letter_format::headers::PLUGIN_HEADERS;
-use millrace_follow::VersionHistory;
-use millrace_metadata::Stage;
+use millrace_dead_letter_format::AttachmentMark;
+use millrace_dead_letter_format::headers::{ATTACHMENT_HEADER, PLUGIN_HEADERS};
+use millrace_follow::{VersionHistory, origin_in_header};
+use millrace_metadata::{Stage, is_merged, topic_of_file};
 use millrace_model::Offset;
 use serde_json::{Value, json};
 
+/// The most results of open windows and timers that are printed.
+const SHOWN_AT_END: usize = 10;
 const IN_FORCE: &str = "in force now";
 const BEFORE_CHANGE: &str = "in force before the last change of the topic's plugins";
 
@@ -60,6 +66,14 @@ fn record(text: &str) -> Result<(String, (i32, Offset)), &'static str> {
 struct Selection {
     plugins: Vec<Selected>,
     notes: Vec<String>,
+    /// Whether the record is the result of an earlier step.
+    is_result: bool,
+}
+
+/// What a plugin returns for the record, and when the input ends after it.
+struct Replayed {
+    result: Value,
+    at_end: Vec<Value>,
 }
 
 /// A plugin that is run, and where its component and its config come from.
@@ -67,11 +81,25 @@ struct Selected {
     attachment: AttachmentInfo,
     component_origin: String,
     config_origin: &'static str,
+    /// The topic to which it is attached, if that is not the one of the record.
+    internal_topic: Option<String>,
+    /// Whether it is at the follow stage, and gets the results of the plugin before it.
+    is_later_step: bool,
 }
 
 impl Selected {
     fn new(attachment: &AttachmentInfo, origin: &'static str) -> Self {
-        Self { attachment: attachment.clone(), component_origin: origin.to_owned(), config_origin: origin }
+        Self {
+            attachment: attachment.clone(),
+            component_origin: origin.to_owned(),
+            config_origin: origin,
+            internal_topic: None,
+            is_later_step: false,
+        }
+    }
+
+    fn step(&self, topic: &str) -> FileStep {
+        FileStep { topic: self.internal_topic.as_deref().unwrap_or(topic).to_owned(), plugin: self.attachment.clone() }
     }
 
     fn with_component(mut self, plugin: &str, hash: &str, origin: &str) -> Self {
@@ -81,7 +109,7 @@ impl Selected {
 
     /// Starts the plugin. If the broker no longer has its component, it becomes the one that has replaced it.
     async fn start(&mut self, trial: &mut Trial<'_>, topic: &TopicInfo) -> Result<LocalPlugin, CliError> {
-        let gone = match trial.start(&self.attachment, None).await {
+        let gone = match trial.start(&self.step(&topic.name), None).await {
             Err(error) if error.kind == Some(ErrorKind::NotFound) => {
                 format!("the broker no longer has the component of {}", self.attachment.plugin)
             }
@@ -91,8 +119,9 @@ impl Selected {
             it.stage == self.attachment.stage && name(&it.plugin) == name(&self.attachment.plugin)
         };
         let successor = topic.plugins.iter().find(is_successor).ok_or_else(|| CliError::new(&gone))?;
-        *self = Self { component_origin: format!("{IN_FORCE}, because {gone}"), ..Self::new(successor, IN_FORCE) };
-        trial.start(successor, None).await
+        self.attachment = successor.clone();
+        (self.component_origin, self.config_origin) = (format!("{IN_FORCE}, because {gone}"), IN_FORCE);
+        trial.start(&self.step(&topic.name), None).await
     }
 }
 
@@ -104,28 +133,46 @@ pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliErr
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
         let stored = record_at(&mut kafka, stored_in(&topic)?, at).await?;
-        let (record, mut selection) = match PLUGIN_HEADERS.map(|name| stored.header(name)) {
+        let (mut record, mut selection) = match PLUGIN_HEADERS.map(|name| stored.header(name)) {
             [.., Some(plugin), Some(hash), _] if topic.plugins.is_empty() => {
                 let (source, original) = original(&mut kafka, &stored).await?;
                 topic = find_topic(&source, http)?;
-                (original, Selection::of_dead_letter(&topic, &options.record.0, plugin, hash)?)
+                let mark = stored.header(ATTACHMENT_HEADER).and_then(AttachmentMark::parse);
+                let mut selection =
+                    Selection::of_dead_letter(&topic, &options.record.0, (plugin, hash), mark.as_ref())?;
+                selection.add_later_steps(&topic.name, &FileStep::all(&topics_of_file(&topic.name, http)?));
+                (original, selection)
             }
-            _ => (stored.clone(), Selection::of_stored(&topic, at, &mut kafka, &client).await?),
+            _ => {
+                let steps = FileStep::all(&topics_of_file(&topic.name, http)?);
+                (stored.clone(), Selection::of_stored((&topic, &steps), at, &mut kafka, &client).await?)
+            }
         };
         let (source, caller) = (stored_in(&topic)?, &options.caller);
         let mut trial = Trial { kafka, client, http, topic: &topic.name, source, files: &[], caller };
-        let results = selection.run(&mut trial, &topic, &JsonRecord::from(record.clone())).await?;
+        let input = with_origin(&topic.name, &mut record, selection.is_result);
+        let results = selection.run(&mut trial, &topic, &input).await?;
         let mut shown = [record];
         Reader::new(http, source, false).decode(&mut trial.kafka, &mut shown, output).await?;
         let [shown] = shown.map(JsonRecord::from);
-        selection.print(&shown, &results, http.json, output)
+        selection.print((&topic.name, &shown), &results, http.json, output)
     })
+}
+
+/// Returns a record as its plugins get it. One of a merged topic loses the header that says where it comes from.
+fn with_origin(topic: &str, record: &mut Record, is_result: bool) -> JsonRecord {
+    let last = record.headers.last().filter(|_| is_merged(topic) && !is_result);
+    let origin = last.and_then(|(name, value)| origin_in_header(name.as_bytes(), value.as_deref()?));
+    let Some((input, partition, offset)) = origin else { return JsonRecord::from(record.clone()) };
+    let input = (input != topic_of_file(topic)).then(|| input.to_owned());
+    record.headers.pop();
+    JsonRecord { topic: input, partition, offset: Some(offset), ..JsonRecord::from(record.clone()) }
 }
 
 impl Selection {
     /// Selects the plugins for a record of a topic or a view.
     async fn of_stored(
-        topic: &TopicInfo,
+        (topic, steps): (&TopicInfo, &[FileStep]),
         (partition, offset): (i32, Offset),
         kafka: &mut Kafka,
         client: &Client,
@@ -146,17 +193,24 @@ impl Selection {
                 _ => selection.notes.push("the log names no plugin at the produce stage for this record".to_owned()),
             }
         }
-        for attachment in topic.plugins.iter().filter(|it| it.stage != Stage::Produce || !has_log) {
-            match &attachment.follow {
-                Some(follow) => {
-                    let mut offsets = kafka.committed_with_metadata(&follow.group(&topic.name)).await?;
-                    let committed_offset =
-                        offsets.remove(&(topic.name.clone(), partition)).filter(|(next, _)| offset < *next);
-                    let history =
-                        committed_offset.map(|(_, metadata)| VersionHistory::parse(&metadata).1).unwrap_or_default();
-                    selection.add_follower(topic, attachment, &follow.name, history.at(offset));
+        let chained = topic.plugins.iter().filter(|it| it.follow.is_none() && (it.stage != Stage::Produce || !has_log));
+        selection.plugins.extend(chained.map(|attachment| Selected::new(attachment, IN_FORCE)));
+        for pipeline in pipelines(steps, &topic.name) {
+            for (at, step) in pipeline.iter().enumerate() {
+                match step.plugin.follow.as_ref().filter(|_| step.topic == topic.name) {
+                    Some(follow) => {
+                        let mut offsets = kafka.committed_with_metadata(&follow.group(&topic.name)).await?;
+                        let committed =
+                            offsets.remove(&(topic.name.clone(), partition)).filter(|(next, _)| offset < *next);
+                        let history =
+                            committed.map(|(_, metadata)| VersionHistory::parse(&metadata).1).unwrap_or_default();
+                        selection.add_follower(topic, &step.plugin, &follow.name, history.at(offset));
+                    }
+                    None => selection.add_step(step),
                 }
-                None => selection.plugins.push(Selected::new(attachment, IN_FORCE)),
+                if let Some(added) = selection.plugins.last_mut() {
+                    added.is_later_step = at > 0;
+                }
             }
         }
         if selection.plugins.iter().any(|it| it.attachment.stage == Stage::Produce) {
@@ -231,13 +285,20 @@ impl Selection {
 
     /// Selects the plugin that has written a dead letter to the topic `dead_letter_topic`, and those that had the
     /// record before it.
-    fn of_dead_letter(topic: &TopicInfo, dead_letter_topic: &str, plugin: &str, hash: &str) -> Result<Self, CliError> {
+    fn of_dead_letter(
+        topic: &TopicInfo,
+        dead_letter_topic: &str,
+        (plugin, hash): (&str, &str),
+        mark: Option<&AttachmentMark>,
+    ) -> Result<Self, CliError> {
+        let is_named = |it: &AttachmentInfo| it.follow.as_ref().map(|it| &it.name) == mark.map(|it| &it.name);
         let lists = [(&topic.plugins, IN_FORCE), (&topic.previous_plugins, BEFORE_CHANGE)].into_iter();
         let all = lists.flat_map(|(list, origin)| list.iter().enumerate().map(move |(at, it)| (it, at, list, origin)));
         // The attachment may have another version by now, or another file.
-        let best = all
-            .filter(|(it, ..)| it.dead_letter_topic.as_deref() == Some(dead_letter_topic))
-            .min_by_key(|(it, ..)| (it.hash != hash, name(&it.plugin) != name(plugin)));
+        let best =
+            all.filter(|(it, ..)| it.dead_letter_topic.as_deref() == Some(dead_letter_topic)).min_by_key(|(it, ..)| {
+                (mark.is_some() && !is_named(it), it.hash != hash, name(&it.plugin) != name(plugin))
+            });
         let (writer, at, list, origin) = best.ok_or_else(|| {
             CliError::new(format!(
                 "no plugin of {} writes to {dead_letter_topic} any more, so {plugin} has no config",
@@ -250,91 +311,120 @@ impl Selection {
         Ok(Self {
             plugins: before.map(|it| Selected::new(it, origin)).chain([writer]).collect(),
             notes: vec!["a dead letter has no config: the record may have had another one".to_owned()],
+            is_result: mark.is_some_and(|mark| mark.is_result),
         })
     }
 
-    /// Returns the result of each plugin. One at the follow stage gets the record, and the others get the output of the one before them.
+    /// Adds a step as it is in force, which gets the results of the last plugin.
+    fn add_step(&mut self, step: &FileStep) {
+        let internal_topic = Some(step.topic.clone()).filter(|_| step.is_internal());
+        self.plugins.push(Selected { internal_topic, is_later_step: true, ..Selected::new(&step.plugin, IN_FORCE) });
+    }
+
+    /// Adds the steps that come after the last plugin, which is attached to this topic.
+    fn add_later_steps(&mut self, topic: &str, steps: &[FileStep]) {
+        let last = self.plugins.last().and_then(|it| it.attachment.follow.as_ref()).map(|it| it.name.clone());
+        let is_last = |step: &FileStep| step.topic == topic && step.name() == last.as_deref();
+        for pipeline in pipelines(steps, topic) {
+            pipeline.iter().skip_while(|step| !is_last(step)).skip(1).for_each(|step| self.add_step(step));
+        }
+    }
+
+    /// Returns the result of each plugin. The first of each pipeline gets the record, and the others get the output of
+    /// the one before them.
     async fn run(
         &mut self,
         trial: &mut Trial<'_>,
         topic: &TopicInfo,
         record: &JsonRecord,
-    ) -> Result<Vec<Value>, CliError> {
-        let chain = Vec::from_iter(self.plugins.iter().map(|it| &it.attachment).filter(|it| it.stage != Stage::Follow));
-        let (types, stored, mut left) = (trial.types(&chain).await?, std::slice::from_ref(record), chain.len());
-        let mut started = Vec::new();
-        for selected in &mut self.plugins {
-            started.push((selected.attachment.stage != Stage::Follow, selected.start(trial, topic).await));
-        }
-        let of_chain = started.iter().filter(|(is_chained, _)| *is_chained).filter_map(|(_, it)| it.as_ref().ok());
-        Types::serve(types.as_ref(), of_chain.map(|plugin| &plugin.attached));
-        let decoded = types.as_ref().map_or(Ok(None), |types| types.decode(stored).map(|mut all| all.pop()))?;
-        let mut unreadable = decoded.clone().and_then(Result::err);
-        let (mut chained, mut all) = (Vec::from_iter(decoded.unwrap_or_else(|| Ok(record.clone()))), Vec::new());
-        for (selected, (is_chained, started)) in self.plugins.iter().zip(started) {
-            let input = if is_chained { std::mem::take(&mut chained) } else { vec![record.clone()] };
-            let own_types = if is_chained { None } else { trial.types(&[&selected.attachment]).await? };
-            let (plugin, mut results) = match started {
-                Ok(mut plugin) => {
-                    Types::serve(own_types.as_ref(), [&plugin.attached]);
-                    (Types::run(own_types.as_ref(), &input, |it| plugin.run(0, it))).map(|it| (plugin, it))?
-                }
-                Err(error) => {
-                    all.push(json!({"not run": error.error}));
-                    continue;
-                }
-            };
-            if is_chained {
-                chained = input
-                    .iter()
-                    .zip(&results)
-                    .flat_map(|(one, result)| plugin.outputs(one, result))
-                    .flatten()
-                    .collect();
-                results.extend(unreadable.take().map(rejected));
+    ) -> Result<Vec<Replayed>, CliError> {
+        let (stored, mut all) = (std::slice::from_ref(record), Vec::new());
+        let is_chained = |_: &Selected, next: &Selected| next.is_later_step || next.attachment.stage != Stage::Follow;
+        for chain in self.plugins.chunk_by_mut(is_chained) {
+            let steps = Vec::from_iter(chain.iter().map(|it| it.step(&topic.name)));
+            let (types, mut left) = (trial.types(&steps, self.is_result).await?, steps.len());
+            let mut started = Vec::new();
+            for selected in chain {
+                started.push(selected.start(trial, topic).await);
+            }
+            Types::serve(types.as_ref(), started.iter().flatten().map(|plugin| &plugin.attached));
+            let decoded = types.as_ref().map_or(Ok(None), |types| types.decode(stored).map(|mut all| all.pop()))?;
+            let mut unreadable = decoded.clone().and_then(Result::err);
+            let first = decoded.unwrap_or_else(|| Ok(record.clone())).ok();
+            let mut passing = Vec::from_iter(first.map(|record| Passing::new(0, record)));
+            for started in started {
+                let input = std::mem::take(&mut passing);
                 left -= 1;
+                let mut results;
+                (passing, results) = match started {
+                    Ok(mut plugin) => pipeline::step(&mut plugin, input, true)?,
+                    Err(error) => {
+                        all.push(Replayed { result: json!({"not run": error.error}), at_end: Vec::new() });
+                        continue;
+                    }
+                };
+                results.extend(unreadable.take().map(rejected));
                 // Only what the last plugin returns is encoded.
                 if let Some(types) = types.as_ref().filter(|_| left == 0) {
                     results.chunks_mut(1).try_for_each(|result| types.check(stored, result))?;
                 }
+                let result = match results.as_slice() {
+                    [] => json!({"not run": "no record reaches it"}),
+                    [only] => only.clone(),
+                    several => json!(several),
+                };
+                let at_end = passing.iter().filter(|it| it.cause.is_none()).map(Passing::shown).collect();
+                all.push(Replayed { result, at_end });
+                passing.retain(|it| it.record.is_ok());
             }
-            all.push(match results.as_slice() {
-                [] => json!({"not run": "no record reaches it"}),
-                [only] => only.clone(),
-                several => json!(several),
-            });
         }
         Ok(all)
     }
 
     fn print(
         &self,
-        record: &JsonRecord,
-        results: &[Value],
+        (topic, record): (&str, &JsonRecord),
+        results: &[Replayed],
         as_json: bool,
         output: &mut Output,
     ) -> Result<(), CliError> {
+        let left_out = |selected: &Selected| {
+            let step = selected.step(topic);
+            let mut notes = left_out::of_attachment(&step);
+            if step.other_inputs().next().is_some() {
+                notes.push("the plugin gets only this record, and none of its other inputs".to_owned());
+            }
+            notes
+        };
         let all = self.plugins.iter().zip(results);
         if as_json {
-            let results = all.map(|(Selected { attachment, component_origin, config_origin }, result)| {
+            let results = all.map(|(selected, Replayed { result, at_end })| {
+                let Selected { attachment, component_origin, config_origin, .. } = selected;
                 json!({
-                    "plugin": attachment.plugin, "stage": attachment.stage, "result": result,
+                    "plugin": attachment.plugin, "stage": attachment.stage, "result": result, "at_end": at_end,
                     "component": attachment.hash, "component_origin": component_origin,
                     "config": attachment.config, "config_origin": config_origin,
-                    "left_out": left_out::of_attachment(attachment),
+                    "left_out": left_out(selected),
                 })
             });
             return output
                 .json(&json!({"record": record, "results": results.collect::<Vec<_>>(), "notes": self.notes}));
         }
         output.line(printable(&json!(record).to_string()));
-        for (Selected { attachment, component_origin, config_origin }, result) in all {
+        for (selected, Replayed { result, at_end }) in all {
+            let Selected { attachment, component_origin, config_origin, is_later_step, .. } = selected;
             let AttachmentInfo { plugin, stage, hash, config, .. } = attachment;
-            output.line(output.paint(Paint::Bold, printable(&format!("{plugin} at the {stage} stage"))));
+            let input = if *is_later_step { ", with the results of the step before it" } else { "" };
+            output.line(output.paint(Paint::Bold, printable(&format!("{plugin} at the {stage} stage{input}"))));
             output.line(printable(&format!("  component  {hash:.12} ({component_origin})")));
             output.line(printable(&format!("  config     {config} ({config_origin})")));
             output.line(printable(&format!("  result     {result}")));
-            for note in left_out::of_attachment(attachment) {
+            if !at_end.is_empty() {
+                let first = json!(Vec::from_iter(at_end.iter().take(SHOWN_AT_END)));
+                let count = counted(at_end.len(), "result");
+                output.line(printable(&format!("  at the end {first} ({count} if no further record comes)")));
+            }
+            for note in left_out(selected) {
                 output.line(printable(&format!("  note       {note}")));
             }
         }

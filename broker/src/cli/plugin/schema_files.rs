@@ -104,7 +104,11 @@ pub(super) fn encode_input(project: &Project, records: &mut [JsonRecord]) -> Res
     let (shape, source) = (project.shape(), TypedTopic::new(&project.topic, &configs));
     let as_json = millrace_metadata::VIEW_KEYS.map(|key| (key.to_owned(), "json".to_owned())).into();
     let outputs = shape.outputs.iter().map(|name| TypedTopic::new(name, &as_json));
-    let targets = if shape.stage == Stage::Follow { outputs.collect() } else { vec![source.clone()] };
+    let targets = match shape.stage {
+        Stage::Follow if shape.outputs.is_empty() => vec![source.between_steps()],
+        Stage::Follow => outputs.collect(),
+        Stage::Produce | Stage::Fetch => vec![source.clone()],
+    };
     let catalogs = [(project.topic.clone(), files as Arc<dyn Catalog>)].into();
     Ok(Types::new(Typing::new(shape.stage, source, targets, shape.traits), shape.outputs, catalogs))
 }

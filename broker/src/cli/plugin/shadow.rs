@@ -2,15 +2,17 @@
 //!
 //! They run on this machine, over stored records. Only the brokers have the input of the produce stage, so with `--live` they compare that stage.
 //!
-//! Pipelines are compared, as the broker runs them: all plugins at the produce stage or fetch are one, and each plugin at the follow stage is one.
-//! So a plugin can be added to a chain, or moved in it, and only the records whose outputs change are reported.
+//! Pipelines are compared, as the broker runs them: all plugins at the produce stage or fetch are one, and so are the
+//! steps at the follow stage up to their outputs. So a plugin can be added to a chain, or moved in it, and only the
+//! records whose outputs change are reported.
 
 use super::caller::CallerOptions;
-use super::left_out;
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
 use super::typed::Types;
-use crate::cli::attached::{find_topic, stored_in};
+use super::{left_out, pipeline};
+use crate::cli::attached::steps::{FileStep, pipelines, topics_of_file};
+use crate::cli::attached::stored_in;
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::consume::last;
 use crate::cli::error::CliError;
@@ -18,13 +20,14 @@ use crate::cli::kafka::{Kafka, Record};
 use crate::cli::oci::read_bundle;
 use crate::cli::output::{Output, Paint, counted, printable};
 use crate::cli::remote::{progress, upload};
+use crate::cli::typed::Reader;
 use clap::Args;
 use millrace_api::{AttachmentInfo, PluginInfo, ShadowRequest, TopicInfo};
 use millrace_config::units::{duration, show_bytes};
 use millrace_control::bundle::Bundle;
-use millrace_control::plan::{self, Desired};
+use millrace_control::plan;
 use millrace_files::topic::parse_all;
-use millrace_metadata::{Attachment, Command, Image, MetadataVersion, Plugin, REPARTITION_PREFIX, Stage};
+use millrace_metadata::{Command, Image, MetadataVersion, Plugin, REPARTITION_PREFIX, Stage};
 use millrace_plugin_types::{PluginTotals, ShadowReport};
 use millrace_plugins::LONGEST_SHADOW;
 use serde::{Serialize, Serializer};
@@ -36,6 +39,8 @@ use std::time::{Duration, Instant};
 
 /// The most differences that are shown for a pipeline.
 const SHOWN: usize = 10;
+/// The most records that a live shadow keeps for a pipeline with internal topics.
+const MOST_KEPT: usize = 1_000_000;
 
 /// `millrace plugin shadow`
 #[derive(Clone, Debug, Args)]
@@ -60,7 +65,7 @@ pub struct ShadowOptions {
 #[derive(Serialize)]
 struct Comparison {
     stage: Stage,
-    /// The name of the attachment at the follow stage.
+    /// The name of the first step at the follow stage.
     name: Option<String>,
     records: usize,
     different: usize,
@@ -69,6 +74,11 @@ struct Comparison {
     examples: Vec<Example>,
     /// What one of the two sides leaves out.
     left_out: BTreeSet<String>,
+    /// Whether the results differ that open windows and timers have after the last record.
+    differs_at_end: bool,
+    /// The records so far, if a side has an internal topic. That needs those of all partitions together.
+    #[serde(skip)]
+    kept: Option<Vec<Record>>,
 }
 
 /// The comparison that the brokers have made.
@@ -98,17 +108,19 @@ pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliErr
     let http = &options.connection.http;
     let (bundle, _) = read_bundle(std::slice::from_ref(&options.file), output)?;
     let client = Client::new(http)?;
-    let mut desired = resolve(&bundle, &client)?;
-    let mut topic = find_topic(&desired.file.name.value, http)?;
-    if topic.plugins.is_empty() && desired.attachments.is_empty() {
+    let (name, mut new) = resolve(&bundle, plugin_store(&client)?)?;
+    let topics = topics_of_file(&name, http)?;
+    let mut in_force = FileStep::all(&topics);
+    let topic = topics.first().ok_or_else(|| CliError::not_found(format!("there is no topic {name}")))?;
+    if in_force.is_empty() && new.is_empty() {
         output.note(format!("note: neither {} nor its file has plugins", topic.name));
     }
     let has_produce = topic.plugins.iter().any(|it| it.stage == Stage::Produce);
     let in_brokers = options.live.filter(|_| has_produce);
     if in_brokers.is_some() {
         upload(&bundle, &client)?;
-        topic.plugins.retain(|it| it.stage != Stage::Produce);
-        desired.attachments.retain(|it| it.stage != Stage::Produce);
+        in_force.retain(|it| it.plugin.stage != Stage::Produce);
+        new.retain(|(it, _)| it.plugin.stage != Stage::Produce);
     } else if has_produce {
         output
             .note("note: stored records are already the output of the produce stage; --live compares it on its input");
@@ -118,7 +130,7 @@ pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliErr
         let (name, bundle, client, has_failed) = (&topic.name, &bundle, &client, &has_failed);
         let brokers =
             in_brokers.map(|time| scope.spawn(move || compare_produced(name, bundle, client, time, has_failed)));
-        let local = compare_locally(options, &topic, &desired.attachments, bundle, output);
+        let local = compare_locally(options, topic, (&in_force, &new), bundle, output);
         has_failed.store(local.is_err(), Ordering::Relaxed);
         (brokers.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))), local)
     });
@@ -154,12 +166,12 @@ fn compare_produced(
 fn compare_locally(
     options: &ShadowOptions,
     topic: &TopicInfo,
-    new: &[Attachment],
+    (in_force, new): (&[FileStep], &[(FileStep, Value)]),
     bundle: &Bundle,
     output: &mut Output,
 ) -> Result<Vec<Comparison>, CliError> {
     let (source, mut comparisons) = (stored_in(topic)?, Vec::new());
-    if topic.plugins.is_empty() && new.is_empty() {
+    if in_force.is_empty() && new.is_empty() {
         return Ok(comparisons);
     }
     options.connection.run(async |mut kafka| {
@@ -174,66 +186,110 @@ fn compare_locally(
             files: &bundle.components,
             caller: &options.caller,
         };
-        comparisons = start(&mut trial, &topic.plugins, new).await?;
+        comparisons = start(&mut trial, in_force, new).await?;
         let compare = |records: &[Record]| comparisons.iter_mut().try_for_each(|comparison| comparison.add(records));
         match options.live {
-            Some(time) => arriving_records(&mut trial.kafka, source, time, compare).await,
+            Some(time) => arriving_records(&mut trial.kafka, source, time, compare).await?,
             None => last_records(&mut trial.kafka, source, options.last, output)
                 .await?
                 .iter()
                 .map(Vec::as_slice)
-                .try_for_each(compare),
+                .try_for_each(compare)?,
         }
+        for comparison in &mut comparisons {
+            comparison.finish(&mut trial, options.last, output).await?;
+        }
+        Ok(())
     })?;
     Ok(comparisons)
 }
 
-/// Starts the plugins of both sides. Returns a comparison for each pipeline that one of them has.
+/// Returns the pipelines of a topic: one for each of the stages produce and fetch, and those at the follow stage.
+fn all_pipelines(steps: &[FileStep], topic: &str) -> Vec<Vec<FileStep>> {
+    let of_stage = |stage: Stage| Vec::from_iter(steps.iter().filter(|it| it.plugin.stage == stage).cloned());
+    let chained = [Stage::Produce, Stage::Fetch].map(of_stage);
+    chained.into_iter().filter(|all| !all.is_empty()).chain(pipelines(steps, topic)).collect()
+}
+
+/// Returns true if two pipelines are versions of one: they have a step of the same name, or are both at another stage.
+fn is_same(one: &[FileStep], other: &[FileStep]) -> bool {
+    one.iter().any(|a| other.iter().any(|b| (a.plugin.stage, a.name()) == (b.plugin.stage, b.name())))
+}
+
+/// Starts the plugins of both sides. Returns a comparison for each pipeline that one of them has. The new steps come
+/// with their configs.
 async fn start(
     trial: &mut Trial<'_>,
-    in_force: &[AttachmentInfo],
-    new: &[Attachment],
+    in_force: &[FileStep],
+    new: &[(FileStep, Value)],
 ) -> Result<Vec<Comparison>, CliError> {
-    let pipeline = |it: &AttachmentInfo| (it.stage, it.follow.as_ref().map(|follow| follow.name.clone()));
-    let configs: Vec<Value> = new.iter().map(|it| serde_json::from_str(&it.config).unwrap_or_default()).collect();
-    let new: Vec<_> = new.iter().map(AttachmentInfo::from).collect();
-    let mut all = Vec::<Comparison>::new();
-    for key in new.iter().chain(in_force).map(pipeline) {
-        if all.iter().any(|known| (known.stage, &known.name) == (key.0, &key.1)) {
-            continue;
-        }
-        let of_file: Vec<_> = new.iter().zip(&configs).filter(|(it, _)| pipeline(it) == key).collect();
-        let mut sides = [Chain::default(), Chain::default()];
-        for (chain, plugins) in sides.iter_mut().zip([in_force, &new]) {
-            let plugins = Vec::from_iter(plugins.iter().filter(|it| pipeline(it) == key));
-            chain.types = trial.types(&plugins).await?;
-            for (at, plugin) in plugins.into_iter().enumerate() {
+    let (mut unmatched, mut pairs) = (all_pipelines(in_force, trial.topic), Vec::new());
+    for steps in all_pipelines(&Vec::from_iter(new.iter().map(|(step, _)| step.clone())), trial.topic) {
+        let earlier = unmatched.iter().position(|earlier| is_same(earlier, &steps));
+        pairs.push([earlier.map(|at| unmatched.remove(at)).unwrap_or_default(), steps]);
+    }
+    pairs.extend(unmatched.into_iter().map(|steps| [steps, Vec::new()]));
+    let mut all = Vec::new();
+    for pair in &pairs {
+        let Some(first) = pair.iter().rev().flatten().next() else { continue };
+        let has_inputs = pair.iter().flatten().any(|step| step.other_inputs().next().is_some());
+        let (mut sides, mut left_out) = ([Chain::default(), Chain::default()], BTreeSet::new());
+        for (chain, steps) in sides.iter_mut().zip(pair) {
+            // The records of several inputs are decoded before, each under the schemas of its topic.
+            chain.types = if has_inputs { None } else { trial.types(steps, false).await? };
+            for (at, step) in steps.iter().enumerate() {
                 // Only the file has the secrets. They are those of the nearest plugin with this name.
-                let nearest = of_file.iter().enumerate();
-                let nearest = nearest
-                    .min_by_key(|(other, (it, _))| (name(&it.plugin) != name(&plugin.plugin), other.abs_diff(at)));
-                chain.plugins.push(trial.start(plugin, nearest.map(|(_, (_, config))| *config)).await?);
+                let of_file =
+                    new.iter().filter(|(it, _)| (it.plugin.stage, it.name()) == (step.plugin.stage, step.name()));
+                let nearest = of_file.enumerate().min_by_key(|(other, (it, _))| {
+                    (name(&it.plugin.plugin) != name(&step.plugin.plugin), other.abs_diff(at))
+                });
+                chain.plugins.push(trial.start(step, nearest.map(|(_, (_, config))| config)).await?);
+                let of = step.name().filter(|_| steps.len() > 1).map(|name| format!("{name}: ")).unwrap_or_default();
+                left_out.extend(left_out::of_attachment(step).into_iter().map(|note| format!("{of}{note}")));
             }
         }
-        let of_both = new.iter().chain(in_force).filter(|it| pipeline(it) == key);
-        let left_out = of_both.flat_map(left_out::of_attachment).collect();
-        let ((stage, name), [in_force, new]) = (key, sides);
-        all.push(Comparison { stage, name, records: 0, different: 0, in_force, new, examples: Vec::new(), left_out });
+        let [in_force, new] = sides;
+        all.push(Comparison {
+            stage: first.plugin.stage,
+            name: first.name().map(str::to_owned),
+            records: 0,
+            different: 0,
+            in_force,
+            new,
+            examples: Vec::new(),
+            left_out,
+            differs_at_end: false,
+            kept: pair.iter().flatten().any(FileStep::is_internal).then(Vec::new),
+        });
     }
     Ok(all)
 }
 
-/// Selects the versions of the plugins in a topic file as `millrace apply` would.
-fn resolve(bundle: &Bundle, client: &Client) -> Result<Desired, CliError> {
-    let registry = client.get::<Vec<PluginInfo>>("/v1/plugins")?.into_iter();
-    let register = registry.filter_map(|PluginInfo { name, version, hash, size, .. }| {
-        Some(Command::RegisterPlugin(Plugin { name, version, hash: hash.parse().ok()?, size }))
+fn plugin_store(client: &Client) -> Result<Vec<Plugin>, CliError> {
+    let all = client.get::<Vec<PluginInfo>>("/v1/plugins")?.into_iter();
+    let all = all.filter_map(|PluginInfo { name, version, hash, size, .. }| {
+        Some(Plugin { name, version, hash: hash.parse().ok()?, size })
     });
-    let commands = register.chain([Command::Upgrade(MetadataVersion::NEWEST)]);
+    Ok(all.collect())
+}
+
+/// Selects the versions of the plugins in a topic file as `millrace apply` would, among those of a store. Returns the
+/// name of the topic, and its steps, each with the config that has its secrets.
+pub(super) fn resolve(bundle: &Bundle, store: Vec<Plugin>) -> Result<(String, Vec<(FileStep, Value)>), CliError> {
+    let commands = store.into_iter().map(Command::RegisterPlugin).chain([Command::Upgrade(MetadataVersion::NEWEST)]);
     let (image, _) = Image::default().apply(1, &Command::All(commands.collect()));
-    let mut topics = plan::resolve(parse_all(&bundle.request.files)?, &image, &bundle.request.components)?;
-    topics.retain(|topic| !topic.file.name.value.starts_with(REPARTITION_PREFIX));
-    topics.pop().filter(|_| topics.is_empty()).ok_or_else(|| CliError::new("name one topic file, not a directory"))
+    let (mut names, mut steps) = (Vec::new(), Vec::new());
+    for desired in plan::resolve(parse_all(&bundle.request.files)?, &image, &bundle.request.components)? {
+        let topic = desired.file.name.value;
+        for attachment in &desired.attachments {
+            let config: Value = serde_json::from_str(&attachment.config).unwrap_or_default();
+            steps.push((FileStep { topic: topic.clone(), plugin: AttachmentInfo::from(attachment) }, config));
+        }
+        names.extend(Some(topic).filter(|name| !name.starts_with(REPARTITION_PREFIX)));
+    }
+    let name = names.pop().filter(|_| names.is_empty());
+    Ok((name.ok_or_else(|| CliError::new("name one topic file, not a directory"))?, steps))
 }
 
 /// Calls `visit` with the records that arrive within a time, each time with some of one partition.
@@ -276,32 +332,16 @@ pub(super) async fn last_records(
 }
 
 impl Chain {
-    /// Returns for each record of one partition what the last plugin returns, or why the record does not get that far.
-    fn run(&mut self, partition: i32, records: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+    /// Returns the results of records, and with `ends` those of the end of the input.
+    fn run(&mut self, records: &[JsonRecord], ends: bool) -> Result<(Vec<Value>, Vec<Value>), CliError> {
         Types::serve(self.types.as_ref(), self.plugins.iter().map(|plugin| &plugin.attached));
-        Types::run(self.types.as_ref(), records, |records| Self::run_all(&mut self.plugins, partition, records))
-    }
-
-    fn run_all(plugins: &mut [LocalPlugin], partition: i32, records: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
-        // A plugin can make several records of one.
-        let mut outputs: Vec<Vec<Result<JsonRecord, Value>>> = records.iter().map(|it| vec![Ok(it.clone())]).collect();
-        for plugin in plugins {
-            let input: Vec<_> = outputs.iter().flatten().flatten().cloned().collect();
-            let mut results = plugin.run(partition, &input)?.into_iter();
-            for parts in &mut outputs {
-                let next = |part| match part {
-                    Ok(record) => plugin.outputs(&record, &results.next().unwrap_or_default()),
-                    ended => vec![ended],
-                };
-                *parts = std::mem::take(parts).into_iter().flat_map(next).collect();
-            }
-        }
-        let shown = |part: &Result<JsonRecord, Value>| part.as_ref().map_or_else(Value::clone, |record| json!(record));
-        let shown = outputs.iter().map(|parts| match parts.as_slice() {
-            [only] => shown(only),
-            several => json!({"emitted": several.iter().map(shown).collect::<Vec<_>>()}),
-        });
-        Ok(shown.collect())
+        let mut at_end = Vec::new();
+        let results = Types::run(self.types.as_ref(), records, |records| {
+            let results;
+            (results, at_end) = pipeline::run(&mut self.plugins, records, ends)?;
+            Ok(results)
+        })?;
+        Ok((results, at_end))
     }
 }
 
@@ -312,27 +352,72 @@ impl Serialize for Chain {
 }
 
 impl Comparison {
-    /// Compares the results for the next records of one partition.
+    /// Takes the next records of one partition.
     fn add(&mut self, records: &[Record]) -> Result<(), CliError> {
-        let Some(first) = records.first() else { return Ok(()) };
-        let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
+        match &mut self.kept {
+            Some(kept) if kept.len() < MOST_KEPT => kept.extend_from_slice(records),
+            Some(_) => {
+                self.left_out.insert(format!("only about the first {MOST_KEPT} records are compared"));
+            }
+            None if records.is_empty() => {}
+            None => return self.compare(&Vec::from_iter(records.iter().cloned().map(JsonRecord::from)), false),
+        }
+        Ok(())
+    }
+
+    /// Compares the records that were kept, with the last ones of the other inputs, and then the results of open
+    /// windows and timers.
+    async fn finish(&mut self, trial: &mut Trial<'_>, last: i64, output: &mut Output) -> Result<(), CliError> {
+        let steps = self.in_force.plugins.iter().chain(&self.new.plugins).map(|plugin| &plugin.step);
+        let has_state = steps.clone().any(FileStep::has_state);
+        let others: BTreeSet<String> = steps.flat_map(|step| step.other_inputs()).map(str::to_owned).collect();
+        let mut own = self.kept.take().unwrap_or_default();
+        if !others.is_empty() {
+            Reader::new(trial.http, trial.source, false).decode(&mut trial.kafka, &mut own, output).await?;
+            self.left_out
+                .insert("the steps get typed records as JSON without tags, and no output checks a schema".into());
+        }
+        let mut input = Vec::from_iter(own.into_iter().map(JsonRecord::from));
+        for topic in &others {
+            let mut records = last_records(&mut trial.kafka, topic, last, output).await?.concat();
+            Reader::new(trial.http, topic, false).decode(&mut trial.kafka, &mut records, output).await?;
+            input.extend(
+                records.into_iter().map(|it| JsonRecord { topic: Some(topic.clone()), ..JsonRecord::from(it) }),
+            );
+            self.left_out.insert(format!("the input {topic} has only the last {last} records of each partition"));
+        }
+        if has_state || !input.is_empty() { self.compare(&input, true) } else { Ok(()) }
+    }
+
+    fn compare(&mut self, input: &[JsonRecord], ends: bool) -> Result<(), CliError> {
         // Without a plugin, the follow stage has no output. The other stages leave the records unchanged.
         let types = self.in_force.types.as_ref().or(self.new.types.as_ref());
         let is_one_sided = self.in_force.plugins.is_empty() || self.new.plugins.is_empty();
         let unchanged =
-            is_one_sided.then(|| Types::run(types, &input, |all| Ok(all.iter().map(|it| json!(it)).collect())));
+            is_one_sided.then(|| Types::run(types, input, |all| Ok(all.iter().map(|it| json!(it)).collect())));
         let [in_force, new] = [&mut self.in_force, &mut self.new].map(|chain| match (self.stage, &unchanged) {
-            (Stage::Follow, _) if chain.plugins.is_empty() => Ok(vec![json!({"dropped": true}); input.len()]),
-            (_, Some(unchanged)) if chain.plugins.is_empty() => unchanged.clone(),
-            _ => chain.run(first.partition, &input),
+            (Stage::Follow, _) if chain.plugins.is_empty() => {
+                Ok((vec![json!({"dropped": true}); input.len()], Vec::new()))
+            }
+            (_, Some(unchanged)) if chain.plugins.is_empty() => unchanged.clone().map(|all| (all, Vec::new())),
+            _ => chain.run(input, ends),
         });
-        self.records += records.len();
-        for ((record, in_force), new) in records.iter().zip(in_force?).zip(new?).filter(|((_, a), b)| a != b) {
+        let ((in_force, end_in_force), (new, end_of_new)) = (in_force?, new?);
+        self.records += input.len();
+        for ((record, in_force), new) in input.iter().zip(in_force).zip(new).filter(|((_, a), b)| a != b) {
             self.different += 1;
             if self.examples.len() < SHOWN {
-                let record = format!("{}:{}", record.partition, record.offset);
+                let topic = record.topic.as_ref().map(|topic| format!("{topic} ")).unwrap_or_default();
+                let record = format!("{topic}{}:{}", record.partition, record.offset.unwrap_or_default());
                 self.examples.push(Example { record, in_force, new });
             }
+        }
+        if end_in_force != end_of_new {
+            let same = end_in_force.iter().zip(&end_of_new).take_while(|(a, b)| a == b).count();
+            let [in_force, new] = [end_in_force, end_of_new]
+                .map(|all| pipeline::as_one(all.into_iter().skip(same).take(SHOWN).collect()));
+            self.differs_at_end = true;
+            self.examples.push(Example { record: "at the end".to_owned(), in_force, new });
         }
         Ok(())
     }
@@ -340,9 +425,9 @@ impl Comparison {
     fn print(&self, output: &mut Output) {
         let Self { stage, name, different, records, .. } = self;
         let name = name.as_ref().map(|name| format!("{name} at ")).unwrap_or_default();
-        output.line(
-            output.paint(Paint::Bold, format!("{name}the {stage} stage: {different} of {records} results differ")),
-        );
+        let end = if self.differs_at_end { "; those of open windows and timers differ at the end" } else { "" };
+        let title = format!("{name}the {stage} stage: {different} of {records} results differ{end}");
+        output.line(output.paint(Paint::Bold, title));
         let totals = |chain: &Chain| chain.plugins.iter().map(|plugin| plugin.totals.clone()).collect::<Vec<_>>();
         print_totals(&totals(&self.in_force), &totals(&self.new), output);
         self.left_out.iter().for_each(|note| output.note(printable(&format!("note: {note}"))));

@@ -8,6 +8,7 @@
 //! `test/table.jsonl` has the records of a plugin's table. An input can name its caller: `"caller": {"name": "alice", "groups": ["sales"]}`.
 
 use super::caller::CallerOptions;
+use super::chain_test::ProjectChain;
 use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
 use super::properties::{self, SHOWN, TEST_FAILED};
@@ -36,6 +37,9 @@ pub struct TestPluginOptions {
     /// Write the results to test/expected.jsonl
     #[arg(long, conflicts_with_all = ["topic", "cost"])]
     pub update: bool,
+    /// Run all steps of the plugin's pipeline at the follow stage, with the files in test/chain
+    #[arg(long, conflicts_with_all = ["topic", "cost"])]
+    pub chain: bool,
     /// Check the plugin with the last records of this topic instead
     #[arg(long, conflicts_with = "cost")]
     pub topic: Option<String>,
@@ -66,6 +70,9 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     if let Some(file) = changed_since_the_build(&project.sources) {
         output.note(format!("warning: {} is newer than the component; run `millrace plugin build`", file.display()));
     }
+    if options.chain {
+        return test_chain(&project, options.update, output);
+    }
     let left_out = left_out::of_project(&project);
     left_out.iter().for_each(|note| output.note(format!("note: {note}")));
     if let Some(topic) = &options.topic {
@@ -94,9 +101,34 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     if attached.uses_caller() && options.caller.identity().is_none() && records.iter().all(|it| it.caller.is_none()) {
         output.note("note: the plugin uses the caller and gets none; name one with --caller, or with \"caller\" in test/input.jsonl");
     }
-    if options.update {
+    let used = (time, attached.idle_memory());
+    conclude(&results, (&input, &expected), used, &left_out, options.update, output)
+}
+
+/// `millrace plugin test --chain`
+fn test_chain(project: &Project, updates: bool, output: &mut Output) -> Result<(), CliError> {
+    let [input, expected] = ["test/chain/input.jsonl", "test/chain/expected.jsonl"].map(|it| project.sources.path(it));
+    let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+    let mut chain = ProjectChain::start(project, output)?;
+    chain.left_out.iter().for_each(|note| output.note(format!("note: {note}")));
+    let results = chain.run(&project.topic, records)?;
+    let time = Duration::from_secs_f64(chain.plugins.iter().map(|it| it.totals.seconds).sum());
+    let memory: u64 = chain.plugins.iter().map(|it| it.totals.memory_bytes).sum();
+    conclude(&results, (&input, &expected), (time, memory), &chain.left_out, updates, output)
+}
+
+/// Compares the results with the expected ones, or writes them there.
+fn conclude(
+    results: &[Value],
+    (input, expected): (&Path, &Path),
+    (time, memory): (Duration, u64),
+    left_out: &[String],
+    updates: bool,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    if updates {
         let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
-        fs::write(&expected, lines).map_err(|error| CliError::of_path(&expected, error))?;
+        fs::write(expected, lines).map_err(|error| CliError::of_path(expected, error))?;
         let faults = results.iter().filter(|result| result.get("fault").is_some()).count();
         let report = json!({
             "updated": expected.display().to_string(), "results": results.len(), "faults": faults, "left_out": left_out,
@@ -111,9 +143,8 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
         }
         return Ok(());
     }
-    let memory = attached.idle_memory();
     let used = format!("{time:.1?}, {} of memory", show_bytes(memory));
-    compare(&results, (&input, &expected), &used, output)?;
+    compare(results, (input, expected), &used, output)?;
     let report =
         json!({"results": results.len(), "seconds": time.as_secs_f64(), "memory_bytes": memory, "left_out": left_out});
     output.result(output.is_json(), &report, format!("{} results are as expected ({used})", results.len()))
@@ -164,6 +195,7 @@ fn compare(
 /// Parses an expected result. A record gets the form of actual results, so that the two can be compared.
 fn result(line: &str) -> serde_json::Result<Value> {
     let value: Value = serde_json::from_str(line)?;
-    let is_record = ["dropped", "rejected", "fault", "emitted"].iter().all(|other| value.get(other).is_none());
+    let is_record =
+        ["dropped", "rejected", "fault", "emitted", "at_end"].iter().all(|other| value.get(other).is_none());
     if is_record { serde_json::to_value(serde_json::from_value::<JsonRecord>(value)?) } else { Ok(value) }
 }

@@ -5,6 +5,7 @@ use super::local;
 use super::local::load;
 use super::records::JsonRecord;
 use super::typed::{Shape, Types};
+use crate::cli::attached::steps::FileStep;
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::Kafka;
@@ -12,7 +13,7 @@ use crate::cli::typed::Reader;
 use millrace_api::AttachmentInfo;
 use millrace_connector_config::ConnectorPolicy;
 use millrace_control::bundle::ComponentFile;
-use millrace_metadata::{FaultPolicy, HostGrants, LookupTable};
+use millrace_metadata::{FaultPolicy, HostGrants, LookupTable, topic_of_file};
 use millrace_plugin_host::{AttachError, Attachment, CancelToken, KeyedStore, Stores};
 use millrace_plugin_types::{AttachmentOptions, Grants, Limits, PluginTotals};
 use serde::Deserialize as _;
@@ -35,36 +36,91 @@ pub(super) struct Trial<'a> {
 
 /// A plugin that runs on this machine.
 pub(super) struct LocalPlugin {
+    pub step: FileStep,
     pub attached: Attachment,
     on_fault: FaultPolicy,
     state_bytes: Option<u64>,
     states: BTreeMap<i32, KeyedStore>,
-    table: Option<KeyedStore>,
+    pub table: Option<KeyedStore>,
     caller: CallerOptions,
     pub totals: PluginTotals,
 }
 
 impl Trial<'_> {
     /// Starts a plugin. It gets its secrets from the config `known`. The error has the kind `NotFound` if the broker lacks the component.
-    pub async fn start(&mut self, plugin: &AttachmentInfo, known: Option<&Value>) -> Result<LocalPlugin, CliError> {
-        let failed = |reason: &dyn std::fmt::Display| CliError::new(format!("{}: {reason}", plugin.plugin));
-        let mut config = plugin.config.clone();
-        if !millrace_secrets::fill_in(&mut config, known) {
-            return Err(failed(&"its config has a secret, which the broker does not show"));
-        }
-        let (runtime, loaded) = match self.files.iter().find(|file| file.hash.to_string() == plugin.hash) {
-            Some(file) => load(&file.bytes)?,
-            None => load(&self.client.get_bytes(&format!("/v1/components/{}", plugin.hash))?)?,
+    pub async fn start(&mut self, step: &FileStep, known: Option<&Value>) -> Result<LocalPlugin, CliError> {
+        let plugin = &step.plugin;
+        let config = config_of(plugin, known)?;
+        let downloaded;
+        let component: &[u8] = match self.files.iter().find(|file| file.hash.to_string() == plugin.hash) {
+            Some(file) => &file.bytes,
+            None => {
+                downloaded = self.client.get_bytes(&format!("/v1/components/{}", plugin.hash))?;
+                &downloaded
+            }
         };
+        let mut started = LocalPlugin::start(step, &config, component, self.caller)?;
+        if let Some(table) = plugin.lookup_table() {
+            started.table = Some(self.read_table(table).await?);
+        }
+        Ok(started)
+    }
+
+    /// Returns the schemas of a pipeline, unless nothing is typed. With `gets_results`, its records come from an
+    /// earlier step.
+    pub async fn types(&mut self, steps: &[FileStep], gets_results: bool) -> Result<Option<Types>, CliError> {
+        let plugins = Vec::from_iter(steps.iter().map(|step| &step.plugin));
+        let shape = Shape::of(&plugins).map(|shape| Shape { gets_results, ..shape });
+        Types::load((&mut self.kafka, self.http), (self.topic, self.source), shape).await
+    }
+
+    async fn read_table(&mut self, lookup: &LookupTable) -> Result<KeyedStore, CliError> {
+        let topic = lookup.topic.as_str();
+        let (table, mut reader) = (KeyedStore::table(lookup.history_ms), Reader::new(self.http, topic, false));
+        for (partition, range) in self.kafka.ranges(topic, None).await? {
+            let mut reading = BTreeMap::from([(partition, range.start)]);
+            while reading.get(&partition) < Some(&range.end) {
+                for mut record in
+                    self.kafka.fetch(topic, &mut reading).await?.into_iter().filter(|it| it.offset < range.end)
+                {
+                    let unreadable = |reason| CliError::new(format!("the table {topic} cannot be decoded: {reason}"));
+                    reader.decode_one(&mut self.kafka, &mut record).await?.map_err(unreadable)?;
+                    let Some(key) = &record.key else { continue };
+                    table.insert_row(key, record.value.as_deref(), record.timestamp.get());
+                }
+            }
+        }
+        Ok(table)
+    }
+}
+
+/// Returns the config of a plugin, with its secrets from the config `known`.
+pub(super) fn config_of(plugin: &AttachmentInfo, known: Option<&Value>) -> Result<Value, CliError> {
+    let mut config = plugin.config.clone();
+    if !millrace_secrets::fill_in(&mut config, known) {
+        return Err(CliError::new(format!(
+            "{}: its config has a secret, which the broker does not show",
+            plugin.plugin
+        )));
+    }
+    Ok(config)
+}
+
+impl LocalPlugin {
+    /// Starts a plugin, without a table.
+    pub fn start(step: &FileStep, config: &Value, component: &[u8], caller: &CallerOptions) -> Result<Self, CliError> {
+        let (plugin, topic) = (&step.plugin, topic_of_file(&step.topic));
+        let failed = |reason: &dyn std::fmt::Display| CliError::new(format!("{}: {reason}", plugin.plugin));
+        let (runtime, loaded) = load(component)?;
         let HostGrants { clock, random } = plugin.host_grants.unwrap_or(HostGrants::ALL);
         let (mut inputs, mut broadcast) = (Vec::new(), Vec::new());
         if let Some(follow) = plugin.follow.as_ref().filter(|follow| !follow.inputs.is_empty()) {
-            inputs.extend(follow.input_names(self.topic).map(str::to_owned));
+            inputs.extend(follow.input_names(topic).map(str::to_owned));
             broadcast.extend(follow.inputs.iter().filter(|input| input.broadcast).map(|input| input.topic.clone()));
         }
         let mut options = AttachmentOptions {
             name: plugin.plugin.as_str().into(),
-            topic: self.topic.into(),
+            topic: topic.into(),
             stage: plugin.stage.name(),
             outputs: plugin.outputs.clone(),
             inputs,
@@ -91,52 +147,42 @@ impl Trial<'_> {
             attached => attached,
         };
         let follow = plugin.follow.as_ref();
-        Ok(LocalPlugin {
+        Ok(Self {
+            step: step.clone(),
             attached: attached.map_err(|error| failed(&error))?,
             on_fault: plugin.on_fault,
             state_bytes: follow.and_then(|follow| follow.state_bytes),
             states: BTreeMap::new(),
-            table: match plugin.lookup_table() {
-                Some(table) => Some(self.read_table(table).await?),
-                None => None,
-            },
-            caller: self.caller.clone(),
+            table: None,
+            caller: caller.clone(),
             totals: PluginTotals { plugin: plugin.plugin.clone(), ..PluginTotals::default() },
         })
     }
 
-    /// Returns the schemas of a pipeline, unless nothing is typed.
-    pub async fn types(&mut self, plugins: &[&AttachmentInfo]) -> Result<Option<Types>, CliError> {
-        Types::load((&mut self.kafka, self.http), (self.topic, self.source), Shape::of(plugins)).await
-    }
-
-    async fn read_table(&mut self, lookup: &LookupTable) -> Result<KeyedStore, CliError> {
-        let topic = lookup.topic.as_str();
-        let (table, mut reader) = (KeyedStore::table(lookup.history_ms), Reader::new(self.http, topic, false));
-        for (partition, range) in self.kafka.ranges(topic, None).await? {
-            let mut reading = BTreeMap::from([(partition, range.start)]);
-            while reading.get(&partition) < Some(&range.end) {
-                for mut record in
-                    self.kafka.fetch(topic, &mut reading).await?.into_iter().filter(|it| it.offset < range.end)
-                {
-                    let unreadable = |reason| CliError::new(format!("the table {topic} cannot be decoded: {reason}"));
-                    reader.decode_one(&mut self.kafka, &mut record).await?.map_err(unreadable)?;
-                    let Some(key) = &record.key else { continue };
-                    table.insert_row(key, record.value.as_deref(), record.timestamp.get());
-                }
-            }
-        }
-        Ok(table)
-    }
-}
-
-impl LocalPlugin {
-    /// Returns the results for records of one partition. The state is empty at first.
-    pub fn run(&mut self, partition: i32, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+    fn stores(&mut self, partition: i32) -> Stores {
         let state = self
             .state_bytes
             .map(|limit| self.states.entry(partition).or_insert_with(|| KeyedStore::new(limit)).clone());
-        let stores = Stores { state, table: self.table.clone(), caller: self.caller.identity(), origins: None };
+        Stores { state, table: self.table.clone(), caller: self.caller.identity(), origins: None }
+    }
+
+    /// Returns what an aggregate emits in calls without records, as the time of a partition advances to `until`.
+    pub fn wake(&mut self, partition: i32, until: i64) -> Vec<Result<JsonRecord, Value>> {
+        let stores = self.stores(partition);
+        if !stores.state.as_ref().is_some_and(|state| state.is_due(until)) {
+            return Vec::new();
+        }
+        outside_task(|| local::wake(&self.attached, &stores, until))
+    }
+
+    /// Returns the partitions in which it has a state.
+    pub fn partitions(&self) -> Vec<i32> {
+        self.states.keys().copied().collect()
+    }
+
+    /// Returns the results for records of one partition. The state is empty at first.
+    pub fn run(&mut self, partition: i32, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+        let stores = self.stores(partition);
         // An instance that fails is discarded, so there may be none to measure afterwards.
         let memory_before = self.attached.idle_memory();
         let (results, time) = outside_task(|| local::run(&self.attached, &stores, input))?;

@@ -36,15 +36,17 @@ pub(super) struct Shape {
     pub stage: Stage,
     pub outputs: Vec<String>,
     pub traits: PipelineTraits,
+    /// Whether its records come from an earlier step, which may have left them as JSON.
+    pub gets_results: bool,
 }
 
 impl Shape {
     /// Returns `None` without plugins.
     pub fn of(plugins: &[&AttachmentInfo]) -> Option<Self> {
-        let first = plugins.first()?;
-        let is_aggregate = first.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some());
+        let last = plugins.last()?;
+        let is_aggregate = plugins.iter().flat_map(|it| &it.follow).any(|follow| follow.state_bytes.is_some());
         let tags = plugins.iter().flat_map(|it| PipelineTraits::tags_in(&it.config)).collect();
-        Some(Self::new(first.stage, first.outputs.clone(), is_aggregate, tags))
+        Some(Self::new(last.stage, last.outputs.clone(), is_aggregate, tags))
     }
 
     pub const fn new(stage: Stage, outputs: Vec<String>, is_aggregate: bool, tags: Vec<String>) -> Self {
@@ -53,6 +55,7 @@ impl Shape {
             stage,
             outputs,
             traits: PipelineTraits { is_aggregate, has_dead_letters: true, has_plugins: true, tags },
+            gets_results: false,
         }
     }
 }
@@ -64,7 +67,7 @@ impl Types {
         (topic, source): (&str, &str),
         shape: Option<Shape>,
     ) -> Result<Option<Self>, CliError> {
-        let Some(Shape { stage, outputs, traits }) = shape else { return Ok(None) };
+        let Some(Shape { stage, outputs, traits, gets_results }) = shape else { return Ok(None) };
         let (mut topics, mut catalogs) = (Vec::new(), BTreeMap::new());
         let targets = if stage == Stage::Follow { outputs.clone() } else { vec![topic.to_owned()] };
         for name in [source.to_owned()].into_iter().chain(targets) {
@@ -73,6 +76,10 @@ impl Types {
             catalogs.insert(name.clone(), catalog_of_topic(http, &name)?);
         }
         let source = topics.remove(0);
+        if topics.is_empty() {
+            topics.push(source.between_steps());
+        }
+        let source = if gets_results { source.between_steps() } else { source };
         Ok(Self::new(Typing::new(stage, source, topics, traits), outputs, catalogs))
     }
 

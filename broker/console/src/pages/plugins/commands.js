@@ -15,9 +15,10 @@ const command = ({ topic, name }, action, result) =>
 function confirmReset(plugin, to) {
 	const { topic, name, info } = plugin;
 	const state = info.follow?.state_bytes ? ", and its state is deleted" : "";
+	const others = " The other steps of its chain start over with it, and lose their states.";
 	ui.confirmChange({
 		title: `Reset ${name}`,
-		effect: `The plugin moves in all partitions${state}. Its outputs keep their records.`,
+		effect: `The plugin moves in all partitions${state}. Its outputs keep their records.${others}`,
 		preview: (signal) => send("POST", "/v1/preview", { reset: { topic, name, to } }, { signal }),
 		name,
 		submit: "Reset",

@@ -9,7 +9,7 @@ import { pageOf, topicOfFile, useChoice } from "./status.js";
 
 const { Badge, Empty, html, List, path, setParams, Text } = ui;
 
-/** Lets the user choose among a topic and those of its `repartition`. @param {{topics: string[], children: (topic: string) => Children}} props */
+/** Lets the user choose among a topic and its internal topics. @param {{topics: string[], children: (topic: string) => Children}} props */
 export function OfTopic({ topics, children }) {
 	const topic = useChoice(topics);
 	const choice = html`<${ui.Segments} label="Topic" value=${topic} options=${topics} onChange=${(of) => setParams({ of })} />`;

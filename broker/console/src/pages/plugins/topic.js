@@ -13,7 +13,7 @@ const { Button, Card, format, html, link, path, Text } = ui;
 const STAGES = {
 	produce: "In this order, before a record is stored.",
 	fetch: "In this order, when a consumer reads the view.",
-	follow: "Each reads the stored records, and writes to other topics.",
+	follow: "They read the stored records. One without outputs passes its results to the next.",
 };
 
 /** @type {Record<string, string>} */
@@ -165,9 +165,11 @@ export function TopicPage({ topic }) {
 	/** @type {Query<{info: TopicInfo}>} */
 	const detail = ui.useQuery(settings, (signal) => ui.get(path`/v1/topics/${name}`, { signal }), { keep: true });
 	const info = detail.data?.info;
+	// The last change may have been on an internal topic.
+	const hasEarlier = !!info?.previous_plugins || !!list.data?.rows.some((it) => it.topic !== name);
 	const actions = html`
 		<${Button} icon="topic" href=${link`/topics/${name}`}>Topic<//>
-		${may("alter-configs") && !!info?.previous_plugins && html`<${Button} icon="undo" onClick=${() => rollBack(name)}>Roll back<//>`}
+		${may("alter-configs") && hasEarlier && html`<${Button} icon="undo" onClick=${() => rollBack(name)}>Roll back<//>`}
 		<${Button} kind="primary" icon="edit" href="${pageOf(name)}/workbench">Workbench<//>`;
 	const details = (/** @type {unknown} */ data) =>
 		html`<${ui.Loaded} query=${detail}>${() => html`<${Details} name=${name} info=${info} list=${data} may=${may} />`}<//>`;

@@ -47,7 +47,7 @@ function useDraft(topic) {
 /** Returns the place of the record that halts a plugin, if there is one. @param {string} topic @param {Attachment[]} plugins @param {AbortSignal} signal */
 async function haltingRecord(topic, plugins, signal) {
 	const halted = plugins.find((it) => it.halted);
-	// The offsets behind `repartition` are not those of the topic.
+	// The offsets of an internal topic are not those of the topic.
 	if (halted?.topic !== topic) return halted ? { pipeline: halted.name } : {};
 	showPlugin(halted.position);
 	/** @type {{refusals: Refusal[]}} */

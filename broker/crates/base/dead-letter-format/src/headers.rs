@@ -42,7 +42,7 @@ pub const OMITTED_HEADER: &str = "millrace.omitted";
 /// The header with a [`BatchMark`](crate::BatchMark), at the produce stage.
 pub const BATCH_HEADER: &str = "millrace.batch";
 /// The header with an [`AttachmentMark`](crate::AttachmentMark), at the follow stage.
-pub(crate) const ATTACHMENT_HEADER: &str = "millrace.attachment";
+pub const ATTACHMENT_HEADER: &str = "millrace.attachment";
 
 /// The number of a connector's task.
 pub(crate) const TASK_HEADER: &str = "__connect.errors.task.id";

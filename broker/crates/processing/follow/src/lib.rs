@@ -96,6 +96,7 @@ pub use claim::commit_as_leader;
 pub use error::FollowError;
 pub use history::VersionHistory;
 pub use index::{IndexEntry, IndexError, IndexKind, IndexPage, IndexQuery, IndexedPartition, Indexes};
+pub use stamp::origin_in_header;
 pub use state_file::StateFiles;
 pub use task_starts::TaskStarts;
 pub use upstream::SURVEY_DELAY;

@@ -33,8 +33,12 @@ pub(crate) struct Stamp<'a> {
 impl<'a> Stamp<'a> {
     /// Returns the stamp of a record, if it has one.
     pub fn of(record: &RecordView<'a>) -> Option<Self> {
-        let header = record.headers().iter().last().filter(|header| header.key == HEADER)?;
-        let mut words = str::from_utf8(header.value?).ok()?.split(' ');
+        let header = record.headers().iter().last()?;
+        Self::parse(header.key, header.value?)
+    }
+
+    fn parse(name: &[u8], value: &'a [u8]) -> Option<Self> {
+        let mut words = str::from_utf8(value).ok().filter(|_| name == HEADER)?.split(' ');
         let (time, partition) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
         Some(Self { time, partition, offset: words.next()?.parse().ok()?, topic: words.next()? })
     }
@@ -57,6 +61,12 @@ impl fmt::Display for Stamp<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {} {}", self.time, self.partition, self.offset, self.topic)
     }
+}
+
+/// Returns the topic, the partition and the offset from which a record of a merged topic comes, if its last header says
+/// that.
+pub fn origin_in_header<'a>(name: &[u8], value: &'a [u8]) -> Option<(&'a str, i32, i64)> {
+    Stamp::parse(name, value).map(|stamp| (stamp.topic, stamp.partition, stamp.offset))
 }
 
 /// Calls `write` with a record without its stamp.

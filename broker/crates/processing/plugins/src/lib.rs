@@ -53,7 +53,7 @@ pub mod typed;
 pub use components::{ComponentError, Components};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use pipeline::Processed;
-pub use sandbox::{SANDBOX_MEMORY, Sandbox, SandboxOutput};
+pub use sandbox::{END_OF_INPUT, SANDBOX_MEMORY, Sandbox, SandboxOutput};
 pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
 pub use table::{Table, TableError, TableFiles};

@@ -7,6 +7,7 @@
 //! - It handles all records of a batch, and names each refused one under every fault policy.
 
 use super::pipeline::{AttachmentState, BatchTypes, Pipeline, Processed};
+use super::stage::windows::wake;
 use super::typed::{Describer, Typing};
 use super::{AttachmentError, Plugins, check_support, job};
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Image, Limits, Stage};
@@ -19,6 +20,9 @@ use std::sync::Arc;
 
 /// The most memory of a plugin in a sandbox, in bytes.
 pub const SANDBOX_MEMORY: u64 = 128 << 20;
+
+/// The time up to which a trial closes windows and fires timers after its last record. No sum of times overflows there.
+pub const END_OF_INPUT: i64 = i64::MAX / 4;
 
 /// Started plugins that belong to no topic.
 pub struct Sandbox {
@@ -124,6 +128,19 @@ impl Sandbox {
     ) -> Result<SandboxOutput, String> {
         let mut types = BatchTypes { typing: Arc::clone(&self.typing), session: None, problems: None };
         output(batch, self.pipeline.run((batch, context), &mut types, &Stores::default(), cancel))
+    }
+
+    /// Makes the calls without records that an aggregate has asked for up to a time, or the first ones if there are
+    /// many.
+    ///
+    /// # Errors
+    /// Fails with the reason if a call fails.
+    pub async fn wake(self: &Arc<Self>, stores: Stores, until: i64) -> Result<SandboxOutput, String> {
+        let (plugins, sandbox) = (Plugins(Arc::clone(&self.pipeline.plugins)), Arc::clone(self));
+        let calls = plugins.in_background(move |cancel| wake(&sandbox.pipeline, (&stores, None), until, cancel));
+        let woken = calls.await.ok_or("the broker panicked while it ran the plugin")?;
+        let Processed { batch, routes, .. } = woken.map_err(|halt| halt.reason)?;
+        Ok(SandboxOutput { batch, routes, refusals: Vec::new() })
     }
 
     /// Runs records through the plugins, which get typed ones as JSON.

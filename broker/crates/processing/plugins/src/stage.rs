@@ -3,7 +3,7 @@
 
 mod tables;
 mod types;
-mod windows;
+pub(crate) mod windows;
 
 use super::absent_fields::AbsentFields;
 use super::error::AttachmentError;

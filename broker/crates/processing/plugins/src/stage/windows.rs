@@ -50,7 +50,7 @@ impl TopicStage {
     }
 }
 
-fn wake(
+pub(crate) fn wake(
     pipeline: &Pipeline,
     (stores, session): (&Stores, Option<Session>),
     until: i64,

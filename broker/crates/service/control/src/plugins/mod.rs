@@ -3,11 +3,13 @@
 mod attachments;
 mod logs;
 mod operate;
+mod pipelines;
 mod state;
 mod store;
 
 pub(crate) use attachments::usage_of;
 pub(crate) use operate::BEFORE_START;
+pub(crate) use pipelines::last_changed;
 
 use crate::guard::Guard;
 use crate::{ChangeLock, ClusterMetadata, ControlOptions, NodeHandles, PluginStore};

@@ -2,6 +2,7 @@
 //! change is in force. A shadow changes nothing.
 
 use super::PluginService;
+use super::pipelines::{check_merged_topics, last_changed, resume_feeds};
 use crate::impact::Counter;
 use crate::plan::{self, Plan};
 use crate::rollout::{confirm, share};
@@ -18,7 +19,8 @@ use std::time::Duration;
 pub(crate) const BEFORE_START: &str = "records before the start that its owner has chosen";
 
 impl PluginService {
-    /// Pauses, resumes or resets a plugin at the follow stage.
+    /// Pauses, resumes or resets a plugin at the follow stage, with its chain. A pipeline with a merged topic is reset
+    /// as a whole.
     ///
     /// # Errors
     /// Fails if the topic has no such plugin. With [`ControlError::Unconfirmed`], the change was made.
@@ -30,17 +32,27 @@ impl PluginService {
         action: FollowAction,
     ) -> Result<(), ControlError> {
         self.guard.authorize_topic(caller, Operation::Alter, topic)?;
-        let topic = self.metadata.topic(topic)?;
+        let (topic, image) = (self.metadata.topic(topic)?, self.metadata.image());
+        let changed =
+            || self.guard.changed(caller, "control-plugin", &format!("{}, plugin {name}: {action:?}", topic.name));
         if let FollowAction::Reset(to) = action {
-            self.authorize_reset(caller, &topic, name, to)?;
+            let chains = self.chains_of_reset(caller, &image, (&*topic, name), to)?;
+            if !chains.is_empty() {
+                let change = changed();
+                self.reset_together(&chains, to).await?;
+                tracing::info!(parent: &change, topic = topic.name, name, ?action, "a pipeline at the follow stage is reset");
+                return Ok(());
+            }
         }
-        let (image, command) =
-            (self.metadata.image(), Command::ControlFollower { topic: topic.id, name: name.to_owned(), action });
+        let mut command = Command::ControlFollower { topic: topic.id, name: name.to_owned(), action };
+        let feeds = if action == FollowAction::Resume { resume_feeds(&image, &topic, name) } else { Vec::new() };
+        if !feeds.is_empty() {
+            command = Command::All(feeds.into_iter().chain([command]).collect());
+        }
         // During an upgrade, older nodes could not read the command in the log.
         image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
         self.metadata.propose(command).await?;
-        let change =
-            self.guard.changed(caller, "control-plugin", &format!("{}, plugin {name}: {action:?}", topic.name));
+        let change = changed();
         confirm(&*self.metadata, &*self.store, &topic).await?;
         tracing::info!(parent: &change, topic = topic.name, name, ?action, "command for a plugin at the follow stage");
         Ok(())
@@ -54,7 +66,8 @@ impl PluginService {
         name: &str,
         to: StartAt,
     ) -> Result<(), ControlError> {
-        match topic.followers().find(|(_, it)| it.name == name && it.from != StartAt::Beginning && to != StartAt::Now) {
+        let mut steps = topic.chain_of(name).into_iter().filter_map(|step| step.follow.as_ref());
+        match steps.find(|it| it.from != StartAt::Beginning && to != StartAt::Now) {
             Some(_) => self.guard.require(
                 caller,
                 &rights::to_read(&self.metadata.image(), RecordHolder::Topic(&topic.name), BEFORE_START),
@@ -70,7 +83,9 @@ impl PluginService {
     pub async fn roll_back(&self, caller: &Caller, name: &str) -> Result<Plan, ControlError> {
         self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
-        let topic = self.with_returning_plugins(caller, &*self.metadata.topic(name)?)?;
+        let (before, named) = (self.metadata.image(), self.metadata.topic(name)?);
+        let topic = self.with_returning_plugins(caller, last_changed(&before, &named)?)?;
+        let name = topic.name.as_str();
         // Compiling can take minutes. Other changes do not wait for it.
         for attachment in &topic.previous_attachments {
             self.store.check(name, attachment).await.map_err(|error| refused(error.to_string()))?;
@@ -108,6 +123,7 @@ impl PluginService {
     ) -> Result<Plan, ControlError> {
         let refused = |reason: String| ControlError::Rollback { topic: topic.name.clone(), reason };
         let mut plan = Plan::rollback(topic, image, self.state_limits).map_err(refused)?;
+        check_merged_topics(topic).map_err(refused)?;
         self.guard.authorize_steps(caller, image, &mut plan)?;
         if let Some(io) = &self.io {
             let unknown = |reason| refused(format!("their offsets cannot be read now, so try again: {reason}"));

@@ -3,13 +3,14 @@
 use crate::guard::Guard;
 use crate::impact::{self, Counter};
 use crate::plan::Plan;
+use crate::plugins::last_changed;
 use crate::topics::promotion;
 use crate::{ClusterMetadata, ControlError, ControlOptions, NodeHandles, Operation, PluginService, Resource};
 use millrace_access::Caller;
 use millrace_api::{PlanAnswer, PreviewRequest};
 use millrace_cluster::ProposeError;
 use millrace_connect::Connectors;
-use millrace_metadata::{Command, ConnectorChange, FollowAction};
+use millrace_metadata::{Command, ConnectorChange, FollowAction, Topic};
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
 
@@ -51,13 +52,17 @@ impl PreviewService {
         let only = |command| Plan { commands: vec![command], ..Plan::default() };
         let plan = match request {
             PreviewRequest::Reset { topic: of, name, to } => {
-                self.plugins.authorize_reset(caller, topic(&of)?, &name, to)?;
-                only(Command::ControlFollower { topic: topic(&of)?.id, name, action: FollowAction::Reset(to) })
+                let of: &Topic = topic(&of)?;
+                let chains = self.plugins.chains_of_reset(caller, &image, (of, name.as_str()), to)?;
+                match chains.is_empty() {
+                    true => only(Command::ControlFollower { topic: of.id, name, action: FollowAction::Reset(to) }),
+                    false => Plan { commands: chains.iter().map(|it| it.reset(to)).collect(), ..Plan::default() },
+                }
             }
             PreviewRequest::Rollback(name) => {
-                self.plugins
-                    .rollback_of(caller, &self.plugins.with_returning_plugins(caller, topic(&name)?)?, &image)
-                    .await?
+                let named: &Topic = topic(&name)?;
+                let changed = self.plugins.with_returning_plugins(caller, last_changed(&image, named)?)?;
+                self.plugins.rollback_of(caller, &changed, &image).await?
             }
             PreviewRequest::DeleteConnector(name) => {
                 only(Command::Connector { name: connector(name)?.name.clone(), change: ConnectorChange::Delete })
