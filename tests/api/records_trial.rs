@@ -133,6 +133,34 @@ fn a_trial_says_what_it_leaves_out_for_an_aggregate_after_a_repartition() {
     let answer = trial(&site, "orders", &format!("{ORDERS}{rekey}{dedupe}"));
     assert_eq!(answer["pipelines"][0]["left_out"], json!([]), "{answer}");
     for said in [&answer["pipelines"][1]["left_out"], &answer["notes"]].map(Value::to_string) {
-        assert!(said.contains("an empty state") && said.contains("a state for each original partition"), "{answer}");
+        assert!(said.contains("an empty state") && said.contains("one state for all partitions"), "{answer}");
     }
+}
+
+#[test]
+fn a_trial_passes_results_from_step_to_step_and_closes_windows_at_the_end() {
+    let (_broker, site) = start(&[]);
+    site.apply(&[ORDERS, OUTPUTS[0]]);
+    [r#"{"user":"ada","n":0}"#, r#"{"user":"ada","n":1}"#].iter().for_each(|text| site.put("orders", text));
+    let filter = plugin("filter-fields", "follow", "config = { where = 'n > 0' }");
+    let rekey = plugin("set-key", "follow", "config = { field = 'user' }");
+    let count = "outputs = ['eu']\nstate = '1MiB'\nconfig = { window = { tumbling = '1h' } }";
+    let answer =
+        trial(&site, "orders", &format!("{ORDERS}{filter}{rekey}{}", plugin("count-by-window", "follow", count)));
+    assert_eq!(outcomes(&results(&answer, 1)), ["not-run", "changed"], "{answer}");
+    let at_end = &answer["pipelines"][2]["at_end"];
+    assert!(at_end["record_count"] == 1 && at_end["records"][0]["key"]["text"] == "ada", "{answer}");
+}
+
+#[test]
+fn a_trial_gives_a_join_the_records_of_its_other_input() {
+    let (_broker, site) = start(&[]);
+    site.apply(&[ORDERS, OUTPUTS[0], OUTPUTS[1]]);
+    for (topic, value) in [("orders", "1"), ("us", "2")] {
+        site.post(&format!("/v1/topics/{topic}/produce"), &json!({"key": {"text": "k"}, "value": {"text": value}}));
+    }
+    let join = "outputs = ['eu']\ninputs = ['us']\nstate = '1MiB'\nconfig = { kind = 'inner' }";
+    let answer = trial(&site, "orders", &format!("{ORDERS}{}", plugin("join-tables", "follow", join)));
+    assert_eq!(answer["records"][1]["input"], "us", "{answer}");
+    assert_eq!(values(&results(&answer, 0)[1]["records"]), [r#"{"left":1,"right":2}"#], "{answer}");
 }

@@ -113,17 +113,14 @@ const DEDUPE: &str =
 const REKEY: &str = "[[plugin]]\nuse = 'set-key'\nstage = 'follow'\nrepartition = 1\nconfig = { field = 'user' }\n";
 
 #[test]
-fn replay_and_shadow_say_that_they_leave_out_state_earlier_rows_and_the_plugin_after_a_repartition() {
+fn replay_and_shadow_say_that_they_leave_out_state_and_earlier_rows() {
     let Some(broker) = start() else { return };
     let enrich = "[[plugin]]\nuse = 'enrich'\nstage = 'follow'\noutputs = ['out']\ntable = { topic = 'users' }\n\
                   config = { field = 'user', into = 'name' }\n";
-    let rekeyed = format!("{REKEY}{DEDUPE}");
     apply(&broker, &[("out", ""), ("users", "[topic.config]\n'cleanup.policy' = 'compact'")]);
-    for (topic, plugins, expected) in [
-        ("stateful", DEDUPE, "begins with an empty state"),
-        ("joined", enrich, "the table users has its current rows"),
-        ("rekeyed", rekeyed.as_str(), "__repartition.rekeyed.set-key, and does not run"),
-    ] {
+    for (topic, plugins, expected) in
+        [("stateful", DEDUPE, "begins with an empty state"), ("joined", enrich, "the table users has its current rows")]
+    {
         apply(&broker, &[(topic, plugins)]);
         done(&broker, &["produce", topic, r#"{"user":"ada"}"#], "");
         let (record, dir) = (format!("{topic}/0@0"), files(&[(topic, plugins)]));
@@ -154,4 +151,86 @@ fn a_test_says_that_it_leaves_out_state_the_table_and_the_other_plugins() {
     for expected in ["an empty state", "not those of users", "the other plugins", "`repartition` has no effect"] {
         assert_eq!(said.matches(expected).count(), 2, "a note and the JSON have {expected}: {said}");
     }
+}
+
+const FILTER: &str = "[[plugin]]\nuse = 'filter-fields'\nstage = 'follow'\nconfig = { where = 'n > 0' }\n";
+const SET_KEY: &str = "[[plugin]]\nuse = 'set-key'\nstage = 'follow'\nconfig = { field = 'user' }\n";
+const JOIN: &str = "[[plugin]]\nuse = 'join-tables'\nstage = 'follow'\noutputs = ['out']\nstate = '1MiB'\n\
+                    inputs = ['right']\nconfig = { kind = 'inner' }\n";
+
+fn shadow(broker: &Broker, topic: &str, text: &str) -> Value {
+    let dir = files(&[(topic, text)]);
+    let file = dir.path().join(format!("{topic}.toml"));
+    let report = done(broker, &["plugin", "shadow", file.to_str().unwrap(), "--json"], "");
+    let [report]: [Value; 1] = serde_json::from_str(&report).unwrap();
+    report
+}
+
+#[test]
+fn a_pipeline_with_a_merged_topic_is_replayed_shadowed_reset_and_rolled_back_under_the_name_of_its_file() {
+    let Some(broker) = start() else { return };
+    let file = format!("partitions = 1\n{FILTER}{SET_KEY}{DEDUPE}");
+    apply(&broker, &[("in", &file), ("out", "")]);
+    let [none, first, second] = [0, 1, 2].map(|n| format!(r#"{{"user":"ada","n":{n}}}"#));
+    done(&broker, &["produce", "in"], &format!("{none}\n{first}\n{second}\n"));
+    expect_values(&broker, "out", &first);
+
+    let results = |record| replay(&broker, record)["results"].take();
+    assert_eq!(results("in/0@0")[2]["result"], json!({"not run": "no record reaches it"}));
+    let emitted = results("in/0@1")[2]["result"]["emitted"][0].take();
+    assert_eq!([&emitted["key"], &emitted["value"]], ["ada", first.as_str()]);
+
+    // Without the filter, the first record is the one that is no duplicate.
+    let report = shadow(&broker, "in", &format!("partitions = 1\n{SET_KEY}{DEDUPE}"));
+    assert_eq!([&report["records"], &report["different"]], [3, 2], "{report}");
+    assert_eq!([&report["in_force"][2]["records"], &report["new"][1]["records"]], [2, 3], "{report}");
+
+    assert!(done(&broker, &["plugin", "pause", "in", "--name", "dedupe"], "").contains("dedupe of in is paused"));
+    done(&broker, &["produce", "in", r#"{"user":"ada","n":3}"#], "");
+    done(&broker, &["plugin", "reset", "in", "--to", "beginning"], "");
+    done(&broker, &["plugin", "resume", "in", "--name", "dedupe"], "");
+    expect_values(&broker, "out", &format!("{first} {first}"));
+
+    apply(&broker, &[("in", &file.replace("1h", "2h"))]);
+    assert!(done(&broker, &["plugin", "rollback", "in"], "").contains("plugin[0].config"));
+    apply(&broker, &[("in", &file.replace("1h", "3h").replace("n > 0", "n > 1"))]);
+    let (code, _, error) = run(&broker, &["plugin", "rollback", "in"], "");
+    assert!(code == 1 && error.contains("apply the earlier topic file"), "{error}");
+}
+
+#[test]
+fn a_join_gets_both_inputs_in_a_shadow_and_after_a_reset() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("left", JOIN), ("right", ""), ("out", "")]);
+    done(&broker, &["produce", "left", "--key", "k", "1"], "");
+    done(&broker, &["produce", "right", "--key", "k", "2"], "");
+    let pair = r#"{"left":1,"right":2}"#;
+    expect_values(&broker, "out", pair);
+
+    let report = shadow(&broker, "left", JOIN);
+    let totals = &report["new"][0];
+    assert_eq!([&totals["records"], &totals["dropped"], &report["different"]], [2, 1, 0], "{report}");
+
+    let (code, _, error) = run(&broker, &["plugin", "reset", "left", "--to", "1"], "");
+    assert!(code == 1 && error.contains("reads several topics"), "{error}");
+    done(&broker, &["plugin", "reset", "left", "--to", "beginning"], "");
+    expect_values(&broker, "out", &format!("{pair} {pair}"));
+}
+
+#[test]
+fn a_test_of_a_chain_brings_equal_keys_of_different_partitions_together() {
+    let project = project_of(&plugin("dedupe"), "");
+    std::fs::create_dir(project.path().join("test/chain")).unwrap();
+    let write = |name: &str, text: &str| std::fs::write(project.path().join(name), text).unwrap();
+    let own = DEDUPE.replace("use = 'dedupe'", "path = 'plugin.wasm'");
+    write("topic.toml", &format!("[topic]\nname = 't'\n{FILTER}{SET_KEY}{own}"));
+    let value = |n: i32| format!(r#"{{"user":"ada","n":{n}}}"#);
+    let line = |(n, partition, timestamp): (i32, i32, i64)| {
+        format!("{}\n", json!({"value": value(n), "partition": partition, "timestamp": timestamp}))
+    };
+    write("test/chain/input.jsonl", &[(0, 0, 10), (1, 0, 30), (2, 1, 20)].map(line).concat());
+    let first = json!({"key": "ada", "value": value(2), "timestamp": 20});
+    write("test/chain/expected.jsonl", &format!("{0}\n{0}\n{first}\n", json!({"dropped": true})));
+    let (code, said) = run_in(&["plugin", "test", "--chain"], project.path());
+    assert!(code == Some(0) && said.contains("3 results are as expected"), "{said}");
 }

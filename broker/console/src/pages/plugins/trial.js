@@ -155,15 +155,32 @@ function Comparison({ before, after, result }) {
 		${isCut && html`<${Button} kind="quiet" onClick=${() => setWhole(!isWhole)}>${isWhole ? "Show fewer lines" : "Show all lines"}<//>`}`;
 }
 
-/** @param {{stored: StoredRecord, result: TrialResult}} props */
-function Tried({ stored, result }) {
+/** Shows what open windows and timers emit after the last record. @param {{result: TrialResult}} props */
+function AtEnd({ result: { records, record_count, refusals } }) {
+	const lines = (/** @type {Content} */ it) =>
+		linesOf(it, true).map((text) => ({ text, isChanged: false, isShown: true }));
+	return html`
+		<li class="card">
+			<div class="row">
+				<strong class="grow">If no further record comes</strong>
+				<span class="muted">${records.length} of ${format.plural(record_count, "result")}</span>
+			</div>
+			${refusals.map((it) => html`<div class="trial-reason"><${ui.Message} value=${it.reason} /></div>`)}
+			<div class="trial-panes">
+				${records.map((it) => html`<${Pane} title="Emitted" lines=${lines(it)} tag="ins" isWhole />`)}
+			</div>
+		</li>`;
+}
+
+/** @param {{stored: StoredRecord, input?: string, result: TrialResult}} props */
+function Tried({ stored, input, result }) {
 	const [most, setMost] = ui.useState(MOST_RESULTS);
 	const [[title, tone], { records, record_count }] = [OUTCOMES[result.outcome], result];
 	const outputs = records.length > 0 ? records.slice(0, most) : [undefined];
 	return html`
 		<li class="card">
 			<div class="row">
-				<strong class="mono">${stored.partition}:${String(stored.offset)}</strong>
+				<strong class="mono">${input && html`<${Text} value=${input} />${" "}`}${stored.partition}:${String(stored.offset)}</strong>
 				<span class="muted grow">${format.time(stored.timestamp === -1 ? null : stored.timestamp)}</span>
 				${record_count > 1 && html`<span class="muted">${outputs.length} of ${format.plural(record_count, "result")}</span>`}
 				${records.length > most && html`<${Button} kind="quiet" onClick=${() => setMost(records.length)}>Show more<//>`}
@@ -183,7 +200,9 @@ function Records({ data: { pipelines, records, notes }, hasPassed }) {
 	);
 	if (pipelines.length === 0)
 		return html`<${ui.Empty} icon="plugin" title="The file has no plugins">Add one to see what it makes of the records.<//>`;
-	const tried = records.flatMap(({ stored, results }) => (results[at] ? [{ stored, result: results[at] }] : []));
+	const tried = records.flatMap(({ stored, input, results }) =>
+		results[at] ? [{ stored, input, result: results[at] }] : [],
+	);
 	const counts = Object.entries(OUTCOMES).map(([outcome, [title, tone]]) => {
 		const count = tried.filter((it) => it.result.outcome === outcome).length;
 		return count > 0 && html`<${Badge} tone=${tone}>${`${count} ${title}`}<//>`;
@@ -195,8 +214,10 @@ function Records({ data: { pipelines, records, notes }, hasPassed }) {
 		hints.unshift(`stored records have already passed the plugins in force, so ${result}`);
 	}
 	const shown = (from === "offset" ? tried : tried.toReversed()).map(
-		(it) => html`<${Tried} key="${it.stored.partition}:${it.stored.offset}" ...${it} />`,
+		(it) => html`<${Tried} key="${it.input} ${it.stored.partition}:${it.stored.offset}" ...${it} />`,
 	);
+	const atEnd = pipelines[at]?.at_end;
+	if (atEnd) shown.splice(from === "offset" ? shown.length : 0, 0, html`<${AtEnd} key="end" result=${atEnd} />`);
 	const choice = html`<${ui.Segments} label="Pipeline" value=${options[at]?.[0]} options=${options} onChange=${(pipeline) => setParams({ pipeline })} />`;
 	return html`
 		<div class="row">

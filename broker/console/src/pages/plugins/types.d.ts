@@ -90,8 +90,8 @@ export interface TrialResult {
 }
 
 export interface Trial {
-	pipelines: { stage: string; name: string | null; plugins: string[] }[];
-	records: { stored: StoredRecord; results: TrialResult[] }[];
+	pipelines: { stage: string; name: string | null; plugins: string[]; at_end?: TrialResult }[];
+	records: { stored: StoredRecord; input?: string; results: TrialResult[] }[];
 	again: string | null;
 	notes: string[];
 }

@@ -46,6 +46,9 @@ pub struct TrialPipeline {
     /// What the trial leaves out for these plugins, such as their state. The `notes` of the trial have this, too.
     #[serde(default)]
     pub left_out: Vec<String>,
+    /// What it returns if no further record comes, so that open windows are closed and timers fire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_end: Option<TrialResult>,
 }
 
 /// A stored record, and what becomes of it.
@@ -53,6 +56,9 @@ pub struct TrialPipeline {
 pub struct TrialRecord {
     /// The record, or the dead letter that has it.
     pub stored: RecordInfo,
+    /// Its topic, if that is another input of an aggregate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input: Option<String>,
     /// The result of each pipeline, in their order.
     pub results: Vec<TrialResult>,
 }

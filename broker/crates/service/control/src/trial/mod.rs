@@ -1,33 +1,31 @@
 //! Runs the plugins of a topic file on stored records, and returns what they make of each. Nothing changes.
 //!
-//! Each pipeline gets the stored record, one record at a time. A plugin behind `repartition` gets the results of the one before it.
+//! Each pipeline gets the stored record, one record at a time. A later step at the follow stage gets the results of the
+//! one before it. An internal topic brings equal keys together, so it is run as one partition.
 
 mod results;
+mod steps;
 
 use crate::files::refused;
 use crate::guard::Guard;
 use crate::plan::Desired;
-use crate::records::read::{Found, ReadOptions, Reader, invalid, panicked, reversed};
+use crate::records::read::{ReadOptions, Reader, invalid, reversed};
 use crate::{
     ClusterMetadata, ControlError, ControlOptions, FileService, NodeHandles, Operation, RecordService, Resource,
     required,
 };
 use futures::FutureExt;
 use millrace_access::{Caller, RecordHolder, rights};
-use millrace_api::{
-    ApplyRequest, RecordOrder, RecordsQuery, TrialAnswer, TrialPipeline, TrialRecord, TrialRequest, TrialResult,
-};
+use millrace_api::{ApplyRequest, RecordOrder, RecordsQuery, TrialAnswer, TrialPipeline, TrialRequest, TrialResult};
 use millrace_config::Problems;
 use millrace_metadata::{Attachment, Stage};
 use millrace_model::record::Records;
-use millrace_model::{Batch, Clock, PartitionId};
-use millrace_partition::{RecordOffsets, StageContext};
+use millrace_model::{Clock, PartitionId};
 use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Sandbox, Stores};
-use results::{PipelineRuns, not_run};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 /// The records of a trial: by default, and at most.
 const RECORDS: (u32, u32) = (20, 100);
@@ -51,6 +49,9 @@ struct Pipeline {
     table: Option<KeyedStore>,
     /// The state of an aggregate in each partition.
     states: BTreeMap<PartitionId, KeyedStore>,
+    /// Whether it gets the results of the pipeline before it, without a topic between them.
+    is_later_step: bool,
+    at_end: Option<TrialResult>,
 }
 
 /// One trial.
@@ -129,7 +130,7 @@ impl TrialService {
         if page.answer.newer.is_some() {
             page.found.reverse();
         }
-        let records = trial.run(page.found, request.dead_letters.is_some()).boxed().await?;
+        let records = trial.run(page.found, request.dead_letters.is_some(), limit as usize).boxed().await?;
         let pipelines = trial.pipelines.iter().map(Pipeline::describe).collect();
         let again = page.answer.newer.as_deref().and_then(reversed);
         Ok(TrialAnswer { pipelines, records, next: page.answer.next, again, notes: trial.notes })
@@ -148,7 +149,12 @@ impl Pipeline {
                 .iter()
                 .flat_map(|it| results::notes_on_plugin(&self.topic, it, SANDBOX_MEMORY))
                 .collect(),
+            at_end: self.at_end.clone(),
         }
+    }
+
+    fn passes_on(&self) -> bool {
+        self.attachments.iter().any(Attachment::passes_on)
     }
 
     fn stores(&mut self, partition: PartitionId) -> Stores {
@@ -181,7 +187,17 @@ impl Trial<'_> {
                             }
                         }
                         let (topic, sandbox, table) = (topic.clone(), Arc::new(sandbox), self.table(first).await?);
-                        self.pipelines.push(Pipeline { topic, attachments, sandbox, table, states: BTreeMap::new() });
+                        let is_later_step = self.pipelines.last().is_some_and(Pipeline::passes_on);
+                        let (states, at_end) = (BTreeMap::new(), None);
+                        self.pipelines.push(Pipeline {
+                            topic,
+                            attachments,
+                            sandbox,
+                            table,
+                            states,
+                            is_later_step,
+                            at_end,
+                        });
                     }
                     Err((at, error)) => problems.extend(group.get(at).map(|(plugin, _)| refused(plugin, &error))),
                 }
@@ -219,83 +235,5 @@ impl Trial<'_> {
         }
         self.notes.push(format!("only a part of the table {name} was read, so keys may be missing in this trial"));
         Ok(Some(table))
-    }
-
-    async fn run(&mut self, found: Vec<Found>, are_dead_letters: bool) -> Result<Vec<TrialRecord>, ControlError> {
-        let (mut records, mut bytes, until, all) = (Vec::new(), 0, Instant::now() + RUN_TIME, found.len());
-        for found in found {
-            let tried = timeout_at(until, self.record(found, are_dead_letters)).await;
-            let Some(record) = tried.ok().transpose()?.filter(|_| bytes < ANSWER_BYTES) else {
-                let (seconds, left) = (RUN_TIME.as_secs(), all - records.len());
-                self.notes
-                    .push(format!("{left} records are left out, because a trial ends after {seconds} s or 4 MiB"));
-                break;
-            };
-            bytes += results::weight(&record);
-            records.push(record);
-        }
-        Ok(records)
-    }
-
-    async fn record(&mut self, found: Found, is_dead_letter: bool) -> Result<TrialRecord, ControlError> {
-        let (topic, partition, input) = match self.input(&found, is_dead_letter).await {
-            Ok(input) => input,
-            Err(reason) => {
-                let results = self.pipelines.iter().map(|_| not_run(reason.clone())).collect();
-                return Ok(TrialRecord { stored: found.info, results });
-            }
-        };
-        let (plugins, clock, found) =
-            (required(&self.service.sandboxes)?, required(&self.service.clock)?, Arc::new(found));
-        let caller = self.caller.with_roles(&self.service.metadata.image()).client().cloned().map(Arc::new);
-        let (mut inputs, mut all) = (BTreeMap::from([(topic, vec![input])]), Vec::<TrialResult>::new());
-        for pipeline in &mut self.pipelines {
-            let (topic, now) = (pipeline.topic.as_str().into(), clock.now());
-            let context = StageContext { topic, partition, now, offsets: RecordOffsets::None, caller: caller.clone() };
-            let mut runs = Vec::new();
-            for input in inputs.get(&pipeline.topic).cloned().unwrap_or_default() {
-                let stores = pipeline.stores(partition);
-                runs.push((input.clone(), pipeline.sandbox.run(input, context.clone(), stores).await));
-            }
-            let (attachments, found) = (Arc::clone(&pipeline.attachments), Arc::clone(&found));
-            let tried = PipelineRuns { attachments, found, runs, cut: self.cut };
-            let (result, passed_on) = plugins.in_background(move |_| tried.show()).await.ok_or_else(panicked)?;
-            all.push(result);
-            inputs.extend(passed_on);
-        }
-        Ok(TrialRecord { stored: found.info.clone(), results: all })
-    }
-
-    /// Returns the topic whose plugins get a stored record, its partition, and the record as they get it.
-    async fn input(&self, found: &Found, is_dead_letter: bool) -> Result<(String, PartitionId, Batch), String> {
-        let stored = |found: &Found| found.whole.as_ref().map(|it| it.stored.clone()).ok_or("the record was not kept");
-        if !is_dead_letter {
-            return Ok((self.name.to_owned(), PartitionId::new(found.info.partition), stored(found)?));
-        }
-        let dead_letter =
-            found.info.dead_letter.as_ref().ok_or("it is not a dead letter: no headers name its topic")?;
-        if rights::topic_of_file(&dead_letter.topic) != self.name {
-            return Err(format!("it is a dead letter of another topic, {:.250}", dead_letter.topic));
-        }
-        let partition = dead_letter.partition.unwrap_or(0);
-        let record = match dead_letter.offset {
-            _ if dead_letter.whole => results::without_dead_letter_headers(&stored(found)?)?,
-            Some(offset) => {
-                let original = self
-                    .service
-                    .records
-                    .record_at(self.caller, &dead_letter.topic, (partition, offset), (0, true))
-                    .await;
-                stored(
-                    &original.map_err(|error| format!("the dead letter does not contain the whole record: {error}"))?,
-                )?
-            }
-            None => {
-                return Err(
-                    "the dead letter does not contain the whole record, and the record was never stored".to_owned()
-                );
-            }
-        };
-        Ok((dead_letter.topic.clone(), PartitionId::new(partition), record))
     }
 }

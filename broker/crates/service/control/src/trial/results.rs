@@ -3,27 +3,28 @@
 use crate::records::read::show::{self, Decoded};
 use crate::records::read::{Found, dead_letters};
 use millrace_api::{Payload, RecordsAnswer, TrialOutcome, TrialOutput, TrialRecord, TrialRefusal, TrialResult};
+use millrace_dead_letter_format::AttachmentMark;
+use millrace_dead_letter_format::headers::ATTACHMENT_HEADER;
+use millrace_follow::origin_in_header;
 use millrace_metadata::{Attachment, REPARTITION_PREFIX};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{RecordView, Records};
 use millrace_model::{Batch, BatchBuilder, Timestamp};
 use millrace_plugins::{Route, SandboxOutput};
 use millrace_schema::Part;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most results of a record that are shown, and that the plugin behind `repartition` gets.
+/// The most results of a record that are shown.
 const RESULTS: usize = 20;
+/// The most results of a record that the next step gets.
+pub(super) const PASSED_ON: usize = 200;
 
-/// The records for the plugins behind `repartition`, by their topic.
-type PassedOn = BTreeMap<String, Vec<Batch>>;
-
-/// The runs of one pipeline for one stored record.
+/// The runs of one pipeline for one stored record, or for the end of the input.
 pub(super) struct PipelineRuns {
     pub attachments: Arc<[Attachment]>,
-    pub found: Arc<Found>,
-    /// Each record that the pipeline has got, with its output.
-    pub runs: Vec<(Batch, Result<SandboxOutput, String>)>,
+    pub found: Option<Arc<Found>>,
+    /// Each record that the pipeline has got, with its output. Calls without records have only that.
+    pub runs: Vec<(Option<Batch>, Result<SandboxOutput, String>)>,
     pub cut: usize,
 }
 
@@ -54,10 +55,32 @@ pub(super) fn without_dead_letter_headers(dead_letter: &Batch) -> Result<Batch, 
     original.flatten().ok_or("the dead letter cannot be read")
 }
 
+/// Returns a record of a merged topic without its last header, and the topic, the partition and the offset that this
+/// names.
+pub(super) fn without_origin(batch: &Batch) -> Option<(Batch, (String, i32, i64))> {
+    let found = with_record(batch, |record| {
+        let mut headers = Vec::from_iter(record.headers().iter().map(|header| (header.key, header.value)));
+        let (name, value) = headers.pop()?;
+        let (topic, partition, offset) = origin_in_header(name, value?)?;
+        let plain = single(batch.header().base_timestamp, record, HeaderSource::Pairs(&headers))?;
+        Some((plain, (topic.to_owned(), partition, offset)))
+    });
+    found.flatten()
+}
+
+/// Returns the name of the step at the follow stage that has written a dead letter.
+pub(super) fn step_of_dead_letter(dead_letter: &Batch) -> Option<String> {
+    let name = with_record(dead_letter, |record| {
+        let header = record.headers().iter().filter(|header| header.key == ATTACHMENT_HEADER.as_bytes()).last()?;
+        Some(AttachmentMark::parse(str::from_utf8(header.value?).ok()?)?.name)
+    });
+    name.flatten()
+}
+
 impl PipelineRuns {
-    /// Returns the result, and the records that go to the plugin behind `repartition`.
-    pub fn show(&self) -> (TrialResult, PassedOn) {
-        let (mut passed_on, mut is_same) = (PassedOn::new(), true);
+    /// Returns the result, and the first records for the next step, each as a batch.
+    pub fn show(&self) -> (TrialResult, Vec<Batch>) {
+        let (mut passed_on, mut is_same) = (Vec::new(), true);
         let mut result = not_run("no record reaches it".to_owned());
         if self.runs.is_empty() {
             return (result, passed_on);
@@ -66,24 +89,23 @@ impl PipelineRuns {
         for (input, output) in &self.runs {
             let SandboxOutput { batch, routes, refusals } = match output {
                 Ok(output) => output,
-                Err(reason) => return (not_run(format!("{reason:.2000}")), PassedOn::new()),
+                Err(reason) => return (not_run(format!("{reason:.2000}")), Vec::new()),
             };
             result.refusals.extend(refusals.iter().take(RESULTS).map(|(at, it)| self.refusal(*at, &it.reason)));
             let Some(batch) = batch else { continue };
             let (section, header) = (batch.records_section(), batch.header());
             result.record_count += u64::from(header.records_count.unsigned_abs());
-            let room = RESULTS - result.records.len();
+            let room = PASSED_ON.saturating_sub(passed_on.len());
             for (at, record) in Records::new(&section, header.records_count).flatten().take(room).enumerate() {
-                let (timestamp, to) =
-                    (header.base_timestamp.plus_ms(record.timestamp_delta()), self.outputs(routes, at));
-                for topic in to.iter().filter(|topic| topic.starts_with(REPARTITION_PREFIX)) {
-                    passed_on.entry(topic.clone()).or_default().extend(single(
-                        timestamp,
-                        &record,
-                        record.headers().into(),
-                    ));
+                let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
+                passed_on.extend(single(timestamp, &record, record.headers().into()));
+                if result.records.len() == RESULTS {
+                    continue;
                 }
-                is_same &= timestamp == input.header().base_timestamp && self.is_unchanged(input, &record);
+                let is_input =
+                    |input: &Batch| timestamp == input.header().base_timestamp && self.is_unchanged(input, &record);
+                is_same &= input.as_ref().is_some_and(is_input);
+                let to = self.outputs(routes, at);
                 let [key, value] = Part::BOTH.map(|part| self.payload(&record, part));
                 let headers = show::headers(record.headers(), self.cut);
                 result.records.push(TrialOutput { to, timestamp: timestamp.get(), key, value, headers });
@@ -94,7 +116,12 @@ impl PipelineRuns {
         result.outcome = match result.record_count {
             0 if result.refusals.is_empty() => TrialOutcome::Dropped,
             0 => TrialOutcome::Refused,
-            count if is_same && (count == self.runs.len() as u64 || is_routed) => TrialOutcome::Kept,
+            count
+                if is_same
+                    && (count == self.runs.iter().filter(|(input, _)| input.is_some()).count() as u64 || is_routed) =>
+            {
+                TrialOutcome::Kept
+            }
             _ => TrialOutcome::Changed,
         };
         (result, passed_on)
@@ -121,7 +148,7 @@ impl PipelineRuns {
 
     /// Returns true if a key or a value is that of the stored record, with or without decoding.
     fn is_stored(&self, result: &RecordView<'_>, part: Part) -> bool {
-        let forms = self.found.whole.iter().flat_map(|whole| [&whole.stored, &whole.decoded]);
+        let forms = self.found.iter().flat_map(|found| &found.whole).flat_map(|whole| [&whole.stored, &whole.decoded]);
         let is_equal = |it: &RecordView<'_>| part.of(it.key(), it.value()) == part.of(result.key(), result.value());
         forms.filter_map(|form| with_record(form, is_equal)).any(|is_equal| is_equal)
     }
@@ -139,9 +166,9 @@ impl PipelineRuns {
     }
 
     fn payload(&self, result: &RecordView<'_>, part: Part) -> Payload {
-        match self.is_stored(result, part) {
-            true => part.of(&self.found.info.key, &self.found.info.value).clone(),
-            false => show::payload(&Decoded::as_stored(part.of(result.key(), result.value())), self.cut),
+        match self.found.as_ref().filter(|_| self.is_stored(result, part)) {
+            Some(found) => part.of(&found.info.key, &found.info.value).clone(),
+            None => show::payload(&Decoded::as_stored(part.of(result.key(), result.value())), self.cut),
         }
     }
 }
@@ -166,11 +193,7 @@ pub(super) fn notes_on_plugin(topic: &str, attachment: &Attachment, memory: u64)
             attachment.lookup_table().is_some_and(|table| table.history_ms.is_none()),
             "looks up the current rows of its table, not earlier ones".to_owned(),
         ),
-        (is_repartitioned, format!("gets at most {RESULTS} results of each record from the plugin before it")),
-        (
-            is_repartitioned && has_state,
-            "has a state for each original partition, so equal keys from different partitions do not meet".to_owned(),
-        ),
+        (is_repartitioned && has_state, "has one state for all partitions of its internal topic".to_owned()),
         (follow.is_some_and(|follow| follow.retracts), "writes no tombstones for `retract`".to_owned()),
     ];
     let notes = notes.into_iter().filter(|(applies, _)| *applies);
