@@ -40,7 +40,7 @@ impl PluginService {
             if !chains.is_empty() {
                 let change = changed();
                 self.reset_together(&chains, to).await?;
-                tracing::info!(parent: &change, topic = topic.name, name, ?action, "a pipeline at the follow stage is reset");
+                tracing::info!(parent: &change, topic = topic.name, name, ?action, "pipeline reset");
                 return Ok(());
             }
         }
