@@ -90,6 +90,8 @@ pub(crate) struct Timekeeper {
     /// The size plus the grace period of the windows in the config of an aggregate.
     window_lifetime: Option<i64>,
     plugin: PluginReference,
+    /// The smallest timestamp of the last records, if the steps before an aggregate have dropped them all.
+    dropped: i64,
     /// When it last had records, by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
     last_read: Timestamp,
     clock: Arc<dyn Clock>,
@@ -122,6 +124,7 @@ impl Timekeeper {
                 .state_bytes
                 .and_then(|_| window_lifetime(&task.chain.main.attachment.config)),
             plugin: task.chain.main.attachment.plugin.clone(),
+            dropped: 0,
             last_read: task.io.clock.monotonic(),
             clock: Arc::clone(&task.io.clock),
             timed_out: 0,
@@ -343,9 +346,15 @@ impl Timekeeper {
         roles: (bool, bool),
     ) -> Result<(), FollowError> {
         if roles.0 {
-            (self.last_read, self.timed_out) = (self.clock.monotonic(), 0);
+            (self.last_read, self.timed_out, self.dropped) = (self.clock.monotonic(), 0, 0);
         }
         self.progress.note(records, processed.deferred, processed.batch.as_ref(), roles)
+    }
+
+    /// Notes records of which none has reached the aggregate.
+    pub fn note_dropped(&mut self, records: &Batch) -> Result<(), FollowError> {
+        self.dropped = timestamps(records)?.into_iter().min().unwrap_or(0);
+        Ok(())
     }
 
     /// Notes results that the aggregate has emitted without a record. `first_end` was the earliest end of its windows before that.
@@ -369,7 +378,9 @@ impl Timekeeper {
         if lineage == 0 {
             return Progress::default();
         }
-        let input = if self.lineage.is_mixed { self.stream_time(offset) } else { read };
+        // Dropped records do not advance the stream time. But an aggregate that owes nothing must not hold later ones back for them.
+        let dropped = if state.is_some_and(|state| state.is_due(i64::MAX)) { 0 } else { self.dropped };
+        let input = if self.lineage.is_mixed { self.stream_time(offset) } else { read.max(dropped) };
         let delay = self.ordering.delay;
         // A plugin that never asks to be woken cannot have an `idle-timeout`, so nothing could end a wait for its windows.
         let first_end = state.filter(|state| state.is_due(i64::MAX)).and_then(KeyedStore::first_window_end);

@@ -144,10 +144,11 @@ pub(crate) struct Releases {
 impl Releases {
     /// Takes the release from a survey that has ended before the log had this end. `time` is its [expected](Watermark::expected) time.
     pub fn update(&mut self, survey: &Survey, (time, idle): (i64, Duration), is_any_order: bool, end: Offset) {
-        // A writer that is not idle can still write a record with its present time.
+        // A writer that is not idle can still write a record with its present time, which may precede that of another writer.
+        let tied = survey.slowest(idle).0.filter(|_| survey.partitions.len() > 1);
         let before = match is_any_order {
             true => survey.slowest_reader().unwrap_or(i64::MAX),
-            false => survey.slowest(idle).0.unwrap_or(i64::MAX).min(time.saturating_add(1)).max(self.current.before),
+            false => tied.unwrap_or(i64::MAX).min(time.saturating_add(1)).max(self.current.before),
         };
         self.current.before = self.current.before.min(before);
         // With a new end for each survey, a task that is behind would never reach one.
@@ -201,7 +202,8 @@ mod tests {
             releases.pass(Offset::new(scanned));
             releases.current.before
         };
-        let (quiet, idle, busy) = ([(100, CaughtUp, 1)], [(100, CaughtUp, 9)], [(100, Reading, 0)]);
+        let (quiet, idle, busy) = ([(100, CaughtUp, 1); 2], [(100, CaughtUp, 9); 2], [(100, Reading, 0)]);
+        assert_eq!(before(&busy, false, 5), 101, "the only writer");
         assert_eq!([before(&quiet, false, 5), before(&idle, false, 5), before(&idle, false, 4)], [100, 101, 0]);
         assert_eq!([before(&quiet, true, 5), before(&busy, true, 5)], [i64::MAX, 100]);
     }

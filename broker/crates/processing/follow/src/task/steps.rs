@@ -178,6 +178,9 @@ impl Task {
                 Some(results) => passage.select(results, 0)?,
                 None => Some(passage.clone()),
             };
+            if results.is_none() && at < self.chain.main_at && self.chain.main.has_state() && !work.is_redrive {
+                work.timekeeper.note_dropped(&passage.records)?;
+            }
             if let Some(results) = results.map(|results| Passage { are_results: true, ..results }) {
                 // The time of an aggregate advances only with the records that reach it.
                 let is_read = at + 1 == self.chain.main_at && self.chain.main.has_state();
