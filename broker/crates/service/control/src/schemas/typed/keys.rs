@@ -1,7 +1,9 @@
 //! Refuses an aggregate whose inputs have keys of different types. Equal keys would look different to it, and lie in different partitions.
 
+use super::upstream;
 use crate::SchemaService;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
+use millrace_files::repartition::is_known_to_keep_keys;
 use millrace_metadata::{Attachment, Image, Topic, topic_of_file};
 use millrace_schema::{Part, Type, TypeId, Types};
 
@@ -18,13 +20,17 @@ impl SchemaService {
         attachment: &Attachment,
     ) -> Option<String> {
         let (follow, own) = (attachment.follow.as_ref()?, topic_of_file(&topic.name));
-        // The file's topic is among the inputs only if no step comes first, which could give its records any keys.
+        // Other steps before the aggregate can give the records of the file's topic any keys.
+        let earlier = upstream(image, topic).1;
+        let keeps_keys = !earlier.is_empty() && earlier.iter().all(|step| is_known_to_keep_keys(step.name));
+        let inputs = follow.open_inputs().filter(|input| !input.broadcast).map(|input| input.topic.as_str());
+        let inputs = Vec::from_iter(keeps_keys.then_some(own).into_iter().chain(inputs));
         let mut first = None::<(&str, String)>;
-        for input in follow.open_inputs().filter(|input| !input.broadcast) {
-            let Some(kind) = self.kind_of_keys(image, image.topic(&input.topic)?).await else { continue };
-            let (other, expected) = first.get_or_insert_with(|| (input.topic.as_str(), kind.clone()));
+        for input in inputs {
+            let Some(kind) = self.kind_of_keys(image, image.topic(input)?).await else { continue };
+            let (other, expected) = first.get_or_insert_with(|| (input, kind.clone()));
             if *expected != kind {
-                let (name, input) = (&follow.name, &input.topic);
+                let name = &follow.name;
                 return Some(format!(
                     "{name} would find no equal keys, because those of {other} are {expected} and those of {input} are \
                      {kind}; put set-key before it to give the records of {own} other keys, or set \
