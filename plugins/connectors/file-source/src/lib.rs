@@ -35,6 +35,8 @@ struct FileSource {
     decoder: Decoder,
     pause: Duration,
     longest_pause: Duration,
+    /// Whether it has once read all that the files had.
+    has_caught_up: bool,
 }
 
 impl Source for FileSource {
@@ -47,7 +49,7 @@ impl Source for FileSource {
 
     fn open(config: Config, _: &Task, saved: &Offsets) -> Result<Self, Error> {
         let (files, longest_pause) = (Files::open(&config, saved)?, Duration::from_millis(config.poll_interval_ms));
-        Ok(Self { files, decoder: Decoder::new(config)?, pause: longest_pause, longest_pause })
+        Ok(Self { files, decoder: Decoder::new(config)?, pause: longest_pause, longest_pause, has_caught_up: false })
     }
 
     fn poll(&mut self, _: Duration, polled: &mut Polled) -> Result<(), Error> {
@@ -57,7 +59,9 @@ impl Source for FileSource {
         self.files.report_problem(polled);
         let pause = if has_advanced || !is_certain || self.files.has_work() { SHORTEST_PAUSE } else { 2 * self.pause };
         self.pause = pause.min(self.longest_pause);
-        if !is_certain || !self.files.has_unread() {
+        self.has_caught_up |= is_certain && !self.files.has_unread();
+        // The first pause tells the broker that the files are read, and look-ups in their rows wait for that.
+        if self.has_caught_up && !(is_certain && self.files.has_unread()) {
             polled.idle(self.pause);
         }
         Ok(())
