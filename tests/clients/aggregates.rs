@@ -366,7 +366,9 @@ fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
     done(&broker, &["produce", "users", &"1".repeat(2000), "--key", "8"], "");
     let small = COUNTS.replace("named", "named-visits").replace("\"airports\"", "\"users\", memory = \"1KiB\"");
     apply(&broker, &[("unique-clicks", &small)]);
-    until(|| broker.log(), |log| log.contains("the table users exceeds 1024 bytes"));
+    done(&broker, &["produce", "clicks", "--key", "8"], r#"{"id":6}"#);
+    let found = until(|| read(&broker.bootstrap(), "named-visits"), |found| found.len() >= 6);
+    assert!(found[5].1.contains(r#""user":"#) && found[5].1.len() > 2000, "a table can exceed its memory: {found:?}");
 
     for (text, reason) in [
         (FLIGHTS.replace("state =", "#").replace("standby", "#"), "this plugin is an aggregate"),
@@ -388,6 +390,13 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
     }
     let page = std::fs::read_to_string(paths::root().join("broker/docs/plugins/state.md")).unwrap();
     let plugins = page.split_once("## A new key").unwrap().1.split("```").nth(1).unwrap().trim_start_matches("toml");
+    // The older notation has a topic that the steps on its two sides can be reset around.
+    let plugins = plugins.replace("partitions = 4", "").replacen(
+        "stage = \"follow\"\n",
+        "stage = \"follow\"\nrepartition = 4\n",
+        1,
+    );
+    let plugins = plugins.as_str();
     let file = format!("partitions = 2\n{}", plugins.replace("= 4", "= 1"));
     let (mut broker, internal) = (Broker::start(), "__repartition.clicks.set-key");
     apply(&broker, &[("clicks", &file), ("first-clicks", "")]);

@@ -140,6 +140,8 @@ fn merged_times(views: &[View]) -> Outcome<(Vec<i64>, usize)> {
     }
     // The sort is stable, so the partition and then the offset decide a tie.
     records.sort_by_key(|(reached, _)| *reached);
-    let waiting = records.split_off(records.partition_point(|(reached, _)| *reached < slowest));
+    // The only writer has no tie to wait for.
+    let is_alone = image.topic(TOPIC).is_some_and(|topic| topic.partitions.len() == 1);
+    let waiting = records.split_off(records.partition_point(|(reached, _)| is_alone || *reached < slowest));
     Ok((records.into_iter().map(|(_, timestamp)| timestamp).collect(), waiting.len()))
 }
