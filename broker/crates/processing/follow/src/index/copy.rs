@@ -53,8 +53,8 @@ struct PartitionCopy {
     last_epoch: Option<i32>,
     /// The epoch of the leader whose log is known to have the batches that were read.
     leader_epoch: LeaderEpoch,
-    /// The copy has the records that were committed before this time.
-    complete_at: Option<Instant>,
+    /// The copy lacks no tombstone that compaction had seen before this time. It is `None` while nothing is read.
+    read_since: Option<Instant>,
 }
 
 /// The batches of a partition for a range of offsets.
@@ -117,7 +117,9 @@ impl IndexCopy {
             }
             tracing::info!(topic = source.topic.name, "an index is built again, because its log has lost records");
         }
-        Err(IndexError::Unavailable("its log has lost records while the index was built".into()))
+        let reason = "its log may have lost records while the index was built; if this recurs, raise \
+                      delete.retention.ms above the time that a build takes";
+        Err(IndexError::Unavailable(reason.into()))
     }
 
     async fn read_to_ends(
@@ -142,7 +144,7 @@ impl IndexCopy {
             for (position, end) in fetches {
                 pending.push(fetch(source, position, end, bytes));
             }
-            decoder = self.apply(context, source, decoder, try_join_all(pending).await?).await?;
+            decoder = self.apply(context, source, decoder, try_join_all(pending).await?, began).await?;
             decoder.load_schemas().await.map_err(Interruption::Failed)?;
             let before = std::mem::replace(&mut left, self.unread(&ends));
             if left < before || left == 0 {
@@ -156,7 +158,7 @@ impl IndexCopy {
             }
         }
         for (_, copy) in self.partitions.iter_mut().filter(|(partition, _)| ends.contains_key(*partition)) {
-            copy.complete_at = Some(began);
+            copy.read_since = Some(began);
         }
         self.built_at = self.built_at.or(Some(Instant::now()));
         Ok(total)
@@ -177,7 +179,7 @@ impl IndexCopy {
                 indexed: IndexedPartition { partition, start, end: start, checkpoint: None },
                 last_epoch: None,
                 leader_epoch: LeaderEpoch::NONE,
-                complete_at: None,
+                read_since: None,
             });
             if start < copy.indexed.start || ends.get(&partition).is_some_and(|end| start.max(*end) < copy.indexed.end)
             {
@@ -216,6 +218,7 @@ impl IndexCopy {
         source: &IndexSource,
         mut decoder: EntryDecoder,
         fetched: Vec<FetchedRange>,
+        began: Instant,
     ) -> Result<EntryDecoder, Interruption> {
         let (store, files) = (self.store.clone(), Arc::clone(&context.files));
         let job = move || {
@@ -237,9 +240,10 @@ impl IndexCopy {
             };
             // Views have gaps anyway, and their readers fetch the record of each entry again.
             let is_late = |at: Instant| at.elapsed() >= source.delete_retention(&context.io);
-            if has_gap && !source.is_view() && copy.complete_at.is_some_and(is_late) {
+            if has_gap && !source.is_view() && copy.read_since.is_some_and(is_late) {
                 return Err(Interruption::Outdated);
             }
+            copy.read_since = copy.read_since.or_else(|| (next > copy.indexed.end).then_some(began));
             (copy.indexed.end, copy.indexed.checkpoint) = (next, checkpoint.or(copy.indexed.checkpoint));
             (copy.last_epoch, copy.leader_epoch) = (last_epoch.or(copy.last_epoch), led.leader_epoch);
         }
