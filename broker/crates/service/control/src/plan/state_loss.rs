@@ -3,6 +3,8 @@
 //! A state belongs to the name of an attachment and to the topic that it reads. That can be an internal one, which
 //! depends on the steps before it. So this module compares all steps of a topic file, and not one topic at a time.
 
+mod roll_ups;
+
 use super::Desired;
 use millrace_builtins::builtins;
 use millrace_config::units;
@@ -21,6 +23,7 @@ pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image) -> Ve
         let mut added = new.clone();
         added.retain(|step| step.has_state() && step.within(&old).is_none());
         warnings.extend(compare(&old, &new, &added));
+        warnings.extend(new.iter().filter_map(|&step| roll_ups::misfit(step, before, after)));
     }
     warnings
 }
@@ -79,11 +82,31 @@ fn compare(old: &[FileStep<'_>], new: &[FileStep<'_>], added: &[FileStep<'_>]) -
     let can_roll_back = old.iter().all(|step| step.topic == topic_of_file(step.topic) && !step.attachment.passes_on());
     let aggregates = old.iter().filter(|step| step.has_state());
     aggregates
-        .filter_map(|&step| match step.within(new) {
-            Some(kept) if kept.has_state() => misfit(step, kept),
-            _ => Some(loss(step, step.successor(added), can_roll_back)),
+        .flat_map(|&step| match step.within(new) {
+            Some(kept) if kept.has_state() => misfit(step, kept).into_iter().chain(other_inputs(step, kept)).collect(),
+            _ => vec![loss(step, step.successor(added), can_roll_back)],
         })
         .collect()
+}
+
+/// Returns a warning for each topic that an aggregate with a state gains, loses or gets in another way.
+fn other_inputs(old: FileStep<'_>, new: FileStep<'_>) -> Vec<String> {
+    let inputs = old.follow.open_inputs().chain(new.follow.open_inputs());
+    let topics: BTreeSet<&str> = inputs.map(|it| it.topic.as_str()).collect();
+    let warning = |topic: &str| {
+        let is_broadcast =
+            |step: FileStep<'_>| step.follow.open_inputs().find(|it| it.topic == topic).map(|it| it.broadcast);
+        let change = match (is_broadcast(old), is_broadcast(new)) {
+            (Some(_), None) => format!("no longer reads {topic}, but keeps what it has stored of its records"),
+            (None, Some(_)) => {
+                format!("reads {topic} beginning at `from`, so records that it has had before count twice")
+            }
+            (was, is) if was == is => return None,
+            _ => format!("has the earlier records of {topic} in other partitions than it now expects"),
+        };
+        Some(format!("{} {change}; to start with an empty state, give it another name", old.subject()))
+    };
+    topics.into_iter().filter(|topic| *topic != topic_of_file(old.topic)).filter_map(warning).collect()
 }
 
 /// Returns the warning about an aggregate whose state no plugin takes over.
@@ -136,6 +159,9 @@ fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<String> {
         ));
     }
     let by = |step: FileStep<'_>| step.setting("/by").unwrap_or_else(|| Value::from("key"));
+    let kind = |step: FileStep<'_>| step.setting("/kind").unwrap_or_else(|| Value::from("inner"));
+    let interval = |step: FileStep<'_>| ["/within", "/grace"].map(|key| step.period(key).unwrap_or_default());
+    let reference = |step: FileStep<'_>| ["/foreign-key", "/key-field"].map(|key| step.setting(key));
     let consequence = if old.windows().zip(new.windows()).is_some_and(|(old, new)| old != new) {
         "has open windows that do not fit its new `window`, so they may close with a part of their records, and the \
          first new windows may lack earlier records"
@@ -143,6 +169,12 @@ fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<String> {
         "has a state that does not fit its new `by`, so it forgets which records it has seen"
     } else if plugin == "rate-limit" && old.period("/per") != new.period("/per") {
         "has a state that does not fit its new `per`, so it may forget the records of the current period"
+    } else if plugin == "join" && (kind(old) != kind(new) || interval(old) != interval(new)) {
+        "has stored its records for the old `kind`, `within` and `grace`, so it may miss their pairs, or be wrong \
+         about which of them are unmatched"
+    } else if plugin == "join-tables" && (kind(old) != kind(new) || reference(old) != reference(new)) {
+        "does not join its stored rows again, so their results stay those of the old `kind`, `foreign-key` and \
+         `key-field`"
     } else {
         return None;
     };

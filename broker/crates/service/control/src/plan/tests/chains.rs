@@ -141,6 +141,42 @@ fn an_input_that_is_missing_a_view_or_in_a_cycle_is_refused_at_its_line() {
 }
 
 #[test]
+fn a_join_with_another_config_or_other_inputs_gets_a_warning() {
+    let with = |config: &str| join(&format!("outputs = ['out']\nconfig = {{ {config} }}"));
+    let (old, alone) = (with("within = '1m'"), dedupe("partitions = 1"));
+    let both = dedupe("partitions = 1\ninputs = ['other']");
+    assert_eq!(applied(&cluster_with(&[&old]), &with("within = '60s', kind = 'inner'")).1, "");
+    for (old, new, expected) in [
+        (&old, &with("within = '2m'"), "for the old `kind`, `within` and `grace`"),
+        (&old, &with("within = '1m', kind = 'left'"), "for the old `kind`, `within` and `grace`"),
+        (&both, &alone, "no longer reads other"),
+        (&alone, &both, "reads other beginning at `from`"),
+        (&both, &both.replace("inputs", "broadcast"), "records of other in other partitions"),
+    ] {
+        let (_, found) = applied(&cluster_with(&[old]), new);
+        assert!(found.contains(expected), "{found}");
+    }
+}
+
+#[test]
+fn windows_that_span_the_midnight_of_their_roll_up_get_a_warning() {
+    for (size, zone, spans) in [
+        ("1h", "Asia/Kolkata", true),
+        ("30m", "Asia/Kolkata", false),
+        ("30m", "Asia/Kathmandu", true),
+        ("1h", "Europe/Berlin", false),
+        ("2h", "Europe/Athens", true),
+        ("30m", "Australia/Lord_Howe", false),
+    ] {
+        let first = format!("name = 'first'\nstate = '1MiB'\nconfig.window.tumbling = '{size}'");
+        let plugins = follower("count-by-window", &first) + &count(&format!("calendar = 'day', zone = '{zone}'"));
+        let (image, found) = applied(&cluster_with(&[]), &plugins);
+        assert_eq!(found.contains("first of in has windows that span midnight"), spans, "{size} {zone}: {found}");
+        assert_eq!(applied(&image, &plugins).1, "");
+    }
+}
+
+#[test]
 fn chains_and_inputs_need_an_upgrade() {
     for plugins in [step("filter-fields") + &dedupe(""), step("set-key") + &dedupe(""), join("outputs = ['out']")] {
         let (source, out, other) = (topic("in", &[]) + &plugins, topic("out", &[]), topic("other", &[]));
