@@ -267,6 +267,10 @@ fn hidden_instead(value: &Value, replaced: Option<&Value>) -> Value {
 /// Returns true if the last word of a name is in [`SECRET`]. The name can have any of the usual spellings, be
 /// singular or plural, and end with a number.
 pub fn names_a_secret(name: &str) -> bool {
+    // In the config of `join-tables`, this is the path of a field.
+    if name == "foreign-key" {
+        return false;
+    }
     let name = name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches(['-', '_', '.']);
     let word = name.rsplit(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or(name);
     // The last word of `clientSecret` begins with its last capital letter. `TOKEN` is one word.
@@ -294,12 +298,12 @@ mod tests {
     #[test]
     fn secrets_of_a_config_are_hidden_and_everything_else_is_shown() {
         let config = json!({
-            "fields": ["email", {"path": "card", "with": {"hash": "pepper"}}],
+            "fields": ["email", {"path": "card", "with": {"hash": "pepper"}}], "foreign-key": "customer",
             "api-key": "k", "clientSecret": "s", "API_TOKENS": ["a", "b"], "keys": 3, "monkey": "shown",
             "schema": {"properties": {"password": {"type": "string"}}},
         });
         let expected = json!({
-            "fields": ["email", {"path": "card", "with": {"hash": "(hidden)"}}],
+            "fields": ["email", {"path": "card", "with": {"hash": "(hidden)"}}], "foreign-key": "customer",
             "api-key": "(hidden)", "clientSecret": "(hidden)", "API_TOKENS": "(hidden)", "keys": "(hidden)", "monkey": "shown",
             "schema": {"properties": {"password": {"type": "string"}}},
         });
