@@ -1,6 +1,6 @@
 //! Commands that use a broker's HTTP port.
 
-use super::attached::steps::with_internal_topics;
+use super::attached::steps::{behind_internal_topics, with_internal_topics};
 use super::client::{Client, Connection};
 use super::error::CliError;
 use super::oci::{self, Pulled};
@@ -322,8 +322,11 @@ pub fn topics(ListOptions { internal, connection }: &ListOptions, output: &mut O
     if connection.json {
         return output.json(&topics);
     }
+    // Without the rows of the internal topics, a topic with a join would seem to have no plugin.
+    let behind = behind_internal_topics(if *internal { &[] } else { topics.as_slice() });
     let row = |topic: TopicInfo| {
         let mut plugins: Vec<String> = topic.plugins.into_iter().map(|one| one.plugin).collect();
+        plugins.extend(behind.get(&topic.name).into_iter().flatten().cloned());
         if let Some(newest) = topic.generations.iter().map(|one| one.generation).max() {
             plugins.push(format!("(generation {newest})"));
         }

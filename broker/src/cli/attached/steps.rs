@@ -4,6 +4,7 @@ use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use millrace_api::{AttachmentInfo, TopicInfo};
 use millrace_metadata::{Follow, REPARTITION_PREFIX, topic_of_file};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A plugin of a topic file.
 #[derive(Clone, Debug)]
@@ -64,6 +65,21 @@ pub fn topics_of_file(name: &str, connection: &Connection) -> Result<Vec<TopicIn
 pub fn with_internal_topics(name: &str, connection: &Connection) -> Result<Vec<String>, CliError> {
     let names = topics_of_file(name, connection)?.into_iter().map(|topic| topic.name);
     Ok(names.filter(|other| other == name || topic_of_file(other) == name).collect())
+}
+
+/// Returns the plugins on the internal topics of each topic file, in their order, and then which of them are paused.
+pub fn behind_internal_topics(topics: &[TopicInfo]) -> BTreeMap<String, Vec<String>> {
+    let steps = FileStep::all(topics);
+    let internal = Vec::from_iter(topics.iter().filter(|topic| topic.name.starts_with(REPARTITION_PREFIX)));
+    let mut all = BTreeMap::new();
+    for file in internal.iter().map(|topic| topic_of_file(&topic.name)).collect::<BTreeSet<_>>() {
+        let of_file = pipelines(&steps, file).into_iter().flatten();
+        let of_file = of_file.filter(|step| step.is_internal() && topic_of_file(&step.topic) == file);
+        let paused = internal.iter().filter(|topic| topic_of_file(&topic.name) == file).flat_map(|topic| &topic.paused);
+        let shown = of_file.map(|step| step.plugin.plugin).chain(paused.map(|name| format!("({name} is paused)")));
+        all.insert(file.to_owned(), Vec::from_iter(shown));
+    }
+    all
 }
 
 /// Returns the pipelines at the follow stage that get the records of a topic. Each has its steps in their order, up to
