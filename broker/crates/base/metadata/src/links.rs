@@ -187,9 +187,10 @@ impl Image {
                 links(&user.name, attachment).filter_map(move |(name, role)| {
                     let topic = self.topic(&name).filter(|topic| topic.id != user.id)?;
                     let (plugin, of) = (&attachment.plugin.name, &user.name);
+                    let file = crate::topic_of_file(of);
                     let reason = format!(
                         "{name} cannot be deleted, because it is {role} of the plugin {plugin} of {of}; \
-                         first remove the plugin from that topic's file and apply it, or delete {of}, too"
+                         first remove the plugin from the file of {file} and apply it, or delete {of}, too"
                     );
                     Some((topic, ApplyError::Request { reason }))
                 })

@@ -113,7 +113,10 @@ impl Survey {
                 ),
                 Activity::Reading if stands => (
                     "is not processing its records".into(),
-                    format!("run `millrace plugin refusals {topic}` to see why {name} has stopped"),
+                    format!(
+                        "end any open transaction in {topic}, or run `millrace plugin refusals {topic}` to see why \
+                         {name} has stopped"
+                    ),
                 ),
                 Activity::CaughtUp if it.unchanged_since.elapsed() >= HELD.0 => (
                     "receives no records, but does not count as idle yet".into(),
