@@ -142,7 +142,10 @@ impl Counter<'_> {
         let mut saved = self.saved(&plugin.group(), &plugin.topic.name).await?;
         let since = saved.iter().filter_map(|it| VersionHistory::parse(&it.metadata).0).max();
         saved.retain(|it| VersionHistory::parse(&it.metadata).0 == since);
-        let first = |metadata: &str| VersionHistory::parse(metadata).1.first().unwrap_or(Offset::ZERO);
+        // A step that has joined a chain, or has replaced one, does not know where that began.
+        let has_joined = plugin.follow.continues.is_some() || plugin.chain().any(|step| step.since() != plugin.since());
+        let first = |metadata: &str| VersionHistory::parse(metadata).1.first().filter(|_| !has_joined);
+        let first = |metadata: &str| first(metadata).unwrap_or(Offset::ZERO);
         let first = saved.iter().map(|it| (PartitionId::new(it.partition), first(&it.metadata))).collect();
         Ok(Progress { since, first, next: offsets(&saved) })
     }
@@ -208,6 +211,8 @@ impl Counter<'_> {
         let own = own.ok().and_then(Result::ok).unwrap_or_default();
         let reason = match earlier {
             _ if own.since == new.since() => "it continues at the offsets that it had when it was removed".to_owned(),
+            // A rollback cannot bring back the steps of an internal topic.
+            Some(_) if self.image.topics_of_file(&topic.name).count() > 1 => "it starts over".to_owned(),
             Some(old) => format!(
                 "it starts over; `millrace plugin rollback {}` would let {} continue at its offsets",
                 topic.name, old.follow.name
