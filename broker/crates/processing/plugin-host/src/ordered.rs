@@ -6,15 +6,30 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// The most positions that are remembered. A small map remembers eight for each key.
 const MOST_RECENT: usize = 16 << 10;
 
+/// A key in the tree. Most comparisons end at its first bytes, and so do not miss the processor's cache by following the pointer.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TreeKey {
+    /// The first bytes, followed by zeros if there are too few.
+    head: [u64; 2],
+    bytes: Arc<[u8]>,
+}
+
+impl TreeKey {
+    fn new(bytes: Arc<[u8]>) -> Self {
+        let mut head = [[0; 8]; 2];
+        head.as_flattened_mut().iter_mut().zip(&*bytes).for_each(|(place, byte)| *place = *byte);
+        Self { head: head.map(u64::from_be_bytes), bytes }
+    }
+}
+
 pub(crate) struct OrderedMap<V> {
     /// The position of each key in `entries`.
-    positions: BTreeMap<Arc<[u8]>, usize>,
+    positions: BTreeMap<TreeKey, usize>,
     entries: Vec<Option<(Arc<[u8]>, V)>>,
     /// The positions without an entry.
     free: Vec<usize>,
@@ -35,7 +50,8 @@ impl<V> OrderedMap<V> {
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
         let hash = hash(key);
-        let position = self.recalled(hash, key).or_else(|| Some(self.remember(hash, *self.positions.get(key)?)))?;
+        let searched = || Some(self.remember(hash, *self.positions.get(&TreeKey::new(key.into()))?));
+        let position = self.recalled(hash, key).or_else(searched)?;
         self.at(position).map(|(_, value)| value)
     }
 
@@ -54,8 +70,8 @@ impl<V> OrderedMap<V> {
         }
     }
 
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
-        let position = self.positions.remove(key)?;
+    pub(crate) fn remove(&mut self, key: &Arc<[u8]>) -> Option<V> {
+        let position = self.positions.remove(&TreeKey::new(Arc::clone(key)))?;
         self.vacate(position).map(|(_, value)| value)
     }
 
@@ -66,7 +82,7 @@ impl<V> OrderedMap<V> {
 
     /// Returns the entries from a key on, in the order of their keys.
     pub(crate) fn iter_from(&self, start: &[u8]) -> impl Iterator<Item = &(Arc<[u8]>, V)> {
-        let positions = self.positions.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        let positions = self.positions.range(TreeKey::new(start.into())..);
         positions.filter_map(|(_, position)| self.at(*position))
     }
 
@@ -90,7 +106,7 @@ impl<V> OrderedMap<V> {
 
     /// Returns the position of a key. A new key gets one without an entry, which the caller must fill.
     fn place(&mut self, key: &Arc<[u8]>) -> usize {
-        let vacant = match self.positions.entry(Arc::clone(key)) {
+        let vacant = match self.positions.entry(TreeKey::new(Arc::clone(key))) {
             Entry::Occupied(occupied) => return *occupied.get(),
             Entry::Vacant(vacant) => vacant,
         };
@@ -124,6 +140,12 @@ fn hash(key: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_in_the_tree_have_the_order_of_their_bytes() {
+        let keys: [&[u8]; 7] = [b"", b"\0", b"a", b"a\0", b"aaaaaaaaaaaaaaaa", b"aaaaaaaaaaaaaaaa\0", b"aaaaaaaab"];
+        assert!(keys.map(|key| TreeKey::new(key.into())).is_sorted_by(|one, next| one < next));
+    }
 
     #[test]
     fn it_behaves_like_a_tree_while_positions_are_reused() {

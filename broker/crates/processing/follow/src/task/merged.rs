@@ -85,10 +85,8 @@ impl Task {
             if is_idle || began.elapsed() >= time || has_records && stopped_at.is_some() {
                 break offset;
             }
-            if let Some(changelog) = changelog.filter(|_| has_records) {
-                changelog.write(&self.io, &mut work.claim.producer, offset).await?;
-            }
         };
+        // An entry that has come and gone within the transaction is never written.
         if let Some(changelog) = changelog {
             changelog.write(&self.io, &mut work.claim.producer, offset).await?;
         }
