@@ -59,7 +59,7 @@ impl Source for FileSource {
         self.files.report_problem(polled);
         let pause = if has_advanced || !is_certain || self.files.has_work() { SHORTEST_PAUSE } else { 2 * self.pause };
         self.pause = pause.min(self.longest_pause);
-        self.has_caught_up |= is_certain && !self.files.has_unread();
+        self.has_caught_up |= is_certain && !self.files.has_unread() && !self.files.has_work();
         // The first pause tells the broker that the files are read, and look-ups in their rows wait for that.
         if self.has_caught_up && !(is_certain && self.files.has_unread()) {
             polled.idle(self.pause);
