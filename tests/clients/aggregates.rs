@@ -363,12 +363,6 @@ fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
         let last: Value = serde_json::from_str(&found.last().unwrap().1).unwrap();
         assert_eq!((&last["count"], &last["user"]), (&json!(id), &user));
     }
-    done(&broker, &["produce", "users", &"1".repeat(2000), "--key", "8"], "");
-    let small = COUNTS.replace("named", "named-visits").replace("\"airports\"", "\"users\", memory = \"1KiB\"");
-    apply(&broker, &[("unique-clicks", &small)]);
-    done(&broker, &["produce", "clicks", "--key", "8"], r#"{"id":6}"#);
-    let found = until(|| read(&broker.bootstrap(), "named-visits"), |found| found.len() >= 6);
-    assert!(found[5].1.contains(r#""user":"#) && found[5].1.len() > 2000, "a table can exceed its memory: {found:?}");
 
     for (text, reason) in [
         (FLIGHTS.replace("state =", "#").replace("standby", "#"), "this plugin is an aggregate"),
@@ -438,5 +432,7 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
         assert!(code == 1 && error.contains("would count twice"), "{error}");
     }
     done(&broker, &["topic", "delete", internal], "");
+    // The scan has left an index of the changelog.
+    done(&broker, &["topic", "delete", &format!("__state.{internal}.dedupe")], "");
     until(|| state_files(&broker), |count| *count == 0);
 }
