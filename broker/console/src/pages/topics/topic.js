@@ -130,7 +130,7 @@ function Details({ detail, may }) {
 			title: "Records",
 			view: () => html`<${Allowed} may=${may} needs="read"><${Records} topic=${summary} /><//>`,
 		},
-		(policy?.includes("compact") ?? true) && {
+		(policy?.includes("compact") ?? may("read")) && {
 			id: "keys",
 			title: "Keys",
 			view: () => html`<${Allowed} may=${may} needs="read"><${Keys} name=${name} /><//>`,

@@ -13,8 +13,8 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::IntoResponse;
 use millrace_access::Operation::{AlterConfigs, Read, Write};
 use millrace_api::{
-    DeadLetterTopicInfo, ErrorKind, IngestAnswer, IngestFailure, KeysAnswer, PageQuery, ProduceRequest, RecordInfo,
-    RecordPart, RecordQuery, RecordsAnswer, RecordsQuery, StateQuery, TrialAnswer, TrialRequest,
+    DeadLetterTopicInfo, ErrorAnswer, ErrorKind, IngestAnswer, IngestFailure, KeysAnswer, PageQuery, ProduceRequest,
+    RecordInfo, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery, StateQuery, TrialAnswer, TrialRequest,
 };
 use millrace_control::ControlError;
 use serde::Serialize;
@@ -35,7 +35,8 @@ pub(crate) fn routes() -> Vec<Route> {
             .returns(Content::of(BYTES)),
         Route::new(Method::GET, "/v1/topics/{name}/keys", to(Topic(Read), keys), "Looks up keys in a compacted topic")
             .query::<StateQuery>()
-            .returns(Content::json::<KeysAnswer>()),
+            .returns(Content::json::<KeysAnswer>())
+            .answers(StatusCode::CONFLICT, Content::json::<ErrorAnswer>()),
         Route::new(Method::POST, "/v1/topics/{name}/produce", to(Topic(Write), ingest::produce), "Stores one record")
             .takes(Content::json::<ProduceRequest>())
             .returns(Content::json::<IngestAnswer>())
