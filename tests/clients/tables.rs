@@ -3,7 +3,7 @@
 use crate::aggregates::{apply, expect_values, files, read};
 use crate::commands::{done, run};
 use crate::problems::{await_problem, list};
-use millrace_tests::broker::{Broker, skipped_on_kafka};
+use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, PATIENCE, until};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
@@ -241,6 +241,43 @@ fn the_tombstone_of_a_key_erases_the_fields_of_its_person_from_every_view() {
     store_key(&broker, "1", 'C');
     done(&broker, &["produce", "orders", &ada], "");
     expect_in_views(&broker, &[&erased, &bob, &ada]);
+}
+
+#[test]
+fn a_row_is_deleted_although_compaction_has_removed_its_tombstone_before_the_table_was_read() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let config = vec![("log.cleaner.backoff.ms".to_owned(), "50".to_owned())];
+    let mut broker = Broker::with(Options { config, ..Options::default() });
+    let eager = "config = { 'cleanup.policy' = 'compact', 'segment.ms' = 1, 'min.cleanable.dirty.ratio' = '0.001', \
+                 'delete.retention.ms' = 0 }\n";
+    let view = "kind = 'view'\nof = 'orders'\n[[plugin]]\nuse = 'enrich'\nstage = 'fetch'\ntable.topic = 'rows'\n\
+                config = { field = 'id', into = 'row', missing = 'keep' }\nlimits.time = '10s'\n";
+    apply(&broker, &[("rows", COMPACTED), ("orders", ""), ("shown", view)]);
+    for id in [1, 2] {
+        done(&broker, &["produce", "rows", &row(id), "--key", &id.to_string()], "");
+        done(&broker, &["produce", "orders", &row(id)], "");
+    }
+    expect_values(&broker, "shown", &[joined(1), joined(2)].join(" "));
+
+    // Nobody reads the view, and so its table, while tombstones are removed at once.
+    apply(&broker, &[("rows", eager)]);
+    done(&broker, &["produce", "rows", "--key", "1", "--tombstone"], "");
+    let compact = || {
+        done(&broker, &["produce", "rows", &row(3), "--key", "3"], "");
+        read(&broker.bootstrap(), "rows")
+    };
+    until(compact, |rows| rows.iter().all(|(key, _)| key != "1"));
+    apply(&broker, &[("rows", COMPACTED)]);
+    let erased = [row(1), joined(2)].join(" ");
+    expect_values(&broker, "shown", &erased);
+
+    // This first load outlasts the retention and finds gaps. It must end nevertheless.
+    apply(&broker, &[("rows", eager)]);
+    broker.kill();
+    broker.restart();
+    expect_values(&broker, "shown", &erased);
 }
 
 #[test]

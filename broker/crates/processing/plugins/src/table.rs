@@ -3,6 +3,9 @@
 //! Invariants:
 //! - A caller gets the copy only when it has all records that were committed before the call.
 //! - No record is applied twice, because a plugin that runs meanwhile would see a deleted key return.
+//! - A copy that may lack a tombstone is discarded. Compaction removes a value `delete.retention.ms` before its tombstone.
+//!   So a copy is in doubt if it finds a gap in the log that late, and it is kept only if all records that it has read
+//!   are still in the log.
 //! - The topic is the only durable copy. After a restart, a node reads all of it again.
 
 use crate::Plugins;
@@ -10,12 +13,12 @@ use millrace_client::{OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{LookupTable, Topic};
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Batch, Offset, PartitionId, TopicId, lock};
+use millrace_model::{Batch, Offset, PartitionId, lock};
 use millrace_plugin_host::{KeyedStore, Values};
 use millrace_plugin_types::{Effect, Fault};
 use millrace_schema::{Lookups, Part, ReadError};
 use millrace_topic_io::{TopicError, TopicIo};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io;
 use std::ops::Range;
@@ -58,6 +61,11 @@ pub enum TableError {
     Unreadable { table: String, reason: String },
     #[error("the table {table} exceeds `table.memory`, and its file has failed: {fault}")]
     File { table: String, fault: Fault },
+    #[error(
+        "the table {0} has lost records twice while it was read, so a tombstone may be missing; if this recurs, raise \
+         its delete.retention.ms above the time that reading it takes"
+    )]
+    Overtaken(String),
 }
 
 /// The table of an attachment on this node. It is read when a batch first needs it.
@@ -71,7 +79,8 @@ pub struct Table {
 
 #[derive(Debug)]
 struct TableCopy {
-    topic: TopicId,
+    /// The topic as it was at `read_since`.
+    topic: Arc<Topic>,
     /// What the topic has said about its schemas. Typed keys and values are JSON in the copy.
     schemas: TopicSchemas,
     entries: KeyedStore,
@@ -79,6 +88,10 @@ struct TableCopy {
     version: u64,
     /// The next offset of each partition.
     next_offsets: BTreeMap<PartitionId, Offset>,
+    /// The number of records that it has read from each partition.
+    records: BTreeMap<PartitionId, usize>,
+    /// The partitions in which it has found a gap that may have had a tombstone for one of its rows.
+    in_doubt: BTreeSet<PartitionId>,
     /// It lacks no tombstone that compaction had seen before this time.
     read_since: Instant,
     /// Whether it has all records that were committed before that time.
@@ -159,9 +172,27 @@ impl Table {
         if let Some(copy) = known.as_ref().filter(|copy| copy.is_complete && copy.read_since > asked) {
             return Ok((copy.entries.clone(), copy.version));
         }
+        for _ in 0..2 {
+            if let Some(current) = self.read_to_ends(known, io, plugins, report).await? {
+                return Ok(current);
+            }
+            *known = None;
+            tracing::info!(topic = self.options.topic, "a table is read again, because its log has lost records");
+        }
+        Err(TableError::Overtaken(self.options.topic.clone()))
+    }
+
+    /// Reads all partitions up to their last stable offsets. Returns `None` if the copy may lack a tombstone.
+    async fn read_to_ends(
+        &self,
+        known: &mut Option<TableCopy>,
+        io: &TopicIo,
+        plugins: &Plugins,
+        report: Report<'_>,
+    ) -> Result<Option<(KeyedStore, u64)>, TableError> {
         let (began, image, name) = (Instant::now(), io.cluster.image(), &self.options.topic);
         let topic = image.topic(name).filter(|topic| topic.view_of.is_none());
-        let topic: &Topic = topic.ok_or_else(|| TableError::Missing(name.clone()))?;
+        let topic: &Arc<Topic> = topic.ok_or_else(|| TableError::Missing(name.clone()))?;
 
         let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
         let (schemas, source) = (TopicSchemas::of(name, &topic.config), &plugins.0.tables);
@@ -173,24 +204,28 @@ impl Table {
             }
             None => None,
         };
-        known.take_if(|copy| (copy.topic, &copy.schemas) != (topic.id, &schemas) || !copy.can_reach(&ends, io, topic));
+        known.take_if(|copy| (copy.topic.id, &copy.schemas) != (topic.id, &schemas) || !copy.can_reach(&ends));
         let copy = known.get_or_insert_with(|| TableCopy {
-            topic: topic.id,
+            topic: Arc::clone(topic),
             schemas,
             entries: KeyedStore::table(self.options.history_ms),
             version: source.next_version(),
             next_offsets: BTreeMap::new(),
+            records: BTreeMap::new(),
+            in_doubt: BTreeSet::new(),
             read_since: began,
             is_complete: false,
             is_applying: false,
         });
         let mut update = Update { io, source, topic, options: &self.options, lookups, report };
         for (partition, end) in ends {
-            update.read(copy, partition, end).await?;
+            if !update.read(copy, partition, end).await? {
+                return Ok(None);
+            }
         }
-        (copy.read_since, copy.is_complete) = (began, true);
+        (copy.topic, copy.read_since, copy.is_complete) = (Arc::clone(topic), began, true);
         self.set_loaded(copy.entries.clone());
-        Ok((copy.entries.clone(), copy.version))
+        Ok(Some((copy.entries.clone(), copy.version)))
     }
 }
 
@@ -201,34 +236,36 @@ impl TableSource {
 }
 
 impl TableCopy {
-    /// Returns false if a log was truncated, or if compaction may have removed tombstones that the copy lacks.
-    fn can_reach(&self, ends: &BTreeMap<PartitionId, Offset>, io: &TopicIo, topic: &Topic) -> bool {
-        if self.next_offsets == *ends {
-            return true;
-        }
-        settings(io, topic).is_ok_and(|settings| self.read_since.elapsed() < settings.delete_retention)
-            && self.next_offsets.iter().all(|(partition, offset)| Some(offset) <= ends.get(partition))
+    /// Returns false if a log was truncated.
+    fn can_reach(&self, ends: &BTreeMap<PartitionId, Offset>) -> bool {
+        self.next_offsets.iter().all(|(partition, offset)| Some(offset) <= ends.get(partition))
+    }
+
+    /// Returns true if compaction cannot have removed a tombstone for one of the rows yet. After any change of the topic
+    /// that is unknown, because its `delete.retention.ms` may have been shorter for a while.
+    fn is_recent(&self, io: &TopicIo) -> bool {
+        let image = io.cluster.image();
+        image.topic_by_id(self.topic.id).is_some_and(|topic| Arc::ptr_eq(topic, &self.topic))
+            && settings(io, &self.topic).is_ok_and(|settings| self.read_since.elapsed() < settings.delete_retention)
     }
 }
 
 impl Update<'_> {
-    /// Reads a partition up to an offset.
-    async fn read(&mut self, copy: &mut TableCopy, partition: PartitionId, end: Offset) -> Result<(), TableError> {
+    /// Reads a partition up to an offset. Returns false if the copy may lack a tombstone.
+    async fn read(&mut self, copy: &mut TableCopy, partition: PartitionId, end: Offset) -> Result<bool, TableError> {
         let (io, topic) = (self.io, self.topic);
         let mut next = match copy.next_offsets.get(&partition) {
             Some(offset) => *offset,
-            None => io.client.offset(topic, partition, OffsetSpec::LogStart).await.map_err(TopicError::from)?,
+            None => log_start(io, topic, partition).await?,
         };
         while next < end {
-            let chunk = io.read(topic, partition, next..end).await?;
-            let is_dense = usize::try_from(chunk.next.since(next)).is_ok_and(|offsets| offsets == chunk.offsets.len());
-            if self.options.history_ms.is_some()
-                && !is_dense
-                && has_gaps(io, topic, partition, next..chunk.next).await?
-            {
-                let lag = i64::try_from(settings(io, topic)?.min_compaction_lag.as_millis()).unwrap_or(i64::MAX);
-                copy.entries.note_compacted(io.clock.now().get().saturating_sub(lag));
-                copy.version = self.source.next_version();
+            let chunk = io.read(topic, partition, next..end).await;
+            if chunk.is_err() && log_start(io, topic, partition).await? > next {
+                return Ok(false);
+            }
+            let chunk = chunk?;
+            if usize::try_from(chunk.next.since(next)).ok() != Some(chunk.offsets.len()) {
+                self.note_gaps(copy, partition, next..chunk.next).await?;
             }
             if let Some(batch) = &chunk.records {
                 let rows = self.rows(&copy.schemas, partition, batch, &chunk.offsets).await?;
@@ -238,8 +275,38 @@ impl Update<'_> {
             }
             next = chunk.next;
             copy.next_offsets.insert(partition, next);
+            *copy.records.entry(partition).or_default() += chunk.offsets.len();
         }
         copy.next_offsets.insert(partition, next);
+        if copy.in_doubt.contains(&partition) {
+            let remaining = count_records(io, topic, partition, next).await?;
+            if remaining != copy.records.get(&partition).copied().unwrap_or_default() {
+                return Ok(false);
+            }
+            copy.in_doubt.remove(&partition);
+        }
+        Ok(true)
+    }
+
+    /// Notes what the copy may lack if compaction has removed records from a range that it has just read.
+    async fn note_gaps(
+        &mut self,
+        copy: &mut TableCopy,
+        partition: PartitionId,
+        range: Range<Offset>,
+    ) -> Result<(), TableError> {
+        let (io, topic, has_history) = (self.io, self.topic, self.options.history_ms.is_some());
+        let is_late = !copy.in_doubt.contains(&partition) && !copy.is_recent(io);
+        if (is_late || has_history) && has_gaps(io, topic, partition, range).await? {
+            if is_late {
+                copy.in_doubt.insert(partition);
+            }
+            if has_history {
+                let lag = i64::try_from(settings(io, topic)?.min_compaction_lag.as_millis()).unwrap_or(i64::MAX);
+                copy.entries.note_compacted(io.clock.now().get().saturating_sub(lag));
+                copy.version = self.source.next_version();
+            }
+        }
         Ok(())
     }
 
@@ -333,6 +400,21 @@ async fn has_gaps(
         }
     }
     Ok(false)
+}
+
+/// Returns the number of committed records that a partition has before an offset.
+async fn count_records(io: &TopicIo, topic: &Topic, partition: PartitionId, end: Offset) -> Result<usize, TopicError> {
+    let (mut next, mut records) = (log_start(io, topic, partition).await?, 0);
+    while next < end {
+        let chunk = io.read(topic, partition, next..end).await?;
+        next = chunk.next;
+        records += chunk.offsets.len();
+    }
+    Ok(records)
+}
+
+async fn log_start(io: &TopicIo, topic: &Topic, partition: PartitionId) -> Result<Offset, TopicError> {
+    Ok(io.client.offset(topic, partition, OffsetSpec::LogStart).await?)
 }
 
 fn settings(io: &TopicIo, topic: &Topic) -> Result<TopicSettings, TopicError> {
