@@ -5,14 +5,18 @@ use crate::commands::{done, run};
 use crate::guests::guest;
 use crate::new_plugin::{Author, MYPY};
 use crate::problems::{await_problem, list};
-use millrace_tests::broker::Broker;
+use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::{delay, paths, session};
+use millrace_tls::rustls::pki_types::pem::PemObject as _;
+use millrace_tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use millrace_tls::rustls::{ServerConfig, ServerConnection, StreamOwned, crypto};
+use millrace_tls::{Authority, Validity};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -24,6 +28,8 @@ const TOKEN: &str = "do-not-show";
 #[derive(Default)]
 struct Requests {
     is_down: bool,
+    /// True if it keeps each connection open without a response.
+    is_silent: bool,
     connections: usize,
     active: usize,
     peak: usize,
@@ -43,6 +49,8 @@ struct Service {
     seen: Mutex<Requests>,
     /// A listener that no plugin is granted.
     other: TcpListener,
+    /// The TLS of new connections.
+    tls: Mutex<Option<Arc<ServerConfig>>>,
 }
 
 impl Service {
@@ -50,19 +58,34 @@ impl Service {
         let [listener, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         other.set_nonblocking(true).unwrap();
         let port = listener.local_addr().unwrap().port();
-        let service = Arc::new(Self { port, latency, keys, seen: Mutex::default(), other });
+        let service = Arc::new(Self { port, latency, keys, seen: Mutex::default(), other, tls: Mutex::default() });
         let shared = Arc::clone(&service);
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let service = Arc::clone(&shared);
                 service.seen.lock().unwrap().connections += 1;
-                thread::spawn(move || service.serve(&stream));
+                let tls = service.tls.lock().unwrap().clone();
+                thread::spawn(move || match tls {
+                    Some(tls) => service.serve(StreamOwned::new(ServerConnection::new(tls).unwrap(), stream)),
+                    None => service.serve(stream),
+                });
             }
         });
         service
     }
 
-    fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
+    /// Gives new connections TLS, with a certificate for a host.
+    fn certify(&self, authority: &Authority, host: &str) {
+        let issued = authority.issue("service", &[host], Validity::days(1)).unwrap();
+        let chain = vec![CertificateDer::from_pem_slice(issued.certificate.as_bytes()).unwrap()];
+        let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();
+        #[expect(deprecated, reason = "the broker has only this provider")]
+        let config = ServerConfig::builder_with_provider(crypto::ring::default_provider().into());
+        let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        *self.tls.lock().unwrap() = Some(Arc::new(config.with_single_cert(chain, key).unwrap()));
+    }
+
+    fn serve(&self, stream: impl Read + Write) -> io::Result<()> {
         let mut reader = BufReader::new(stream);
         loop {
             let head: Vec<String> =
@@ -72,11 +95,15 @@ impl Service {
             let mut body = vec![0; length.parse().unwrap()];
             reader.read_exact(&mut body)?;
             let body = String::from_utf8(body).unwrap();
+            if self.seen.lock().unwrap().is_silent {
+                return io::copy(&mut reader, &mut io::sink()).map(drop);
+            }
             let Some((status, lines)) = self.answer(&body) else { return Ok(()) };
             let status = if header("x-token: ") == Some(TOKEN) { status } else { 401 };
             let body = if body.ends_with("large") { "x".repeat(2000) } else { body };
             let response = format!("HTTP/1.1 {status} X\r\n{lines}content-length: {}\r\n\r\n{body}", body.len());
-            stream.write_all(response.as_bytes())?;
+            reader.get_mut().write_all(response.as_bytes())?;
+            reader.get_mut().flush()?;
         }
     }
 
@@ -211,6 +238,40 @@ fn an_outage_stops_the_plugin_with_a_problem_and_loses_no_record_under_the_polic
     until(|| list(broker.http(), ""), Vec::is_empty);
     assert!(service.seen.lock().unwrap().early.is_empty());
     assert!(!problem.contains("/private") && !problem.contains(TOKEN) && !broker.log().contains(TOKEN), "{problem}");
+}
+
+#[test]
+fn https_needs_a_trusted_certificate_for_its_host_and_a_silent_service_times_out() {
+    if skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("only one node gets the variable") {
+        return;
+    }
+    let [trusted, unknown] = ["trusted", "unknown"].map(|name| Authority::new(name, Validity::days(1)).unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, trusted.certificate()).unwrap();
+    let env = vec![("SSL_CERT_FILE", file.path().display().to_string())];
+    let (broker, service) = (Broker::with(Options { env, ..Options::default() }), Service::start(Duration::ZERO, 1));
+    let await_cause = |cause: &str| {
+        let cause = format!("127.0.0.1:{} {cause}", service.port);
+        until(|| list(broker.http(), ""), |all| all.iter().any(|problem| problem.to_string().contains(&cause)));
+    };
+    service.certify(&unknown, "127.0.0.1");
+    push(&broker, &guest("ask-service"));
+    attach(&broker, &service.attachment("attempts = 1, timeout = '1s'").replace("http://", "https://"));
+    service.produce(&broker, [(0, "plain")].into_iter());
+    await_cause("has a certificate that is not valid, or not trusted (SSL_CERT_FILE");
+
+    // The plugin sends one request at a time, so it has given up the first of two further connections.
+    service.certify(&trusted, "another.example");
+    let connections = || service.seen.lock().unwrap().connections;
+    let before = connections();
+    until(connections, |now| *now >= before + 2);
+    assert!(service.seen.lock().unwrap().arrivals.is_empty(), "a request was sent in spite of the certificate");
+
+    service.seen.lock().unwrap().is_silent = true;
+    service.certify(&trusted, "127.0.0.1");
+    await_cause("has not answered within 1s (`http.timeout`");
+    service.seen.lock().unwrap().is_silent = false;
+    assert_eq!(results(&broker, 1), ["200 0 plain"]);
 }
 
 #[test]

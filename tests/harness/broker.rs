@@ -79,6 +79,8 @@ pub struct Options {
     pub log: Option<PathBuf>,
     /// Another binary than the one under test, for a comparison.
     pub binary: Option<PathBuf>,
+    /// Further environment variables (only for a single node of Millrace).
+    pub env: Vec<(&'static str, String)>,
 }
 
 /// A broker that may be running.
@@ -188,6 +190,7 @@ impl Broker {
 
     fn serve(&self) -> Command {
         let mut command = Command::new(self.options.binary.as_deref().unwrap_or(millrace()));
+        command.envs(self.options.env.iter().cloned());
         command.arg("serve").arg("--listen").arg(self.bootstrap());
         command.arg("--http").arg(format!("127.0.0.1:{}", self.http)).arg("--data-dir").arg(self.data_dir());
         if !self.options.config.is_empty() {

@@ -142,7 +142,9 @@ impl Services {
         client.connect(origin).await.map_err(|error| match error {
             ConnectError::DestinationNotFound => "has a name that cannot be resolved",
             ConnectError::DestinationIpProhibited => "resolves to an address that needs a grant of its own",
-            ConnectError::TlsCertificateError => "has a certificate that is not valid, or not trusted",
+            ConnectError::TlsCertificateError => {
+                "has a certificate that is not valid, or not trusted (SSL_CERT_FILE of the node can name a private authority)"
+            }
             ConnectError::TlsProtocolError | ConnectError::TlsAlertReceived { .. } => "has failed the TLS handshake",
             _ => "accepts no connection",
         })
