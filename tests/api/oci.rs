@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex};
 use millrace_model::ContentHash;
 use millrace_tests::broker::{Broker, millrace};
 use millrace_tests::leash::Leashed;
-use millrace_tests::{patience, ports, rest, tools};
+use millrace_tests::{patience, ports, tools};
+use millrace_tls::{Authority, Validity};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -21,7 +22,8 @@ use crate::admin::{ask, broker, bundle};
 const AUTH: &str = "YWRhOnNlOmNyZXQ=";
 const HTPASSWD: &str = "ada:$2y$04$Ck482Q7V0wyECI8tBcqKoOXOltNR6c81bPEdTLNYCX12YFx6x7Jw6\n";
 
-/// A broker, and a directory that is the working directory, `DOCKER_CONFIG` and `PATH` of the commands.
+/// A broker, and a directory that is the working directory, `DOCKER_CONFIG` and `PATH` of the commands. They trust
+/// its file `ca.pem`.
 struct Author {
     broker: Broker,
     dir: TempDir,
@@ -55,6 +57,8 @@ impl Author {
         let mut command = Command::new(millrace());
         command.args(line.split(' ')).current_dir(self.dir.path());
         command.env("MILLRACE_BROKER", format!("127.0.0.1:{}", self.broker.http()));
+        let authority = Some(self.dir.path().join("ca.pem")).filter(|file| file.exists());
+        command.envs(authority.map(|file| ("SSL_CERT_FILE", file)));
         let output = command.env("DOCKER_CONFIG", self.dir.path()).env("PATH", self.dir.path()).output().unwrap();
         (output.status.success(), tools::everything(&output))
     }
@@ -93,25 +97,56 @@ fn topic_file(reference: &str) -> String {
     )
 }
 
-#[needs(docker_registry)]
-#[test]
-fn a_pushed_plugin_is_pinned_at_apply_and_a_moved_tag_is_a_change() {
-    let (author, port) = (Author::new(), ports::free());
-    let host = format!("127.0.0.1:{port}");
+/// Starts a registry that needs a password, and has HTTPS if it gets a key with a certificate. Returns it with its address.
+fn docker_registry(author: &Author, keystore: Option<&str>) -> (Leashed, String) {
+    let (port, dir) = (ports::free(), author.dir.path().display());
+    let (host, file) = (format!("127.0.0.1:{port}"), format!("{port}.yml"));
+    let tls = keystore.map(|keystore| {
+        author.write(&format!("{port}.pem"), keystore);
+        format!(", tls: {{certificate: '{dir}/{port}.pem', key: '{dir}/{port}.pem'}}")
+    });
     author.write("htpasswd", HTPASSWD);
     author.write(
-        "registry.yml",
+        &file,
         format!(
-            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: '{0}/blobs'}}}}\nhttp: {{addr: '{host}'}}\n\
-             auth: {{htpasswd: {{realm: test, path: '{0}/htpasswd'}}}}\n",
-            author.dir.path().display()
+            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: '{dir}/blobs'}}}}\nhttp: {{addr: '{host}'{}}}\n\
+             auth: {{htpasswd: {{realm: test, path: '{dir}/htpasswd'}}}}\n",
+            tls.unwrap_or_default()
         ),
     );
     let mut command = Command::new(tools::program("docker_registry", "docker-registry"));
-    command.arg("serve").arg(author.dir.path().join("registry.yml")).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut registry = Leashed::spawn(&mut command);
-    patience::until(|| rest::call(port, "GET", "/v2/", None), Option::is_some);
+    command.arg("serve").arg(author.dir.path().join(file)).stdout(Stdio::null()).stderr(Stdio::null());
+    let registry = Leashed::spawn(&mut command);
+    patience::until(|| TcpStream::connect(&host).is_ok(), |listens| *listens);
+    (registry, host)
+}
 
+#[needs(docker_registry)]
+#[test]
+fn a_registry_with_https_needs_a_trusted_certificate_for_its_host() {
+    let author = Author::new();
+    let [trusted, unknown] = ["trusted", "unknown"].map(|name| Authority::new(name, Validity::days(1)).unwrap());
+    let [(_right, host), (_wrong, misnamed)] = ["127.0.0.1", "another.example"].map(|name| {
+        docker_registry(&author, Some(&trusted.issue("registry", &[name], Validity::days(1)).unwrap().keystore()))
+    });
+    author.docker_config(&json!({"auths": {&host: {"auth": AUTH}, &misnamed: {"auth": AUTH}}}));
+    let push = |host: &str| format!("plugin push 1.wasm oci://{host}/a:1");
+    author.write("ca.pem", unknown.certificate());
+    author.fails(&push(&host), "SSL_CERT_FILE can name the certificate of a private authority");
+    author.write("ca.pem", trusted.certificate());
+    author.fails(&push(&misnamed), &format!("TLS with https://{misnamed} has failed"));
+
+    let pushed = author.json(&push(&host));
+    author.topic_files(&format!("oci://{host}/a:1"));
+    assert_eq!(author.json("plan in.toml out.toml")["pulled"][0]["hash"], ContentHash::of(&build(b'1')).to_string());
+    assert!(author.done("apply in.toml out.toml").contains(pushed["digest"].as_str().unwrap()));
+}
+
+#[needs(docker_registry)]
+#[test]
+fn a_pushed_plugin_is_pinned_at_apply_and_a_moved_tag_is_a_change() {
+    let author = Author::new();
+    let (mut registry, host) = docker_registry(&author, None);
     let tagged = format!("oci://{host}/team/only_one:stable");
     let push = |file: &str| format!("plugin push {file} {tagged}");
     author.fails(&push("1.wasm"), "Docker has no credentials");
