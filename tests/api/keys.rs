@@ -1,5 +1,6 @@
 //! Look-ups in compacted topics, in their views and in states.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, BatchBuilder, Timestamp};
 use millrace_protocol::messages::produce_request::PartitionProduceData;
+use millrace_tests::broker::{Broker, Options, skipped_on_several_nodes};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::patience::{self, PATIENCE};
 use millrace_tests::{delay, librdkafka, wire};
@@ -179,6 +181,63 @@ fn every_node_reads_the_last_write_and_the_state_behind_a_repartition_also_after
 
     cluster.kill(3);
     write_and_read(&sites[..2], "3");
+}
+
+#[test]
+fn an_index_forgets_the_records_that_an_unclean_election_has_lost() {
+    let mut cluster = Cluster::start();
+    let site = Site(cluster.http(3), String::new());
+    let rows = compacted("replica-assignment = [[1, 2]]")
+        + "'min.insync.replicas' = 1\n'unclean.leader.election.enable' = true";
+    // The index of a view reads only for a request. So it finds a log that is longer than before, but has other records.
+    let view = "[topic]\nname = 'shown'\nkind = 'view'\nof = 'rows'\n\
+                [[plugin]]\nuse = 'add-headers'\nstage = 'fetch'\nconfig.texts.x = 'y'\nlimits.time = '10s'";
+    site.apply(&[&rows, view]);
+    let write_and_expect = |keys: &[&str], expected: &str| {
+        keys.iter().for_each(|key| put(&site, 0, key, Some("1")));
+        for topic in ["rows", "shown"] {
+            let pages = found(&site, topic, "").replace('|', " ");
+            assert_eq!(Vec::from_iter(pages.split_whitespace()).join(" "), expected, "{topic}");
+        }
+    };
+    write_and_expect(&["a"], "a=1");
+    cluster.wait_until_in_sync();
+    cluster.kill(2);
+    write_and_expect(&["lost"], "a=1 lost=1");
+    cluster.kill(1);
+    cluster.spawn(2);
+    write_and_expect(&["x", "y", "z"], "a=1 x=1 y=1 z=1");
+}
+
+#[test]
+fn a_further_index_displaces_the_least_recently_used_one_and_its_file() {
+    if skipped_on_several_nodes("only one node gets the variables") {
+        return;
+    }
+    // The node keeps two indexes, and each is too large for its memory.
+    let env = [("MILLRACE_PLUGINS_STATE_MEMORY", "1KiB"), ("MILLRACE_PLUGINS_STATE_BUDGET", "8KiB")];
+    let env = env.map(|(name, size)| (name, size.to_owned())).to_vec();
+    let broker = Broker::with(Options { env, ..Options::default() });
+    let (site, large) = (Site(broker.http(), String::new()), "x".repeat(2000));
+    for topic in ["a", "b", "rows"] {
+        site.apply(&[&compacted("partitions = 1").replace("rows", topic)]);
+        let record = json!({"key": {"text": topic}, "value": {"text": large}});
+        answer(&site, "POST", &format!("{topic}/produce"), &record);
+    }
+    let await_files = |expected: [&str; 2]| {
+        let files = || {
+            let entries = broker.data_dir().join("plugins/state").read_dir().unwrap();
+            BTreeSet::from_iter(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()))
+        };
+        patience::until(files, |files| files.iter().map(String::as_str).eq(expected));
+    };
+    for topic in ["a", "rows", "a", "b"] {
+        assert_eq!(found(&site, topic, ""), format!("{topic}={large}"));
+    }
+    await_files(["0.redb", "2.redb"]);
+    put(&site, 0, "new", Some("1"));
+    assert_eq!(found(&site, "rows", ""), format!("new=1 rows={large}"));
+    await_files(["2.redb", "3.redb"]);
 }
 
 /// Returns a batch with a value of 100 bytes for each of some keys.
