@@ -83,6 +83,31 @@ fn the_stage_produce_and_a_view_refuse_clients_while_their_owner_lacks_a_right()
 }
 
 #[test]
+fn a_view_shows_the_rows_of_a_table_only_while_its_owner_may_read_them() {
+    let site = Site::start();
+    site.apply("admin", &["[topic]\nname = 'orders'", "[topic]\nname = 'rows'\nconfig.'cleanup.policy' = 'compact'"]);
+    for (topic, value) in [("rows", r#"{"number":7}"#), ("orders", r#"{"id":1}"#)] {
+        assert_eq!(site.produce("admin", topic, value, "").0, 200);
+    }
+    let view = "[topic]\nname = 'public'\nkind = 'view'\nof = 'orders'\n[[plugin]]\nuse = 'enrich'\nstage = 'fetch'\n\
+                table.topic = 'rows'\nconfig.into = 'row'\non-fault = 'pass'\nlimits.time = '10s'";
+    let (rights, missing) = (["all topic *", "no read topic rows"], "READ on the topic \"rows\" (for a table)");
+    site.grant("alice", &rights);
+    site.lacks("alice", "POST /v1/apply", &files(&[view]), missing);
+    site.grant("alice", &rights[..1]);
+    site.apply("alice", &[view]);
+    site.await_numbers("public", &[7]);
+
+    // The node has the table, and the cache has the result of this fetch. The error is KAFKA_STORAGE_ERROR.
+    site.grant("alice", &rights);
+    assert_eq!(site.numbers("public"), Err(56));
+    site.await_problem("right-missing", &format!("User:alice lacks {missing}"));
+    site.grant("alice", &rights[..1]);
+    site.await_numbers("public", &[7]);
+    site.await_no_problem();
+}
+
+#[test]
 fn the_state_the_logs_the_refusals_and_a_shadow_of_a_topic_need_the_right_to_read_it() {
     // Here the anonymous clients of the Kafka port have only the rights of their ACLs.
     let site = Site(Node::with(&node_file("", "").replace(";User:ANONYMOUS", "")));
