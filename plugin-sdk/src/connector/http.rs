@@ -9,6 +9,8 @@ use wasip2::http::types::{ErrorCode, Fields, IncomingResponse, Method, OutgoingB
 use wasip2::io::poll::{Pollable, poll};
 use wasip2::io::streams::{OutputStream, StreamError};
 
+pub use crate::http::Response;
+
 /// A request.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
@@ -24,24 +26,6 @@ pub struct Request<'a> {
     pub timeout: Duration,
     /// The most bytes of the response's body.
     pub most_bytes: usize,
-}
-
-/// A response. Redirects are not followed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Response {
-    /// The status code.
-    pub status: u16,
-    /// The names, in lower case, and the values of the headers.
-    pub headers: Vec<(String, String)>,
-    /// The body.
-    pub body: Vec<u8>,
-}
-
-impl Response {
-    /// Returns the first header with this name.
-    pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
-    }
 }
 
 /// The reason why there is no response.
@@ -107,7 +91,7 @@ impl Request<'_> {
     /// Sends the request and waits for the whole response.
     ///
     /// # Errors
-    /// Fails if there is no complete response. A response with any status is no error.
+    /// Fails if there is no complete response. A response with any status is no error, and a redirect is not followed.
     pub fn send(&self) -> Result<Response, HttpError> {
         let nanoseconds = self.timeout.as_nanos().try_into().unwrap_or(u64::MAX / 2);
         let deadline = Deadline(monotonic_clock::subscribe_duration(nanoseconds), self.timeout);
