@@ -334,6 +334,13 @@ fn records_at_fault_do_not_change_the_state_and_a_full_or_lost_state_stops_the_p
     until(|| broker.log(), |log| log.contains("__state.in.tally does not contain the state for offset"));
     expect_values(&broker, "out", "1 2 3 3 4 5 6 1 1");
     expect_values(&broker, "in-dead-letters", "reject poison invalid huge loop");
+
+    // Each result goes to the output that it names, also after a record without a result and one with two.
+    let split = TALLY.replace(r#"["out"]"#, r#"["first", "aside"]"#);
+    apply(&broker, &[("split", &split), ("first", ""), ("aside", ""), ("split-dead-letters", "")]);
+    done(&broker, &["produce", "split", "--partition", "0"], "a\naside\nreject\ndouble\naside\nb\n");
+    expect_values(&broker, "first", "1 3 3 5");
+    expect_values(&broker, "aside", "2 4");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! An aggregate that emits the number of records so far. It counts a record before it does what the record's value says.
 
-use millrace::{NewRecord, Record, State};
+use millrace::{NewRecord, Output, Record, State};
 
 #[millrace::aggregate]
 fn tally(record: &Record, state: &mut State) -> Result<Vec<NewRecord>, &'static str> {
@@ -18,6 +18,7 @@ fn tally(record: &Record, state: &mut State) -> Result<Vec<NewRecord>, &'static 
         "huge" => state.put("huge", vec![0; 1 << 20]),
         "grow" => state.put("large", vec![b'x'; 2000]),
         "double" => return Ok(vec![emitted; 2]),
+        "aside" => return Ok(vec![emitted.to(Output::named("aside").ok_or("there is no such output")?)]),
         "large" => return Ok(vec![emitted.header("padding", Some(&[0; 2000]))]),
         _ => {}
     }
