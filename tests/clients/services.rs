@@ -258,14 +258,15 @@ fn https_needs_a_trusted_certificate_for_its_host_and_a_silent_service_times_out
     push(&broker, &guest("ask-service"));
     attach(&broker, &service.attachment("attempts = 1, timeout = '1s'").replace("http://", "https://"));
     service.produce(&broker, [(0, "plain")].into_iter());
+    for (authority, host) in [(&unknown, "127.0.0.1"), (&trusted, "another.example")] {
+        service.certify(authority, host);
+        // The plugin sends one request at a time, so it has given up the first of two further connections.
+        let connections = || service.seen.lock().unwrap().connections;
+        let before = connections();
+        until(connections, |now| *now >= before + 2);
+        assert!(service.seen.lock().unwrap().arrivals.is_empty(), "the certificate for {host} was accepted");
+    }
     await_cause("has a certificate that is not valid, or not trusted (SSL_CERT_FILE");
-
-    // The plugin sends one request at a time, so it has given up the first of two further connections.
-    service.certify(&trusted, "another.example");
-    let connections = || service.seen.lock().unwrap().connections;
-    let before = connections();
-    until(connections, |now| *now >= before + 2);
-    assert!(service.seen.lock().unwrap().arrivals.is_empty(), "a request was sent in spite of the certificate");
 
     service.seen.lock().unwrap().is_silent = true;
     service.certify(&trusted, "127.0.0.1");
