@@ -36,7 +36,7 @@
 //! | key | value |
 //! |---|---|
 //! | `window/END/START/KEY` | the value of a window |
-//! | `sessions/KEY` | start and end of the key's open sessions |
+//! | `sessions/KEY` | start and end of the key's open sessions, and of its last closed one |
 //! | `times/LENGTH/KEY/TIME` | for sliding windows, the value of the key's records with this timestamp |
 
 mod calendar;
@@ -312,13 +312,19 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
         later.into_iter().try_for_each(|last| self.update(start(last), last + 1))?;
         let at_this_time = self.merged(&name(time), self.value.clone())?;
         self.state.keep_until(name(time), encode(&at_this_time)?, time + size + self.grace);
-        Ok(true)
+        // Without an open window, the record is in no result unless a later one opens a window that contains it.
+        Ok(!self.changed.is_empty())
     }
 
     fn session(&mut self, gap: i64) -> Result<bool, String> {
         let list = [b"sessions/", self.key].concat();
         let mut sessions: Vec<(i64, i64)> = self.state.kept(&list).map_or(Ok(Vec::new()), |(list, _)| decode(&list))?;
-        sessions.retain(|(_, end)| *end > self.closed);
+        // A record before the end of a closed session would begin one that overlaps it.
+        let closed_until = sessions.iter().map(|(_, end)| *end).filter(|end| *end <= self.closed).fold(0, i64::max);
+        if self.time < closed_until {
+            return Ok(false);
+        }
+        sessions.retain(|(_, end)| *end >= closed_until);
         let (time, mut value) = (self.time, self.value.clone());
         let (mut start, mut end) = (time, time + gap);
         for joined in sessions.extract_if(.., |(start, end)| *start < time + gap && time < *end) {
@@ -332,7 +338,7 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
         }
         let last_end = sessions.iter().map(|(_, end)| *end).fold(end, i64::max);
         sessions.push((start, end));
-        self.state.keep_until(list, encode(&sessions)?, last_end + self.grace);
+        self.state.keep_until(list, encode(&sessions)?, last_end + gap + self.grace);
         self.store(start, end, value).map(|()| true)
     }
 

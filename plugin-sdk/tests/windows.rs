@@ -68,13 +68,29 @@ fn records_out_of_order_within_the_grace_period_are_counted_as_if_they_were_sort
 
 #[test]
 fn a_record_is_late_when_the_grace_period_of_its_windows_has_ended() {
-    let records = [("b", 14), ("a", 0), ("b", 15), ("a", 0), ("a", -1)];
-    for shape in ["tumbling", "sliding", "session"] {
+    for (shape, time) in [("tumbling", 0), ("sliding", 9), ("session", 0)] {
+        let records = [("b", 14), ("a", time), ("b", 15), ("a", time), ("a", -1)];
         let dropped = count(json!({shape: "10ms", "grace": "5ms"}), &records);
         let rejected = count(json!({shape: "10ms", "grace": "5ms", "late": "reject"}), &records);
         assert_eq!((dropped.1, rejected.1), (vec![4], vec![3, 4]), "{shape}");
         assert_eq!(dropped.0, count(json!({shape: "10ms", "grace": "5ms"}), &records[..3]).0, "{shape}");
     }
+}
+
+#[test]
+fn a_record_in_a_closed_session_is_late_and_begins_none_that_overlaps_it() {
+    let config = json!({"session": "5ms", "late": "reject"});
+    let (counts, late) = count(config, &[("a", 0), ("b", 8), ("a", 4), ("a", 8), ("a", 4), ("a", 5)]);
+    let expected = [(5, 0, "a", 1), (13, 5, "a", 2), (13, 8, "b", 1)];
+    assert_eq!(counts, expected.map(|(end, start, key, count)| (end, start, key.to_owned(), count)));
+    assert_eq!(late, [2, 4]);
+}
+
+#[test]
+fn a_record_in_no_open_sliding_window_is_reported_as_late_and_stays_for_later_windows() {
+    let (counts, _) = count(json!({"sliding": "10ms"}), &[("b", 20), ("a", 18), ("a", 21), ("a", 19)]);
+    assert_eq!(counts, [(21, 11, "b".to_owned(), 1), (22, 12, "a".to_owned(), 3)]);
+    assert_eq!(testing::late_records(), 1);
 }
 
 #[test]

@@ -65,13 +65,14 @@ impl Windows {
             Shape::Calendar(calendar) => search.update(calendar.window(time))?,
         }
         let Search { addition, merges, .. } = search;
-        if merges.is_empty() && self.late == Late::Reject {
+        let is_late = merges.iter().all(|merge| merge.bounds.is_none());
+        if is_late && self.late == Late::Reject {
             let behind = entries.time.saturating_sub(time);
             let reason =
                 format!("the record is late: it is {behind} ms behind the stream time, and its windows are closed");
             return Err(WindowError::Rejected(reason));
         }
-        if merges.is_empty() {
+        if is_late {
             entries.report_late(index)?;
         }
         entries.event_time.addition = Some(addition);
@@ -104,7 +105,7 @@ impl Windows {
     }
 }
 
-/// The search for the windows of one record. It finds no merge if the record is late.
+/// The search for the windows of one record. It finds no merge with bounds if the record is late.
 struct Search<'a> {
     entries: &'a mut Entries,
     time: i64,
@@ -157,7 +158,12 @@ impl Search<'_> {
     fn session(&mut self, gap: i64) -> Result<(), WindowError> {
         let list = self.entries.kept(&keys::sessions(&self.addition.key))?;
         let mut sessions = list.map_or(Ok(Vec::new()), |(list, _)| keys::read_sessions(&list))?;
-        sessions.retain(|(_, end)| *end > self.closed);
+        // A record before the end of a closed session would begin one that overlaps it.
+        let closed_until = sessions.iter().map(|(_, end)| *end).filter(|end| *end <= self.closed).fold(0, i64::max);
+        if self.time < closed_until {
+            return Ok(());
+        }
+        sessions.retain(|(_, end)| *end >= closed_until);
         let (time, mut stored) = (self.time, Vec::new());
         let (mut start, mut end) = (time, time + gap);
         for joined in sessions.extract_if(.., |(start, end)| *start < time + gap && time < *end) {
@@ -168,7 +174,7 @@ impl Search<'_> {
         if end > self.closed {
             let last_end = sessions.iter().map(|(_, end)| *end).fold(end, i64::max);
             sessions.push((start, end));
-            self.addition.sessions = Some((keys::write_sessions(&sessions), last_end + self.grace));
+            self.addition.sessions = Some((keys::write_sessions(&sessions), last_end + gap + self.grace));
             self.push(Target::Window((start, end)), stored);
         }
         Ok(())

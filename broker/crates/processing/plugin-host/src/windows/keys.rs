@@ -3,7 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | `window/END/START/KEY` | the value of a window |
-//! | `sessions/KEY` | start and end of the key's open sessions, as JSON |
+//! | `sessions/KEY` | start and end of the key's open sessions and of its last closed one, as JSON |
 //! | `times/LENGTH/KEY/TIME` | for sliding windows, the value of the key's records with this timestamp |
 //!
 //! A guest can also write these keys itself, so each time that is read from them is checked.

@@ -32,6 +32,19 @@ fn an_addition_is_finished_once_for_its_own_record_and_with_all_values() {
 }
 
 #[test]
+fn a_record_in_a_closed_session_or_in_no_open_sliding_window_is_late() {
+    for shape in ["session", "sliding"] {
+        let (store, windows) = (KeyedStore::new(MEMORY), windows(&format!(r#""{shape}":"5ms","late":"reject""#)));
+        let entries = &mut *store.lock();
+        let is_late = [(b"a", 0), (b"b", 6), (b"a", 3), (b"a", 6)].map(|(key, time)| {
+            entries.begin_record(time);
+            matches!(add(&windows, entries, (key, time), b""), Err(WindowError::Rejected(_)))
+        });
+        assert_eq!(is_late, [false, false, true, false], "{shape}");
+    }
+}
+
+#[test]
 fn the_host_reads_no_more_for_a_record_than_fits_the_memory_of_the_guest() {
     let (store, windows) = (KeyedStore::new(64 << 20), windows(r#""sliding":"1h""#));
     let entries = &mut *store.lock();
