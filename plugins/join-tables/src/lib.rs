@@ -93,7 +93,7 @@ fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRe
         (None, _) => by_key(update, side, state, config).map(Vec::from_iter),
         (Some(foreign_key), Side::Left) => {
             let reference = json.map(|json| foreign_key.of(json)).transpose()?.flatten();
-            foreign_key::update_left(update, reference.as_deref(), state, config).map(Vec::from_iter)
+            foreign_key::update_left(update, reference.as_deref(), state, config)
         }
         (Some(_), Side::Right) => foreign_key::update_right(update, state, config),
     }

@@ -119,6 +119,40 @@ fn a_right_row_updates_many_left_rows_in_steps_between_which_they_may_change() {
 }
 
 #[test]
+fn the_results_of_a_key_do_not_depend_on_the_records_between_the_steps_of_an_update() {
+    const KEYS: [&str; 4] = ["", "0500x", "1500x", "x"];
+    // Without other rows, each update takes one call.
+    let results_by_key = |seed: u64, other_rows: usize| {
+        let mut bits = seed;
+        let mut below = |bound: u64| {
+            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (bits >> 33) % bound
+        };
+        let kind = ["inner", "left"][seed as usize % 2];
+        let config = configured(json!({"kind": kind, "foreign-key": "to"}));
+        (0..other_rows).for_each(|key| drop(add(0, &format!("{key:04}"), Some(&json!({"to": 7})), 0, &config)));
+        let mut results = Vec::new();
+        for number in 0..60 {
+            let (to, time) = ([7, 7, 8][below(3) as usize], below(100) as i64);
+            let value = (below(4) > 0).then(|| json!({"n": number, "to": to}));
+            results.extend(match below(5) {
+                0 => add(1, &to.to_string(), value.as_ref(), time, &config),
+                1 => foreign_key::continue_updates(&mut testing::state(), &config).unwrap(),
+                _ => add(0, KEYS[below(4) as usize], value.as_ref(), time, &config),
+            });
+        }
+        results.extend(finish(&config));
+        assert_eq!([b"c", b"p"].map(|tag| testing::state().first_key(tag, &[tag[0] + 1])), [None, None]);
+        KEYS.map(|key| Vec::from_iter(results.iter().filter(|it| **it == (*it).clone().key(Some(key.into()))).cloned()))
+    };
+    for seed in 0..8 {
+        let expected = results_by_key(seed, 0);
+        assert!(expected.iter().any(|results| results.len() > 2), "seed {seed}");
+        assert_eq!(results_by_key(seed, 2100), expected, "seed {seed}");
+    }
+}
+
+#[test]
 fn a_foreign_key_finds_a_key_that_is_an_object() {
     let config = configured(json!({"foreign-key": "to.id", "key-field": "id", "left": "a", "right": "b"}));
     let left = json!({"to": {"id": 7}});
