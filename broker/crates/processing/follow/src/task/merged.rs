@@ -60,7 +60,12 @@ impl Task {
         let began = Instant::now();
         let offset = loop {
             let (before, most) = (work.timekeeper.released_before(), self.chain.chunk_records(true));
+            let owes_calls = self.owes_calls(work);
             let merge = work.timekeeper.merge.as_mut().ok_or(FollowError::NotOpen)?;
+            // Further records could add work for these calls faster than they do it, until the state is full.
+            if owes_calls {
+                break merge.offset();
+            }
             let is_released = merge.next_time().is_some_and(|time| time < before);
             let scanned = merge.cursor().scanned;
             let taken = if is_released {

@@ -21,6 +21,11 @@ impl Task {
         work.stores.get(self.chain.main_at).cloned().unwrap_or_default()
     }
 
+    /// Returns true if the aggregate has asked for a call without records at a stream time that it has reached.
+    pub(super) fn owes_calls(&self, work: &Work<'_>) -> bool {
+        self.stores_of_main(work).state.is_some_and(|state| state.is_due(0))
+    }
+
     /// Reads the next records for the chain, and sets the stream time for them. The chunk is empty if they have to wait for their time.
     pub(super) async fn read_in_time(
         &self,
