@@ -12,7 +12,7 @@ fn compare(divisor: u32, options: &[&str]) {
     }
     let cases = std::env::var("MILLRACE_CASES").map_or(40, |it| it.parse::<u32>().unwrap()).div_ceil(divisor);
     // The 40 cases from this seed on have every kind of step.
-    let seed = std::env::var("MILLRACE_SEED").unwrap_or_else(|_| "46".to_owned());
+    let seed = std::env::var("MILLRACE_SEED").unwrap_or_else(|_| "1".to_owned());
     let mut command = Command::new(tools::duckdb());
     command.arg("-B").arg(paths::root().join("tests/clients/python/pipelines")).arg(millrace());
     command.args(["--seed", &seed, "--cases", &cases.to_string()]).args(options);

@@ -1,6 +1,7 @@
 """Runs several cases at once on one cluster, and compares their outputs with the expected results."""
 
 import contextlib
+import datetime
 import json
 import random
 import re
@@ -11,10 +12,11 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Pro
 
 from cases import Case, Results
 from cluster import PATIENCE, Cluster, Refused
-from inputs import BEGIN, Record
+from inputs import Record
 
 ROUNDS = 4
 SHOWN = 5
+EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 
 
 class Batch:
@@ -178,6 +180,6 @@ def is_about(case: Case, text: str) -> bool:
 def listed(title: str, rows: Results) -> str:
     lines = [f"{rows.total()} {title}:"]
     for (key, value, timestamp), count in sorted(rows.items(), key=lambda it: (it[0][2] or 0, it[0][0]))[:SHOWN]:
-        at = "" if timestamp is None else f" at {timestamp} (+{timestamp - BEGIN} ms)"
+        at = "" if timestamp is None else f" at {timestamp} ({EPOCH + datetime.timedelta(milliseconds=timestamp)})"
         lines.append(f"    {count} x key {key}{at}: {value}")
     return "\n".join(lines) + "\n"

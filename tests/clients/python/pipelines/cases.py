@@ -96,16 +96,18 @@ class Case:
 
 def draw_steps(rng: random.Random, traffic: Traffic, *, repartitions: bool) -> list[Step]:
     kinds: list[steps.Kind] = [*[steps.filter_, steps.rekey, steps.window] * 2, steps.dedupe_by_value]
+    windows: list[steps.Kind] = [steps.session_window, steps.sliding_window]
     chain: list[Step] = []
     if not repartitions:
+        windows.append(functools.partial(steps.calendar_window, zone=traffic.zone))
         interval_join = functools.partial(steps.interval_join, other_disorder=traffic.disorder)
         kinds += [interval_join, interval_join, steps.key_join, steps.foreign_key_join]
     length, shape = max(rng.randint(1, MOST_STEPS) for _ in range(2)), Shape(traffic.disorder)
     while len(chain) < length:
         # Behind `repartition = N`, records arrive in any order.
         ordered = [] if repartitions and chain else [steps.dedupe_by_key] * 2
-        roll_up = [steps.window] * 2 if shape.window else []
-        if step := rng.choice([*kinds, *ordered, *roll_up])(rng, shape):
+        roll_up = [steps.window, steps.window, *windows] if shape.window else []
+        if step := rng.choice([*kinds, *windows, *ordered, *roll_up])(rng, shape):
             chain.append(step)
             shape = step.shape
             # Few steps can follow a table, so long chains of them would crowd out the others.
@@ -134,7 +136,7 @@ def attachments(rng: random.Random, chain: list[Step], topics: list[Topic], *, r
 
 
 def generate(seed: int, *, repartitions: bool) -> Case:
-    """With `repartitions`, the steps have `repartition = N` between them, and none is a join."""
+    """With `repartitions`, the steps have `repartition = N` between them, and none is a join or a calendar window."""
     rng, name = random.Random(seed), f"case{seed}"
     while True:
         traffic = Traffic.draw(rng)

@@ -1,18 +1,30 @@
 """The records of the input topics."""
 
 import dataclasses
+import datetime
 import itertools
 import json
 import random
 from typing import NamedTuple
 
 DAY = 86_400_000
-# A midnight, so windows of all sizes begin here. The generated records are in the minutes after it.
-BEGIN = 19_676 * DAY
-# Later records are markers, which end a case. Each day has a wave of them in its last millisecond.
-MARKED = BEGIN + DAY // 2
+# Later records are markers, which end a case. This is a midnight in 2007, after all windows of the other records.
+MARKED = 13_545 * DAY
+# The time between two waves of markers. It exceeds a day, a week, a month and a year together, so no window has two.
+WAVE = 500 * DAY
 # Of the markers' results, only those of the first wave are compared. The other waves drive it through the steps.
-HORIZON = MARKED + DAY
+HORIZON = MARKED + WAVE
+# The records of a case are in the minutes around one of these times, at which a day begins in the zone.
+MIDNIGHTS = [
+    ("UTC", "2005-08-01T00:00+00:00"),  # A week and a month begin.
+    ("Europe/Berlin", "2005-03-28T00:00+02:00"),  # A day of 23 hours and its week end.
+    ("America/New_York", "2005-10-31T00:00-05:00"),  # A day of 25 hours and its week end.
+    ("Australia/Lord_Howe", "2005-10-31T00:00+11:00"),  # A day of 23.5 hours and its week end.
+    ("America/Sao_Paulo", "2005-10-16T01:00-02:00"),  # The clocks skip midnight.
+    ("Atlantic/Azores", "2005-10-30T00:00+00:00"),  # The first of two midnights.
+    ("Asia/Kathmandu", "2005-03-01T00:00+05:45"),  # February ends.
+    ("Pacific/Kiritimati", "2006-01-01T00:00+14:00"),  # A year begins.
+]
 MOST_PARTITIONS = 6
 
 
@@ -62,7 +74,10 @@ class Traffic:
     """What the topics of one case have in common. Times are in milliseconds."""
 
     keys: int
+    # The records begin at this time, and a day of the zone begins in the middle of their span.
+    begin: int
     span: int
+    zone: str
     # Timestamps are multiples of this. A large tick makes ties, and records at the edges of windows and intervals.
     tick: int
     # No record is further behind the largest timestamp before it.
@@ -71,7 +86,9 @@ class Traffic:
     @classmethod
     def draw(cls, rng: random.Random) -> "Traffic":
         spans, ticks, disorders = [30_000, 60_000, 120_000], [1, 100, 1000], [0, 0, 1000, 3000, 8000]
-        return cls(rng.choice([2, 4, 8, 12, 30]), rng.choice(spans), rng.choice(ticks), rng.choice(disorders))
+        span, (zone, midnight) = rng.choice(spans), rng.choice(MIDNIGHTS)
+        begin = int(datetime.datetime.fromisoformat(midnight).timestamp()) * 1000 - span // 2
+        return cls(rng.choice([2, 4, 8, 12, 30]), begin, span, zone, rng.choice(ticks), rng.choice(disorders))
 
     def topic(self, rng: random.Random, name: str, waves: int, *, deletes: bool, is_compacted: bool = False) -> Topic:
         partitions = rng.randint(1, MOST_PARTITIONS)
@@ -85,7 +102,7 @@ class Traffic:
         for number in range(rng.randint(20, 150)):
             key, text, integer = (rng.randrange(self.keys) for _ in range(3))
             value = {"id": f"{name}/{number}", "text": str(text), "integer": integer}
-            timestamp = BEGIN + rng.randrange(0, self.span, self.tick)
+            timestamp = self.begin + rng.randrange(0, self.span, self.tick)
             made = record(str(key), None if deletes and rng.random() < 0.2 else value, timestamp)
             # Some records are sent twice, as by a producer that retries.
             for _ in range(2 if rng.random() < 0.15 else 1):
@@ -94,8 +111,8 @@ class Traffic:
         arrivals.sort(key=lambda it: it[0])
         # A marker keeps its key when a field becomes the key, and finds a marker of the other side in each join.
         markers = [
-            record(key, {"id": f"{name}/{wave}/{key}", "text": key, "integer": int(key)}, BEGIN + wave * DAY - 1)
-            for wave in range(1, waves + 1)
+            record(key, {"id": f"{name}/{wave}/{key}", "text": key, "integer": int(key)}, timestamp)
+            for wave, timestamp in enumerate(range(MARKED + DAY - 1, MARKED + waves * WAVE, WAVE), 1)
             for key in MARKER_KEYS
         ]
         return Topic(name, partitions, is_compacted, [made for _, made in arrivals], markers)

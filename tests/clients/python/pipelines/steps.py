@@ -15,7 +15,7 @@ import random
 from collections.abc import Callable
 from dataclasses import replace
 
-from inputs import MARKED
+from inputs import DAY, MARKED
 
 WINDOW_SIZES = [1000, 2000, 5000, 10_000, 30_000, 60_000]
 SOURCE_FIELDS = ("text", "integer")
@@ -31,8 +31,12 @@ class Shape:
     # The paths of the fields that each value has, and of those that some have. All hold small numbers.
     fields: tuple[str, ...] = SOURCE_FIELDS
     optional_fields: tuple[str, ...] = ()
-    # The size of the windows whose results these are.
+    # The size of the windows whose results these are. For sessions it is the gap, and for calendar windows a day.
     window: int | None = None
+    # These are results of sessions, so two with the same count and timestamp can differ in their start.
+    has_sessions: bool = False
+    # The calendar windows that can follow. Each is longer than the last, so no marker moves into the next wave.
+    units: tuple[str, ...] = ("day", "week", "month", "year")
     # `clock`, `part` and `seq` give the order in which the next aggregate gets the records of a key.
     has_merge_order: bool = True
     # The records of a key come from one partition, in the order of `seq`.
@@ -84,27 +88,85 @@ def rekey(rng: random.Random, shape: Shape) -> Step | None:
     if shape.is_table or not shape.fields:
         return None
     path = rng.choice(shape.fields)
-    # Results of windows with the same count and timestamp are equal, so their order does not matter either.
     after = replace(shape, has_key_order=False, has_marker_keys=shape.has_marker_keys and not path.endswith("count"))
+    # Results of other windows with the same count and timestamp are equal, so their order does not matter.
+    after = replace(after, has_merge_order=shape.has_merge_order and not shape.has_sessions)
     query = f"SELECT * REPLACE ({field(path)} AS key) FROM input"
     return Step("rekey", "set-key", f'field = "{path}"', query, after, is_aggregate=False)
 
 
-def window(rng: random.Random, shape: Shape) -> Step | None:
+def counted(kind: str, form: str, windows: str, size: int, rng: random.Random, shape: Shape) -> Step:
+    """Returns a step that counts. `windows` has a row with `key`, `start` and `stop` for each record in each window."""
+    query = f"""
+        SELECT key, json_object('start', start, 'end', stop, 'count', count(*))::VARCHAR AS value,
+            stop - 1 AS ts, stop - 1 AS clock, 0 AS part, start AS seq
+        FROM ({windows}) GROUP BY key, start, stop"""
+    after = Shape(0, ("count",), window=size, has_ids=False, has_marker_keys=shape.has_marker_keys, units=shape.units)
+    config = f'window = {{ {form}, grace = "{shape.disorder + rng.choice([0, 0, 1500])}ms" }}'
+    return Step(kind + ("roll-up" if shape.window else "window"), "count-by-window", config, query, after)
+
+
+def window_size(rng: random.Random, shape: Shape) -> int | None:
     sizes = [size for size in WINDOW_SIZES if size > shape.window] if shape.window else WINDOW_SIZES[:4]
-    if shape.is_table or not sizes:
+    return rng.choice(sizes) if sizes and not shape.is_table else None
+
+
+def window(rng: random.Random, shape: Shape) -> Step | None:
+    if not (size := window_size(rng, shape)):
         return None
-    size, overlap, grace = rng.choice(sizes), rng.choice([1, 1, 1, 2]), shape.disorder + rng.choice([0, 0, 1500])
+    overlap = rng.choice([1, 1, 1, 2])
     every = size // overlap
     form = f'tumbling = "{size}ms"' if overlap == 1 else f'hopping = "{size}ms", every = "{every}ms"'
-    query = f"""
-        SELECT key, json_object('start', start, 'end', start + {size}, 'count', count(*))::VARCHAR AS value,
-            start + {size - 1} AS ts, start + {size - 1} AS clock, 0 AS part, start AS seq
-        FROM (SELECT key, (ts // {every} - back) * {every} AS start FROM input, range({overlap}) AS overlap(back))
-        GROUP BY key, start"""
-    after = Shape(0, ("count",), window=size, has_ids=False, has_marker_keys=shape.has_marker_keys)
-    config = f'window = {{ {form}, grace = "{grace}ms" }}'
-    return Step("roll-up" if shape.window else "window", "count-by-window", config, query, after)
+    windows = f"""
+        SELECT key, (ts // {every} - back) * {every} AS start, start + {size} AS stop
+        FROM input, range({overlap}) AS overlap(back)"""
+    return counted("", form, windows, size, rng, shape)
+
+
+def sliding_window(rng: random.Random, shape: Shape) -> Step | None:
+    if not (size := window_size(rng, shape)):
+        return None
+    # Each timestamp of a key is the last millisecond of one window.
+    windows = f"""
+        SELECT w.* FROM (SELECT DISTINCT key, ts + 1 - {size} AS start, ts + 1 AS stop FROM input) w
+        JOIN input r ON r.key = w.key AND r.ts >= w.start AND r.ts < w.stop"""
+    return counted("sliding ", f'sliding = "{size}ms"', windows, size, rng, shape)
+
+
+def session_window(rng: random.Random, shape: Shape) -> Step | None:
+    if not (gap := window_size(rng, shape)):
+        return None
+    # A session excludes its end, so a record that comes exactly the gap after the last one begins the next.
+    windows = f"""
+        WITH pauses AS (SELECT key, ts, ts - lag(ts) OVER (PARTITION BY key ORDER BY ts) AS pause FROM input),
+        numbered AS (
+            SELECT key, ts, count(*) FILTER (pause >= {gap}) OVER (PARTITION BY key ORDER BY ts) AS n FROM pauses
+        )
+        SELECT key, min(ts) OVER own AS start, max(ts) OVER own + {gap} AS stop
+        FROM numbered WINDOW own AS (PARTITION BY key, n)"""
+    step = counted("session ", f'session = "{gap}ms"', windows, gap, rng, shape)
+    return replace(step, shape=replace(step.shape, has_sessions=True))
+
+
+def calendar_window(rng: random.Random, shape: Shape, zone: str) -> Step | None:
+    if shape.is_table or not shape.units:
+        return None
+    unit = rng.choice([shape.units[0], *shape.units])
+
+    def local(time: str) -> str:
+        return f"timezone('{zone}', to_timestamp({time} // 1000))"
+
+    def beginning(date: str) -> str:
+        # A date begins when the clocks first show it. Offsets are multiples of 15 minutes, and at most 14 hours.
+        times = f"SELECT epoch_ms({date}) + n * 900000 AS it FROM range(-56, 57) AS quarters(n)"
+        return f"(SELECT min(it) FROM ({times}) WHERE {local('it')} >= {date})"
+
+    windows = f"""
+        SELECT key, {beginning("opening")} AS start, {beginning(f"opening + INTERVAL 1 {unit}")} AS stop
+        FROM (SELECT key, date_trunc('{unit}', {local("ts")})::TIMESTAMP AS opening FROM input)"""
+    form = f'calendar = "{unit}"' + ("" if zone == "UTC" else f', zone = "{zone}"')
+    longer = shape.units[shape.units.index(unit) + 1 :]
+    return counted("calendar ", form, windows, DAY, rng, replace(shape, units=longer))
 
 
 def dedupe_by_key(rng: random.Random, shape: Shape) -> Step | None:
