@@ -1,13 +1,12 @@
 //! The steps that one task runs, and what the tasks of all partitions share.
 
 use crate::FollowError;
-use crate::table::Table;
 use crate::table_writers::TableWriters;
 use crate::timekeeper::SharedTime;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, StartAt, is_merged};
 use millrace_model::{LogLimiter, lock};
 use millrace_partition::BatchStage as _;
-use millrace_plugins::TopicStage;
+use millrace_plugins::{Table, TopicStage};
 use millrace_problems::Slot;
 use millrace_topic_io::TopicIo;
 use millrace_topic_io::output::Output;

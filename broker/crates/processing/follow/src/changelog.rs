@@ -117,14 +117,13 @@ impl StateCopy {
         }
     }
 
-    /// Reads the changes of the wanted keys up to a boundary, and returns their offsets. The copy stays valid if this fails or is dropped.
+    /// Reads the changes up to a boundary, and returns their offsets. The copy stays valid if this fails or is dropped.
     pub async fn catch_up(
         &mut self,
         io: &TopicIo,
         topic: &Topic,
         partition: PartitionId,
         upto: OffsetSpec,
-        is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
     ) -> Result<Range<Offset>, FollowError> {
         let end = io.client.offset(topic, partition, upto).await?;
         if self.topic != topic.id || self.next > end || self.complete_at.elapsed() > STALE {
@@ -141,7 +140,7 @@ impl StateCopy {
             chunk.for_each(|record| {
                 if record.key() == Some(CHECKPOINT) {
                     self.checkpoint = serde_json::from_slice(record.value().unwrap_or_default()).ok();
-                } else if let Some(change) = decode(&record).filter(|(key, _)| is_wanted(key)) {
+                } else if let Some(change) = decode(&record) {
                     changes.push(change);
                 }
             })?;
@@ -190,7 +189,7 @@ impl Changelog {
         offset: Option<Offset>,
     ) -> Result<Self, FollowError> {
         let began = Instant::now();
-        let read = copy.catch_up(io, &topic, partition, OffsetSpec::HighWatermark, &|_| true).await?;
+        let read = copy.catch_up(io, &topic, partition, OffsetSpec::HighWatermark).await?;
         let (StateCopy { state, files, checkpoint, .. }, name) =
             (std::mem::replace(copy, StateCopy::new(copy.limit, &copy.files)), &topic.name);
         tracing::info!(

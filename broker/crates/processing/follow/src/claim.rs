@@ -114,7 +114,9 @@ impl OffsetKeys {
         let history =
             |saved: &Option<GroupOffset>| VersionHistory::parse(saved.as_ref().map_or("", |it| &it.metadata)).1;
         Ok(Claim {
-            producer: producers.remove(&self.main.group).ok_or(FollowError::NotOpen)?,
+            producer: producers
+                .remove(&self.main.group)
+                .ok_or(FollowError::Internal("the main step has no producer"))?,
             found: chosen.map(|saved| (Offset::new(saved.offset), saved.leader_epoch)),
             has_state: of_main.is_some(),
             is_settled: saved.iter().all(|it| it.as_ref().map(|it| it.offset) == offset)

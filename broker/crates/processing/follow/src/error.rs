@@ -35,6 +35,10 @@ pub enum FollowError {
     NoDeadLetterTopic,
     #[error("the partition is not open")]
     NotOpen,
+    #[error("this leader does not know yet that the records from offset {0} on are committed")]
+    NotYetCommitted(Offset),
+    #[error("internal error: {0}; this is a bug in Millrace, so please report it")]
+    Internal(&'static str),
     #[error("the response to ListOffsets has no partition")]
     NoStart,
     #[error("the partition has another leader epoch")]

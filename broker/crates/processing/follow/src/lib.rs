@@ -43,7 +43,7 @@
 //! leader continues with their copy.
 //!
 //! Before each transaction, the copy of a table catches up with the last stable offsets of its topic
-//! (`follow/table.rs`). If other plugins fill the table, new records first wait for them (`follow/table_writers.rs`).
+//! (`plugins/table.rs`). If other plugins fill the table, new records first wait for them (`follow/table_writers.rs`).
 //!
 //! # Merged topics
 //!
@@ -82,7 +82,6 @@ mod progress;
 mod retraction;
 mod stamp;
 mod state_file;
-mod table;
 mod table_writers;
 mod task;
 mod task_starts;

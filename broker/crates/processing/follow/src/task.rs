@@ -114,7 +114,7 @@ impl Task {
         loop {
             sleep(STANDBY_INTERVAL).await;
             let Some(topic) = self.io.cluster.image().topic(&name).cloned() else { continue };
-            let read = copy.catch_up(&self.io, &topic, self.at.partition, OffsetSpec::LastStable, &|_| true).await;
+            let read = copy.catch_up(&self.io, &topic, self.at.partition, OffsetSpec::LastStable).await;
             let partition = self.at.partition;
             match read {
                 Ok(read) if read.is_empty() => {}
@@ -253,7 +253,11 @@ impl Task {
     }
 
     fn step(&self, at: usize) -> Result<&Step, FollowError> {
-        self.chain.steps.get(at).map(|step| &**step).ok_or(FollowError::NotOpen)
+        self.chain
+            .steps
+            .get(at)
+            .map(|step| &**step)
+            .ok_or(FollowError::Internal("the chain has no step at that position"))
     }
 
     /// Fails if the partition has another leader epoch than the task. The offsets that the task has seen before this call belong to its epoch.
@@ -356,7 +360,7 @@ impl Task {
             if let Some(table) = &step.table {
                 let report =
                     |reason| step.stage.keep_refusal(&self.context(RecordOffsets::None), reason, Effect::Dropped);
-                stores.table = Some(table.current(&self.io, &self.plugins, &report).await?);
+                stores.table = Some(table.current(&self.io, &self.plugins, &report).await.map_err(FollowError::Table)?);
             }
             all.push(stores);
         }

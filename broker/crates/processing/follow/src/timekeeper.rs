@@ -303,6 +303,11 @@ impl Timekeeper {
         (self.merge, self.releases) = (Some(merge), Releases::default());
     }
 
+    /// Returns the merge. The task must have [begun](Self::begin_merge) one.
+    pub fn merge_mut(&mut self) -> Result<&mut Merge, FollowError> {
+        self.merge.as_mut().ok_or(FollowError::Internal("the task of a merged topic has no merge"))
+    }
+
     /// Notes that more of a merged topic is scanned.
     pub fn note_scanned(&mut self) {
         self.merge.iter().for_each(|merge| self.releases.pass(merge.cursor().scanned));

@@ -40,7 +40,7 @@ impl Task {
             let chunk = readable(chunk::read(&self.io, partition, range.clone(), usize::MAX).await?)?;
             // A new leader has these records, but may not know yet that they are committed.
             if chunk.next <= range.start {
-                return Err(FollowError::NotOpen);
+                return Err(FollowError::NotYetCommitted(range.start));
             }
             merge.add(&chunk)?;
             range.start = chunk.next;
@@ -61,7 +61,7 @@ impl Task {
         let offset = loop {
             let (before, most) = (work.timekeeper.released_before(), self.chain.chunk_records(true));
             let owes_calls = self.owes_calls(work);
-            let merge = work.timekeeper.merge.as_mut().ok_or(FollowError::NotOpen)?;
+            let merge = work.timekeeper.merge_mut()?;
             // Further records could add work for these calls faster than they do it, until the state is full.
             if owes_calls {
                 break merge.offset();

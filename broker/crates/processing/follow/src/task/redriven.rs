@@ -103,7 +103,8 @@ impl Task {
         if !deleted.is_empty() {
             lag::report_skipped(self, &inbox.name, deleted);
         }
-        let (key, history) = self.keys.steps.get(at).zip(work.claim.histories.get(at)).ok_or(FollowError::NotOpen)?;
+        let of_step = self.keys.steps.get(at).zip(work.claim.histories.get(at));
+        let (key, history) = of_step.ok_or(FollowError::Internal("an inbox belongs to no step"))?;
         let (name, start) = (&inbox.name, self.control.reset.map_or(self.chain.start(), |(start, _)| start));
         // A plugin that has begun anew since the redrive may read the record from its topic.
         let is_wanted = |offset, since| since == key.since || !history.reads(start, offset);
@@ -145,7 +146,8 @@ impl Task {
             let own = Stamp { time: 0, partition: 0, offset: 0, topic: topic_of_file(&self.keys.main.topic) };
             all.push(NewRecord::of(header, &record), offset, Stamp { time: 0, ..Stamp::of(&record).unwrap_or(own) })?;
         }
-        let Merged { records, offsets, origins } = all.finish()?.ok_or(FollowError::NotOpen)?;
+        let Merged { records, offsets, origins } =
+            all.finish()?.ok_or(FollowError::Internal("a redriven batch is empty"))?;
         Ok(Passage { records, offsets: offsets.into(), origins: origins.into(), causes: [].into(), are_results })
     }
 }
