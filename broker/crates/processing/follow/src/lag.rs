@@ -6,7 +6,6 @@
 use crate::task::Task;
 use millrace_metrics::PartitionLag;
 use millrace_model::{Offset, Timestamp, lock};
-use millrace_plugin_types::Effect;
 use millrace_problems::{Code, LagTrend, Probe, Slot};
 use millrace_topic_io::SKIPPED_FOR;
 use std::ops::Range;
@@ -106,12 +105,10 @@ impl LagWatch {
     /// Returns the reason for which the task has stopped, if that happened after a time.
     fn reason(&self, since: Timestamp) -> Option<String> {
         let Task { plugins, keys, chain, .. } = &*self.task;
-        let step_of = |plugin: &str| chain.steps.iter().find(|step| step.attachment.plugin.to_string() == plugin);
-        let mut refusals = plugins.refusals(&keys.main.topic);
-        refusals.retain(|it| it.effect == Effect::Halted && it.partition == keys.main.partition);
-        let (mut halt, step) = refusals.into_iter().rev().find_map(|it| step_of(&it.plugin).map(|step| (it, step)))?;
-        if step.follow.name != chain.main.follow.name {
-            halt.reason = format!("the step {} of its chain has stopped: {}", step.follow.name, halt.reason);
+        let steps = Vec::from_iter(chain.steps.iter().map(|step| step.follow.name.as_str()));
+        let (step, mut halt) = plugins.last_halt(&keys.main.topic, keys.main.partition, &steps)?;
+        if step != chain.main.follow.name {
+            halt.reason = format!("the step {step} of its chain has stopped: {}", halt.reason);
         }
         // The task can have stopped between two checks, just after it had moved.
         let is_current = halt.time_ms >= since.get().saturating_sub(1000);

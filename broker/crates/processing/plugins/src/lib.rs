@@ -354,6 +354,12 @@ impl Plugins {
     pub fn refusals(&self, topic: &str) -> Vec<RefusalInfo> {
         self.0.refusals.of(topic)
     }
+
+    /// Returns the last refusal with which one of these attachments at the follow stage has halted in a partition, and the
+    /// name of that attachment.
+    pub fn last_halt<'a>(&self, topic: &str, partition: i32, steps: &[&'a str]) -> Option<(&'a str, RefusalInfo)> {
+        self.0.refusals.last_halt(topic, partition, steps)
+    }
 }
 
 /// Returns the components of the plugin store and of all attachments.

@@ -57,6 +57,8 @@ pub(super) struct Pipeline {
 pub(super) struct AttachmentState {
     /// The plugin as `name@version`.
     plugin: String,
+    /// The name of the attachment, if it is at the follow stage.
+    pub(super) step: Option<String>,
     policy: FaultPolicy,
     has_state: bool,
     /// Its table at the stages produce and fetch. At the follow stage, the task brings the table.
@@ -88,6 +90,7 @@ impl AttachmentState {
             let plugin = attachment.plugin.to_string();
             let keeps_late = attachment.follow.as_ref().is_some_and(|follow| follow.time.keeps_late);
             Arc::new(Self {
+                step: attachment.follow.as_ref().map(|follow| follow.name.clone()),
                 policy: attachment.on_fault,
                 breaker: attachment.limits.failures.map(Breaker::new),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
@@ -164,7 +167,7 @@ impl AttachmentState {
             reason: record.reason.clone(),
             effect,
         };
-        plugins.refusals.keep(&context.topic, refused.iter().take(KEPT).map(refusal).collect());
+        plugins.refusals.keep(&context.topic, self.step.as_deref(), refused.iter().take(KEPT).map(refusal).collect());
 
         if let (Some(first), Some(suppressed)) = (refused.first(), self.refused.admit(context.now)) {
             tracing::warn!(

@@ -11,40 +11,82 @@ pub(super) const KEPT: usize = 50;
 /// The most topics for which refusals are kept. Beyond this number, the topic whose last refusal is the oldest is removed.
 const TOPICS: usize = 200;
 
+/// A refusal, with the name of its attachment if that is at the follow stage. A topic can have the same plugin twice.
+#[derive(Debug)]
+struct StepRefusal {
+    step: Option<String>,
+    info: RefusalInfo,
+}
+
 /// The recent refusals of all topics.
 #[derive(Debug, Default)]
-pub(super) struct RecentRefusals(Mutex<BTreeMap<Arc<str>, VecDeque<RefusalInfo>>>);
+pub(super) struct RecentRefusals(Mutex<BTreeMap<Arc<str>, VecDeque<StepRefusal>>>);
 
 impl RecentRefusals {
     /// Adds refusals of a topic and removes the oldest ones beyond the limit.
-    pub(super) fn keep(&self, topic: &Arc<str>, refusals: Vec<RefusalInfo>) {
+    pub(super) fn keep(&self, topic: &Arc<str>, step: Option<&str>, refusals: Vec<RefusalInfo>) {
         let mut topics = lock(&self.0);
         if !topics.contains_key(topic) && topics.len() >= TOPICS {
-            let last = |refusals: &VecDeque<RefusalInfo>| refusals.back().map(|refusal| refusal.time_ms);
+            let last = |refusals: &VecDeque<StepRefusal>| refusals.back().map(|refusal| refusal.info.time_ms);
             let oldest = topics.iter().min_by_key(|(_, refusals)| last(refusals)).map(|(topic, _)| Arc::clone(topic));
             oldest.and_then(|oldest| topics.remove(&oldest));
         }
         let kept = topics.entry(Arc::clone(topic)).or_default();
         // Stored records are tried again and again, and so is a plugin that has halted.
         for new in refusals.iter().filter(|new| new.offset.is_some() || new.effect == Effect::Halted) {
-            kept.retain(|old| {
-                (&old.plugin, old.partition, old.offset, old.effect, &old.reason)
-                    != (&new.plugin, new.partition, new.offset, new.effect, &new.reason)
+            kept.retain(|StepRefusal { step: old_step, info: old }| {
+                (old_step.as_deref(), &old.plugin, old.partition, old.offset, old.effect, &old.reason)
+                    != (step, &new.plugin, new.partition, new.offset, new.effect, &new.reason)
             });
         }
-        kept.extend(refusals);
+        kept.extend(refusals.into_iter().map(|info| StepRefusal { step: step.map(str::to_owned), info }));
         kept.drain(..kept.len().saturating_sub(KEPT));
     }
 
     /// Returns the refusals of a topic, oldest first.
     pub(super) fn of(&self, topic: &str) -> Vec<RefusalInfo> {
-        lock(&self.0).get(topic).map(|refusals| refusals.iter().cloned().collect()).unwrap_or_default()
+        lock(&self.0).get(topic).map(|refusals| refusals.iter().map(|it| it.info.clone()).collect()).unwrap_or_default()
+    }
+
+    /// Returns the last refusal with which one of these steps has halted in a partition, and the name of that step.
+    pub(super) fn last_halt<'a>(
+        &self,
+        topic: &str,
+        partition: i32,
+        steps: &[&'a str],
+    ) -> Option<(&'a str, RefusalInfo)> {
+        let topics = lock(&self.0);
+        let all = topics.get(topic)?.iter().rev();
+        all.filter(|it| it.info.effect == Effect::Halted && it.info.partition == partition).find_map(|it| {
+            let step = steps.iter().find(|step| it.step.as_deref() == Some(**step))?;
+            Some((*step, it.info.clone()))
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_halt_belongs_to_its_step_even_if_others_have_the_same_plugin() {
+        let refusals = RecentRefusals::default();
+        let halt = RefusalInfo {
+            time_ms: 1,
+            plugin: "p@1".into(),
+            partition: 0,
+            record: None,
+            offset: Some(7),
+            reason: String::new(),
+            effect: Effect::Halted,
+        };
+        for step in ["second", "of-another-chain"] {
+            refusals.keep(&"in".into(), Some(step), vec![halt.clone()]);
+        }
+        assert_eq!(refusals.last_halt("in", 0, &["first", "second"]), Some(("second", halt)));
+        assert_eq!(refusals.last_halt("in", 0, &["first"]), None);
+        assert_eq!(refusals.last_halt("in", 1, &["second"]), None);
+    }
 
     #[test]
     fn refusals_are_bounded_for_each_topic_and_in_the_number_of_topics() {
@@ -59,7 +101,7 @@ mod tests {
             effect: Effect::Dropped,
         };
         let keep = |topic: &str, time, records: std::ops::Range<i32>| {
-            refusals.keep(&topic.into(), records.map(|record| refusal(time, record)).collect());
+            refusals.keep(&topic.into(), None, records.map(|record| refusal(time, record)).collect());
         };
         keep("first", 1, 0..1);
         for topic in 1..TOPICS {

@@ -379,7 +379,8 @@ impl TopicStage {
         let offset = context.offsets.of(0).map(Offset::get);
         let plugin = self.attachments.first().map(|attachment| attachment.plugin.to_string()).unwrap_or_default();
         let refusal = RefusalInfo { time_ms, plugin, partition, record: None, offset, reason, effect };
-        self.plugins.refusals.keep(&self.topic, vec![refusal]);
+        let step = self.states.first().and_then(|state| state.step.as_deref());
+        self.plugins.refusals.keep(&self.topic, step, vec![refusal]);
     }
 
     /// Returns what happens to a batch that the plugins cannot read. A producer's batch is refused. For a view, the strictest fault policy of

@@ -54,7 +54,7 @@ impl BatchRun<'_> {
             effect,
         };
         if !self.pipeline.is_shadow && !refused.is_empty() {
-            self.pipeline.plugins.refusals.keep(&context.topic, refused.iter().take(KEPT).map(refusal).collect());
+            self.pipeline.plugins.refusals.keep(&context.topic, None, refused.iter().take(KEPT).map(refusal).collect());
         }
     }
 

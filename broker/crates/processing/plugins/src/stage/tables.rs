@@ -23,7 +23,7 @@ impl TopicStage {
             let report = move |reason: String, effect: Effect| {
                 let (time_ms, plugin) = (plugins.clock.now().get(), plugin.clone());
                 let refusal = RefusalInfo { time_ms, plugin, partition, record: None, offset: None, reason, effect };
-                plugins.refusals.keep(&topic, vec![refusal]);
+                plugins.refusals.keep(&topic, None, vec![refusal]);
             };
             all.push(Arc::clone(table).refresh(Plugins(Arc::clone(&self.plugins)), Box::new(report)).boxed());
         }
