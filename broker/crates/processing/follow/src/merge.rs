@@ -13,6 +13,9 @@
 //! - A record before `scanned` has been processed if and only if its turn is not after that of the [`Cursor`].
 //! - A record that is scanned after its turn is processed at once. That happens only if its writer has counted as idle.
 //! - No record before the committed offset waits.
+//! - The offsets of different runs do not overlap, so a record that is read again belongs to one run only.
+
+mod coarsen;
 
 use crate::FollowError;
 use crate::stamp::{Stamp, without_stamp};
@@ -33,7 +36,7 @@ use std::sync::Arc;
 const KEPT: usize = 4 << 20;
 /// No record is added to a batch of this size.
 const ENOUGH: usize = 1 << 20;
-/// The most runs in the index. Beyond that, the task scans only as far as it must to find a record whose turn it is.
+/// The most runs in the index. Beyond that, those with the latest turns are joined.
 const MOST_RUNS: usize = 1 << 18;
 
 /// The place of a record in the merged order.
@@ -103,7 +106,7 @@ struct Entry {
     bytes: Range<usize>,
 }
 
-/// Consecutive records of one writer that wait for their turns.
+/// Consecutive records that wait for their turns. While they are in memory, they are all from one writer.
 #[derive(Debug)]
 struct Run {
     /// The earliest of their turns.
@@ -180,6 +183,9 @@ pub(crate) struct Merge {
     runs: BinaryHeap<Reverse<Run>>,
     /// The bytes of the runs that are in memory.
     kept: usize,
+    most_runs: usize,
+    /// The end of the last offsets that were taken to be read again. The index may still lack records before it.
+    missing_end: Offset,
     /// The largest time in a scanned stamp.
     pub latest: i64,
     /// The codec of the last scanned batch.
@@ -189,7 +195,15 @@ pub(crate) struct Merge {
 impl Merge {
     /// Continues at a cursor. The caller must [add](Self::add) the records from the committed offset up to that.
     pub fn new(cursor: Cursor) -> Self {
-        Self { cursor, runs: BinaryHeap::new(), kept: 0, latest: 0, codec: Compression::None }
+        Self {
+            cursor,
+            runs: BinaryHeap::new(),
+            kept: 0,
+            most_runs: MOST_RUNS,
+            missing_end: Offset::ZERO,
+            latest: 0,
+            codec: Compression::None,
+        }
     }
 
     pub const fn cursor(&self) -> &Cursor {
@@ -206,11 +220,6 @@ impl Merge {
         self.runs.peek().map(|run| run.0.next.time)
     }
 
-    /// Returns true if the index is so large that the next record must be taken, whatever earlier ones may still come.
-    pub fn is_full(&self) -> bool {
-        self.runs.len() > MOST_RUNS
-    }
-
     /// Adds the records at the end of the scanned part. Returns those whose turn has passed.
     pub fn scan(&mut self, chunk: &Chunk) -> Result<Option<Merged>, FollowError> {
         let mut passed = Collector::default();
@@ -224,9 +233,13 @@ impl Merge {
         self.index(chunk, None)
     }
 
-    /// Removes the next run if its records are not in memory, and returns its offsets. The caller must [add](Self::add) their records.
+    /// Removes the next run if its records are not in memory, and returns its offsets. The caller must [add](Self::add) their records,
+    /// in their order, before it does anything else.
     pub fn take_missing(&mut self) -> Option<Range<Offset>> {
-        self.runs.peek_mut().filter(|run| run.0.entries.is_empty()).map(|run| PeekMut::pop(run).0.offsets)
+        let offsets =
+            self.runs.peek_mut().filter(|run| run.0.entries.is_empty()).map(|run| PeekMut::pop(run).0.offsets)?;
+        self.missing_end = offsets.end;
+        Some(offsets)
     }
 
     fn index(&mut self, chunk: &Chunk, mut passed: Option<&mut Collector>) -> Result<(), FollowError> {
@@ -272,6 +285,9 @@ impl Merge {
         }
         self.kept += run.bytes.len();
         self.runs.push(Reverse(run));
+        if self.runs.len() > self.most_runs {
+            self.coarsen();
+        }
     }
 
     /// Takes the next records whose times are before `before`, at most `most`, as far as they are in memory. The one at the offset `alone` gets
@@ -308,10 +324,10 @@ mod tests {
     use millrace_model::record::encode::HeaderSource;
 
     /// A log, as the topics and the times of its records.
-    struct Log(Vec<(&'static str, i64)>);
+    pub(super) struct Log(pub Vec<(&'static str, i64)>);
 
     impl Log {
-        fn read(&self, range: Range<Offset>, size: usize) -> Chunk {
+        pub fn read(&self, range: Range<Offset>, size: usize) -> Chunk {
             let (mut batch, offsets) = (BatchBuilder::new(), Vec::from_iter(range.start.get()..range.end.get()));
             for &offset in &offsets {
                 let ((topic, time), value) = (self.0[offset as usize], vec![b'x'; size]);
@@ -325,11 +341,11 @@ mod tests {
         }
     }
 
-    fn offsets(merged: Option<Merged>) -> Vec<i64> {
+    pub(super) fn offsets(merged: Option<Merged>) -> Vec<i64> {
         merged.into_iter().flat_map(|it| it.offsets).map(Offset::get).collect()
     }
 
-    fn range(start: i64, end: i64) -> Range<Offset> {
+    pub(super) fn range(start: i64, end: i64) -> Range<Offset> {
         Offset::new(start)..Offset::new(end)
     }
 

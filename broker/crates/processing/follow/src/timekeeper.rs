@@ -287,9 +287,8 @@ impl Timekeeper {
     }
 
     /// Returns the time before which the records of a merged topic need not wait any longer.
-    pub fn released_before(&self) -> i64 {
-        let full = self.merge.as_ref().filter(|merge| merge.is_full()).and_then(Merge::next_time);
-        self.releases.current.before.max(full.map_or(0, |time| time.saturating_add(1)))
+    pub const fn released_before(&self) -> i64 {
+        self.releases.current.before
     }
 
     /// Returns the most that the stamps of released records may make the stream time. Those of a plugin that takes any order do not wait for it.
