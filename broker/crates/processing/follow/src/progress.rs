@@ -34,6 +34,9 @@ pub(crate) struct Progress {
     pub stamps_windows: bool,
     /// The time in the last [stamp](crate::stamp) that it has written.
     pub stamp: i64,
+    /// Whether a result with a stamp has had another timestamp than its record. Unlike `sets_times`, this changes at a
+    /// certain result, however the records are batched.
+    pub has_new_timestamps: bool,
 }
 
 impl Progress {
@@ -48,6 +51,7 @@ impl Progress {
                 ("time", time) => progress.time = time.parse().unwrap_or(0),
                 ("stamp", time) => progress.stamp = time.parse().unwrap_or(0),
                 ("sets-times", _) => progress.sets_times = true,
+                ("new-timestamps", _) => progress.has_new_timestamps = true,
                 ("waits", _) => progress.waits = true,
                 ("open-windows", _) => progress.has_open_windows = true,
                 ("stamps-windows", _) => progress.stamps_windows = true,
@@ -111,7 +115,18 @@ pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
 impl fmt::Display for Progress {
     /// Writes each word after a space.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { lineage, read, written, time, sets_times, waits, has_open_windows, stamps_windows, stamp } = *self;
+        let Self {
+            lineage,
+            read,
+            written,
+            time,
+            sets_times,
+            waits,
+            has_open_windows,
+            stamps_windows,
+            stamp,
+            has_new_timestamps,
+        } = *self;
         if lineage == 0 {
             return Ok(());
         }
@@ -124,6 +139,7 @@ impl fmt::Display for Progress {
             (waits, " waits"),
             (has_open_windows, " open-windows"),
             (stamps_windows, " stamps-windows"),
+            (has_new_timestamps, " new-timestamps"),
         ];
         flags.into_iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, word)| f.write_str(word))
     }
@@ -155,9 +171,10 @@ pub(crate) mod tests {
             has_open_windows: true,
             stamps_windows: true,
             stamp: 6,
+            has_new_timestamps: true,
         };
-        let text =
-            "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 sets-times waits open-windows stamps-windows";
+        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 sets-times waits open-windows \
+             stamps-windows new-timestamps";
         assert_eq!((format!("17 0:p@1:00{progress}").as_str(), Progress::parse(text)), (text, progress));
         assert_eq!(VersionHistory::parse(text), VersionHistory::parse("17 0:p@1:00"));
         assert_eq!(Progress::parse("17 0:p@1:00"), Progress::default());

@@ -113,15 +113,15 @@ impl Stamper {
             (ResultOrdering { delay: Some(delay), .. }, Some(cause)) => cause.reached.saturating_sub(delay),
             (ResultOrdering { delay: Some(_), .. }, None) => progress.time,
             (_, Some(cause)) => {
-                progress.sets_times |= timestamp != cause.timestamp;
-                match (progress.sets_times, self.is_mixed) {
+                progress.has_new_timestamps |= timestamp != cause.timestamp;
+                match (progress.has_new_timestamps, self.is_mixed) {
                     (false, _) => cause.reached,
                     (true, true) => timestamp.min(cause.reached),
                     (true, false) => timestamp,
                 }
             }
             (_, None) => {
-                progress.sets_times = true;
+                progress.has_new_timestamps = true;
                 timestamp
             }
         };
@@ -158,12 +158,17 @@ impl Stamper {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::progress::tests::batch;
     use millrace_model::Timestamp;
     use millrace_model::builder::BatchBuilder;
 
-    fn times(ordering: ResultOrdering, results: &[(i64, i64, i64)]) -> Vec<i64> {
+    fn stamper_with(ordering: ResultOrdering) -> Stamper {
         let (topic, partition, progress) = ("in".into(), PartitionId::new(0), Progress::default());
-        let mut stamper = Stamper { topic, partition, is_broadcast: false, is_mixed: false, ordering, progress };
+        Stamper { topic, partition, is_broadcast: false, is_mixed: false, ordering, progress }
+    }
+
+    fn times(ordering: ResultOrdering, results: &[(i64, i64, i64)]) -> Vec<i64> {
+        let mut stamper = stamper_with(ordering);
         let time = |&(result, timestamp, reached): &(i64, i64, i64)| {
             stamper.time(result, Some(&Cause { offset: Offset::ZERO, timestamp, reached }))
         };
@@ -177,6 +182,29 @@ mod tests {
         assert_eq!(times(plain, &[(10, 900, 900), (8, 901, 901), (12, 902, 902)]), [10, 10, 12], "new timestamps");
         let any_order = ResultOrdering { is_any_order: true, delay: Some(5) };
         assert_eq!(times(any_order, &[(10, 10, 10), (8, 8, 30)]), [10, 8]);
+    }
+
+    #[test]
+    fn the_times_do_not_depend_on_the_batches_if_a_step_changes_only_some_timestamps() {
+        // Each record has its timestamp, that of its result, and the time of its partition.
+        let records = [(10, Some(10), 10), (30, None, 30), (8, Some(8), 30), (40, Some(45), 40), (41, Some(41), 41)];
+        for size in 1..=records.len() {
+            let (mut stamper, mut found) = (stamper_with(ResultOrdering::default()), Vec::new());
+            for part in records.chunks(size) {
+                let read = batch(&Vec::from_iter(part.iter().map(|it| it.0)));
+                let results = Vec::from_iter(part.iter().filter_map(|it| it.1));
+                if !results.is_empty() {
+                    stamper.progress.note(&read, None, Some(&batch(&results)), (true, true)).unwrap();
+                }
+                for &(timestamp, result, reached) in part {
+                    let cause = Cause { offset: Offset::ZERO, timestamp, reached };
+                    found.extend(result.map(|result| stamper.time(result, Some(&cause))));
+                }
+                // The task can begin again after any batch.
+                stamper.progress = Progress::parse(&Progress { lineage: 1, ..stamper.progress }.to_string());
+            }
+            assert_eq!(found, [10, 30, 45, 45], "in batches of {size}");
+        }
     }
 
     #[test]

@@ -367,8 +367,10 @@ impl Timekeeper {
     }
 
     /// Notes the progress of a [`Stamper`](crate::stamp::Stamper).
-    pub const fn note_stamps(&mut self, Progress { stamp, sets_times, .. }: Progress) {
-        (self.progress.stamp, self.progress.sets_times) = (stamp, sets_times);
+    pub const fn note_stamps(&mut self, Progress { stamp, has_new_timestamps, .. }: Progress) {
+        (self.progress.stamp, self.progress.has_new_timestamps) = (stamp, has_new_timestamps);
+        // The committed time must not be after the next stamps, which now follow the results.
+        self.progress.sets_times |= has_new_timestamps;
     }
 
     /// Returns the times that the task has read and written, including the open transaction.

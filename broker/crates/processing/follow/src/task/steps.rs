@@ -182,8 +182,9 @@ impl Task {
                 work.timekeeper.note_dropped(&passage.records)?;
             }
             if let Some(results) = results.map(|results| Passage { are_results: true, ..results }) {
-                // The time of an aggregate advances only with the records that reach it.
-                let is_read = at + 1 == self.chain.main_at && self.chain.main.has_state();
+                // The time of an aggregate advances only with the records that reach it, unless it comes from upstream.
+                let is_read =
+                    at + 1 == self.chain.main_at && self.chain.main.has_state() && !work.timekeeper.is_mixed();
                 waiting.push((at + 1, if is_read { self.with_causes(results, work)? } else { results }));
             }
             let waits_for_timers = at == self.chain.main_at && processed.deferred == Some(0);
