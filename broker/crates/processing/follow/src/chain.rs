@@ -136,11 +136,11 @@ impl Chain {
         self.steps.iter().find_map(|step| Some((&**step, step.stage.objection()?)))
     }
 
-    /// Returns the most records of a chunk. Only the first step can leave records of the log for the next transaction, and only if it gets them
-    /// in their order. Otherwise the whole chunk has to be processed, so its size follows the time that this takes.
-    pub fn chunk_records(&self, is_merged: bool) -> usize {
+    /// Returns the most records of a chunk. Only the first step can leave records of the log for the next transaction. With
+    /// several steps, the whole chunk has to be processed, so its size follows the time that this takes.
+    pub fn chunk_records(&self) -> usize {
         let most = if self.main.has_state() { RECORDS_OF_AGGREGATE } else { usize::MAX };
-        if self.steps.len() > 1 || is_merged { most.min(self.fitting.load(Ordering::Relaxed)) } else { most }
+        if self.steps.len() > 1 { most.min(self.fitting.load(Ordering::Relaxed)) } else { most }
     }
 
     /// Notes the time that the steps have taken for so many records. The size of chunks grows at most to twice that number.

@@ -16,9 +16,11 @@
 //! - The offsets of different runs do not overlap, so a record that is read again belongs to one run only.
 
 mod coarsen;
+mod deferred;
 
 use crate::FollowError;
 use crate::stamp::{Stamp, without_stamp};
+use deferred::Deferred;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::record::{NewRecord, Records};
@@ -181,6 +183,8 @@ impl Collector {
 pub(crate) struct Merge {
     cursor: Cursor,
     runs: BinaryHeap<Reverse<Run>>,
+    /// Records that `cursor` includes, but that the aggregate has not processed yet.
+    deferred: Option<Deferred>,
     /// The bytes of the runs that are in memory.
     kept: usize,
     most_runs: usize,
@@ -198,6 +202,7 @@ impl Merge {
         Self {
             cursor,
             runs: BinaryHeap::new(),
+            deferred: None,
             kept: 0,
             most_runs: MOST_RUNS,
             missing_end: Offset::ZERO,
@@ -206,18 +211,21 @@ impl Merge {
         }
     }
 
-    pub const fn cursor(&self) -> &Cursor {
-        &self.cursor
+    /// Returns the cursor that includes exactly the processed records.
+    pub fn cursor(&self) -> &Cursor {
+        self.deferred.as_ref().map_or(&self.cursor, |deferred| &deferred.cursor)
     }
 
     /// Returns the offset before which no record waits.
     pub fn offset(&self) -> Offset {
-        self.runs.iter().map(|run| run.0.offsets.start).min().unwrap_or(self.cursor.scanned)
+        let deferred = self.deferred.iter().flat_map(|it| it.records.offsets.iter().copied());
+        self.runs.iter().map(|run| run.0.offsets.start).chain(deferred).min().unwrap_or(self.cursor.scanned)
     }
 
     /// Returns the time of the record whose turn is next.
     pub fn next_time(&self) -> Option<i64> {
-        self.runs.peek().map(|run| run.0.next.time)
+        let deferred = self.deferred.iter().flat_map(|it| &it.records.origins.records).map(|origin| origin.time);
+        deferred.min().or_else(|| self.runs.peek().map(|run| run.0.next.time))
     }
 
     /// Adds the records at the end of the scanned part. Returns those whose turn has passed.

@@ -330,7 +330,7 @@ impl Task {
                 };
                 let handled = processed.deferred.unwrap_or(passage.offsets.len());
                 next = passage.offsets.get(handled).copied().unwrap_or(next);
-                self.pass_on((0, passage, processed), false, work).await?;
+                self.pass_on((0, passage, processed), work).await?;
                 self.chain.measure(handled, called.elapsed());
             }
             if let Some(changelog) = changelog {
@@ -391,7 +391,7 @@ impl Task {
         if from != offset {
             lag::report_skipped(self, &self.keys.main.topic, offset..from);
         }
-        Ok(chunk::read(&self.io, partition, from..range.end, self.chain.chunk_records(self.is_merged())).await?)
+        Ok(chunk::read(&self.io, partition, from..range.end, self.chain.chunk_records()).await?)
     }
 
     fn context(&self, offsets: RecordOffsets) -> StageContext {

@@ -160,7 +160,8 @@ impl Timekeeper {
             let is_due = state.is_some_and(|state| state.is_due(self.wake_until(offset)));
             let has_records = match &self.merge {
                 Some(merge) => {
-                    stable > merge.cursor().scanned || merge.next_time().is_some_and(|it| it < self.released_before())
+                    let is_released = merge.next_time().is_some_and(|it| it < self.released_before());
+                    is_released || merge.has_deferred() || stable > merge.cursor().scanned
                 }
                 None => stable > offset && postponed.is_none(),
             };

@@ -7,6 +7,7 @@ use crate::merge::{Cursor, Merge, Merged};
 use crate::{FollowError, lag};
 use millrace_model::Offset;
 use millrace_partition::PartitionHandle;
+use millrace_plugins::{RecordOrigin, RecordOrigins};
 use millrace_topic_io::chunk::{self, Chunk};
 use std::ops::Range;
 use tokio::time::Instant;
@@ -59,7 +60,7 @@ impl Task {
     ) -> Result<Offset, FollowError> {
         let began = Instant::now();
         let offset = loop {
-            let (before, most) = (work.timekeeper.released_before(), self.chain.chunk_records(true));
+            let (before, most) = (work.timekeeper.released_before(), self.chain.chunk_records());
             let owes_calls = self.owes_calls(work);
             let merge = work.timekeeper.merge_mut()?;
             // Further records could add work for these calls faster than they do it, until the state is full.
@@ -67,24 +68,28 @@ impl Task {
                 break merge.offset();
             }
             let is_released = merge.next_time().is_some_and(|time| time < before);
-            let scanned = merge.cursor().scanned;
-            let taken = if is_released {
+            let cursor = merge.cursor().clone();
+            let taken = if merge.has_deferred() {
+                merge.take_deferred()
+            } else if is_released {
                 while let Some(missing) = merge.take_missing() {
                     self.read_again(partition, missing, merge).await?;
                 }
-                merge.take(before, most, stopped_at)?
-            } else if scanned < end {
-                merge.scan(&readable(self.read(partition, scanned..end).await?)?)?
+                merge.take(before, most, stopped_at)?.map(|taken| (taken, true))
+            } else if cursor.scanned < end {
+                merge.scan(&readable(self.read(partition, cursor.scanned..end).await?)?)?.map(|passed| (passed, false))
             } else {
                 None
             };
-            let (offset, is_idle) = (merge.offset(), !is_released && merge.cursor().scanned == scanned);
+            let has_records = taken.is_some();
+            let is_idle = !has_records && !is_released && merge.cursor().scanned == cursor.scanned;
             work.codec = merge.codec;
             work.timekeeper.note_scanned();
-            let has_records = taken.is_some();
-            if let Some(taken) = taken {
-                self.process_taken(taken, is_released, work).await?;
+            if let Some((taken, is_in_turn)) = taken {
+                let handled = self.process_taken(&taken, is_in_turn, work).await?;
+                work.timekeeper.merge_mut()?.defer((&taken, is_in_turn), handled, cursor)?;
             }
+            let offset = work.timekeeper.merge_mut()?.offset();
             self.close_windows(offset, work).await?;
             // The records before one at which the chain has stopped are committed without it.
             if is_idle || began.elapsed() >= time || has_records && stopped_at.is_some() {
@@ -98,18 +103,25 @@ impl Task {
         Ok(offset)
     }
 
-    /// Passes records through the chain. Those that have missed their turns do not advance the stream time.
-    async fn process_taken(&self, taken: Merged, is_in_turn: bool, work: &mut Work<'_>) -> Result<(), FollowError> {
-        let (Merged { records, offsets, mut origins }, began) = (taken, Instant::now());
+    /// Passes records through the chain, and returns how many of them the aggregate has handled. Those that have missed their
+    /// turns do not advance the stream time.
+    async fn process_taken(&self, taken: &Merged, is_in_turn: bool, work: &mut Work<'_>) -> Result<usize, FollowError> {
+        let (Merged { records, offsets, origins }, began) = (taken, Instant::now());
         let most = if is_in_turn { work.timekeeper.most_time_of_records() } else { 0 };
-        origins.records.iter_mut().for_each(|origin| origin.time = origin.time.min(most));
-        let (count, offsets, origins) = (offsets.len(), offsets.into(), origins.into());
-        let passage =
-            self.with_causes(Passage { records, offsets, origins, causes: [].into(), are_results: false }, work)?;
+        let limited = origins.records.iter().map(|origin| RecordOrigin { time: origin.time.min(most), ..*origin });
+        let passage = Passage {
+            records: records.clone(),
+            offsets: offsets.as_slice().into(),
+            origins: RecordOrigins { topics: origins.topics.clone(), records: limited.collect() }.into(),
+            causes: [].into(),
+            are_results: false,
+        };
+        let passage = self.with_causes(passage, work)?;
         let processed = self.call(0, &passage, work).await?;
-        self.pass_on((0, passage, processed), true, work).await?;
-        self.chain.measure(count, began.elapsed());
-        Ok(())
+        let handled = processed.deferred.unwrap_or(offsets.len());
+        self.pass_on((0, passage, processed), work).await?;
+        self.chain.measure(handled, began.elapsed());
+        Ok(handled)
     }
 }
 

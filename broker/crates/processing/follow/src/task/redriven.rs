@@ -119,7 +119,7 @@ impl Task {
             let passage = self.with_causes(passage, &work)?;
             let processed = self.call(first, &passage, &work).await.map_err(failed)?;
             next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
-            self.pass_on((first, passage, processed), false, &mut work).await.map_err(failed)?;
+            self.pass_on((first, passage, processed), &mut work).await.map_err(failed)?;
         }
         let Work { claim, timekeeper, balances, .. } = work;
         if let Some(changelog) = changelog {

@@ -1,7 +1,7 @@
 //! The part of a transaction that passes records through the steps of a chain.
 //!
-//! A step can defer records. The first one leaves them in the log, for the next call. A later one gets them again when the steps after it are done
-//! with its results. So few records are in memory, and the outputs get them in order.
+//! A step can defer records. The first one leaves them in the log or the merge, for the next call. A later one gets them
+//! again when the steps after it are done with its results. So few records are in memory, and the outputs get them in order.
 
 use super::Task;
 use crate::FollowError;
@@ -153,17 +153,16 @@ impl Task {
         FollowError::Halted { reason, record }
     }
 
-    /// Takes the results of the step at a position through the rest of the chain and to its outputs. With `finishes`, the step also gets the
-    /// records that it has deferred. After an error, the transaction must be aborted.
+    /// Takes the results of the step at a position through the rest of the chain and to its outputs. The records that this step
+    /// has deferred are left to the caller. After an error, the transaction must be aborted.
     pub(super) async fn pass_on(
         &self,
         (mut at, mut passage, mut processed): (usize, Passage, Processed),
-        finishes: bool,
         work: &mut Work<'_>,
     ) -> Result<(), FollowError> {
         let (first, mut waiting) = (at, Vec::new());
         loop {
-            if let Some(deferred) = processed.deferred.filter(|_| finishes || at > first) {
+            if let Some(deferred) = processed.deferred.filter(|_| at > first) {
                 waiting.extend(passage.select(&passage.records, deferred)?.map(|rest| (at, rest)));
             }
             let is_last = at + 1 == self.chain.steps.len();

@@ -79,10 +79,7 @@ impl Task {
             let topic = topic_of_file(&self.keys.main.topic);
             let passage = Passage::stored(results.clone(), vec![offset], topic, self.at.partition.get());
             let processed = Processed { batch: Some(results), routes, balances: vec![balance], ..Processed::default() };
-            match self
-                .pass_on((self.chain.main_at, Passage { are_results: true, ..passage }, processed), false, work)
-                .await
-            {
+            match self.pass_on((self.chain.main_at, Passage { are_results: true, ..passage }, processed), work).await {
                 Err(FollowError::Halted { reason, .. }) => return Err(work.timekeeper.fail(self, reason)),
                 passed => passed?,
             }
