@@ -8,6 +8,7 @@
 //! - The results of closed windows are committed with the state from which they are removed.
 
 use crate::FollowError;
+use crate::chain::Step;
 use crate::lineage::Lineage;
 use crate::merge::Merge;
 use crate::progress::{Progress, timestamps};
@@ -107,6 +108,15 @@ pub(crate) struct Timekeeper {
 
 impl Timekeeper {
     pub fn new(task: &Task) -> Self {
+        let Step { attachment, follow, .. } = &*task.chain.main;
+        let slot = |code| task.io.cluster.problems().slot(code, task.subject());
+        Self {
+            window_lifetime: follow.state_bytes.and_then(|_| window_lifetime(&attachment.config)),
+            ..Self::without_windows(attachment.plugin.clone(), Arc::clone(&task.io.clock), slot)
+        }
+    }
+
+    fn without_windows(plugin: PluginReference, clock: Arc<dyn Clock>, slot: impl Fn(Code) -> Slot) -> Self {
         Self {
             lineage: Arc::default(),
             watcher: None,
@@ -117,21 +127,16 @@ impl Timekeeper {
             releases: Releases::default(),
             ordering: ResultOrdering::default(),
             progress: Progress::default(),
-            window_lifetime: task
-                .chain
-                .main
-                .follow
-                .state_bytes
-                .and_then(|_| window_lifetime(&task.chain.main.attachment.config)),
-            plugin: task.chain.main.attachment.plugin.clone(),
+            window_lifetime: None,
+            plugin,
             dropped: 0,
-            last_read: task.io.clock.monotonic(),
-            clock: Arc::clone(&task.io.clock),
+            last_read: clock.monotonic(),
+            clock,
             timed_out: 0,
             last_record: None,
-            late: task.io.cluster.problems().slot(Code::RecordsLate, task.subject()),
+            late: slot(Code::RecordsLate),
             late_records: 0,
-            halted: task.io.cluster.problems().slot(Code::PluginHalted, task.subject()),
+            halted: slot(Code::PluginHalted),
             has_failed: false,
         }
     }
@@ -451,5 +456,33 @@ impl Timekeeper {
              are. To include such records, raise {keys}"
         );
         self.late.report_for(LATE_LISTED, cause, next_step);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::merge::Cursor;
+    use crate::upstream::Activity;
+    use crate::upstream::tests::survey;
+    use millrace_model::{ContentHash, SystemClock};
+    use millrace_problems::Problems;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_release_of_an_aborted_transaction_holds_only_when_its_records_are_scanned_again() {
+        let plugin = PluginReference { name: "p".into(), version: "1.0.0".into(), hash: ContentHash::of(b"") };
+        let (problems, clock) = (Problems::default(), Arc::new(SystemClock::default()));
+        let mut keeper = Timekeeper::without_windows(plugin, clock, |code| problems.slot(code, "p"));
+        let (end, upstream) = (Offset::new(5), survey(&[(100, Activity::Reading, 0)]));
+        let allowed = |keeper: &Timekeeper| (keeper.released_before(), keeper.stream_time(Offset::ZERO));
+        for attempt in 0..2 {
+            keeper.begin_merge(Merge::new(Cursor::default()));
+            keeper.releases.update(&upstream, (100, Duration::from_secs(2)), false, end);
+            keeper.note_scanned();
+            assert_eq!(allowed(&keeper), (0, 0), "attempt {attempt}");
+            keeper.merge_mut().unwrap().scan(&Chunk::empty(end)).unwrap();
+            keeper.note_scanned();
+            assert_eq!(allowed(&keeper), (101, 100), "attempt {attempt}");
+        }
     }
 }
