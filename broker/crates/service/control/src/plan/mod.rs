@@ -13,6 +13,7 @@ mod state_loss;
 mod successors;
 #[cfg(test)]
 mod tests;
+mod unsorted;
 mod warnings;
 
 pub(crate) use differences::Differences;
@@ -120,6 +121,7 @@ impl Plan {
         plan.unnamed = unnamed.map(|topic| topic.name.clone()).collect();
         plan.warnings.extend(warnings::of_shared_outputs(desired, image));
         plan.warnings.extend(state_loss::of_files(desired, image, &tried));
+        plan.warnings.extend(unsorted::of_aggregates(image, &tried));
         for wanted in desired {
             let Some(planned) = tried.topic(&wanted.file.name.value) else { continue };
             let topic = image.topic(&planned.name);

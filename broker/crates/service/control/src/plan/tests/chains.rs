@@ -1,6 +1,8 @@
 //! Tests of the plans for chains and for aggregates with several inputs.
 
-use super::{after, cluster_with, count, dedupe, follower, plan_of, plan_of_plugins, problems, problems_at, topic};
+use super::{
+    after, cluster, cluster_with, count, dedupe, follower, plan_of, plan_of_plugins, problems, problems_at, topic,
+};
 use millrace_export::{Owners, topic_file};
 use millrace_metadata::{Command, Image, MetadataVersion, Predecessor};
 
@@ -174,6 +176,39 @@ fn windows_that_span_the_midnight_of_their_roll_up_get_a_warning() {
         assert_eq!(found.contains("first of in has windows that span midnight"), spans, "{size} {zone}: {found}");
         assert_eq!(applied(&image, &plugins).1, "");
     }
+}
+
+#[test]
+fn an_aggregate_whose_records_are_not_sorted_gets_a_warning_with_the_way_out() {
+    // Plans files for topics with two partitions. Returns the new image and the warnings.
+    let planned = |image: &Image, files: &[(&str, &str)]| {
+        let text = |(name, plugins): &(&str, &str)| format!("[topic]\nname = '{name}'\npartitions = 2\n{plugins}");
+        let texts = Vec::from_iter(files.iter().map(text));
+        let files = Vec::from_iter(files.iter().zip(&texts).map(|(file, text)| (file.0, text.as_str())));
+        let plan = plan_of(image, &files).unwrap();
+        (after(image, &Command::All(plan.commands)), plan.warnings.join("\n"))
+    };
+    let (empty, _) = planned(&cluster(MetadataVersion::NEWEST), &[("out", ""), ("other", "")]);
+    let (old_notation, unique) = (follower("set-key", "repartition = 2"), dedupe(""));
+    let [rekey, filter] = ["set-key", "filter-fields"].map(|plugin| follower(plugin, "outputs = ['other']"));
+    let warnings = |first: &str, second: &str| planned(&empty, &[("in", first), ("other", second)]).1;
+
+    let found = warnings(&format!("{old_notation}{unique}"), "");
+    assert!(found.starts_with("dedupe of in can give different results"), "{found}");
+    assert!(found.contains("remove `repartition` from set-key of in"), "{found}");
+    for reader in [dedupe(""), dedupe("partitions = 2")] {
+        let found = warnings(&rekey, &reader);
+        assert!(found.contains("make dedupe a later step in the chain of set-key of in"), "{found}");
+    }
+    assert_eq!(warnings(&format!("{}{unique}", step("set-key")), ""), "");
+    assert_eq!(warnings(&format!("{old_notation}{}", count("tumbling = '1h'")), ""), "");
+
+    // The file of the aggregate is not part of the plan that adds a second writer.
+    let (image, found) = planned(&empty, &[("in", &filter), ("other", &unique)]);
+    assert_eq!(found, "");
+    let (image, found) = planned(&image, &[("second", &filter)]);
+    assert!(found.contains("other has the records from filter-fields of in and filter-fields of second"), "{found}");
+    assert_eq!(planned(&image, &[("third", "")]).1, "");
 }
 
 #[test]

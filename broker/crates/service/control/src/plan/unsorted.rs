@@ -1,0 +1,83 @@
+//! Warns of aggregates whose records have no fixed order.
+//!
+//! Only a merged topic is sorted by time, because only its records say where they come from. Any other topic has the
+//! records of several upstream partitions in the order of their arrival, and so has a copy of it.
+
+use millrace_files::repartition::is_known_to_keep_keys;
+use millrace_metadata::{Follow, Image, REPARTITION_PREFIX, Topic, is_merged, topic_of_file};
+use std::collections::BTreeSet;
+
+/// The first-party aggregates whose final results are the same for every order.
+const ANY_ORDER: [&str; 2] = ["count-by-window", "join"];
+
+/// Returns a warning for each aggregate that gets unsorted records, if it is new or changed, or if its records were sorted before.
+pub(super) fn of_aggregates(before: &Image, after: &Image) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for topic in after.topics() {
+        for (attachment, follow) in topic.followers() {
+            if follow.state_bytes.is_none() || ANY_ORDER.contains(&&*attachment.plugin.name) {
+                continue;
+            }
+            let unchanged = before.topic(&topic.name).filter(|old| old.attachments.contains(attachment));
+            let known = unchanged.map(|old| unsorted_sources(before, old)).unwrap_or_default();
+            let found = unsorted_sources(after, topic);
+            warnings.extend(found.difference(&known).map(|source| warning(after, topic, follow, source)));
+        }
+    }
+    warnings
+}
+
+fn warning(image: &Image, topic: &Topic, aggregate: &Follow, source: &str) -> String {
+    let (name, file) = (&aggregate.name, topic_of_file(&topic.name));
+    let writers = writers(image, source);
+    let names =
+        Vec::from_iter(writers.iter().map(|(from, it)| format!("{} of {}", it.name, topic_of_file(&from.name))));
+    let way_out = match names.as_slice() {
+        [writer] if source.starts_with(REPARTITION_PREFIX) => {
+            format!("remove `repartition` from {writer}, and give the next aggregate `partitions` instead")
+        }
+        [writer] => format!("make {name} a later step in the chain of {writer}, and give it `partitions`"),
+        _ => format!("give each of these plugins an output of its own, and name those in the `inputs` of {name}"),
+    };
+    format!(
+        "{name} of {file} can give different results for the same records if their order matters to it, because {source} \
+         has the records from {} in the order of their arrival, not of their times; to have them sorted, {way_out}",
+        names.join(" and ")
+    )
+}
+
+/// Returns the attachments that have a topic among their outputs, each with the topic that it reads.
+fn writers<'a>(image: &'a Image, to: &str) -> Vec<(&'a Topic, &'a Follow)> {
+    let mut found = Vec::new();
+    for topic in image.topics() {
+        let writing = topic.followers().filter(|(attachment, _)| attachment.outputs.iter().any(|output| output == to));
+        found.extend(writing.map(|(_, follow)| (&**topic, follow)));
+    }
+    found
+}
+
+/// Returns the topics in which records on their way to the aggregate of a topic lose their order.
+fn unsorted_sources<'a>(image: &'a Image, topic: &'a Topic) -> BTreeSet<&'a str> {
+    let read = match is_merged(&topic.name) {
+        true => writers(image, &topic.name).into_iter().map(|(from, _)| from).collect(),
+        false => vec![topic],
+    };
+    read.into_iter().filter_map(|topic| first_unsorted(image, topic)).collect()
+}
+
+/// Returns the nearest topic, from this one upstream, in which a partition can get the records of several upstream partitions.
+fn first_unsorted<'a>(image: &'a Image, mut topic: &'a Topic) -> Option<&'a str> {
+    // Earlier releases could store a cycle.
+    let mut seen = BTreeSet::new();
+    while !is_merged(&topic.name) && seen.insert(topic.id) {
+        let mut all = writers(image, &topic.name);
+        let (from, follow) = all.pop()?;
+        let keeps_keys = from.chain_of(&follow.name).into_iter().all(|step| is_known_to_keep_keys(&step.plugin.name));
+        let keeps_partitions = keeps_keys && from.partitions.len() == topic.partitions.len();
+        if !all.is_empty() || from.partitions.len() > 1 && !keeps_partitions {
+            return Some(&topic.name);
+        }
+        topic = from;
+    }
+    None
+}
