@@ -194,8 +194,8 @@ fn a_pipeline_with_a_merged_topic_is_replayed_shadowed_reset_and_rolled_back_und
     apply(&broker, &[("in", &file.replace("1h", "2h"))]);
     assert!(done(&broker, &["plugin", "rollback", "in"], "").contains("plugin[0].config"));
     apply(&broker, &[("in", &file.replace("1h", "3h").replace("n > 0", "n > 1"))]);
-    let (code, _, error) = run(&broker, &["plugin", "rollback", "in"], "");
-    assert!(code == 1 && error.contains("apply the earlier topic file"), "{error}");
+    let changes = done(&broker, &["plugin", "rollback", "in"], "");
+    assert_eq!(changes.matches("plugin[0].config").count(), 2, "both sides of the internal topic change: {changes}");
 }
 
 #[test]
@@ -215,6 +215,25 @@ fn a_join_gets_both_inputs_in_a_shadow_and_after_a_reset() {
     assert!(code == 1 && error.contains("reads several topics"), "{error}");
     done(&broker, &["plugin", "reset", "left", "--to", "beginning"], "");
     expect_values(&broker, "out", &format!("{pair} {pair}"));
+}
+
+#[test]
+fn a_step_that_a_rollback_puts_back_before_a_join_repeats_no_record() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("left", &format!("{FILTER}{JOIN}").replace("inner", "left")), ("right", ""), ("out", "")]);
+    let mut results = Vec::new();
+    let mut expect_next = |n: i32| {
+        done(&broker, &["produce", "left", "--key", "k", &format!(r#"{{"n":{n}}}"#)], "");
+        results.push(format!(r#"{{"left":{{"n":{n}}},"right":null}}"#));
+        expect_values(&broker, "out", &results.join(" "));
+    };
+    expect_next(1);
+    apply(&broker, &[("left", &JOIN.replace("inner", "left"))]);
+    expect_next(2);
+    for n in [3, 4] {
+        done(&broker, &["plugin", "rollback", "left"], "");
+        expect_next(n);
+    }
 }
 
 #[test]

@@ -260,6 +260,8 @@ impl Counter<'_> {
         let mut returning: Vec<_> = Attached::of(topic, &topic.previous_attachments).collect();
         // A step that returns to a chain which has run on begins at the offsets of that.
         returning.retain(|old| !old.has_chain_in(image) && image.version() >= MetadataVersion::V9);
+        // The offsets of a predecessor count instead, or an internal topic would get records twice.
+        returning.retain(|old| old.chain().all(|step| step.follow.continues.is_none()));
         for old in returning {
             let has_state =
                 old.follow.state_bytes.is_none() || image.topic(&old.follow.changelog(&topic.name)).is_some();

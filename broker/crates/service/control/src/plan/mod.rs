@@ -8,6 +8,7 @@ mod differences;
 mod links;
 mod preconditions;
 mod resolve;
+mod rollback;
 mod state_budget;
 mod state_loss;
 mod successors;
@@ -19,6 +20,7 @@ mod warnings;
 pub(crate) use differences::Differences;
 pub(crate) use resolve::component;
 pub use resolve::{Desired, resolve};
+pub(crate) use rollback::Rollback;
 
 use millrace_api::{Difference, PlanAnswer};
 use millrace_config::{Problem, Problems};
@@ -30,7 +32,6 @@ use millrace_metadata::{
     StartAt, Topic, chains, is_merged, topic_of_file,
 };
 use millrace_model::{NodeId, PartitionId, Random, TopicId};
-use resolve::FILE_VERSION;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -131,43 +132,6 @@ impl Plan {
             plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
         }
         Ok(plan)
-    }
-
-    /// Returns the plan that gives a topic the plugins that it had before their last change.
-    ///
-    /// # Errors
-    /// Fails with the reason if it had none, if a plugin at the produce stage or fetch would be removed, or if they cannot be attached any more.
-    pub fn rollback(topic: &Topic, image: &Image, state_limits: StateLimits) -> Result<Self, String> {
-        let attachments = topic.previous_attachments.clone();
-        // Without its plugins, a topic or a view would show what they hide.
-        if attachments.is_empty() {
-            return Err("it has no earlier plugins; to remove plugins, apply a topic file without them".to_owned());
-        }
-        // A topic can have the same plugin several times, for example to mask different fields. A new version in a file may have another name.
-        let is_file = |it: &Attachment| it.plugin.version.starts_with(FILE_VERSION);
-        let keeps = |is_same: &dyn Fn(&Attachment) -> bool, stage| {
-            let count = |all: &[Attachment]| all.iter().filter(|it| it.stage == stage && is_same(it)).count();
-            count(&attachments) >= count(&topic.attachments)
-        };
-        let remains = |it: &Attachment| {
-            keeps(&|other| other.plugin.name == it.plugin.name, it.stage) || is_file(it) && keeps(&is_file, it.stage)
-        };
-        if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
-            let name = &removed.plugin.name;
-            return Err(format!("that would remove {name}; to remove it, apply a topic file without it"));
-        }
-        attachments.iter().try_for_each(|attachment| image.check_links(&topic.name, attachment))?;
-        links::check_unused(&topic.name, &attachments, image)?;
-        let mut differences = Differences::of(&topic.name);
-        differences.attachments(&topic.attachments, &attachments);
-        let command = Command::SetAttachments { topic: topic.id, attachments };
-        let (after, applied) = image.apply(image.index() + 1, &command);
-        applied.map_err(|error| error.to_string())?;
-        state_budget::check_images(state_limits, image, &after)?;
-        let of_topic = after.topic(&topic.name).map(|planned| warnings::of_change(Some(topic), planned, &after));
-        let mut warnings = state_loss::of_rollback(&topic.name, image, &after);
-        warnings.extend(of_topic.unwrap_or_default());
-        Ok(Self { differences: differences.all, commands: vec![command], warnings, ..Self::default() })
     }
 
     /// Returns true if there are no differences.

@@ -49,7 +49,8 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
         all.push(desired);
     }
     Problems::check(problems)?;
-    super::successors::name_predecessors(&mut all, image);
+    let topics = all.iter_mut().map(|it| (it.file.name.value.as_str(), &mut it.attachments));
+    super::successors::name_predecessors(topics.collect(), image);
     Ok(all)
 }
 

@@ -78,7 +78,7 @@ fn steps<'a>(image: &'a Image, file: &str) -> Vec<FileStep<'a>> {
 
 /// Compares the steps of one file. `added` has the new aggregates, which start with an empty state.
 fn compare(old: &[FileStep<'_>], new: &[FileStep<'_>], added: &[FileStep<'_>]) -> Vec<String> {
-    // A rollback changes one topic, so it cannot restore a file with repartition topics. Nor can it take a chain back to an earlier offset.
+    // A rollback cannot return to an internal topic that was left behind. Nor can it take a chain back to an earlier offset.
     let can_roll_back = old.iter().all(|step| step.topic == topic_of_file(step.topic) && !step.attachment.passes_on());
     let aggregates = old.iter().filter(|step| step.has_state());
     aggregates

@@ -40,17 +40,17 @@ fn predecessor(image: &Image, topic: &Topic, internal: &BTreeSet<&str>, wanted: 
     Some(Predecessor { name: name.clone(), since: *topic.followed_since.get(name)? })
 }
 
-/// Gives the new chains of topic files their predecessors, and the others those that they have.
-pub(super) fn name_predecessors(desired: &mut [Desired], image: &Image) {
+/// Gives the new chains of topic files their predecessors, and the others those that they have. `topics` has the name
+/// and the wanted attachments of each of their topics.
+pub(super) fn name_predecessors(topics: Vec<(&str, &mut Vec<Attachment>)>, image: &Image) {
     if image.version() < MetadataVersion::V12 {
         return;
     }
-    let all = desired.to_vec();
-    let of = |name: &str| all.iter().find(|it| it.file.name.value == name).map(|it| &it.attachments[..]);
+    let all = Vec::from_iter(topics.iter().map(|(name, attachments)| (*name, attachments.to_vec())));
+    let of = |name: &str| all.iter().find(|it| it.0 == name).map(|it| &it.1[..]);
     let last_of = |name: &str| of(name)?.last();
-    for Desired { file, attachments, .. } in desired {
-        let (name, wanted) = (file.name.value.as_str(), of(&file.name.value).unwrap_or_default());
-        let existing = image.topic(name);
+    for (name, attachments) in topics {
+        let (wanted, existing) = (of(name).unwrap_or_default(), image.topic(name));
         for chain in chains(wanted) {
             let Some((last, follow)) = chain.last().and_then(|last| Some((*last, last.follow.as_ref()?))) else {
                 continue;
@@ -89,15 +89,16 @@ pub(super) fn close_inputs(desired: &[Desired], image: &Image) -> Vec<(Command, 
     let is_desired = |name: &str| desired.iter().any(|it| it.file.name.value == name);
     let internal = image.topics().filter(|it| is_merged(&it.name) && !is_desired(&it.name));
     let left = internal.filter(|topic| is_desired(topic_of_file(&topic.name)));
-    let close = |topic: &std::sync::Arc<Topic>| {
-        let (_, reader) = topic.followers().find(|(_, follow)| follow.open_inputs().next().is_some())?;
-        let mut attachments = topic.attachments.clone();
-        let inputs = attachments.iter_mut().filter_map(|it| it.follow.as_mut()).flat_map(|it| &mut it.inputs);
-        inputs.for_each(|input: &mut Input| input.closed = true);
-        let (name, internal) = (&reader.name, &topic.name);
-        let warning =
-            format!("{name} still processes the rest of {internal}; then use `millrace topic delete {internal}`");
-        Some((Command::SetAttachments { topic: topic.id, attachments }, warning))
-    };
-    left.filter_map(close).collect()
+    left.filter_map(|topic| close_topic(topic)).collect()
+}
+
+/// Returns the command that ends the copies into a merged topic, with a warning, unless it has none.
+pub(super) fn close_topic(topic: &Topic) -> Option<(Command, String)> {
+    let (_, reader) = topic.followers().find(|(_, follow)| follow.open_inputs().next().is_some())?;
+    let mut attachments = topic.attachments.clone();
+    let inputs = attachments.iter_mut().filter_map(|it| it.follow.as_mut()).flat_map(|it| &mut it.inputs);
+    inputs.for_each(|input: &mut Input| input.closed = true);
+    let (name, internal) = (&reader.name, &topic.name);
+    let warning = format!("{name} still processes the rest of {internal}; then use `millrace topic delete {internal}`");
+    Some((Command::SetAttachments { topic: topic.id, attachments }, warning))
 }

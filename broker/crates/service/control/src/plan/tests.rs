@@ -1,6 +1,7 @@
 //! Tests of the checks of a plan.
 
 mod chains;
+mod rollbacks;
 
 use super::*;
 use millrace_files::topic::{SourceFile, parse_all};
@@ -62,6 +63,10 @@ fn cluster_with(lists: &[&str]) -> Image {
     lists.iter().fold(cluster(MetadataVersion::NEWEST), |image, plugins| {
         after(&image, &Command::All(plan_of_plugins(&image, plugins).commands))
     })
+}
+
+fn rollback_of(image: &Image, topic: &str) -> Result<Plan, String> {
+    Rollback::of(image.topic(topic).unwrap(), image, StateLimits::DEFAULT)?.plan(image, StateLimits::DEFAULT)
 }
 
 /// Returns the warnings about a change of the plugins of the topic `in`, one in each line.
@@ -290,6 +295,6 @@ fn a_change_that_keeps_the_state_gets_no_warning() {
 #[test]
 fn a_rollback_warns_of_the_state_of_an_aggregate_that_it_removes() {
     let image = cluster_with(&[&dedupe(""), &dedupe("name = 'new'")]);
-    let found = Plan::rollback(image.topic("in").unwrap(), &image, StateLimits::DEFAULT).unwrap().warnings.join("\n");
+    let found = rollback_of(&image, "in").unwrap().warnings.join("\n");
     assert!(found.starts_with("the plugin new of in loses its state, because it is removed"), "{found}");
 }

@@ -9,7 +9,6 @@ mod store;
 
 pub(crate) use attachments::usage_of;
 pub(crate) use operate::BEFORE_START;
-pub(crate) use pipelines::last_changed;
 
 use crate::guard::Guard;
 use crate::{ChangeLock, ClusterMetadata, ControlOptions, NodeHandles, PluginStore};

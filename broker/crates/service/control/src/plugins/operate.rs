@@ -2,17 +2,19 @@
 //! change is in force. A shadow changes nothing.
 
 use super::PluginService;
-use super::pipelines::{check_merged_topics, last_changed, resume_feeds};
+use super::pipelines::resume_feeds;
 use crate::impact::Counter;
-use crate::plan::{self, Plan};
-use crate::rollout::{confirm, share};
+use crate::plan::{self, Plan, Rollback};
+use crate::rollout::{confirm, in_force, share};
 use crate::{ControlError, Operation};
 use millrace_access::{Caller, RecordHolder, rights};
 use millrace_api::ShadowRequest;
 use millrace_cluster::ProposeError;
 use millrace_files::topic::parse_all;
-use millrace_metadata::{Command, FollowAction, Image, Stage, StartAt, Topic};
+use millrace_metadata::{Command, Follow, FollowAction, Image, Stage, StartAt, Topic};
+use millrace_model::TopicId;
 use millrace_plugin_types::ShadowReport;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// What READ is needed for when a plugin or a sink is set back.
@@ -76,56 +78,75 @@ impl PluginService {
         }
     }
 
-    /// Gives a topic the plugins that it had before their last change. A second rollback undoes the first.
+    /// Gives a topic and its internal topics the plugins that they had before the last change. A second rollback undoes
+    /// the first.
     ///
     /// # Errors
     /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
     pub async fn roll_back(&self, caller: &Caller, name: &str) -> Result<Plan, ControlError> {
         self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
-        let (before, named) = (self.metadata.image(), self.metadata.topic(name)?);
-        let topic = self.with_returning_plugins(caller, last_changed(&before, &named)?)?;
-        let name = topic.name.as_str();
+        let checked = self.authorize_rollback(caller, name, &self.metadata.image())?;
         // Compiling can take minutes. Other changes do not wait for it.
-        for attachment in &topic.previous_attachments {
-            self.store.check(name, attachment).await.map_err(|error| refused(error.to_string()))?;
-            share(&*self.store, [attachment.plugin.hash].into()).await?;
-            let checked = self.store.check_elsewhere(name, attachment).await;
-            checked.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })?;
+        for topic in &checked.topics {
+            for attachment in &topic.previous_attachments {
+                self.store.check(&topic.name, attachment).await.map_err(|error| refused(error.to_string()))?;
+                share(&*self.store, [attachment.plugin.hash].into()).await?;
+                let started = self.store.check_elsewhere(&topic.name, attachment).await;
+                started.map_err(|error| ControlError::DoesNotStart { topic: topic.name.clone(), error })?;
+            }
         }
         let one = self.change_lock.lock().await;
         let image = self.metadata.image();
-        if image.topic(name).is_none_or(|now| now.generation != topic.generation) {
+        let rollback = self.authorize_rollback(caller, name, &image)?;
+        if !rollback.is_like(&checked) {
             return Err(refused("somebody has changed them in the meantime".to_owned()));
         }
-        let plan = self.rollback_of(caller, &topic, &image).await?;
+        let plan = self.plan_rollback(caller, (name, &rollback), &image).await?;
         self.metadata.propose(plan.command(&image, self.state_limits)).await?;
         drop(one);
         let change = self.guard.changed(caller, "rollback", name);
-        confirm(&*self.metadata, &*self.store, &topic).await?;
+        if let Some((_, error)) = in_force(&*self.metadata, &*self.store, affected(&rollback, &image)).await.pop() {
+            return Err(ControlError::Unconfirmed(error));
+        }
         tracing::info!(parent: &change, topic = name, "plugins rolled back");
         Ok(plan)
     }
 
-    /// Authorizes a rollback. Returns the topic with the caller as the owner of the plugins that return.
-    pub(crate) fn with_returning_plugins(&self, caller: &Caller, topic: &Topic) -> Result<Topic, ControlError> {
-        let (image, name, mut topic) = (self.metadata.image(), topic.name.as_str(), topic.clone());
-        let input = rights::input(&image, name);
-        self.guard.authorize_attachments(caller, &image, (name, input), &mut topic.previous_attachments).map(|()| topic)
-    }
-
-    /// Plans a rollback after which the plugins that return continue at their offsets.
-    pub(crate) async fn rollback_of(
+    /// Returns the rollback of a topic, with the caller as the owner of the plugins that return.
+    pub(crate) fn authorize_rollback(
         &self,
         caller: &Caller,
-        topic: &Topic,
+        name: &str,
+        image: &Image,
+    ) -> Result<Rollback, ControlError> {
+        let named = image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?;
+        let found = Rollback::of(named, image, self.state_limits);
+        let mut rollback = found.map_err(|reason| ControlError::Rollback { topic: name.to_owned(), reason })?;
+        for Topic { name, previous_attachments, .. } in &mut rollback.topics {
+            let name = name.as_str();
+            self.guard.authorize_attachments(
+                caller,
+                image,
+                (name, rights::input(image, name)),
+                previous_attachments,
+            )?;
+        }
+        Ok(rollback)
+    }
+
+    /// Plans the rollback of a topic, after which the plugins that return continue at their offsets.
+    pub(crate) async fn plan_rollback(
+        &self,
+        caller: &Caller,
+        (name, rollback): (&str, &Rollback),
         image: &Image,
     ) -> Result<Plan, ControlError> {
-        let refused = |reason: String| ControlError::Rollback { topic: topic.name.clone(), reason };
-        let mut plan = Plan::rollback(topic, image, self.state_limits).map_err(refused)?;
-        check_merged_topics(topic).map_err(refused)?;
+        let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
+        let mut plan = rollback.plan(image, self.state_limits).map_err(refused)?;
         self.guard.authorize_steps(caller, image, &mut plan)?;
-        if let Some(io) = &self.io {
+        let Some(io) = &self.io else { return Ok(plan) };
+        for topic in &rollback.topics {
             let unknown = |reason| refused(format!("their offsets cannot be read now, so try again: {reason}"));
             plan.commands.extend(Counter::new(io, image).continuations(topic).await.map_err(unknown)?);
         }
@@ -160,4 +181,12 @@ impl PluginService {
         let report = self.store.shadow(&topic, &attachments, Duration::from_millis(*time_ms)).await;
         report.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })
     }
+}
+
+/// Returns the topics that a rollback changes, and the inputs of their aggregates.
+fn affected(rollback: &Rollback, image: &Image) -> Vec<TopicId> {
+    let steps = rollback.topics.iter().flat_map(|it| it.attachments.iter().chain(&it.previous_attachments));
+    let inputs = steps.flat_map(|it| &it.follow).flat_map(Follow::open_inputs);
+    let inputs = inputs.filter_map(|input| image.topic(&input.topic)).map(|it| it.id);
+    BTreeSet::from_iter(rollback.topics.iter().map(|it| it.id).chain(inputs)).into_iter().collect()
 }

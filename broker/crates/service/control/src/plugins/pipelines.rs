@@ -1,4 +1,4 @@
-//! Resets and rollbacks of files whose steps are attached to several topics.
+//! Resets of files whose steps are attached to several topics.
 //!
 //! An internal topic has no old records, and those that it still has would be written again. So a pipeline with a
 //! merged topic starts over as a whole: its chains stop, the readers of its internal topics move to their ends, the
@@ -12,8 +12,7 @@ use millrace_access::Caller;
 use millrace_api::ErrorKind;
 use millrace_cluster::ProposeError;
 use millrace_metadata::{
-    Attachment, Command, Follow, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, chains, is_merged,
-    topic_of_file,
+    Attachment, Command, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, is_merged, topic_of_file,
 };
 use std::collections::BTreeSet;
 
@@ -139,53 +138,4 @@ impl PluginService {
         }
         Ok(())
     }
-}
-
-/// Returns the topic on which a rollback undoes the last change of a file's plugins. An internal topic stands for
-/// itself.
-pub(crate) fn last_changed<'a>(image: &'a Image, topic: &'a Topic) -> Result<&'a Topic, ControlError> {
-    let of_file = image.topics().map(|it| &**it).filter(|it| topic_of_file(&it.name) == topic.name);
-    // The reader of a new `repartition` topic may remain when its writer is gone.
-    let counts = |it: &&Topic| it.id == topic.id || is_merged(&it.name) || !it.previous_attachments.is_empty();
-    let all = Vec::from_iter(of_file.filter(counts));
-    let last = all.iter().map(|it| it.generation).max();
-    let changed = Vec::from_iter(all.into_iter().filter(|it| Some(it.generation) == last));
-    match changed.as_slice() {
-        [] => Ok(topic),
-        [only] => Ok(*only),
-        _ => Err(ControlError::Rollback {
-            topic: topic.name.clone(),
-            reason:
-                "their last change has steps on both sides of an internal topic; apply the earlier topic file instead"
-                    .to_owned(),
-        }),
-    }
-}
-
-/// Refuses a rollback after which a merged topic would lack records, or would get some twice.
-pub(super) fn check_merged_topics(topic: &Topic) -> Result<(), String> {
-    let inputs = |all: &[Attachment]| -> BTreeSet<(String, bool)> {
-        let inputs = all.iter().flat_map(|it| &it.follow).flat_map(Follow::open_inputs);
-        inputs.map(|it| (it.topic.clone(), it.broadcast)).collect()
-    };
-    // A chain keeps its offsets as long as one of its steps remains.
-    let remain_in = |all: &[Attachment], others: &[Attachment]| {
-        chains(all).iter().all(|chain| {
-            let outputs = chain.last().map(|last| &last.outputs);
-            let is_step = |step: &&Attachment| {
-                step.follow.as_ref().is_some_and(|follow| chain.iter().any(|it| it.is_step(&follow.name)))
-            };
-            let is_needed = is_merged(&topic.name) || outputs.is_some_and(|all| all.iter().any(|it| is_merged(it)));
-            let is_internal_output = outputs.is_some_and(|all| all.iter().any(|it| is_internal(it)));
-            !(is_needed && is_internal_output)
-                || chains(others)
-                    .iter()
-                    .any(|other| other.last().map(|last| &last.outputs) == outputs && other.iter().any(is_step))
-        })
-    };
-    let (now, before) = (topic.attachments.as_slice(), topic.previous_attachments.as_slice());
-    if inputs(now) == inputs(before) && remain_in(now, before) && remain_in(before, now) {
-        return Ok(());
-    }
-    Err("that would change where an aggregate gets its records from; apply the earlier topic file instead".to_owned())
 }

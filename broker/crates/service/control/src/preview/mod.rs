@@ -3,7 +3,6 @@
 use crate::guard::Guard;
 use crate::impact::{self, Counter};
 use crate::plan::Plan;
-use crate::plugins::last_changed;
 use crate::topics::promotion;
 use crate::{ClusterMetadata, ControlError, ControlOptions, NodeHandles, Operation, PluginService, Resource};
 use millrace_access::Caller;
@@ -60,9 +59,8 @@ impl PreviewService {
                 }
             }
             PreviewRequest::Rollback(name) => {
-                let named: &Topic = topic(&name)?;
-                let changed = self.plugins.with_returning_plugins(caller, last_changed(&image, named)?)?;
-                self.plugins.rollback_of(caller, &changed, &image).await?
+                let rollback = self.plugins.authorize_rollback(caller, &name, &image)?;
+                self.plugins.plan_rollback(caller, (name.as_str(), &rollback), &image).await?
             }
             PreviewRequest::DeleteConnector(name) => {
                 only(Command::Connector { name: connector(name)?.name.clone(), change: ConnectorChange::Delete })
