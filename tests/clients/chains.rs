@@ -219,3 +219,18 @@ fn a_join_needs_an_interval_and_writes_a_pair_though_a_partition_is_quiet() {
     send(&broker, &[("in", "k", 0, json!(1)), ("payments", "k", 1, json!(2))]);
     expect_values(&broker, "out", r#"{"left":1,"right":2}"#);
 }
+
+#[test]
+fn a_plan_names_the_inputs_of_a_join_as_its_file_does() {
+    let Some(broker) = start() else { return };
+    let join = step("join", "inputs = ['payments']\nstate = '1MiB'\nconfig.within = '1m'") + &to("out");
+    apply(&broker, &[("in", &join), ("payments", ""), ("out", "")]);
+    let filtered = step("filter-fields", FILTER) + &join;
+    for (text, expected) in [
+        ("", "the input payments of the plugin join of in"),
+        (filtered.as_str(), "it continues at the offsets of join\""),
+    ] {
+        let (_, plan, error) = run(&broker, &["plan", files(&[("in", text)]).path().to_str().unwrap(), "--json"], "");
+        assert!(plan.contains(expected) && !plan.contains("join_of_in"), "{plan}{error}");
+    }
+}

@@ -84,6 +84,13 @@ impl Attachment {
         self.follow.as_ref().is_some_and(|follow| follow.feed.is_some())
     }
 
+    /// Returns the topic of the file and the name of the aggregate for which it copies, if it is a feed. Messages use
+    /// these, because no file has the name of a feed.
+    pub fn fed_aggregate(&self) -> Option<(&str, &str)> {
+        let merged = self.outputs.first().filter(|_| self.is_feed())?;
+        Some((topic_of_file(merged), merged.rsplit_once('.')?.1.strip_prefix(MERGED)?))
+    }
+
     /// Returns the feed of one of its inputs. `topic` is its own, and `name` its name.
     fn feed(&self, topic: &str, name: &str, input: &Input) -> Self {
         // The names of two topics cannot differ only in dots and underscores.

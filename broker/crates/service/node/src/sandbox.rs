@@ -20,9 +20,10 @@ impl Node {
     pub async fn plugins_behind(&self) -> Vec<String> {
         let (image, mut behind) = (self.cluster.image(), Vec::new());
         for topic in image.topics() {
-            for (_, follow) in topic.followers().filter(|(_, follow)| !topic.control(&follow.name).paused) {
+            for (attachment, follow) in topic.followers().filter(|(_, follow)| !topic.control(&follow.name).paused) {
                 if self.has_caught_up(topic, follow).await != Some(true) {
-                    behind.push(format!("{} on {}", follow.name, topic.name));
+                    let name = attachment.fed_aggregate().map_or(follow.name.as_str(), |(_, step)| step);
+                    behind.push(format!("{name} on {}", topic.name));
                 }
             }
         }

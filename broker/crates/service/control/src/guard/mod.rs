@@ -1,5 +1,6 @@
 //! The one place at which every operation meets its caller. `broker/docs/security/http.md` lists the rights.
 
+mod feeds;
 mod files;
 mod owners;
 mod visible;

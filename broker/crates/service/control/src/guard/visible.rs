@@ -1,6 +1,6 @@
 //! The parts of lists and descriptions that a caller may see.
 
-use super::Guard;
+use super::{Guard, feeds};
 use millrace_access::{Caller, Operation, Resource, rights};
 use millrace_api::{PluginInfo, TopicInfo, UsageAnswer};
 use millrace_builtins::builtins;
@@ -88,6 +88,7 @@ impl Guard {
             }
             sees_all || is_visible
         });
+        feeds::name_aggregates(&image, &mut problems);
         problems
     }
 

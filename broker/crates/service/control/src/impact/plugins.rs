@@ -4,7 +4,10 @@ use super::{Count, Counter, Counts, Offsets, harmless, offsets};
 use crate::redrive::retried;
 use millrace_api::Impact;
 use millrace_follow::VersionHistory;
-use millrace_metadata::{Attachment, Command, Follow, FollowAction, Image, MetadataVersion, StartAt, Topic, chain_of};
+use millrace_metadata::{
+    Attachment, Command, Follow, FollowAction, Image, MetadataVersion, StartAt, Topic, chain_of, is_merged,
+    topic_of_file,
+};
 use millrace_model::{Offset, PartitionId};
 use millrace_topic_io::TopicError;
 
@@ -75,7 +78,12 @@ impl<'a> Attached<'a> {
     }
 
     fn subject(self) -> String {
-        format!("the plugin {} of {}", self.follow.name, self.topic.name)
+        let (name, topic) = (&self.follow.name, self.topic.name.as_str());
+        match self.attachment.fed_aggregate() {
+            Some((file, step)) => format!("the input {topic} of the plugin {step} of {file}"),
+            None if is_merged(topic) => format!("the plugin {name} of {}", topic_of_file(topic)),
+            None => format!("the plugin {name} of {topic}"),
+        }
     }
 }
 
@@ -109,7 +117,10 @@ impl Counter<'_> {
                 _ if new.attachment.passes_on() => None,
                 (None, ..) if let Some(old) = sibling => self.changed(old, new).await,
                 (None, ..) if let Some(old) = &new.follow.continues => {
-                    Some(harmless(new.subject(), format!("it continues at the offsets of {}", old.name)))
+                    let mut feeds = self.image.topic_by_id(new.topic.id).into_iter().flat_map(|it| &it.feeds);
+                    let fed = feeds.find(|it| it.is_step(&old.name)).and_then(Attachment::fed_aggregate);
+                    let name = fed.map_or(old.name.as_str(), |(_, step)| step);
+                    Some(harmless(new.subject(), format!("it continues at the offsets of {name}")))
                 }
                 (Some(old), ..) if old.since() != new.since() => Some(self.reset(old, new).await),
                 (Some(old), ..) => self.changed(old, new).await,

@@ -79,6 +79,7 @@ pub(crate) fn owner_of_group(image: &Image, group: &str) -> Option<GroupOwner> {
     if redrive_group(&topic.name) == group {
         return Some(GroupOwner::Redrive { topic: topic.name.clone() });
     }
-    let (_, follow) = topic.followers().find(|(_, follow)| follow.group(&topic.name) == group)?;
-    Some(GroupOwner::Plugin { topic: topic.name.clone(), name: follow.name.clone() })
+    let (attachment, follow) = topic.followers().find(|(_, follow)| follow.group(&topic.name) == group)?;
+    let (topic, name) = attachment.fed_aggregate().unwrap_or((topic.name.as_str(), follow.name.as_str()));
+    Some(GroupOwner::Plugin { topic: topic.to_owned(), name: name.to_owned() })
 }

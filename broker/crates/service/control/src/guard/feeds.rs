@@ -1,0 +1,59 @@
+//! Words the problems of feeds as a topic file does. A feed has a name that the broker has made up, and no command
+//! takes that name.
+
+use millrace_metadata::Image;
+use millrace_problems::Problem;
+
+/// Replaces the names of feeds in problems with the aggregates for which they copy.
+pub(super) fn name_aggregates(image: &Image, problems: &mut [Problem]) {
+    for topic in image.topics() {
+        for (attachment, follow) in topic.followers() {
+            let Some((file, step)) = attachment.fed_aggregate() else { continue };
+            let (input, feed) = (topic.name.as_str(), follow.name.as_str());
+            for problem in problems.iter_mut() {
+                reword(problem, (input, feed), (file, step));
+            }
+        }
+    }
+}
+
+fn reword(problem: &mut Problem, (input, feed): (&str, &str), (file, step): (&str, &str)) {
+    if ![&problem.subject, &problem.cause, &problem.next_step].iter().any(|text| text.contains(feed)) {
+        return;
+    }
+    let wording = format!("the input of the plugin {step} of {file}");
+    if problem.subject == format!("topic {input}, plugin {feed}") {
+        problem.subject = format!("topic {input}, input of the plugin {step} of {file}");
+    }
+    for text in [&mut problem.cause, &mut problem.next_step] {
+        // The feeds of an aggregate have the same name on all its inputs, and resume with it.
+        let command = format!("resume {input} --name {feed}`");
+        let resumed = text.replace(&command, &format!("resume {file} --name {step}`"));
+        *text =
+            Vec::from_iter(resumed.split(' ').map(|word| if word == feed { wording.as_str() } else { word })).join(" ");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_names_the_aggregate_of_a_feed_and_a_command_that_works() {
+        let mut problem = Problem {
+            code: "time-held".to_owned(),
+            subject: "topic pay, plugin join_of_ord".to_owned(),
+            since: 0,
+            cause: "join_of_ord in partition 0 of pay is paused, unlike join_of_orders".to_owned(),
+            next_step: "run `millrace plugin resume pay --name join_of_ord`".to_owned(),
+            nodes: Vec::new(),
+        };
+        for input in ["ord", "pay"] {
+            reword(&mut problem, (input, "join_of_ord"), ("ord", "join"));
+        }
+        assert_eq!(problem.subject, "topic pay, input of the plugin join of ord");
+        let cause = "the input of the plugin join of ord in partition 0 of pay is paused, unlike join_of_orders";
+        assert_eq!(problem.cause, cause);
+        assert_eq!(problem.next_step, "run `millrace plugin resume ord --name join`");
+    }
+}
