@@ -234,3 +234,19 @@ fn a_plan_names_the_inputs_of_a_join_as_its_file_does() {
         assert!(plan.contains(expected) && !plan.contains("join_of_in"), "{plan}{error}");
     }
 }
+
+#[test]
+fn the_description_of_each_input_shows_the_join() {
+    let Some(broker) = start() else { return };
+    let join = step("join-tables", "broadcast = ['users']\nstate = '1MiB'\nconfig.foreign-key = 'user'") + &to("out");
+    apply(&broker, &[("in", &join), ("users", ""), ("out", "")]);
+    let [own, other, output] = ["in", "users", "out"].map(|topic| done(&broker, &["topic", "describe", topic], ""));
+    let line = "the plugin join-tables of in reads in, users (broadcast)";
+    assert!(own.contains(line) && own.contains("plugin[0] = join-tables@"), "{own}");
+    assert!(other.contains(line) && !output.contains(line), "{other}{output}");
+    let described: Value = serde_json::from_str(&done(&broker, &["topic", "describe", "users", "--json"], "")).unwrap();
+    let internal = "__repartition.in.to_join-tables";
+    let expected =
+        json!({"topic": "in", "name": "join-tables", "internal_topic": internal, "inputs": [], "broadcast": ["users"]});
+    assert_eq!(described["topic"]["joins"], json!([expected]));
+}

@@ -5,7 +5,8 @@ use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{self, EARLIEST, LATEST};
 use crate::cli::output::{Output, Paint, cell, joined, printable};
-use millrace_api::TopicInfo;
+use millrace_api::{JoinInfo, TopicInfo};
+use millrace_metadata::topic_of_file;
 use millrace_model::Offset;
 use millrace_protocol::messages::BrokerId;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
@@ -16,7 +17,7 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
     let KafkaConnection { http, .. } = &options.connection;
     let name = options.name.as_str();
     let topics: Vec<TopicInfo> = Client::new(http)?.get("/v1/topics")?;
-    let topic = topics.into_iter().find(|topic| topic.name == name);
+    let topic = topics.iter().find(|topic| topic.name == name);
     options.connection.run(async |mut kafka| {
         let partitions = kafka.partitions(name).await?;
         let led = partitions.iter().filter(|partition| partition.leader_id.0 >= 0);
@@ -44,7 +45,7 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
                 .json(&json!({"topic": topic, "partitions": partitions.iter().map(partition).collect::<Vec<_>>()}));
         }
         if let Some(topic) = topic {
-            head(&topic, output);
+            head(topic, &topics, output);
         }
         let rows = partitions.iter().map(|one| {
             let index = one.partition_index;
@@ -57,8 +58,8 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
     })
 }
 
-/// Prints a topic's id, configs and plugins.
-fn head(topic: &TopicInfo, output: &mut Output) {
+/// Prints a topic's id, configs and plugins, those of its internal topics, and the joins that read it.
+fn head(topic: &TopicInfo, all: &[TopicInfo], output: &mut Output) {
     let name = output.paint(Paint::Bold, &topic.name);
     output.line(format!("{name}  {}", topic.id));
     if let Some(source) = &topic.view_of {
@@ -70,13 +71,26 @@ fn head(topic: &TopicInfo, output: &mut Output) {
     for (key, value) in &topic.config {
         output.line(format!("  {key} = {value}"));
     }
+    plugins(topic, "  ", output);
+    for internal in all.iter().filter(|it| it.name != topic.name && topic_of_file(&it.name) == topic.name) {
+        output.line(format!("  on the internal topic {}:", internal.name));
+        plugins(internal, "    ", output);
+    }
+    for JoinInfo { topic: file, name, inputs, broadcast, .. } in &topic.joins {
+        let broadcast = broadcast.iter().map(|input| format!("{input} (broadcast)"));
+        let read = Vec::from_iter(std::iter::once(file).chain(inputs).cloned().chain(broadcast)).join(", ");
+        output.line(format!("  the plugin {name} of {file} reads {read}"));
+    }
+    output.line("");
+}
+
+fn plugins(topic: &TopicInfo, indent: &str, output: &mut Output) {
     for (at, plugin) in topic.plugins.iter().enumerate() {
         let (stage, policy) = (plugin.stage, plugin.on_fault);
         let owner = plugin.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
         output.line(format!(
-            "  plugin[{at}] = {} (stage {stage}, on-fault {policy}{owner}) {}",
+            "{indent}plugin[{at}] = {} (stage {stage}, on-fault {policy}{owner}) {}",
             plugin.plugin, plugin.config
         ));
     }
-    output.line("");
 }

@@ -73,7 +73,7 @@ pub use topic_admin::{
     PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicKind, TopicSummary, TrimAnswer, TrimPoint,
     TrimRequest, TrimmedPartition, is_topic_of_brokers,
 };
-pub use topics::{AttachmentInfo, GenerationInfo, TopicInfo};
+pub use topics::{AttachmentInfo, GenerationInfo, JoinInfo, TopicInfo};
 pub use trial::{
     TrialAnswer, TrialOutcome, TrialOutput, TrialPipeline, TrialRecord, TrialRefusal, TrialRequest, TrialResult,
 };

@@ -1,6 +1,8 @@
 //! Topics and their plugins.
 
-use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Limits, LookupTable, Stage, Topic};
+use millrace_metadata::{
+    Attachment, FaultPolicy, Follow, HostGrants, Image, Limits, LookupTable, Stage, Topic, topic_of_file,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -40,12 +42,17 @@ pub struct TopicInfo {
     /// The plugins that handled the records of this node's partitions, by range of offsets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generations: Vec<GenerationInfo>,
+    /// The aggregates with several inputs that are in its file, and then those of other files that read it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub joins: Vec<JoinInfo>,
 }
 
 impl TopicInfo {
     /// Describes a topic of this image.
     pub fn new(topic: &Topic, image: &Image, generations: Vec<GenerationInfo>) -> Self {
         let source = image.source(topic);
+        let is_feed = |name: &str| topic.feeds.iter().any(|feed| feed.is_step(name));
+        let paused = topic.controls.iter().filter(|(name, control)| control.paused && !is_feed(name));
         Self {
             name: topic.name.clone(),
             id: topic.id.get().to_string(),
@@ -58,9 +65,48 @@ impl TopicInfo {
             plugins: topic.attachments.iter().map(AttachmentInfo::from).collect(),
             generation: topic.generation,
             previous_plugins: topic.previous_attachments.iter().map(AttachmentInfo::from).collect(),
-            paused: topic.controls.iter().filter(|(_, control)| control.paused).map(|(name, _)| name.clone()).collect(),
+            paused: paused.map(|(name, _)| name.clone()).collect(),
             generations,
+            joins: JoinInfo::all(topic, image),
         }
+    }
+}
+
+/// An aggregate that reads other topics besides that of its file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JoinInfo {
+    /// The topic of its file.
+    pub topic: String,
+    /// Its name.
+    pub name: String,
+    /// The internal topic to which it is attached, and to which the broker copies its inputs.
+    pub internal_topic: String,
+    /// The other topics, whose records are divided by their keys.
+    pub inputs: Vec<String>,
+    /// The other topics, whose records all its partitions get.
+    pub broadcast: Vec<String>,
+}
+
+impl JoinInfo {
+    fn all(topic: &Topic, image: &Image) -> Vec<Self> {
+        let fed = topic.feeds.iter().flat_map(|feed| &feed.outputs).filter(|name| topic_of_file(name) != topic.name);
+        let topics = image.topics_of_file(&topic.name).chain(fed.filter_map(|name| image.topic(name)));
+        topics.flat_map(|it| it.followers().filter_map(move |(_, follow)| Self::new(&it.name, follow))).collect()
+    }
+
+    fn new(internal_topic: &str, follow: &Follow) -> Option<Self> {
+        let file = topic_of_file(internal_topic);
+        let [inputs, broadcast] = [false, true].map(|broadcast| {
+            let others = follow.open_inputs().filter(|it| it.topic != file && it.broadcast == broadcast);
+            Vec::from_iter(others.map(|it| it.topic.clone()))
+        });
+        (!inputs.is_empty() || !broadcast.is_empty()).then(|| Self {
+            topic: file.to_owned(),
+            name: follow.name.clone(),
+            internal_topic: internal_topic.to_owned(),
+            inputs,
+            broadcast,
+        })
     }
 }
 

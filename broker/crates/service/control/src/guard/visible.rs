@@ -29,6 +29,7 @@ impl Guard {
         if !has_configs {
             (info.plugins, info.previous_plugins, info.paused, info.generations) = Default::default();
         }
+        info.joins.retain(|join| has_configs && self.may_topic(caller, Operation::DescribeConfigs, &join.topic));
         let source = &image.source(topic).name;
         if !has_configs || !self.may_topic(caller, Operation::DescribeConfigs, source) {
             info.config.clear();
