@@ -250,3 +250,14 @@ fn the_description_of_each_input_shows_the_join() {
         json!({"topic": "in", "name": "join-tables", "internal_topic": internal, "inputs": [], "broadcast": ["users"]});
     assert_eq!(described["topic"]["joins"], json!([expected]));
 }
+
+#[test]
+fn a_join_with_two_outputs_is_refused_at_their_line() {
+    let Some(broker) = start() else { return };
+    for (plugin, config) in [("join", "config.within = '1m'"), ("join-tables", "")] {
+        let join = step(plugin, &format!("outputs = ['a', 'b']\ninputs = ['payments']\nstate = '1MiB'\n{config}"));
+        let dir = files(&[("in", &join), ("payments", ""), ("a", ""), ("b", "")]);
+        let (code, _, error) = run(&broker, &["plan", dir.path().to_str().unwrap()], "");
+        assert!(code == 1 && error.contains("in.toml:7:") && error.contains("move `outputs` to a router"), "{error}");
+    }
+}

@@ -24,6 +24,9 @@ pub enum AttachmentFault {
     /// An option of the attachment is not implemented.
     #[error("{0}")]
     Unsupported(String),
+    /// The plugin would write only to the first of its outputs.
+    #[error("{0}; name one topic, or move `outputs` to a router such as route-by-field after this plugin")]
+    Outputs(&'static str),
     /// A secret to which the config refers cannot be read on this node.
     #[error("{0}")]
     Secret(String),
@@ -44,6 +47,8 @@ pub enum AttachmentPart {
     Config,
     /// The limits.
     Limits,
+    /// The outputs.
+    Outputs,
 }
 
 impl From<ComponentError> for PluginError {
@@ -76,6 +81,7 @@ impl AttachmentError {
             AttachmentFault::Attach(
                 AttachError::Limits(_) | AttachError::Memory(_) | AttachError::Fault(Fault::Time(_)),
             ) => AttachmentPart::Limits,
+            AttachmentFault::Outputs(_) => AttachmentPart::Outputs,
             _ => AttachmentPart::Plugin,
         }
     }

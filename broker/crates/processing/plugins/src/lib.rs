@@ -437,14 +437,22 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
         }
         (Kind::Router, Stage::Follow) => Ok(()),
         (Kind::Router, _) => Err("this plugin is a router, which needs stage = \"follow\" and outputs"),
-        (Kind::Aggregate, _) if attachment.outputs.len() > 1 && !plugin.chooses_outputs() => {
-            Err("this aggregate does not choose the outputs of its results, so it can have only one")
-        }
-        (Kind::Filter | Kind::Transform, _) if attachment.outputs.len() > 1 => {
-            Err("only a router can have several outputs, or an aggregate that chooses among them")
-        }
         _ => Ok(()),
     }
+}
+
+/// Refuses several outputs for a plugin that would write only to the first.
+fn check_outputs(plugin: &Plugin, attachment: &Attachment) -> Result<(), AttachmentFault> {
+    let reason = match plugin.kind().filter(|_| attachment.outputs.len() > 1) {
+        Some(Kind::Aggregate) if !plugin.chooses_outputs() => {
+            "this aggregate does not choose the outputs of its results, so it can have only one"
+        }
+        Some(Kind::Filter | Kind::Transform) => {
+            "only a router can have several outputs, or an aggregate that chooses among them"
+        }
+        _ => return Ok(()),
+    };
+    Err(AttachmentFault::Outputs(reason))
 }
 
 /// Returns the grants that an attachment has on a node that allows these.
@@ -465,6 +473,7 @@ impl PluginsInner {
         let failed = |cause| AttachmentError::new(&attachment.plugin, cause);
         let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
         check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
+        check_outputs(&plugin, attachment).map_err(failed)?;
         // Only the sandbox grants `state`, and it takes the network away on purpose.
         if plugin.calls_services() && attachment.grants.network.is_empty() && !attachment.grants.state {
             return Err(failed(millrace_plugin_host::AttachError::Services.into()));

@@ -229,6 +229,7 @@ pub(crate) fn refused(plugin: &PluginUse, error: &AttachmentError) -> Problem {
         AttachmentPart::Plugin => &plugin.component.place,
         AttachmentPart::Config => &plugin.config.place,
         AttachmentPart::Limits => &plugin.limits,
+        AttachmentPart::Outputs => plugin.follow.as_ref().map_or(&plugin.component.place, |it| &it.outputs.place),
     };
     place.problem(serde_text::plain(&error.to_string()))
 }

@@ -95,7 +95,9 @@ fn records_cannot_return_to_a_topic_from_its_outputs() {
     let returned = problems(&[("a", &a), ("b", &b), ("c", &c), ("d", &d)]);
     let lines: Vec<_> = returned.lines().collect();
     assert_eq!(lines.len(), 3, "{returned}");
-    assert_eq!(lines[0], "a:7: plugin[0].outputs: records would return from b to this topic without end");
+    let (reason, way_out) = lines[0].split_once("; ").unwrap();
+    assert_eq!(reason, "a:7: plugin[0].outputs: records would return from b to this topic without end");
+    assert_eq!(way_out, "choose another topic, or remove the plugin that leads back");
     assert!(problems(&[("a", &topic("a", &["a"]))]).contains("would return from a to this topic"));
 }
 
