@@ -300,8 +300,12 @@ fn a_look_up_waits_until_the_source_of_its_rows_has_caught_up() {
     // The file is applied, whether or not the command sees the task fail.
     apply_source("broken", "no JSON");
     done(&broker, &["produce", "orders"], &row(1));
-    let held = await_problem(broker.http(), "table-held", READER).to_string();
-    assert!(held.contains("the source rows, which writes to raw, has not caught up"), "{held}");
+    let cause = "the source rows, which writes to raw, has not caught up, because it has failed";
+    let held = until(|| await_problem(broker.http(), "table-held", READER).to_string(), |held| held.contains(cause));
+    assert!(
+        held.contains("connector status rows` shows the error") && held.contains("connector restart rows"),
+        "{held}"
+    );
     let (code, _, error) = apply_source("whole", &row(1));
     assert_eq!(code, 0, "{error}");
     expect_values(&broker, "joined", &joined(1));

@@ -24,7 +24,7 @@ use crate::upstream::HELD;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
-use millrace_metadata::{Connector, ConnectorKind, Follow, Image, MetadataVersion, Topic};
+use millrace_metadata::{Connector, ConnectorKind, Follow, Image, MetadataVersion, RunState, Topic};
 use millrace_model::{Offset, PartitionId, TopicId, lock};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
@@ -227,6 +227,26 @@ fn list(held: &Slot, image: &Image, goals: &[Goal<'_>], took: Duration) {
     }
 }
 
+/// Returns the cause and the next step for a source that has not caught up. Its error is not quoted, because it may have
+/// records of other topics. The problem `task-failed` has it for those who may see it.
+fn source_behind(source: &Connector, topic: &str) -> (String, String) {
+    let (name, runs) = (&source.name, || source.runs().map(|(_, run)| run).filter(|run| !run.has_caught_up));
+    let (state, shown) = if runs().any(|run| run.state == RunState::Failed) {
+        (", because it has failed", format!("the error; fix that, and run `millrace connector restart {name}`"))
+    } else if runs().any(|run| run.error().is_some()) {
+        (", because an error stops it", "the error; fix that, and the source continues automatically".to_owned())
+    } else {
+        (" since it was started", "whether it advances".to_owned())
+    };
+    (
+        format!("the source {name}, which writes to {topic}, has not caught up{state}"),
+        format!(
+            "`millrace connector status {name}` shows {shown}. To process the records with the rows that the table \
+             has, run `millrace connector pause {name}`"
+        ),
+    )
+}
+
 /// A condition during one wait.
 #[derive(Debug)]
 struct Goal<'a> {
@@ -277,14 +297,7 @@ impl<'a> Goal<'a> {
         let source = image.topic_by_id(self.condition.topic).filter(|_| stands || took >= HELD.1)?;
         let topic = &source.name;
         if let Some(name) = &self.condition.source {
-            // The error of the source is not quoted, because it may have records of other topics.
-            return Some((
-                format!("the source {name}, which writes to {topic}, has not caught up since it was started"),
-                format!(
-                    "`millrace connector status {name}` shows whether it advances; to process the records with the \
-                     rows that the table has, run `millrace connector pause {name}`"
-                ),
-            ));
+            return Some(source_behind(image.connector(name)?, topic));
         }
         if let Some(error) = &self.error {
             return Some((
