@@ -220,7 +220,8 @@ fn a_join_gets_both_inputs_in_a_shadow_and_after_a_reset() {
 #[test]
 fn a_step_that_a_rollback_puts_back_before_a_join_repeats_no_record() {
     let Some(broker) = start() else { return };
-    apply(&broker, &[("left", &format!("{FILTER}{JOIN}").replace("inner", "left")), ("right", ""), ("out", "")]);
+    let join = JOIN.replace("inner", "left") + "upstream-idle = '100ms'\n";
+    apply(&broker, &[("left", &format!("{FILTER}{join}")), ("right", ""), ("out", "")]);
     let mut results = Vec::new();
     let mut expect_next = |n: i32| {
         done(&broker, &["produce", "left", "--key", "k", &format!(r#"{{"n":{n}}}"#)], "");
@@ -228,7 +229,7 @@ fn a_step_that_a_rollback_puts_back_before_a_join_repeats_no_record() {
         expect_values(&broker, "out", &results.join(" "));
     };
     expect_next(1);
-    apply(&broker, &[("left", &JOIN.replace("inner", "left"))]);
+    apply(&broker, &[("left", &join)]);
     expect_next(2);
     for n in [3, 4] {
         done(&broker, &["plugin", "rollback", "left"], "");

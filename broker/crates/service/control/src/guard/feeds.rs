@@ -6,6 +6,9 @@ use millrace_problems::Problem;
 
 /// Replaces the names of feeds in problems with the aggregates for which they copy.
 pub(super) fn name_aggregates(image: &Image, problems: &mut [Problem]) {
+    if problems.is_empty() {
+        return;
+    }
     for topic in image.topics() {
         for (attachment, follow) in topic.followers() {
             let Some((file, step)) = attachment.fed_aggregate() else { continue };
@@ -29,8 +32,11 @@ fn reword(problem: &mut Problem, (input, feed): (&str, &str), (file, step): (&st
         // The feeds of an aggregate have the same name on all its inputs, and resume with it.
         let command = format!("resume {input} --name {feed}`");
         let resumed = text.replace(&command, &format!("resume {file} --name {step}`"));
-        *text =
-            Vec::from_iter(resumed.split(' ').map(|word| if word == feed { wording.as_str() } else { word })).join(" ");
+        let word = |word: &str| match word.strip_prefix(feed) {
+            Some(end @ ("" | ";")) => format!("{wording}{end}"),
+            _ => word.to_owned(),
+        };
+        *text = Vec::from_iter(resumed.split(' ').map(word)).join(" ");
     }
 }
 
@@ -45,7 +51,7 @@ mod tests {
             subject: "topic pay, plugin join_of_ord".to_owned(),
             since: 0,
             cause: "join_of_ord in partition 0 of pay is paused, unlike join_of_orders".to_owned(),
-            next_step: "run `millrace plugin resume pay --name join_of_ord`".to_owned(),
+            next_step: "fix join_of_ord; run `millrace plugin resume pay --name join_of_ord`".to_owned(),
             nodes: Vec::new(),
         };
         for input in ["ord", "pay"] {
@@ -54,6 +60,7 @@ mod tests {
         assert_eq!(problem.subject, "topic pay, input of the plugin join of ord");
         let cause = "the input of the plugin join of ord in partition 0 of pay is paused, unlike join_of_orders";
         assert_eq!(problem.cause, cause);
-        assert_eq!(problem.next_step, "run `millrace plugin resume ord --name join`");
+        let next_step = "fix the input of the plugin join of ord; run `millrace plugin resume ord --name join`";
+        assert_eq!(problem.next_step, next_step);
     }
 }
