@@ -3,6 +3,7 @@
 mod cost;
 mod deliveries;
 mod files;
+mod interruptions;
 mod jobs;
 mod letters;
 mod tools;
@@ -36,10 +37,14 @@ fn options() -> Options {
 
 /// Starts one node of Millrace with the topic, and a queue with these lines in its table.
 fn start(queue: &str) -> Option<Broker> {
+    start_with(options(), queue)
+}
+
+fn start_with(options: Options, queue: &str) -> Option<Broker> {
     if skipped_on_kafka("it has no topic files") || skipped_on_several_nodes("one node must lead all partitions") {
         return None;
     }
-    let broker = Broker::with(options());
+    let broker = Broker::with(options);
     crate::aggregates::apply(&broker, &[(TOPIC, &format!("[[queue]]\ngroup = '{GROUP}'\n{queue}"))]);
     Some(broker)
 }

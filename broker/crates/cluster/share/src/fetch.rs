@@ -4,6 +4,7 @@ use crate::deliveries::{AcquireLimit, Acquired, common, length};
 use crate::queue::{Queue, Ticket, WaitingFetch};
 use crate::read::Collected;
 use crate::session::{FetchSize, Session};
+use crate::unsent::UnsentRecords;
 use crate::{QueueError, Queues};
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
@@ -101,7 +102,8 @@ impl Queues {
             let acquired = taken.iter().flat_map(|(_, acquired)| acquired).map(|it| length(&it.offsets)).sum();
             if acquired > 0 {
                 fetch.leave_lines();
-                let sent = fetch.deliver(taken).await;
+                let unsent = fetch.unsent(&taken);
+                let sent = unsent.keep_during(fetch.deliver(taken)).await;
                 fetch_size = session.served(acquired, sent);
                 if sent > 0 {
                     break;
@@ -186,6 +188,13 @@ impl Fetch<'_> {
         taken
     }
 
+    fn unsent(&self, taken: &[(usize, Vec<Acquired>)]) -> UnsentRecords {
+        let records = taken.iter().filter_map(|(position, acquired)| {
+            Some((Arc::clone(&self.sources.get(*position)?.queue), acquired.clone()))
+        });
+        UnsentRecords { member: Arc::clone(&self.session.member), records: records.collect() }
+    }
+
     fn leave_lines(&mut self) {
         for source in self.sources.iter_mut().filter(|source| source.is_in_line) {
             source.is_in_line = false;
@@ -249,7 +258,7 @@ impl Fetch<'_> {
 /// Returns what a member gets of its acquired records. The queue gets back the others.
 fn settle(queue: &Queue, member: &str, acquired: &[Acquired], collected: Collected) -> Result<Delivered, QueueError> {
     let Collected { batches, bytes, present, absent, error, .. } = collected;
-    // A slow read can outlast the lock.
+    // A lock can have ended in spite of the renewals, for example after a step of the clock.
     let held = queue.look(|it| RangeSet::from_iter(acquired.iter().flat_map(|one| it.held_by(member, &one.offsets))));
     let present = &present & &held.unwrap_or_default();
     let unsent: Vec<_> = acquired.iter().flat_map(|it| present.gaps(&it.offsets)).collect();

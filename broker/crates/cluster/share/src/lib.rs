@@ -15,6 +15,7 @@
 //! - Records are sent only after the share coordinator has confirmed, since their request arrived, that this node has the present
 //!   state. So a former leader cannot deliver what its successor has had acknowledged.
 //! - A record that is given up is done with only after its dead letter is committed.
+//! - A delivery counts only if the member releases the record, lets its lock expire, or goes away.
 //! - The memory of a queue is bounded, however many records wait.
 //!
 //! This crate knows no request of a client.
@@ -42,6 +43,7 @@ mod scan;
 mod session;
 mod task;
 mod timetable;
+mod unsent;
 
 pub use deliveries::{Acknowledgement, Acquired};
 pub use error::QueueError;

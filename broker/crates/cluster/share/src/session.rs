@@ -1,5 +1,6 @@
 //! Share sessions: the partitions that a member fetches from this broker, and how much it gets at once.
 
+use crate::deliveries::Deliveries;
 use crate::queue::{Membership, Queue};
 use crate::{QueueError, Queues};
 use millrace_coordinator::share_state::StateKey;
@@ -125,6 +126,9 @@ impl Session {
 }
 
 /// Closes a session when it is dropped, unless another has replaced it. The connection that has opened the session keeps it.
+///
+/// A drop means that the broker has ended the connection, so the deliveries to the member do not count. If the member
+/// has ended it, the owner must call [`Self::member_left`].
 #[derive(Debug)]
 pub struct SessionGuard {
     queues: Queues,
@@ -136,11 +140,22 @@ impl SessionGuard {
     pub fn session(&self) -> Option<&Arc<Session>> {
         Some(&self.session).filter(|session| !session.is_closed())
     }
+
+    /// Returns true if the session is open, and its member has a lock on any record.
+    pub fn has_locks(&self) -> bool {
+        let has_locks = |queue: &Arc<Queue>| queue.look(|it| it.has_locks(&self.session.member)) == Some(true);
+        !self.session.is_closed() && self.queues.of_group(&self.session).iter().any(has_locks)
+    }
+
+    /// Closes the session like [`Queues::close_session`].
+    pub fn member_left(self) {
+        self.queues.close_session(&self.session);
+    }
 }
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.queues.close_session(&self.session);
+        self.queues.end_session(&self.session, Deliveries::withdraw_all);
     }
 }
 
@@ -187,8 +202,13 @@ impl Queues {
         Ok(session)
     }
 
-    /// Ends a session. The records that its member holds become available.
+    /// Ends the session of a member that has gone. The records that it holds become available. Their deliveries count
+    /// as failed, because one of them may have made the member crash.
     pub fn close_session(&self, session: &Arc<Session>) {
+        self.end_session(session, Deliveries::release_all);
+    }
+
+    fn end_session(&self, session: &Arc<Session>, take_back: fn(&mut Deliveries, &str)) {
         {
             let (mut sessions, key) =
                 (lock(&self.0.sessions), (Arc::clone(&session.group), Arc::clone(&session.member)));
@@ -198,11 +218,17 @@ impl Queues {
             sessions.remove(&key);
         }
         end(session);
+        for queue in self.of_group(session) {
+            queue.update(|deliveries, _| take_back(deliveries, &session.member));
+        }
+    }
+
+    /// Returns the queues of a session's group. The member can hold records of partitions that have left its session.
+    fn of_group(&self, session: &Session) -> Vec<Arc<Queue>> {
         let first = session.key(TopicPartition { topic: TopicId::NIL, partition: PartitionId::new(0) });
         let queues = lock(&self.0.queues);
-        for (_, queue) in queues.range(first..).take_while(|(key, _)| key.group == session.group) {
-            queue.update(|deliveries, _| deliveries.release_all(&session.member));
-        }
+        let of_group = queues.range(first..).take_while(|(key, _)| key.group == session.group);
+        of_group.map(|(_, queue)| Arc::clone(queue)).collect()
     }
 }
 

@@ -599,7 +599,8 @@ impl<S: Stream, V: Service> Connection<S, V> {
             self.check_progress(silent)?;
             self.notice_end(cx);
             let idle = self.shared.options.max_idle.filter(|_| self.started.is_empty());
-            if let Some(idle) = idle.filter(|idle| silent >= *idle) {
+            // A consumer of a queue sends nothing while it works on a long job.
+            if let Some(idle) = idle.filter(|idle| silent >= *idle && !self.info.has_record_locks()) {
                 return Err(Closed::Idle(idle));
             }
             if silent >= IDLE && !self.idle {
@@ -629,6 +630,11 @@ impl<S: Stream, V: Service> Future for Connection<S, V> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let closed = ready!(self.poll_closed(cx));
+        if matches!(closed, Closed::ByClient | Closed::Io(_)) {
+            // An unanswered fetch first returns the records that it has not sent.
+            self.started.clear();
+            self.info.client_left();
+        }
         let ConnectionInfo { id, peer, .. } = &*self.info;
         match closed {
             Closed::ByClient => tracing::debug!(id, %peer, "connection closed by the client"),

@@ -11,6 +11,7 @@ use millrace_login::{Basis, Channel, Presence};
 use millrace_model::{Offset, TopicPartition, lock};
 use millrace_partition::Prefetcher;
 use millrace_protocol::{ApiKey, RequestHeader};
+use millrace_share::SessionGuard;
 use millrace_storage::FileSlice;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,7 +43,7 @@ pub struct ConnectionInfo {
     /// The fetch session of the connection; `None` while a request uses it.
     pub(super) session: Mutex<Option<Session>>,
     /// The share sessions that it has opened. They end with it.
-    pub(super) share_sessions: Mutex<Vec<millrace_share::SessionGuard>>,
+    pub(super) share_sessions: Mutex<Vec<SessionGuard>>,
     /// The name and the version of the client's library, if it has said them.
     pub(super) software: OnceLock<(String, String)>,
     /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
@@ -110,6 +111,16 @@ impl ConnectionInfo {
             presence.log_in(caller.clone(), basis);
         }
         self.set_caller(caller);
+    }
+
+    /// Returns true if a member of a share group has locks on records through this connection.
+    pub(super) fn has_record_locks(&self) -> bool {
+        lock(&self.share_sessions).iter().any(SessionGuard::has_locks)
+    }
+
+    /// Closes the share sessions of a client that has gone. The deliveries of the records that it holds count as failed.
+    pub(super) fn client_left(&self) {
+        lock(&self.share_sessions).drain(..).for_each(SessionGuard::member_left);
     }
 
     /// Returns the name of the listener whose addresses the responses have.

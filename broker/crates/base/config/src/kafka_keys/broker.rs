@@ -87,7 +87,7 @@ pub(super) static BROKER: &[Key] = &[
     key("compression.zstd.level", Int, Some("3"), Between(-131072, 22), Acts, true, "The level for topics that the broker compresses with zstd."),
     key("config.providers", List, Some(""), Any, Refused, true, ""),
     key("connection.failed.authentication.delay.ms", Int, Some("100"), AtLeast(0), Acts, false, "The time before a client is told that its login has failed."),
-    key("connections.max.idle.ms", Long, Some("600000"), Any, Acts, false, "A connection without requests for this long is closed."),
+    key("connections.max.idle.ms", Long, Some("600000"), Any, Acts, false, "A connection without requests for this long is closed, unless it holds locks on records of a queue."),
     key("connections.max.reauth.ms", Long, Some("0"), Any, Acts, false, "The time after which a client must authenticate again; 0 for never."),
     key("controlled.shutdown.enable", Bool, Some("true"), Any, Ignored, false, ""),
     key("controller.listener.names", List, None, Any, Acts, false, "The listeners that are not opened, because the nodes use the port of the table [cluster]."),

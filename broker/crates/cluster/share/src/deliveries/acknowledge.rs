@@ -5,6 +5,7 @@ use crate::QueueError;
 use millrace_coordinator::runtime::machine::{Now, Tick};
 use millrace_model::Offset;
 use std::ops::Range;
+use std::sync::Arc;
 
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
@@ -85,10 +86,7 @@ impl Deliveries {
                     GAP | ACCEPT => self.set(range, None),
                     RELEASE => self.fail(range, count, Some(now)),
                     REJECT => self.give_up(range, count, Cause::Rejected),
-                    _ => {
-                        let until = now.tick.saturating_add(self.settings.lock.as_millis() as u64);
-                        self.set(range, Some(State::Held { count, member, until }));
-                    }
+                    _ => self.renew(&member, &range, now),
                 }
                 self.unstored.is_urgent |= kind != RENEW;
             }
@@ -177,7 +175,25 @@ impl Deliveries {
         self.next_expiry = ends.min().unwrap_or(Tick::MAX);
     }
 
-    /// Ends the deliveries to a member whose session has ended. It may never have seen the records, so they have no backoff.
+    /// Restarts the locks that a member has on these records.
+    pub fn renew(&mut self, member: &Arc<str>, offsets: &Range<Offset>, now: Now) {
+        let until = now.tick.saturating_add(self.settings.lock.as_millis() as u64);
+        for (range, count) in self.held(offsets, |holder, _| *holder == **member) {
+            self.set(range, Some(State::Held { count, member: Arc::clone(member), until }));
+        }
+    }
+
+    /// Returns true if a member has a lock on any record.
+    pub fn has_locks(&self, member: &str) -> bool {
+        self.counts.held > 0 && self.held_by(member, &(Offset::ZERO..self.end)).next().is_some()
+    }
+
+    /// Takes back all records of a member. Their deliveries do not count.
+    pub fn withdraw_all(&mut self, member: &str) {
+        self.withdraw(member, &(Offset::ZERO..self.end), true);
+    }
+
+    /// Ends the deliveries to a member that has gone. It may never have seen the records, so they have no backoff.
     pub fn release_all(&mut self, member: &str) {
         for (range, count) in self.held(&(Offset::ZERO..self.end), |holder, _| holder == member) {
             self.fail(range, count, None);

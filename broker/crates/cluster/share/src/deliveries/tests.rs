@@ -265,3 +265,39 @@ fn a_record_that_fails_again_and_again_is_at_last_delivered_alone() {
     }
     assert_eq!((sizes, world.queue.counts().dying), (vec![20, 20, 20, 10, 1], 1));
 }
+
+/// Returns a world with this many available records.
+fn world_with(records: i64) -> World {
+    let (mut world, all) = (World::new(1), Offset::ZERO..Offset::new(records));
+    world.queue.admit(&[(all.clone(), When::AtOnce)], &[], all.end, world.now());
+    world
+}
+
+fn take(world: &mut World, member: &str, records: i64) -> Vec<Acquired> {
+    let limit = AcquireLimit { records, to_batch_end: records, has_others: false };
+    world.queue.acquire(&member.into(), limit, Offset::new(i64::MAX), world.now())
+}
+
+#[test]
+fn records_that_the_broker_takes_back_keep_their_deliveries() {
+    let mut world = world_with(4);
+    let first = take(&mut world, "a", 2);
+    take(&mut world, "b", 2);
+    for _ in 0..2 * settings().delivery_limit {
+        world.queue.withdraw_all("a");
+        assert_eq!(["a", "b"].map(|member| world.queue.has_locks(member)), [false, true]);
+        assert_eq!(take(&mut world, "a", 4), first);
+    }
+}
+
+#[test]
+fn a_renewal_restarts_only_the_locks_of_its_member() {
+    let mut world = world_with(4);
+    take(&mut world, "a", 2);
+    take(&mut world, "b", 2);
+    world.tick += 1_500;
+    world.queue.renew(&"a".into(), &(Offset::ZERO..Offset::new(4)), world.now());
+    world.tick += 1_500;
+    world.queue.advance(world.now());
+    assert_eq!(["a", "b"].map(|member| world.queue.has_locks(member)), [true, false]);
+}

@@ -1,6 +1,7 @@
 //! ShareFetch (78), versions 1 and 2: a member of a share group acknowledges records, and gets further ones.
 //!
 //! - The session has the partitions. It ends with its connection, and the member's records then become available.
+//!   Their deliveries count only if the client has ended it.
 //! - Version 2 adds a mode in which `max_records` is exact (KIP-1206), and renewals of locks (KIP-1222).
 //! - `batch_size` is a hint on how Kafka stores its locks. It has no effect here.
 
