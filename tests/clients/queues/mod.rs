@@ -2,6 +2,7 @@
 
 mod cost;
 mod deliveries;
+mod fetches;
 mod files;
 mod interruptions;
 mod jobs;

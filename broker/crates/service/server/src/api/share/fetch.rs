@@ -3,6 +3,8 @@
 //! - The session has the partitions. It ends with its connection, and the member's records then become available.
 //!   Their deliveries count only if the client has ended it.
 //! - Version 2 adds a mode in which `max_records` is exact (KIP-1206), and renewals of locks (KIP-1222).
+//! - Unlike in Kafka, a `max_records` below the default of the clients is exact in both modes. librdkafka cannot ask for
+//!   the exact one. All clients drop the records of a batch that are not acquired.
 //! - `batch_size` is a hint on how Kafka stores its locks. It has no effect here.
 
 use super::wire::{self, CLOSE, OPEN, Refusal, invalid, refusal};
@@ -22,6 +24,9 @@ use std::time::Duration;
 
 /// The mode in which a member gets no more records than it asks for.
 const RECORD_LIMIT: i8 = 1;
+/// The default of `max.poll.records` in Java and librdkafka. A member that asks for this many or more can get the rest
+/// of a batch, too, which saves sending that batch again.
+const DEFAULT_MAX_RECORDS: i32 = 500;
 /// The longest wait. Until its end, the records of a member that has gone stay locked.
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
@@ -86,7 +91,7 @@ fn limits(cx: &RequestContext, request: &ShareFetchRequest, allowance: Option<u3
         min_bytes: positive(request.min_bytes).min(max_bytes),
         max_bytes,
         max_records: positive(request.max_records),
-        is_exact: request.share_acquire_mode == RECORD_LIMIT,
+        is_exact: request.share_acquire_mode == RECORD_LIMIT || request.max_records < DEFAULT_MAX_RECORDS,
     }
 }
 
