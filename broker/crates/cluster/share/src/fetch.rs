@@ -1,6 +1,7 @@
 //! A fetch of a member: waits in the lines of its queues, takes its share of their records, and reads them.
 
 use crate::deliveries::{AcquireLimit, Acquired, common, length};
+use crate::min_bytes::{Amount, thresholds};
 use crate::queue::{Queue, Ticket, WaitingFetch};
 use crate::read::Collected;
 use crate::session::{FetchSize, Session};
@@ -14,10 +15,7 @@ use rangemap::RangeSet;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout_at};
-
-/// The pause between two looks at whether a fetch would get its `min_bytes`.
-const MIN_BYTES_POLL: Duration = Duration::from_millis(5);
+use tokio::time::{Instant, timeout_at};
 
 /// What a fetch asks for.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +49,7 @@ struct Source {
     queue: Arc<Queue>,
     /// The first exchange with the share coordinator that has begun after the request arrived.
     ticket: Ticket,
-    /// True while the fetch has a place in its line.
+    /// True while the fetch has a place in its line, or among its watchers.
     is_in_line: bool,
 }
 
@@ -93,8 +91,8 @@ impl Queues {
         // Each fetch begins with another partition, so that none is starved.
         let (last, first) = partitions.split_at(number.checked_rem(partitions.len()).unwrap_or(0));
         first.iter().chain(last).for_each(|at| fetch.add(*at));
-        while fetch.lacks_min_bytes() && !fetch.is_urgent() && Instant::now() < deadline {
-            sleep_until(deadline.min(Instant::now() + MIN_BYTES_POLL)).await;
+        if limits.min_bytes > 1 {
+            fetch.await_min_bytes(deadline).await;
         }
         while !partitions.is_empty() && !session.is_closed() {
             fetch.replace_closed();
@@ -150,17 +148,30 @@ impl Fetch<'_> {
         self.results.values().any(|result| result.as_ref().is_err_and(is_moved))
     }
 
-    fn lacks_min_bytes(&self) -> bool {
-        let FetchLimits { min_bytes, max_records, .. } = self.limits;
-        let available = || self.sources.iter().map(|source| (&source.queue, source.queue.share().1));
-        min_bytes > 1
-            && available().map(|(queue, records)| queue.bytes_of(records)).sum::<i64>() < min_bytes.into()
-            && available().map(|(_, records)| records).sum::<i64>() < max_records.into()
+    /// Waits until the queues have enough records, the client needs new metadata, or the time is over.
+    async fn await_min_bytes(&mut self, deadline: Instant) {
+        let goal = Amount { records: self.limits.max_records.into(), bytes: self.limits.min_bytes.into() };
+        while !self.is_urgent() && Instant::now() < deadline && self.watch(goal) {
+            drop(timeout_at(deadline, self.waiting.notified()).await);
+            self.replace_closed();
+        }
+    }
+
+    /// Returns false if the queues have enough records. Otherwise they will wake the fetch when they may have.
+    fn watch(&mut self, goal: Amount) -> bool {
+        let available = |Source { queue, .. }: &Source| queue.look(|it| queue.available(it)).unwrap_or_default();
+        let available = Vec::from_iter(self.sources.iter().map(available));
+        let Some(thresholds) = thresholds(&available, goal) else { return false };
+        for (source, threshold) in self.sources.iter_mut().zip(thresholds) {
+            source.is_in_line = true;
+            source.queue.watch(&self.waiting, threshold);
+        }
+        true
     }
 
     /// Takes the member's share of the records. Returns them with the positions of their sources.
     fn acquire(&mut self, fetch_size: FetchSize) -> Vec<(usize, Vec<Acquired>)> {
-        let share = (self.sources.iter().map(|source| source.queue.share().0).sum::<i64>() + 999) / 1000;
+        let share = (self.sources.iter().map(|source| source.queue.share()).sum::<i64>() + 999) / 1000;
         let (mut fair, mut asked) = (fetch_size.records(share), i64::from(self.limits.max_records));
         let (mut bytes, mut taken) = (i64::from(self.limits.max_bytes), Vec::new());
         for (position, source) in self.sources.iter_mut().enumerate() {

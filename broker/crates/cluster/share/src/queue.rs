@@ -4,6 +4,7 @@
 //! [task](crate::task).
 
 use crate::deliveries::{Acknowledgement, AcquireLimit, Acquired, Deliveries};
+use crate::min_bytes::{Amount, Watchers};
 use crate::reader::ViewReader;
 use crate::{QueueContext, QueueError, Session};
 use millrace_access::Caller;
@@ -31,6 +32,8 @@ pub(crate) struct QueueState {
     pub obstacle: Option<QueueError>,
     /// The fetches that wait for records. They get them in this order.
     line: VecDeque<WaitingFetch>,
+    /// The fetches that wait for their `min_bytes` before they get in line.
+    watchers: Watchers,
     /// The number of sessions that fetch from it.
     pub members: usize,
     /// The member for which the plugins of a view run, also when they make a dead letter.
@@ -113,6 +116,7 @@ impl Queue {
         let mut state = lock(&self.state);
         state.deliveries = None;
         state.line.drain(..).for_each(|waiting| waiting.notify_one());
+        state.watchers.wake(Amount::ENOUGH);
     }
 
     /// Reads the deliveries. Returns `None` if the queue has none.
@@ -128,10 +132,12 @@ impl Queue {
     pub fn update_state<T>(&self, change: impl FnOnce(&mut QueueState, Now) -> T) -> T {
         let (mut state, now) = (lock(&self.state), self.now());
         let result = change(&mut state, now);
-        let QueueState { deliveries: Some(deliveries), line, begun, wanted, next_tick, .. } = &mut *state else {
+        let QueueState { deliveries: Some(deliveries), line, watchers, begun, wanted, next_tick, .. } = &mut *state
+        else {
             return result;
         };
         deliveries.advance(now);
+        watchers.wake(self.available(deliveries));
         let signals = &self.signals;
         let due = [
             (line.front().map(|waiting| &**waiting), deliveries.has_records()),
@@ -179,14 +185,29 @@ impl Queue {
         })
     }
 
-    /// Returns a member's share of the records that can be in flight, in thousandths of a record, and the number of those that are
-    /// available.
-    pub fn share(&self) -> (i64, i64) {
+    /// Returns a member's share of the records that can be in flight, in thousandths of a record.
+    pub fn share(&self) -> i64 {
         let state = lock(&self.state);
-        let Some(deliveries) = &state.deliveries else { return (0, 0) };
+        let Some(deliveries) = &state.deliveries else { return 0 };
         let counts = deliveries.counts();
         let all = (counts.available + counts.held).min(deliveries.settings.max_locks);
-        (1000 * all / state.members.max(1) as i64, counts.available)
+        1000 * all / state.members.max(1) as i64
+    }
+
+    /// Returns the amount of available records. It is enough for any fetch if the queue opens no more of them.
+    pub fn available(&self, deliveries: &Deliveries) -> Amount {
+        match deliveries.counts().available {
+            1.. if !deliveries.needs_records() => Amount::ENOUGH,
+            records => Amount { records, bytes: self.bytes_of(records) },
+        }
+    }
+
+    /// Wakes a fetch once when this amount is available, or the queue has ended.
+    pub fn watch(&self, waiting: &WaitingFetch, threshold: Amount) {
+        self.update_state(|state, _| state.watchers.set(waiting, threshold));
+        if self.is_closed() {
+            waiting.notify_one();
+        }
     }
 
     /// Locks records for a member if no other fetch waits before it. Without records, the fetch keeps or gets a place in the line.
@@ -214,7 +235,10 @@ impl Queue {
 
     /// Takes a fetch out of the line. The next one gets what it has left.
     pub fn leave(&self, waiting: &WaitingFetch) {
-        self.update_state(|state, _| state.line.retain(|other| !Arc::ptr_eq(other, waiting)));
+        self.update_state(|state, _| {
+            state.line.retain(|other| !Arc::ptr_eq(other, waiting));
+            state.watchers.remove(waiting);
+        });
     }
 }
 
