@@ -7,6 +7,7 @@ mod files;
 mod interruptions;
 mod jobs;
 mod letters;
+mod stalls;
 mod tools;
 
 use crate::commands::done;

@@ -25,6 +25,7 @@ const IDLE_MS: u64 = 90_000;
 const STATELESS_IDLE_MS: u64 = 6_000;
 /// The time for which an event stays in the list of problems.
 pub(crate) const LISTED_FOR: Duration = Duration::from_secs(3600);
+const FIX_STATE_TOPIC: &str = "fix the problems of the topic __share_group_state that `millrace status` lists";
 
 /// What the parts of a queue's task share.
 pub(crate) struct Task {
@@ -76,6 +77,15 @@ pub(crate) fn longer(pause: Duration) -> Duration {
     (2 * pause).clamp(Duration::from_millis(5), TICK)
 }
 
+/// Returns the next step for a queue that cannot start.
+const fn remedy(error: &QueueError, is_retriable: bool) -> &'static str {
+    match error {
+        QueueError::NoState(_) if is_retriable => FIX_STATE_TOPIC,
+        QueueError::NoState(_) => "stop all consumers of the group and start them again, which creates a new state",
+        _ => "fix the problems of the disk or of the partition that `millrace status` lists",
+    }
+}
+
 impl Task {
     pub fn slot(&self, code: Code) -> Slot {
         self.queues.context().node.cluster.problems().slot(code, subject(&self.queue, &self.topic))
@@ -93,8 +103,9 @@ impl Task {
     /// Reads the stored state until that succeeds. Returns it without its batches.
     async fn load(&self) -> Result<ShareState, QueueError> {
         let (context, queue, mut pause) = (self.queues.context(), &self.queue, Duration::ZERO);
+        let (began, stalled) = (Instant::now(), self.slot(Code::QueueStalled));
         let mut stored = loop {
-            let obstacle =
+            let (error, is_retriable) =
                 match context.states.run(&queue.key, Operation::Read { leader_epoch: queue.epoch.get() }).await {
                     Ok(stored) if stored.start >= 0 => break stored,
                     Ok(stored) if stored.start == FROM_BEGINNING => {
@@ -102,12 +113,22 @@ impl Task {
                     }
                     Ok(stored) => match self.first_offset().await {
                         Ok(start) => break ShareState { start: start.get(), ..stored },
-                        Err(error) => Some(error),
+                        Err(error) => (error, false),
                     },
                     Err(StateError::FencedLeaderEpoch) => return Err(QueueError::NotLeader),
-                    Err(error) => (!error.is_retriable()).then(|| QueueError::NoState(error.to_string())),
+                    Err(error) => (QueueError::NoState(error.to_string()), error.is_retriable()),
                 };
-            lock(&queue.state).obstacle = obstacle;
+            let has_members = queue.update_state(|state, _| {
+                state.obstacle = (!is_retriable).then(|| error.clone());
+                state.members > 0
+            });
+            // Without members, a missing state only means that the group has not begun to read.
+            if began.elapsed() >= context.options.write_timeout && (is_retriable || has_members) {
+                let cause = format!("the share group gets no records, because {error}");
+                stalled.report(cause, remedy(&error, is_retriable));
+            } else {
+                stalled.clear();
+            }
             pause = longer(pause);
             sleep(pause).await;
         };
@@ -160,10 +181,9 @@ impl Task {
                 Err(error) if !error.is_retriable() => return Err(QueueError::Replaced),
                 Err(error) => {
                     if pause >= TICK {
-                        let next = "fix the problems of the topic __share_group_state that `millrace status` lists";
                         let cause =
                             format!("the share group gets no records, because its state cannot be stored: {error}");
-                        stalled.report(cause, next);
+                        stalled.report(cause, FIX_STATE_TOPIC);
                     }
                     pause = longer(pause);
                     sleep(pause).await;
@@ -234,7 +254,7 @@ impl Task {
                 trimmed = Instant::now();
                 self.trim();
                 queue.update(Deliveries::shorten_backoffs);
-                match queue.look(|it| it.is_full() && it.counts().available == 0) {
+                match queue.look(|it| it.is_stalled(queue.readable_end(it), queue.now())) {
                     Some(true) => full.report(
                         "the share group gets no new records from this partition, because too many earlier records are \
                          waiting for their backoff to end or to be written to the dead-letter topic",

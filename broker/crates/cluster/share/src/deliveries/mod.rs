@@ -184,6 +184,18 @@ impl Deliveries {
         self.open.len() as i64 >= FULL
     }
 
+    /// Returns true if records before `upto` could be delivered, but the queue is too full to deliver any.
+    pub fn is_stalled(&self, upto: Offset, now: Now) -> bool {
+        let is_due = self.timetable.next_time().is_some_and(|time| time <= now.earliest);
+        let has_backlog = self.counts.available > 0 || self.end < upto || is_due;
+        self.is_full() && has_backlog && self.next_available(self.spare_entries() > 0).is_none()
+    }
+
+    /// Returns the number of entries that deliveries may add. Each held record can become an entry of its own.
+    fn spare_entries(&self) -> i64 {
+        MOST_RANGES - self.open.len() as i64 - self.counts.held
+    }
+
     /// Returns true if the next records of the log should be looked at.
     pub fn needs_records(&self) -> bool {
         self.counts.available < self.settings.max_locks && !self.is_full()
@@ -224,8 +236,7 @@ impl Deliveries {
 
     /// Locks the first available records before `upto` for a member.
     pub fn acquire(&mut self, member: &Arc<str>, limit: AcquireLimit, upto: Offset, now: Now) -> Vec<Acquired> {
-        // Each held record can become an entry of its own.
-        let entries = MOST_RANGES - self.open.len() as i64 - self.counts.held;
+        let entries = self.spare_entries();
         let mut room = limit.records.min(self.settings.max_locks - self.counts.held).min(entries.max(1));
         let mut spare = limit.to_batch_end.min(entries) - room;
         let until = now.tick.saturating_add(self.settings.lock.as_millis() as u64);

@@ -301,3 +301,33 @@ fn a_renewal_restarts_only_the_locks_of_its_member() {
     world.queue.advance(world.now());
     assert_eq!(["a", "b"].map(|member| world.queue.has_locks(member)), [true, false]);
 }
+
+/// Releases every second record and accepts the others, until the queue delivers no more.
+fn release_every_second(world: &mut World) {
+    loop {
+        let is_stalled = world.queue.is_stalled(world.queue.end(), world.now());
+        let Some(Acquired { offsets, .. }) = take(world, "a", 10).pop() else { return };
+        assert!(!is_stalled, "{offsets:?} are delivered");
+        let types = (offsets.start.get()..offsets.end.get()).map(|offset| if offset % 2 == 0 { 1 } else { 2 });
+        let all = Acknowledgement { first: offsets.start, last: offsets.end.plus(-1), types: types.collect() };
+        world.queue.acknowledge("a", &[all], world.now()).unwrap();
+    }
+}
+
+#[test]
+fn a_queue_without_room_for_its_available_records_is_stalled_until_a_backoff_ends() {
+    let mut world = world_with(1_000);
+    release_every_second(&mut world);
+    assert!(world.queue.counts().available > 0 && world.queue.is_stalled(world.queue.end(), world.now()));
+    world.tick += 2 * BACKOFF_MS as u64;
+    world.queue.advance(world.now());
+    assert!(!world.queue.is_stalled(world.queue.end(), world.now()));
+}
+
+#[test]
+fn a_full_queue_is_stalled_only_if_further_records_exist() {
+    let mut world = world_with(250);
+    release_every_second(&mut world);
+    assert!(world.queue.is_full());
+    assert_eq!([250, 251].map(|end| world.queue.is_stalled(Offset::new(end), world.now())), [false, true]);
+}
