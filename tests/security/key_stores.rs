@@ -164,8 +164,47 @@ fn the_stores_of_keytool_are_read_and_a_user_has_the_name_that_java_prints() {
     let name = files.text("name.txt");
     assert!(name.contains("CN=M\u{fc}ller\\, A.") && name.contains("1.2.840.113549.1.9.1=#160b"), "{name}");
     assert_eq!(meet("own.p12", "trust.p12").as_ref(), Ok(&name));
-    assert_eq!(meet("own.p12", "own.p12"), Ok(name));
-    let error = meet("own.jks", "trust.p12").unwrap_err();
-    let expected = format!("keytool -importkeystore -srckeystore {}", files.0.path().join("own.jks").display());
-    assert!(error.contains(&expected), "{error}");
+    assert_eq!(meet("own.p12", "own.p12").as_ref(), Ok(&name));
+    assert_eq!(meet("own.jks", "trust.p12"), Ok(name));
+}
+
+const JKS: &str = r#"
+keytool() { command keytool -J-XX:TieredStopAtLevel=1 -storetype JKS -storepass secret -noprompt "$@"; }
+keytool -genkeypair -keystore own.jks -alias root -keypass of-the-root -keyalg EC -dname CN=root -ext bc:c
+keytool -genkeypair -keystore own.jks -alias node -keypass of-the-key -keyalg RSA -dname CN=node -ext san=dns:localhost \
+    -signer root -signerkeypass of-the-root
+keytool -exportcert -keystore own.jks -alias root -file root.der
+keytool -importcert -keystore trust.jks -file root.der
+head -c -30 own.jks > cut.jks
+printf '\xce\xce\xce\xce' > own.jceks
+"#;
+
+#[needs(java)]
+#[test]
+fn a_jks_store_is_read_as_java_reads_it() {
+    let files = Files::made_by("java", JKS);
+    let meet = |own, trusted, [of_store, of_key, of_trusted]: [&str; 3]| {
+        files.handshake(&[
+            (KEYSTORE, own),
+            (TRUSTSTORE, trusted),
+            ("ssl.keystore.password", of_store),
+            ("ssl.key.password", of_key),
+            ("ssl.truststore.password", of_trusted),
+        ])
+    };
+    let right = ["secret", "of-the-key", "secret"];
+    // A trust store needs no password, and none for the keys in it.
+    for (trusted, password) in [("trust.jks", "secret"), ("trust.jks", ""), ("own.jks", "secret")] {
+        assert_eq!(meet("own.jks", trusted, ["secret", "of-the-key", password]).as_deref(), Ok("CN=node"));
+    }
+    for (own, passwords, expected) in [
+        ("own.jks", ["wrong", "of-the-key", "secret"], "the password is wrong, or it is damaged; check ssl.keystore"),
+        ("own.jks", ["secret", "", "secret"], "the password of its private key is missing or wrong"),
+        ("own.jks", ["secret", "of-the-key", "wrong"], "check ssl.truststore.password"),
+        ("cut.jks", right, "damaged or incomplete"),
+        ("own.jceks", right, "keytool -importkeystore -srckeystore /"),
+    ] {
+        let error = meet(own, "trust.jks", passwords).unwrap_err();
+        assert!(error.contains(expected), "{own} {passwords:?}: {error}");
+    }
 }

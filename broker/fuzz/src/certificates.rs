@@ -22,5 +22,13 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         issued.keystore().into_bytes(),
         issued.keystore().replace("PRIVATE", "ENCRYPTED PRIVATE").into_bytes(),
         der.to_vec(),
+        jks(&der),
     ]
+}
+
+/// Returns a JKS store with one certificate, whose alias and type are empty.
+fn jks(certificate: &[u8]) -> Vec<u8> {
+    let head = [0xfeed_feed_u32, 2, 1, 2].map(u32::to_be_bytes).concat();
+    let length = u32::try_from(certificate.len()).unwrap().to_be_bytes();
+    [head.as_slice(), &[0; 12], &length, certificate, &[0; 20]].concat()
 }

@@ -57,6 +57,7 @@ fn key_pair(Stores { certificate, key, password, .. }: &Stores) -> Result<Option
     let (mut certificates, mut keys) = (Vec::<Certificate>::new(), Vec::new());
     for store in [certificate, key] {
         let entries = entries(store, password)?;
+        entries.check_keys(&password.setting).map_err(|reason| unusable(store, reason))?;
         certificates.extend(entries.certificates.into_iter().chain(entries.chains));
         keys.extend(entries.keys);
     }

@@ -1,8 +1,8 @@
 //! Certificates and keys, and the TLS configurations of servers and clients that are made of them.
 //!
 //! ```text
-//! TlsSettings ─▶ store: PEM, PKCS#12 ─┬─▶ key_pair: the key with its chain ─┬─▶ Client
-//!                                     └─▶ trust: checks the other side ─────┴─▶ Server ─▶ mapping: the name of a client
+//! TlsSettings ─▶ store: PEM, PKCS#12, JKS ─┬─▶ key_pair: the key with its chain ─┬─▶ Client
+//!                                          └─▶ trust: checks the other side ─────┴─▶ Server ─▶ mapping: the name of a client
 //! ```
 //!
 //! `revocations` has the lists of revoked certificates, which `trust` and each open [`Socket`] consult.
@@ -27,6 +27,7 @@ mod connector_trust;
 mod endpoint;
 mod error;
 mod hash;
+mod jks;
 mod key_pair;
 mod mapping;
 mod material;

@@ -49,7 +49,9 @@ impl Material {
     /// Returns the own key with its certificate, which is valid now.
     pub(crate) fn key_pair(&self) -> Result<Option<KeyPair>, TlsError> {
         let Some(store) = &self.settings.keystore else { return Ok(None) };
-        let Entries { mut certificates, chains, mut keys } = entries(store, &self.keystore)?;
+        let own = entries(store, &self.keystore)?;
+        own.check_keys(store.password_key()).map_err(|reason| TlsError::of_store(store, reason))?;
+        let Entries { mut certificates, chains, mut keys, .. } = own;
         certificates.extend(chains);
         if let Some(separate) = &self.settings.private_key {
             keys = entries(separate, &self.private_key)?.keys;

@@ -1,6 +1,7 @@
-//! Reads the certificates and private keys of a store, whose content shows its format: PEM, PKCS#12, or one certificate or key in DER.
+//! Reads the certificates and private keys of a store, whose content shows its format: PEM, PKCS#12, JKS, or one certificate or key in DER.
 
 use crate::certificate::Certificate;
+use crate::jks::{self, JavaKeyStore};
 use crate::pem::{self, element};
 use crate::rustls::pki_types::PrivateKeyDer;
 use p12_keystore::error::Error as Pkcs12Error;
@@ -12,9 +13,21 @@ use std::cell::Cell;
 pub struct Entries {
     /// The certificates that count if it is a trust store.
     pub(crate) certificates: Vec<Certificate>,
-    /// The certificates that a PKCS#12 store has only as the chain of a key. As in Java, they are not trusted.
+    /// The certificates that a PKCS#12 or JKS store has only as the chain of a key. As in Java, they are not trusted.
     pub(crate) chains: Vec<Certificate>,
     pub(crate) keys: Vec<PrivateKeyDer<'static>>,
+    /// True if a JKS store has a key that no password decrypts. It can still serve as a trust store.
+    has_locked_key: bool,
+}
+
+impl Entries {
+    /// Fails with the reason if the store has no key but one that its passwords do not decrypt.
+    pub(crate) fn check_keys(&self, password_key: &str) -> Result<(), String> {
+        match self.has_locked_key && self.keys.is_empty() {
+            true => Err(format!("the password of its private key is missing or wrong; check {password_key}")),
+            false => Ok(()),
+        }
+    }
 }
 
 /// Reads a store. `password_key` is the name of the setting for the passwords.
@@ -22,34 +35,39 @@ pub struct Entries {
 /// # Errors
 /// Fails with the cause and the next step, in which FILE stands for the store.
 pub fn parse(content: &[u8], passwords: &[String], password_key: &str) -> Result<Entries, String> {
-    read(content, |archive| decrypt(archive, passwords, password_key, &Pkcs12Limits::default()))
+    read(content, (passwords, password_key), |archive| {
+        decrypt(archive, passwords, password_key, &Pkcs12Limits::default())
+    })
 }
 
 /// Reads the store of a guest, whose limits cannot interrupt the host. So the work of decryption is limited to about a second, and
 /// scrypt, which may take a gigabyte, is refused.
 pub(crate) fn parse_of_guest(content: &[u8], passwords: &[String], password_key: &str) -> Result<Entries, String> {
     let (limits, is_second) = (Pkcs12Limits::default().max_kdf_cost(3_000_000).allow_scrypt(false), Cell::new(false));
-    read(content, |archive| match is_second.replace(true) {
+    read(content, (passwords, password_key), |archive| match is_second.replace(true) {
         true => Err("it has several encrypted keys; keep only the one that is used".to_owned()),
         false => decrypt(archive, passwords, password_key, &limits),
     })
 }
 
-fn read(content: &[u8], open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> Result<Entries, String> {
+fn read(
+    content: &[u8],
+    (passwords, password_key): (&[String], &str),
+    open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>,
+) -> Result<Entries, String> {
     let text = pem::text(content);
     match content {
-        [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
-            Err("it is a JKS or JCEKS store; convert it with: \
+        _ if content.starts_with(&jks::MAGIC) => of_jks(JavaKeyStore::parse(content, passwords, password_key)?),
+        [0xce, 0xce, 0xce, 0xce, ..] => Err("it is a JCEKS store; convert it with: \
                  keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12"
-                .to_owned())
-        }
+            .to_owned()),
         _ if text.contains("-----BEGIN ") => of_pem(&text, open),
         [0x30, ..] => match Certificate::parse(content) {
             Some(certificate) => Ok(Entries { certificates: vec![certificate], ..Entries::default() }),
             None => of_der(content, open),
         },
         _ if text.trim().is_empty() => Err("it is empty".to_owned()),
-        _ => Err("it is neither PEM (with lines like -----BEGIN CERTIFICATE-----) nor PKCS#12".to_owned()),
+        _ => Err("it is neither PEM (with lines like -----BEGIN CERTIFICATE-----) nor PKCS#12 nor JKS".to_owned()),
     }
 }
 
@@ -101,6 +119,15 @@ fn of_archive(archive: &Pkcs12Archive) -> Result<Entries, String> {
         list.push(certificate(bag.cert.as_der())?);
     }
     Ok(entries)
+}
+
+fn of_jks(store: JavaKeyStore<'_>) -> Result<Entries, String> {
+    Ok(Entries {
+        certificates: store.trusted.into_iter().map(certificate).collect::<Result<_, _>>()?,
+        chains: store.issuers.into_iter().map(certificate).collect::<Result<_, _>>()?,
+        has_locked_key: store.keys.iter().any(Option::is_none),
+        keys: store.keys.into_iter().flatten().map(|key| PrivateKeyDer::Pkcs8(key.into())).collect(),
+    })
 }
 
 fn certificate(der: &[u8]) -> Result<Certificate, String> {

@@ -136,7 +136,7 @@ impl TlsSettings {
     pub(crate) fn resolve(keys: &BrokerKeys) -> Result<Self, KeyError> {
         let settings = Self::read(&|name| keys.get(name))?;
         if settings.keystore.is_none() {
-            let reason = "TLS needs a certificate and its key; set ssl.keystore.location to a PEM or PKCS#12 file";
+            let reason = "TLS needs a certificate and its key; set ssl.keystore.location to a PEM, PKCS#12 or JKS file";
             return Err(conflict("listeners", reason.to_owned()));
         }
         let prefers_spiffe_ids = keys.flag("ssl.principal.spiffe.enable")?;
