@@ -43,6 +43,23 @@ fn what_has_stopped_for_a_right_of_its_owner_stays_stopped_in_another_cluster() 
 }
 
 #[test]
+fn a_view_a_plugin_at_the_produce_stage_and_the_dead_letters_of_a_queue_keep_their_owner() {
+    let (old, new) = (Site::start(), Site::start());
+    let mask = "[[plugin]]\nuse = 'mask-fields'\nconfig.fields = ['email']";
+    let topic = format!("[topic]\nname = 'orders'\n{mask}\nstage = 'produce'");
+    let view = format!("[topic]\nname = 'public'\nkind = 'view'\nof = 'orders'\n{mask}\nstage = 'fetch'");
+    let queue = "[topic]\nname = 'jobs'\n[[queue]]\ngroup = 'workers'\ndead-letter-topic = 'dlq.jobs'";
+    old.grant("alice", &["all topic *", "all group workers"]);
+    old.apply("alice", &[&topic, &view, queue]);
+    old.grant("alice", &["describe topic orders"]);
+    let bundle = export(&old);
+    assert_eq!(bundle.to_string().matches(r#"owner = \"User:alice\""#).count(), 3, "{bundle}");
+
+    new.ok("admin", "POST /v1/apply", &bundle);
+    assert_eq!(export(&new), bundle);
+}
+
+#[test]
 fn only_an_administrator_of_the_cluster_names_another_owner() {
     let site = Site::start();
     site.create(&["orders", "of-alice"]);
