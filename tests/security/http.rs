@@ -153,8 +153,9 @@ fn a_certificate_names_the_caller_unless_the_request_has_a_password() {
     let keys =
         "'listener.name.http.ssl.client.auth' = 'requested'\n'ssl.principal.mapping.rules' = 'RULE:CN=(.*)/$1/'\n";
     for protocol in ["SSL", "SASL_SSL"] {
-        let node =
-            Node::with(&(node_file("", "").replace("SASL_PLAINTEXT", protocol) + keys + &certificates.node_keys()));
+        let file = node_file("", "").replace("SASL_PLAINTEXT", protocol);
+        let file = Vec::from_iter(file.lines().filter(|line| protocol != "SSL" || !line.contains("sasl."))).join("\n");
+        let node = Node::with(&format!("{file}\n{keys}{}", certificates.node_keys()));
         let get = |user: Option<&str>, path: &str, head: &str| {
             let client = client(&certificates, &user.map(|user| certificates.client(user)).unwrap_or_default());
             block_on(async {

@@ -57,8 +57,21 @@ impl Node {
 
     /// Starts the node without waiting, because it needs other nodes.
     pub fn spawn(&mut self, file: &str) {
+        let command = self.command(file);
+        self.run(command);
+    }
+
+    /// Starts the node in its directory, with the file `server.properties` that is there, and does not wait.
+    pub fn spawn_as_kafka(&mut self, arguments: &[&str]) {
+        let http = format!("127.0.0.1:{}", self.ports.entry("http".to_owned()).or_insert_with(ports::free));
+        let mut command = Command::new(broker::millrace());
+        command.args(["serve", "--config", "server.properties", "--http", &http]).args(arguments);
+        command.current_dir(self.dir()).stdin(Stdio::null());
+        self.run(command);
+    }
+
+    fn run(&mut self, mut command: Command) {
         let log = File::create(self.dir().join("node.log")).unwrap();
-        let mut command = self.command(file);
         self.process = Some(Leashed::spawn(command.stdout(log.try_clone().unwrap()).stderr(log)));
     }
 
@@ -73,6 +86,11 @@ impl Node {
     /// Returns the error of a node that must not start.
     pub fn refusal(&mut self, file: &str) -> String {
         self.spawn(file);
+        self.ended()
+    }
+
+    /// Waits until the node ends by itself, and returns its log.
+    pub fn ended(&mut self) -> String {
         patience::until(|| self.process.as_mut().unwrap().is_running(), |is_running| !is_running);
         self.process = None;
         self.log()

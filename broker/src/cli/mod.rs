@@ -107,6 +107,7 @@ Examples:
 Examples:
   millrace serve
   millrace serve --config node.toml
+  millrace serve --config server.properties --take-over                        in the place of a Kafka broker
   MILLRACE_DATA_DIR=data MILLRACE_CONFIG_NUM_PARTITIONS=6 millrace serve       keys of the file as variables
   millrace serve --listen 0.0.0.0:9092 --advertised broker.example:9092 --data-dir /var/lib/millrace --topics topics")]
     Serve(NodeArguments),

@@ -72,7 +72,7 @@ fn one_or_three(text: &str) -> Result<u8, String> {
 /// The options of a node. They take precedence over its file.
 #[derive(Clone, Debug, Args)]
 pub struct NodeArguments {
-    /// The node's file
+    /// The node's file, or Kafka's server.properties
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     #[doc = "The address for Kafka clients"]
@@ -100,6 +100,9 @@ pub struct NodeArguments {
     /// The id of the node [default: 1]
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
+    /// Take over the data that Kafka has left in the log.dirs of its server.properties. This cannot be undone
+    #[arg(long, requires = "config")]
+    pub take_over: bool,
 }
 
 impl NodeArguments {
@@ -113,6 +116,7 @@ impl NodeArguments {
             http_token_file: self.http_token_file.clone(),
             data_dir: self.data_dir.clone(),
             topics: self.topics.clone(),
+            take_over: self.take_over,
             environment: Environment::default(),
         }
     }
@@ -130,6 +134,9 @@ pub(super) fn serve(arguments: &NodeArguments, output: &mut Output) -> Result<Ex
     start_log(LOG);
     for (variable, similar) in overrides.environment.misspelled() {
         tracing::warn!(variable, similar, "this environment variable is unknown and has no effect");
+    }
+    for warning in &options.warnings {
+        tracing::warn!("{warning}");
     }
     for key in options.keys.without_effect() {
         tracing::warn!(key, "this config has no effect in Millrace");

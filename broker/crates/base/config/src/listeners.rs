@@ -229,7 +229,8 @@ fn items<'a>(keys: &'a BrokerKeys, key: &str) -> impl Iterator<Item = &'a str> +
     keys.get(key).unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-fn controller_names(keys: &BrokerKeys) -> impl Iterator<Item = String> {
+/// Returns the names of Kafka's listeners for controllers, in upper case.
+pub fn controller_names(keys: &BrokerKeys) -> impl Iterator<Item = String> {
     items(keys, "controller.listener.names").map(str::to_ascii_uppercase)
 }
 

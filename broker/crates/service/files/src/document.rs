@@ -81,7 +81,7 @@ impl<'a> Document<'a> {
         let mut table = self.parse()?;
         for variable in self.variables {
             if let Some(mistake) = variable.mistake() {
-                self.add(FileLocation::variable(&variable.name).problem(mistake));
+                self.add(variable.place().problem(mistake));
             }
             variable.set(&mut table);
         }
@@ -108,7 +108,8 @@ impl<'a> Document<'a> {
 
     fn place(&self, line: usize, key: String) -> FileLocation {
         match self.variables.iter().find(|it| join(it.table, &it.key) == key) {
-            Some(variable) => FileLocation::variable(&variable.name),
+            Some(variable) => variable.place(),
+            None if key.is_empty() && !self.file.is_empty() => FileLocation { line, ..self.whole() },
             None if self.text.is_empty() && !self.variables.is_empty() => FileLocation::variable(&key),
             None => FileLocation { file: self.file.to_owned(), line, key },
         }

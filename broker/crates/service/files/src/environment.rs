@@ -3,6 +3,7 @@
 //! `MILLRACE_CLUSTER_SEEDS` is `seeds` in `[cluster]`, and `MILLRACE_CONFIG_LOG_RETENTION_HOURS` is `"log.retention.hours"` in
 //! `[config]`. A variable replaces its key in the parsed file, so both pass the same checks.
 
+use millrace_config::FileLocation;
 use millrace_config::kafka_keys::broker_key;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -46,7 +47,7 @@ const KEYS: [(&str, Syntax, &[&str]); 18] = [
     ("connectors", Syntax::List, &["network", "listen", "read", "write", "env", "secrets"]),
 ];
 
-/// A variable that sets a key.
+/// A variable, or an entry of Kafka's file, that sets a key.
 #[derive(Clone)]
 pub(crate) struct Variable {
     pub(crate) name: String,
@@ -55,6 +56,8 @@ pub(crate) struct Variable {
     pub(crate) key: String,
     syntax: Syntax,
     text: String,
+    /// The place of the entry. It is `None` for a variable.
+    in_file: Option<FileLocation>,
 }
 
 /// Leaves out the text, which may be a password.
@@ -70,7 +73,7 @@ fn known() -> impl Iterator<Item = Variable> {
         keys.iter().map(move |key| {
             let path = format!("{table}.{key}");
             let name = format!("{PREFIX}{}", path.trim_start_matches('.').replace(['.', '-'], "_").to_uppercase());
-            Variable { name, table, key: (*key).to_owned(), syntax, text: String::new() }
+            Variable { name, table, key: (*key).to_owned(), syntax, text: String::new(), in_file: None }
         })
     })
 }
@@ -102,13 +105,37 @@ impl Variable {
         let Some(rest) = name.strip_prefix(KAFKA_PREFIX).filter(|_| name != PROFILES) else {
             return known().find(|it| it.name == name).map(|it| Self { text, ..it });
         };
-        Some(Self { name: name.to_owned(), table: "config", key: kafka_key(rest), syntax: Syntax::Text, text })
+        Some(Self {
+            name: name.to_owned(),
+            table: "config",
+            key: kafka_key(rest),
+            syntax: Syntax::Text,
+            text,
+            in_file: None,
+        })
+    }
+
+    /// Creates one for an entry of Kafka's file.
+    pub(crate) fn of_file(place: FileLocation, (table, key): (&'static str, &str), text: &str) -> Self {
+        let syntax = known().find(|it| it.table == table && it.key == key).map_or(Syntax::Text, |it| it.syntax);
+        let (name, key, text) = (place.key.clone(), key.to_owned(), text.to_owned());
+        Self { name, table, key, syntax, text, in_file: Some(place) }
+    }
+
+    pub(crate) fn place(&self) -> FileLocation {
+        self.in_file.clone().unwrap_or_else(|| FileLocation::variable(&self.name))
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.text
     }
 
     /// Returns what is wrong with the text in a way that its key may not notice: any text is a valid path or name.
     pub(crate) fn mistake(&self) -> Option<&'static str> {
         let text = self.text.trim();
-        if text.contains(char::REPLACEMENT_CHARACTER) {
+        if self.in_file.is_some() {
+            None
+        } else if text.contains(char::REPLACEMENT_CHARACTER) {
             Some("the value is not UTF-8")
         } else if ['"', '\''].into_iter().any(|quote| text.starts_with(quote) && text.ends_with(quote)) {
             Some("the quotes around the value are a part of it, because no shell has read them; remove them")

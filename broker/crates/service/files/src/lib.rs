@@ -15,6 +15,8 @@ mod document;
 mod environment;
 pub mod follow;
 pub mod http_port;
+mod ignored_login;
+mod kafka_file;
 pub mod node;
 pub mod oci;
 pub mod owner;

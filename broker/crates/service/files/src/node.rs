@@ -24,18 +24,21 @@
 //! "log.retention.hours" = 24
 //! ```
 //!
-//! The command line takes precedence over the environment, and that over the file.
+//! The command line takes precedence over the environment, and that over the file. The file can also be Kafka's `server.properties`
+//! (`files/kafka_file/`).
 
 use super::cluster::{ClusterTable, Roles};
 use super::console::ConsoleTable;
-use super::document::{Document, Located, Section};
+use super::document::{Document, Located, MAX_FILE, Section};
 use super::environment::Environment;
 use super::follow::StateLimits;
+use super::kafka_file::{self, KafkaFile};
 use super::paths::Paths;
 use super::security::SecurityTable;
 use millrace_config::console::ConsoleSettings;
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, KeyError};
 use millrace_config::listeners::{Listener, Ports};
+use millrace_config::properties::Properties;
 use millrace_config::registries::Registries;
 use millrace_config::suggest::did_you_mean;
 use millrace_config::{FileLocation, HostPort, Problem, Problems, kafka_keys, units};
@@ -73,6 +76,8 @@ pub struct Overrides {
     pub data_dir: Option<PathBuf>,
     /// `--topics`
     pub topics: Option<PathBuf>,
+    /// `--take-over`
+    pub take_over: bool,
     /// The variables, over which the options above take precedence.
     pub environment: Environment,
 }
@@ -112,6 +117,12 @@ pub struct NodeOptions {
     pub keys: BrokerKeys,
     /// The settings that follow from the keys.
     pub settings: BrokerSettings,
+    /// True if a first start may take over the data that Kafka has left. With Kafka's own file, that needs `--take-over`.
+    pub may_take_over: bool,
+    /// A setting that asks for a login, while a port lets clients in without one.
+    pub ignored_login: Option<Problem>,
+    /// The entries of Kafka's file that have no effect, or another one than in Kafka.
+    pub warnings: Vec<Problem>,
 }
 
 impl NodeOptions {
@@ -121,26 +132,33 @@ impl NodeOptions {
     /// # Errors
     /// Fails with all problems, each with file, line, key and reason.
     pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Self, Problems> {
+        let mut is_kafkas = false;
         let (mut options, paths) = match file {
             None => Self::read(None, overrides)?,
             Some(path) => {
                 let shown = path.display().to_string();
-                let text = std::fs::read_to_string(path);
-                let text = text.map_err(|error| FileLocation::file(&shown).problem(error.to_string()))?;
-                Self::read(Some((&shown, &text, path.parent().unwrap_or(Path::new("")))), overrides)?
+                let whole = FileLocation::file(&shown);
+                let content = std::fs::read(path).map_err(|error| whole.problem(error.to_string()))?;
+                is_kafkas = kafka_file::is_kafkas(path, &content);
+                if is_kafkas {
+                    Self::read_kafkas(&shown, &content, overrides, kafka_file::host_name().as_deref())?
+                } else {
+                    let text = str::from_utf8(&content).map_err(|_| whole.problem("the file is not UTF-8"))?;
+                    Self::read(Some((&shown, text, path.parent().unwrap_or(Path::new("")))), overrides)?
+                }
             }
         };
         Problems::check(paths.check())?;
-        // A file with a password or a key is as private as a key store.
+        // A file with a password or a key is as private as a key store. Kafka's can also have them in entries without effect.
         let is_secret = |name| {
             millrace_config::kafka_keys::broker_key(name).is_some_and(millrace_config::kafka_keys::Key::is_sensitive)
         };
-        let has_secrets = options.keys.iter().any(|(name, _)| is_secret(name));
+        let has_secrets = is_kafkas || options.keys.iter().any(|(name, _)| is_secret(name));
         options.connectors = options.connectors.without(file.filter(|_| has_secrets).map(Path::to_owned));
         Ok(options)
     }
 
-    /// Does the same as [`NodeOptions::load`] with the name and the text of a file, and the directory to which its
+    /// Does the same as [`NodeOptions::load`] with the name and the text of a node file, and the directory to which its
     /// paths are relative. Reads no other file.
     ///
     /// # Errors
@@ -151,17 +169,38 @@ impl NodeOptions {
 
     fn read(file: Option<(&str, &str, &Path)>, overrides: &Overrides) -> Result<(Self, Paths), Problems> {
         let (name, text, base) = file.unwrap_or(("", "", Path::new("")));
-        let document = Document::new(name, text).with(&overrides.environment.variables);
+        Self::of_document(Document::new(name, text).with(&overrides.environment.variables), base, overrides)
+    }
+
+    /// Reads Kafka's file. As in Kafka, its relative paths begin at the working directory.
+    pub(crate) fn read_kafkas(
+        name: &str,
+        content: &[u8],
+        overrides: &Overrides,
+        host_name: Option<&str>,
+    ) -> Result<(Self, Paths), Problems> {
+        if content.len() > MAX_FILE {
+            return Err(FileLocation::file(name).problem(format!("the file is larger than {MAX_FILE} bytes")).into());
+        }
+        let properties = Properties::parse(name, content)?;
+        let file = KafkaFile::translate(&properties, overrides, host_name)?;
+        let variables = [file.variables.as_slice(), overrides.environment.variables.as_slice()].concat();
+        let (options, paths) = Self::of_document(Document::new(name, "").with(&variables), Path::new(""), overrides)?;
+        Ok((Self { may_take_over: overrides.take_over, warnings: file.into_warnings(&options), ..options }, paths))
+    }
+
+    fn of_document(document: Document<'_>, base: &Path, overrides: &Overrides) -> Result<(Self, Paths), Problems> {
+        let whole = document.whole();
         let Some(raw) = document.read(|root| Raw::read(root, base)) else {
             Problems::check(document.into_problems())?;
-            return Err(FileLocation::file(name).problem("the file cannot be read").into());
+            return Err(whole.problem("the file cannot be read").into());
         };
         let mut problems = document.into_problems();
         let raw = raw.over(overrides);
         let paths = raw.paths.clone();
         let options = raw.resolve(&mut problems);
         Problems::check(problems)?;
-        let options = options.ok_or_else(|| FileLocation::file(name).problem("the options are incomplete"))?;
+        let options = options.ok_or_else(|| whole.problem("the options are incomplete"))?;
         Ok((options, paths))
     }
 
@@ -312,7 +351,7 @@ impl Raw {
             problems.push(http_place.problem(reason));
         }
         let console = self.console.resolve(&ports.http).map_err(|problem| problems.push(problem)).ok()?;
-        Some(NodeOptions {
+        let options = NodeOptions {
             node_id: NodeId::new(self.node_id.map_or(DEFAULT_NODE_ID, |id| id.value)),
             ports,
             trusted_network: self.security.trusted_network,
@@ -329,7 +368,11 @@ impl Raw {
             registries: self.registries,
             keys,
             settings,
-        })
+            may_take_over: true,
+            ignored_login: None,
+            warnings: Vec::new(),
+        };
+        Some(NodeOptions { ignored_login: crate::ignored_login::find(&options, &self.keys), ..options })
     }
 }
 
@@ -384,7 +427,7 @@ fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Lo
     let mut keys = BTreeMap::new();
     let mut problems = Vec::new();
     for (name, mut text) in section.scalars() {
-        let of_files = ["store.location", "ssl.key.location", "ssl.crl.location", "token.location"];
+        let of_files = ["store.location", "ssl.key.location", "ssl.crl.location", "token.location", "metadata.log.dir"];
         if of_files.iter().any(|end| name.ends_with(end)) && !text.value.trim().is_empty() {
             text.value = base.join(text.value.trim()).display().to_string();
         }
@@ -429,7 +472,7 @@ pub(crate) fn with_secrets(text: &str) -> Result<String, String> {
 }
 
 /// Returns the error, with a suggestion if the name is a misspelled broker config or a topic config.
-fn hint(name: &str, error: &KeyError) -> String {
+pub(crate) fn hint(name: &str, error: &KeyError) -> String {
     if !matches!(error, KeyError::UnknownBrokerKey { .. }) {
         return error.to_string();
     }

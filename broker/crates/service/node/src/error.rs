@@ -37,6 +37,16 @@ pub enum StartError {
         /// This node.
         asked: i32,
     },
+    /// The data directory has Kafka's data, and the user has not agreed to a takeover.
+    #[error(
+        "{} has Kafka's data, and a takeover cannot be undone: stop Kafka, back up the directory, and add --take-over; to leave \
+         the data as it is, choose an empty directory with --data-dir",
+        path.display()
+    )]
+    TakeOver {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// One of several data directories does not fit the others.
     #[error("data-dir: {} {reason}", path.display())]
     Directory {

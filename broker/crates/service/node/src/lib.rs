@@ -43,6 +43,7 @@ mod descriptors;
 mod directories;
 mod disks;
 mod error;
+mod first_start;
 mod gates;
 mod joining;
 mod jwks;

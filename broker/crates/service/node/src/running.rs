@@ -1,9 +1,9 @@
 //! A node with real sockets, its HTTP port and its topic files, for the commands `serve`, `quickstart` and `sandbox`.
 
-use super::problems::report_exposure;
+use super::problems::{report_exposure, report_ignored_login};
 use super::tasks::{keep_running, once};
 use super::watchdog::Watchdog;
-use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors};
+use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors, first_start};
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_api::Scope;
@@ -39,7 +39,7 @@ pub struct Running {
     tasks: Vec<JoinHandle<()>>,
     watchdog: Option<Watchdog>,
     offload: Arc<dyn Offload>,
-    _exposure: Slot,
+    _exposure: [Slot; 2],
 }
 
 impl Running {
@@ -62,6 +62,9 @@ impl Running {
         seams: Seams,
     ) -> LocalBoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async move {
+            if !Self::has_started(options) {
+                first_start::check(options, &*seams.disk)?;
+            }
             descriptors::raise_limit();
             allocator::limit_free_memory();
             let settings = &options.settings;
@@ -129,7 +132,8 @@ impl Running {
             let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
                 .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
                 .ok();
-            let _exposure = report_exposure(options, node.cluster().problems());
+            let problems = node.cluster().problems();
+            let _exposure = [report_exposure(options, problems), report_ignored_login(options, problems)];
             let console = http.map(|address| console_url(options, address));
             Ok(Self { node, kafka, http, console, stop, open, tasks, watchdog, offload, _exposure })
         })

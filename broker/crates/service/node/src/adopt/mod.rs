@@ -34,6 +34,7 @@ use millrace_model::{NodeId, Random};
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::{DataDir, DataDirs, PartitionDir};
 use millrace_storage::io::Disk;
+use std::path::Path;
 use survey::Found;
 use uuid::Uuid;
 
@@ -100,7 +101,9 @@ impl Adoption<'_> {
 
     /// Reads Kafka's metadata log. Returns `None` if it is missing, damaged or out of date.
     fn kafka_metadata(&self) -> Option<KafkaMetadata> {
-        let path = self.dirs.first().path().join(KAFKA_METADATA_DIR);
+        let own = self.dirs.first().path().join(KAFKA_METADATA_DIR);
+        let separate = self.keys.get("metadata.log.dir").filter(|_| self.disk.stat(&own).is_err());
+        let path = separate.map_or(own, |dir| Path::new(dir).join(KAFKA_METADATA_DIR));
         let kafka = match KafkaMetadata::read(self.disk, &path) {
             Ok(kafka) => kafka?,
             Err(reason) => {

@@ -5,7 +5,7 @@ mod groups;
 mod of_image;
 mod writes;
 
-pub(super) use exposure::report_exposure;
+pub(super) use exposure::{report_exposure, report_ignored_login};
 pub(super) use groups::watch_groups;
 pub(super) use writes::watch_writes;
 
