@@ -23,3 +23,12 @@ pub fn deliver_at(headers: Headers<'_>) -> Option<Result<Timestamp, NotATime>> {
     let time = str::from_utf8(value).ok().and_then(|text| text.trim().parse().ok());
     Some(time.filter(|time| *time >= EARLIEST).map(Timestamp::new).ok_or(NotATime))
 }
+
+/// Returns the latest time at which a record with this timestamp can be delivered from a topic with this retention.
+///
+/// Retention counts from the timestamp, or from the append if there is none. A time that has passed delays nothing, so
+/// it is always allowed.
+pub fn latest_delivery(timestamp: Timestamp, retention_ms: Option<i64>, now: Timestamp) -> Timestamp {
+    let stored = if timestamp.get() < 0 { now } else { timestamp };
+    stored.plus_ms(retention_ms.unwrap_or(i64::MAX)).clamp(now, now.plus_ms(LONGEST_DELAY_MS))
+}

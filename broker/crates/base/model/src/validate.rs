@@ -28,7 +28,7 @@
 use crate::Timestamp;
 use crate::batch::{Batch, BatchError, BatchHeader, HEADER_LEN};
 use crate::codec::{self, CodecError, Compression};
-use crate::delivery::{DELIVER_AT, LONGEST_DELAY_MS, deliver_at};
+use crate::delivery::{DELIVER_AT, deliver_at, latest_delivery};
 use crate::record::{RecordError, Records};
 use crate::rewrite;
 use thiserror::Error;
@@ -58,8 +58,8 @@ pub struct Rules {
     pub before_max_ms: i64,
     /// How far a record's timestamp can be in the future (`message.timestamp.after.max.ms`).
     pub after_max_ms: i64,
-    /// How far in the future the time can be at which a record is delivered to share groups.
-    pub longest_delay_ms: i64,
+    /// The age at which records are deleted. Their delivery to share groups cannot be delayed beyond it.
+    pub retention_ms: Option<i64>,
     /// Whether every record must have a key, as in a compacted topic.
     pub keys_required: bool,
     /// Whether the records of compressed batches are always validated.
@@ -75,7 +75,7 @@ impl Default for Rules {
             timestamp_type: TimestampType::CreateTime,
             before_max_ms: i64::MAX,
             after_max_ms: 3_600_000,
-            longest_delay_ms: LONGEST_DELAY_MS,
+            retention_ms: None,
             keys_required: false,
             open_compressed: false,
             decompressed_limit: DECOMPRESSED_LIMIT,
@@ -140,7 +140,8 @@ pub struct RecordFault {
 pub enum Fault {
     /// The time at which the record is to be delivered is malformed, or the topic would not keep it that long.
     #[error(
-        "the header {DELIVER_AT} must be milliseconds since 1970, at most {latest}: within 366 days and the topic's retention.ms"
+        "the header {DELIVER_AT} must be milliseconds since 1970, at most {latest}: within 366 days, and \
+         within the topic's retention.ms after the timestamp of the record"
     )]
     DeliveryTime {
         /// The latest time that is allowed.
@@ -233,15 +234,18 @@ pub fn batch(batch: &Batch, rules: &Rules, now: Timestamp) -> Result<Checked, In
 }
 
 /// Validates a batch that plugins have changed after [`batch`] validated it. Records can be missing, and their keys and
-/// timestamps can be different. The index of an invalid record is its index in the batch that was produced.
+/// timestamps can be different. With [`Rules::open_compressed`], their delivery times are checked again, too. The index
+/// of an invalid record is its index in the batch that was produced.
 ///
 /// # Errors
 /// [`Invalid`] if the batch must not be appended.
 pub fn replaced(batch: &Batch, rules: &Rules, now: Timestamp) -> Result<(), Invalid> {
     let header = batch.header();
     let bounds = Bounds::new(rules, header, now);
-    let asked =
-        rules.keys_required || bounds.earliest > Timestamp::new(i64::MIN) || header.max_timestamp > bounds.latest;
+    let asked = rules.keys_required
+        || rules.open_compressed
+        || bounds.earliest > Timestamp::new(i64::MIN)
+        || header.max_timestamp > bounds.latest;
     if header.records_count == 0 || !asked {
         return Ok(());
     }
@@ -268,16 +272,15 @@ struct Bounds {
     forbidden_type: bool,
     /// The timestamp of all records, if the producer has set LogAppendTime on a topic with CreateTime.
     fixed: Option<Timestamp>,
-    /// The latest time of a delivery.
-    last_delivery: Timestamp,
+    now: Timestamp,
 }
 
 impl Bounds {
     fn new(rules: &Rules, header: &BatchHeader, now: Timestamp) -> Self {
-        let (claimed, last_delivery) = (header.attributes.is_log_append_time(), now.plus_ms(rules.longest_delay_ms));
+        let claimed = header.attributes.is_log_append_time();
         if rules.timestamp_type == TimestampType::LogAppendTime {
             let (earliest, latest) = (Timestamp::new(i64::MIN), Timestamp::new(i64::MAX));
-            return Self { earliest, latest, forbidden_type: claimed, fixed: None, last_delivery };
+            return Self { earliest, latest, forbidden_type: claimed, fixed: None, now };
         }
         // 2^63−1 means no bound.
         let earliest = if rules.before_max_ms == i64::MAX {
@@ -286,7 +289,7 @@ impl Bounds {
             now.plus_ms(rules.before_max_ms.saturating_neg())
         };
         let fixed = claimed.then_some(header.max_timestamp);
-        Self { earliest, latest: now.plus_ms(rules.after_max_ms), forbidden_type: false, fixed, last_delivery }
+        Self { earliest, latest: now.plus_ms(rules.after_max_ms), forbidden_type: false, fixed, now }
     }
 
     #[inline]
@@ -319,6 +322,7 @@ fn walk(
     let mut faults = Vec::new();
     let mut total = 0;
     let mut max_timestamp = Timestamp::NONE;
+    let stamped = rules.timestamp_type == TimestampType::LogAppendTime;
     for (record, place) in Records::new(plain, header.records_count).zip(0i32..) {
         let record = record?;
         let index = if deltas == Deltas::Counted { place } else { record.offset_delta() };
@@ -328,9 +332,12 @@ fn walk(
             Some(Fault::OffsetDelta { found: record.offset_delta() })
         } else if rules.keys_required && record.key().is_none() {
             Some(Fault::NoKey)
-        } else if deliver_at(record.headers()).is_some_and(|time| !time.is_ok_and(|time| time <= bounds.last_delivery))
-        {
-            Some(Fault::DeliveryTime { latest: bounds.last_delivery })
+        } else if let Some(time) = deliver_at(record.headers()) {
+            let latest = latest_delivery(if stamped { bounds.now } else { timestamp }, rules.retention_ms, bounds.now);
+            match time {
+                Ok(time) if time <= latest => bounds.fault(timestamp),
+                _ => Some(Fault::DeliveryTime { latest }),
+            }
         } else {
             bounds.fault(timestamp)
         };
@@ -344,7 +351,6 @@ fn walk(
     if total > 0 {
         return Err(Invalid::Faults { faults, total });
     }
-    let stamped = rules.timestamp_type == TimestampType::LogAppendTime;
     let as_it_is = header.max_timestamp == max_timestamp && bounds.fixed.is_none();
     Ok(Checked { restamp: (!stamped && !as_it_is).then_some(max_timestamp) })
 }

@@ -258,3 +258,28 @@ proptest! {
         prop_assert_eq!(Records::new(&section, count).regular_timestamps(), expected);
     }
 }
+
+#[test]
+fn a_delay_must_end_within_the_retention_after_the_timestamp_of_its_record() {
+    let delayed = |age: i64, delay: i64| {
+        let (mut builder, due) =
+            (BatchBuilder::new().compression(Compression::Lz4, None), NOW.plus_ms(delay).to_string());
+        let headers = [(&b"millrace.deliver-at"[..], Some(due.as_bytes()))];
+        builder.append(NOW.plus_ms(-age), None, None, HeaderSource::Pairs(&headers)).unwrap();
+        builder.build().unwrap()
+    };
+    let rules = Rules { retention_ms: Some(7 * HOUR), open_compressed: true, ..Rules::default() };
+    for (age, delay, is_valid) in
+        [(0, 7, true), (0, 8, false), (5, 2, true), (5, 3, false), (9, -1, true), (9, 1, false)]
+    {
+        let batch = delayed(age * HOUR, delay * HOUR);
+        assert_eq!(check(&batch, &rules).is_ok(), is_valid, "produced, {age} h old, due in {delay} h");
+        assert_eq!(
+            validate::replaced(&batch, &rules, NOW).is_ok(),
+            is_valid,
+            "replaced, {age} h old, due in {delay} h"
+        );
+    }
+    let stamped = Rules { timestamp_type: TimestampType::LogAppendTime, ..rules };
+    assert!(check(&delayed(5 * HOUR, 7 * HOUR), &stamped).is_ok());
+}

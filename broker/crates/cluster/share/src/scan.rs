@@ -4,7 +4,7 @@ use crate::QueueError;
 use crate::deliveries::When;
 use crate::read::LogChunk;
 use crate::task::{LISTED_FOR, Task, longer};
-use millrace_model::delivery::{DELIVER_AT, LONGEST_DELAY_MS, deliver_at};
+use millrace_model::delivery::{DELIVER_AT, deliver_at, latest_delivery};
 use millrace_model::record::Records;
 use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, Offset, Timestamp, rewrite};
@@ -31,10 +31,10 @@ struct Scanned {
 }
 
 impl Scanned {
-    fn of(chunk: &LogChunk, from: Offset, now: Timestamp) -> Self {
+    fn of(chunk: &LogChunk, from: Offset, retention_ms: Option<i64>, now: Timestamp) -> Self {
         let mut scanned = Self::default();
         for batch in chunk.batches.iter().filter(|(_, is_visible)| *is_visible).map(|(batch, _)| batch) {
-            scanned.add(batch, from, now.plus_ms(LONGEST_DELAY_MS));
+            scanned.add(batch, from, latest_delivery(batch.header().max_timestamp, retention_ms, now));
             if scanned.next.is_some() {
                 break;
             }
@@ -74,8 +74,15 @@ impl Scanned {
     }
 }
 
-/// Scans the next records from an offset on. Returns them with the offset after them.
-async fn scan(task: &Task, from: Offset, upto: Offset, reads_committed: bool) -> Result<(Scanned, Offset), QueueError> {
+/// Scans the next records from an offset on. Returns them with the offset after them. Those that `retention_ms` would
+/// delete before their time are never delivered.
+async fn scan(
+    task: &Task,
+    from: Offset,
+    upto: Offset,
+    reads_committed: bool,
+    retention_ms: Option<i64>,
+) -> Result<(Scanned, Offset), QueueError> {
     let (queue, node) = (&task.queue, &task.queues.context().node);
     let (chunk, now) = (LogChunk::read(queue, from..upto, BYTES, reads_committed).await?, node.clock.now());
     let headers = || chunk.batches.iter().map(|(batch, _)| batch.header());
@@ -86,10 +93,13 @@ async fn scan(task: &Task, from: Offset, upto: Offset, reads_committed: bool) ->
     }
     let end = chunk.end;
     let scanned = match headers().any(|header| header.attributes.codec() != 0) {
-        true => {
-            node.partitions.heavy().call(move || Scanned::of(&chunk, from, now)).await.ok_or(QueueError::NotLeader)?
-        }
-        false => Scanned::of(&chunk, from, now),
+        true => node
+            .partitions
+            .heavy()
+            .call(move || Scanned::of(&chunk, from, retention_ms, now))
+            .await
+            .ok_or(QueueError::NotLeader)?,
+        false => Scanned::of(&chunk, from, retention_ms, now),
     };
     let next = scanned.next.unwrap_or(end);
     Ok((scanned, next))
@@ -123,7 +133,8 @@ pub(crate) async fn follow_log(task: &Task) -> Infallible {
             }
             continue;
         };
-        match scan(task, offsets.start, offsets.end, reads_committed).await {
+        let retention_ms = queue.source.settings().deleted_after_ms();
+        match scan(task, offsets.start, offsets.end, reads_committed, retention_ms).await {
             Ok((Scanned { found, batch_ends, .. }, next)) => {
                 queue.update(|deliveries, now| deliveries.admit(&found, &batch_ends, next, now));
                 if let Some((offsets, _)) = found.iter().find(|(_, when)| *when == When::Never) {
@@ -135,7 +146,8 @@ pub(crate) async fn follow_log(task: &Task) -> Infallible {
                         LISTED_FOR,
                         cause,
                         "change the producer so that the header contains a time in \
-                         milliseconds since 1970, at most 366 days ahead",
+                         milliseconds since 1970, at most 366 days ahead and within the topic's retention.ms \
+                         after the timestamp of the record",
                     );
                 }
                 if !std::mem::take(&mut pause).is_zero() {
@@ -163,7 +175,8 @@ pub(crate) async fn search_delayed(task: &Task) -> Infallible {
         };
         let scanned = match queue.source.high_watermark() {
             _ if offsets.is_empty() => Ok((Scanned::default(), offsets.end)),
-            upto if upto > offsets.start => scan(task, offsets.start, upto, reads_committed).await,
+            // These records were admitted, so they still wait if the retention has become shorter since.
+            upto if upto > offsets.start => scan(task, offsets.start, upto, reads_committed, None).await,
             _ => Err(QueueError::Unreadable("the waiting records are not committed yet".to_owned())),
         };
         match scanned {

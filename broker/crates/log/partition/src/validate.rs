@@ -7,7 +7,6 @@ use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::batch::LARGEST_BATCH;
 use millrace_model::builder::BuildError;
 use millrace_model::codec::CodecError;
-use millrace_model::delivery::LONGEST_DELAY_MS;
 use millrace_model::validate::{self, Fault, Invalid, RecordFault, Rules, TimestampType};
 use millrace_model::{Batch, Timestamp, rewrite};
 use millrace_storage::StorageError;
@@ -57,9 +56,7 @@ pub(super) fn produced(
         return Err(StorageError::TooLarge { bytes: bytes as u64, segment_bytes }.into());
     }
     let keys_required = settings.compact && !needs_stage;
-    let mut rules = Rules { keys_required, ..record_rules(settings, batch, limit) };
-    // A queue would have to give up a record whose delivery time is invalid.
-    rules.open_compressed |= partition.has_queue.load(Ordering::Relaxed);
+    let rules = Rules { keys_required, ..record_rules(partition, settings, batch, limit) };
     match validate::batch(batch, &rules, now) {
         Ok(checked) => Ok(checked.restamp),
         Err(invalid) => Err(refusal(invalid, &partition.name)),
@@ -67,19 +64,20 @@ pub(super) fn produced(
 }
 
 /// Validates a batch that the produce stage has processed. Records must still satisfy the topic's configs: cleaning
-/// would remove records without keys from a compacted topic, and a record with a timestamp in the far future would
-/// never expire.
+/// would remove records without keys from a compacted topic, a record with a timestamp in the far future would never
+/// expire, and retention would delete a job that is delayed for too long.
 ///
 /// # Errors
 /// Fails with the reason why the batch cannot be appended.
 pub(super) fn processed(
     batch: &Batch,
-    partition: &str,
+    partition: &PartitionState,
     settings: &TopicSettings,
     now: Timestamp,
     limit: usize,
 ) -> Result<(), AppendError> {
-    validate::replaced(batch, &record_rules(settings, batch, limit), now).map_err(|invalid| refusal(invalid, partition))
+    let rules = record_rules(partition, settings, batch, limit);
+    validate::replaced(batch, &rules, now).map_err(|invalid| refusal(invalid, &partition.name))
 }
 
 /// Applies the topic's timestamp type and compression type. Returns `None` if that does not change the batch.
@@ -124,17 +122,18 @@ pub(super) fn max_message_bytes(settings: &TopicSettings) -> usize {
     usize::try_from(settings.max_message_bytes).unwrap_or(usize::MAX).min(LARGEST_BATCH)
 }
 
-fn record_rules(settings: &TopicSettings, batch: &Batch, limit: usize) -> Rules {
+fn record_rules(partition: &PartitionState, settings: &TopicSettings, batch: &Batch, limit: usize) -> Rules {
+    // Unless the records are read, a few bytes could claim 2³¹ offsets, and each such batch would begin a segment.
+    let is_dense = usize::try_from(batch.header().records_count).is_ok_and(|count| count > batch.bytes().len());
     Rules {
         // If the compressed records exceed the limit already, nothing needs to be decompressed.
         decompressed_limit: if batch.bytes().len() > limit { 0 } else { limit },
-        // Otherwise a few bytes could claim 2³¹ offsets, and each such batch would begin a segment.
-        open_compressed: usize::try_from(batch.header().records_count).is_ok_and(|count| count > batch.bytes().len()),
+        // A queue would have to give up a record whose delivery time is invalid.
+        open_compressed: is_dense || partition.has_queue.load(Ordering::Relaxed),
         timestamp_type: settings.timestamp_type,
         before_max_ms: settings.timestamp_before_max_ms,
         after_max_ms: settings.timestamp_after_max_ms,
-        longest_delay_ms: (settings.retention.filter(|_| settings.delete))
-            .map_or(LONGEST_DELAY_MS, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX).min(LONGEST_DELAY_MS)),
+        retention_ms: settings.deleted_after_ms(),
         keys_required: settings.compact,
     }
 }

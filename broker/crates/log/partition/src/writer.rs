@@ -177,7 +177,7 @@ impl Candidate {
         let batch = replaced.unwrap_or(&self.produced);
         let is_processed = replaced.is_some();
         let checked = match is_processed || rules.settings.compact {
-            true => validate::processed(batch, &partition.name, &rules.settings, self.now, limit),
+            true => validate::processed(batch, partition, &rules.settings, self.now, limit),
             false => Ok(()),
         };
         let stored =

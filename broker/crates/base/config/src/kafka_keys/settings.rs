@@ -118,6 +118,11 @@ impl TopicSettings {
         Self::resolve(&super::within_limits(&topic.name, &topic.config, broker), broker)
     }
 
+    /// Returns the age in milliseconds at which records are deleted, unless the topic keeps records of any age.
+    pub fn deleted_after_ms(&self) -> Option<i64> {
+        self.retention.filter(|_| self.delete).map(|it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX))
+    }
+
     /// Resolves the settings of a topic. `configs` are those that the topic itself sets.
     ///
     /// # Errors
