@@ -120,3 +120,14 @@ fn a_promotion_counts_the_records_that_are_not_copied() {
     says(http, "topic promote in --dry-run", true, "skips up to 2 records");
     says(http, "topic promote in", true, "warning: the mirror of in repeats 0 records and skips up to 2 records");
 }
+
+#[test]
+fn the_dead_letter_of_an_old_record_is_stored_by_a_topic_that_refuses_old_records() {
+    let (broker, target) = (broker(), Target::new());
+    let http = broker.http();
+    says(http, "topic create dead --config message.timestamp.before.max.ms=60000", true, "dead");
+    write(&broker, "in", &[r#"{"b":2}"#]);
+    deploy(http, "strict", target.config(with(json!({"topics": "in"}), requiring("a"))));
+    let letters = stored(&broker.bootstrap(), "dead", 1);
+    assert!(letters[0].record.headers.iter().any(|(name, _)| name == "millrace.timestamp"));
+}

@@ -141,6 +141,16 @@ await run({
 		await tab.click("Cancel");
 	},
 
+	async "a chosen letter is discarded, and the others wait"(tab) {
+		await tab.see("2 waiting");
+		const boxes = tab.page.getByRole("checkbox", { name: /^Choose /, disabled: false });
+		await boxes.first().check();
+		await tab.click("Discard 1 chosen");
+		await tab.see("1 dead letter would be discarded");
+		await tab.confirm("Discard");
+		await tab.see("1 waiting");
+	},
+
 	async "a plugin of the registry is added and tried, and the draft is discarded"(tab) {
 		await tab.open("/plugins");
 		await tab.click("Open the workbench");

@@ -128,3 +128,44 @@ fn many_scattered_letters_of_large_batches_are_whole_and_go_back_once() {
     done(&broker, &["dead-letters", "redrive", LETTERS], "");
     assert!(done(&broker, &["consume", TOPIC, "--queue", GROUP, "--values"], "") == expected);
 }
+
+#[test]
+fn a_new_dead_letter_topic_is_as_durable_as_its_sources_and_a_weaker_one_gets_a_warning() {
+    let Some(broker) = start("") else { return };
+    let file = |config: &str, group: &str| {
+        format!("config.{config}\n[[queue]]\ngroup = '{group}'\ndead-letter-topic = 'dlq.pay'")
+    };
+    let (pay, refunds) = (file("'retention.ms' = -1", "pay"), file("'flush.messages' = 1", "refunds"));
+    let files = crate::aggregates::files(&[("pay", &pay), ("refunds", &refunds)]);
+    let printed = |command: &str| {
+        let (_, out, err) = run(&broker, &[command, files.path().to_str().unwrap()], "");
+        out + &err
+    };
+    let applied = printed("apply");
+    assert!(applied.contains("dlq.pay") && !applied.contains("does not keep"), "{applied}");
+    assert!(!printed("plan").contains("does not keep"), "{}", printed("plan"));
+    done(&broker, &["topic", "alter-config", "dlq.pay", "-c", "retention.ms=1000", "-c", "flush.messages=9"], "");
+    let planned = printed("plan");
+    assert!(planned.contains("configs retention.ms=-1") && planned.contains("configs flush.messages=1"), "{planned}");
+}
+
+#[test]
+fn a_job_on_which_a_view_fails_gets_a_letter_that_shows_nothing_of_it() {
+    let Some(broker) = start("") else { return };
+    let queue = "kind = 'view'\nof = 'jobs'\n[[queue]]\ngroup = 'masked'\ndead-letter-topic = 'dlq.jobs'\n";
+    let mask = "[[plugin]]\nuse = 'mask-fields'\nstage = 'fetch'\nconfig.fields = ['card']\n";
+    crate::aggregates::apply(&broker, &[("masked", &format!("{queue}{mask}"))]);
+    let jobs = "{\"card\":\"secret\"}\n{\"card\":\"secret\",\"total\":NaN}\n{\"card\":\"secret\"}\n";
+    done(&broker, &["produce", TOPIC, "--key", "secret", "--header", "trace=secret"], jobs);
+    let mut worker = Worker::join(&broker.bootstrap(), "masked", "masked");
+    let got = worker.take(2);
+    worker.settle(&got, ACCEPT).unwrap();
+    until(|| counts(&broker, "masked"), |counts| *counts == [0, 0, 0, 1]);
+    let letter = done(&broker, &["dead-letters", "show", LETTERS, "0:0", "--json"], "");
+    assert!(letter.contains("A plugin of the view has failed") && !letter.contains("secret"), "{letter}");
+
+    let tolerant = "[[plugin]]\nuse = 'add-headers'\nstage = 'fetch'\nconfig.texts.v = '2'\n";
+    crate::aggregates::apply(&broker, &[("masked", &format!("{queue}{tolerant}"))]);
+    done(&broker, &["dead-letters", "redrive", LETTERS], "");
+    assert_eq!(deliveries(&worker.take(1)), [(1, 1)]);
+}

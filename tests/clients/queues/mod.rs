@@ -1,12 +1,14 @@
 //! Share groups.
 
 mod cost;
+mod delays;
 mod deliveries;
 mod fetches;
 mod files;
 mod interruptions;
 mod jobs;
 mod letters;
+mod redrives;
 mod stalls;
 mod tools;
 

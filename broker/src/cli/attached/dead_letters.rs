@@ -1,7 +1,7 @@
-//! `millrace dead-letters`: shows the records of a dead-letter topic. `redrive` sends them back.
+//! `millrace dead-letters`: shows the records of a dead-letter topic. `redrive` sends them back or discards them.
 
 use super::letters::{DeadLetterTopic, partition_and_offset, record_at};
-use super::redrive::{self, RedriveOptions};
+use super::redrive::{self, DiscardOptions, RedriveOptions};
 use crate::cli::consume::record_as_json;
 use crate::cli::error::CliError;
 use crate::cli::escape::on_one_line;
@@ -35,8 +35,17 @@ also if it is run again. Only a share group can get records twice, if the comman
 
 Examples:
   millrace dead-letters redrive orders-dead-letters --dry-run
-  millrace dead-letters redrive orders-dead-letters")]
+  millrace dead-letters redrive orders-dead-letters
+  millrace dead-letters redrive orders-dead-letters 0:17 0:20")]
     Redrive(RedriveOptions),
+    /// Give up dead letters, so that they no longer wait for a redrive.
+    #[command(after_help = "\
+They remain in their topic until its retention deletes them, but `list` no longer shows them, and no redrive sends them back.
+
+Examples:
+  millrace dead-letters discard orders-dead-letters 0:17 0:20
+  millrace dead-letters discard orders-dead-letters --all")]
+    Discard(DiscardOptions),
 }
 
 /// Runs one of the commands.
@@ -53,6 +62,7 @@ pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliE
             of.show(&dead_letter, output)
         }),
         DeadLettersCommand::Redrive(options) => redrive::run(options, output),
+        DeadLettersCommand::Discard(options) => redrive::discard(options, output),
     }
 }
 
@@ -85,12 +95,11 @@ impl DeadLetterTopic {
 
     async fn list(&self, kafka: &mut Kafka, output: &mut Output) -> Result<(), CliError> {
         let (mut count, mut others, mut readers) = (0, 0, BTreeMap::new());
-        for (at, range) in self.waiting(kafka).await? {
+        for (at, (range, progress)) in self.waiting(kafka).await? {
+            let waits = |it: &Record| it.offset < range.end && !progress.has_passed(it.offset);
             let mut reading = BTreeMap::from([(at, range.start)]);
             while reading.get(&at) < Some(&range.end) {
-                for mut dead_letter in
-                    kafka.fetch(&self.topic, &mut reading).await?.into_iter().filter(|it| it.offset < range.end)
-                {
+                for mut dead_letter in kafka.fetch(&self.topic, &mut reading).await?.into_iter().filter(waits) {
                     let names = header_names(&dead_letter);
                     (count, others) = (count + 1, others + usize::from(names.is_none()));
                     if self.connection.http.json {

@@ -6,7 +6,9 @@ use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use clap::Args;
+use millrace_dead_letter_format::Progress;
 use millrace_dead_letter_format::headers::{OMITTED_HEADER, PLUGIN_HEADERS, TIMESTAMP_HEADER};
+use millrace_dead_letter_format::times::restore_delivery_time;
 use millrace_metadata::redrive_group;
 use millrace_model::{Offset, Timestamp};
 use std::collections::BTreeMap;
@@ -23,15 +25,21 @@ pub struct DeadLetterTopic {
 }
 
 impl DeadLetterTopic {
-    /// Returns the offsets that were not sent back. They end where the partitions end now, so a record that fails again is not sent in circles.
-    pub(super) async fn waiting(&self, kafka: &mut Kafka) -> Result<BTreeMap<i32, Range<Offset>>, CliError> {
-        let mut ranges = kafka.ranges(&self.topic, None).await?;
-        for ((topic, partition), sent) in kafka.committed(&redrive_group(&self.topic)).await? {
-            if let Some(range) = ranges.get_mut(&partition).filter(|_| topic == self.topic) {
-                range.start = range.start.max(sent);
-            }
-        }
-        Ok(ranges)
+    /// Returns the offsets from the first one that was not sent back, and the progress, which may have passed later ones.
+    /// They end where the partitions end now, so a record that fails again is not sent in circles.
+    pub(super) async fn waiting(
+        &self,
+        kafka: &mut Kafka,
+    ) -> Result<BTreeMap<i32, (Range<Offset>, Progress)>, CliError> {
+        let ranges = kafka.ranges(&self.topic, None).await?;
+        let committed = kafka.committed_with_metadata(&redrive_group(&self.topic)).await?;
+        let with_progress = |(partition, range): (i32, Range<Offset>)| {
+            let stored = committed.get(&(self.topic.clone(), partition));
+            let progress =
+                stored.map_or_else(Progress::default, |(offset, metadata)| Progress::parse(*offset, metadata));
+            (partition, (range.start.max(progress.offset())..range.end, progress))
+        };
+        Ok(ranges.into_iter().map(with_progress).collect())
     }
 }
 
@@ -66,6 +74,7 @@ pub async fn original(kafka: &mut Kafka, dead_letter: &Record) -> Result<(String
     let mut record = Record { partition: at.0, offset: at.1, ..dead_letter.clone() };
     let own = dead_letter.headers.iter().rposition(|(name, _)| name == PLUGIN_HEADERS[0]).unwrap_or(0);
     let time = record.headers.split_off(own).into_iter().find(|(name, _)| name == TIMESTAMP_HEADER);
+    restore_delivery_time(&mut record.headers, str::to_owned);
     let time = time.and_then(|(_, value)| String::from_utf8(value?).ok()?.parse().ok());
     record.timestamp = time.map_or(dead_letter.timestamp, Timestamp::new);
     Ok((topic.to_owned(), record))

@@ -1,6 +1,7 @@
-//! `millrace dead-letters redrive`. The broker counts the dead letters, and then sends those that it has counted.
+//! `millrace dead-letters redrive` and `discard`. For a redrive, the broker counts the dead letters, and then sends
+//! those that it has counted.
 
-use super::letters::{DeadLetterTopic, original};
+use super::letters::{DeadLetterTopic, original, partition_and_offset};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
@@ -17,7 +18,9 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::DescribeAclsRequest;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+const OTHER_CLUSTER: &str = "no broker of the cluster at --kafka answers at the HTTP port";
 
 /// `millrace dead-letters redrive`
 #[derive(Clone, Debug, Args)]
@@ -25,6 +28,9 @@ pub struct RedriveOptions {
     /// The topic.
     #[command(flatten)]
     pub of: DeadLetterTopic,
+    /// Send only these dead letters, as `list` shows them [default: all that wait]
+    #[arg(value_name = "PARTITION:OFFSET", value_parser = partition_and_offset)]
+    only: Vec<(i32, Offset)>,
     /// Only say how many records would go where
     #[arg(long)]
     dry_run: bool,
@@ -45,19 +51,63 @@ pub struct RedriveOptions {
     trust: Vec<String>,
 }
 
-/// Runs the command.
+/// `millrace dead-letters discard`
+#[derive(Clone, Debug, Args)]
+pub struct DiscardOptions {
+    /// The topic.
+    #[command(flatten)]
+    pub of: DeadLetterTopic,
+    /// The dead letters, as `list` shows them
+    #[arg(value_name = "PARTITION:OFFSET", value_parser = partition_and_offset, required_unless_present = "all")]
+    only: Vec<(i32, Offset)>,
+    /// Discard all dead letters that wait
+    #[arg(long, conflicts_with = "only")]
+    all: bool,
+    /// Only say how many dead letters would be discarded
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Runs `discard`.
+pub fn discard(options: &DiscardOptions, output: &mut Output) -> Result<(), CliError> {
+    let (DiscardOptions { of, only, all, dry_run }, client) = (options, Client::new(&options.of.connection.http)?);
+    if of.connection.kafka.is_some() && !is_same_cluster(&client, of)? {
+        return Err(CliError::new(OTHER_CLUSTER).next("name its HTTP port with --broker"));
+    }
+    let only = (!*all).then(|| by_partition(only));
+    let request = RedriveRequest { dry_run: *dry_run, only, discard: true, ..RedriveRequest::default() };
+    let report = client.post::<RedriveReport>(&path_of(of), &request).map_err(advised)?;
+    forecast(&report).into_iter().for_each(|line| output.note(line));
+    let line = format!("dead letters {}discarded: {}", if *dry_run { "that would be " } else { "" }, report.discarded);
+    output.result(of.connection.http.json, &json!(report), line)
+}
+
+fn path_of(of: &DeadLetterTopic) -> String {
+    format!("/v1/topics/{}/redrive", path_segment(&of.topic))
+}
+
+fn by_partition(chosen: &[(i32, Offset)]) -> BTreeMap<i32, BTreeSet<i64>> {
+    let mut all = BTreeMap::<i32, BTreeSet<i64>>::new();
+    for (partition, offset) in chosen {
+        all.entry(*partition).or_default().insert(offset.get());
+    }
+    all
+}
+
+/// Runs `redrive`.
 pub fn run(options: &RedriveOptions, output: &mut Output) -> Result<(), CliError> {
-    let RedriveOptions { of, dry_run, to, reprocess, unverified, skip, trust } = options.clone();
-    let (client, path) = (Client::new(&of.connection.http)?, format!("/v1/topics/{}/redrive", path_segment(&of.topic)));
+    let RedriveOptions { of, only, dry_run, to, reprocess, unverified, skip, trust } = options.clone();
+    let (client, path) = (Client::new(&of.connection.http)?, path_of(&of));
     if of.connection.kafka.is_some() && !is_same_cluster(&client, &of)? {
         if reprocess {
             return of.connection.run(async |mut kafka| append_to_topics(options, &mut kafka, output).await);
         }
-        return Err(CliError::new("no broker of the cluster at --kafka answers at the HTTP port")
+        return Err(CliError::new(OTHER_CLUSTER)
             .next("name its HTTP port with --broker, or add --reprocess to append the records to their topics"));
     }
-    let trust = trust.into_iter().collect();
-    let request = RedriveRequest { dry_run: true, to, reprocess, unverified, skip, trust, ends: BTreeMap::new() };
+    let (trust, only) = (trust.into_iter().collect(), (!only.is_empty()).then(|| by_partition(&only)));
+    let request =
+        RedriveRequest { dry_run: true, to, reprocess, unverified, skip, trust, only, ..RedriveRequest::default() };
     let ask = |request: &RedriveRequest| client.post::<RedriveReport>(&path, request).map_err(advised);
     let mut report = ask(&request)?;
     for line in forecast(&report) {
@@ -123,8 +173,8 @@ fn failure(report: &RedriveReport) -> Option<CliError> {
             "{partition}:{offset} cannot be sent back ({records} others are, and {remaining} remain in its partition): {reason}"
         );
         return Some(CliError::new(error).next(format!(
-            "{next}; or skip all such dead letters with --skip, or {}",
-            skip(topic, *partition, *offset)
+            "{next}; or skip all such dead letters with --skip, or give up this one with `millrace dead-letters \
+             discard {topic} {partition}:{offset}`"
         )));
     }
     let (reason, refused) = (report.refused.keys().next()?, report.refused.values().sum::<u64>());
@@ -148,7 +198,14 @@ async fn append_to_topics(options: &RedriveOptions, kafka: &mut Kafka, output: &
     kafka.read_committed();
     let trusted = has_acls(kafka).await?.then_some(options.trust.as_slice());
     let (topic, waiting, mut count) = (&options.of.topic, options.of.waiting(kafka).await?, 0);
-    for (partition, range) in &waiting {
+    // Its commits would forget the dead letters that were chosen before.
+    if !options.only.is_empty() || waiting.values().any(|(_, progress)| !progress.metadata().is_empty()) {
+        return Err(CliError::new(format!(
+            "only a broker can tell the chosen dead letters of {topic} from the others"
+        ))
+        .next("name its HTTP port with --broker"));
+    }
+    for (partition, (range, _)) in &waiting {
         kafka.read(topic, *partition, range.clone(), |_| count += 1).await?;
     }
     output.note(format!(
@@ -156,7 +213,7 @@ async fn append_to_topics(options: &RedriveOptions, kafka: &mut Kafka, output: &
         counted_are(count, "record"),
         if count == 1 { "its topic" } else { "their topics" }
     ));
-    for (partition, range) in waiting.into_iter().filter(|_| !options.dry_run) {
+    for (partition, (range, _)) in waiting.into_iter().filter(|_| !options.dry_run) {
         let mut reading = BTreeMap::from([(partition, range.start)]);
         while reading.get(&partition) < Some(&range.end) {
             for dead_letter in

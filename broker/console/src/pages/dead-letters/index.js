@@ -1,10 +1,10 @@
 import * as ui from "../../ui.js";
 import { RecordList } from "../topics/record.js";
-import { RedriveDialog } from "./redrive.js";
+import { DiscardDialog, RedriveDialog } from "./redrive.js";
 
 /** @import { Column, ListPage, Query } from "../../types.js" */
 /** @import { StoredRecord } from "../topics/types.js" */
-/** @import { LetterTopic, Letters } from "./types.js" */
+/** @import { Chosen, LetterTopic, Letters } from "./types.js" */
 
 const { Badge, Button, Empty, format, html, link, Notice, setParams, Text, withQuery } = ui;
 
@@ -68,8 +68,34 @@ function causeOf({ dead_letter: letter }) {
 		<div class="hint"><${Text} value=${letter.name} /> · ${origin}${!letter.whole && " · the dead letter lacks a part of the record"}</div>`;
 }
 
-/** @param {{name: string, waiting?: number | null}} props */
-function LetterList({ name, waiting }) {
+/** @param {StoredRecord} record */
+const placeOf = ({ partition, offset }) => `${partition}:${offset}`;
+
+/** Returns a column with which the user chooses letters, and the buttons for the chosen ones. @param {string} topic */
+function useChoice(topic) {
+	const [chosen, setChosen] = ui.useState(/** @type {StoredRecord[]} */ ([]));
+	function cell(/** @type {StoredRecord} */ record) {
+		const others = chosen.filter((it) => placeOf(it) !== placeOf(record));
+		const isChosen = others.length < chosen.length;
+		return html`
+			<input type="checkbox" aria-label="Choose ${placeOf(record)}" checked=${isChosen}
+				disabled=${record.dead_letter?.state === "redriven"} onChange=${() => setChosen(isChosen ? others : [...others, record])} />`;
+	}
+	/** @type {Chosen} */
+	const only = {};
+	for (const { partition, offset } of chosen) only[partition] = [...(only[partition] ?? []), offset];
+	const props = { topic, only, onDone: () => setChosen([]) };
+	const count = format.count(chosen.length);
+	const buttons = html`
+		<${Button} icon="undo" onClick=${() => ui.openDialog(html`<${RedriveDialog} ...${props} />`)}>Redrive ${count} chosen<//>
+		<${Button} onClick=${() => ui.openDialog(html`<${DiscardDialog} ...${props} />`)}>Discard ${count} chosen<//>`;
+	return { column: { title: "Choose", cell }, buttons: chosen.length > 0 && buttons };
+}
+
+/** @param {{name: string, waiting?: number | null, mayWrite: boolean}} props */
+function LetterList({ name, waiting, mayWrite }) {
+	const choice = useChoice(name);
+	const columns = [...(mayWrite ? [choice.column] : []), { title: "Cause and origin", cell: causeOf }];
 	const { show = "waiting", cursor } = ui.useParams();
 	const place = cursor ? { cursor } : { order: "newest" };
 	const url = withQuery(ui.path`/v1/topics/${name}/records`, { ...place, limit: 50, waiting: show === "waiting" });
@@ -84,7 +110,7 @@ function LetterList({ name, waiting }) {
 	const empty = html`<${Empty} icon="good" title=${show === "waiting" ? "No dead letters are waiting" : "No dead letters"}>New ones appear here within seconds.<//>`;
 	const view = (/** @type {Letters} */ { records, next, complete, progress }) => html`
 		${progress.unanswered.map((it) => html`<${Notice} tone="warn" title="${format.plural(it.partitions.length, "partition")} cannot be read">${it.reason}<//>`)}
-		<${RecordList} topic=${name} records=${records} columns=${[{ title: "Cause and origin", cell: causeOf }]}
+		<${RecordList} topic=${name} records=${records} columns=${columns}
 			onOpen=${() => setHeldAt(heldAt ?? String(waiting))} empty=${complete && empty} />
 		${!complete && html`<div class="pager"><span class="grow" /><${Button} onClick=${() => go({ cursor: next })}>Older dead letters<//></div>`}`;
 	const isBehind = cursor || (heldAt ?? String(waiting)) !== String(waiting);
@@ -93,6 +119,7 @@ function LetterList({ name, waiting }) {
 			<div class="toolbar">
 				<${ui.Segments} label="Dead letters" value=${show} options=${Object.entries({ waiting: "Waiting", all: "All" })} onChange=${(show) => go({ show })} />
 				${isBehind && html`<${Button} icon="up" onClick=${() => go({})}>Newest dead letters<//>`}
+				${choice.buttons}
 			</div>
 			<${ui.Loaded} query=${query}>${view}<//>
 		</div>`;
@@ -113,15 +140,17 @@ function LettersPage({ name }) {
 	};
 	const workbench = source?.topic && withQuery(link`/plugins/~topic/${source.topic}/workbench`, trial);
 	const redrive = () => ui.openDialog(html`<${RedriveDialog} topic=${name} />`);
+	const discard = () => ui.openDialog(html`<${DiscardDialog} topic=${name} />`);
 	const actions = html`
 		${workbench && html`<${Button} icon="edit" href=${workbench}>Try them in the workbench<//>`}
+		${may("write") && html`<${Button} onClick=${discard}>Discard all<//>`}
 		${may("write") && html`<${Button} kind="primary" icon="undo" onClick=${redrive}>Redrive<//>`}`;
 	const view = () => html`
 		${topic && html`${silenceOf(topic)}<div>${topic.sources.length > 0 && sourcesOf(topic)}</div>`}
 		${
 			topic?.exists === false
 				? html`<${Empty} icon="letter" title="No dead letters yet">The topic does not exist yet.<//>`
-				: html`<${LetterList} name=${name} waiting=${topic?.waiting} />`
+				: html`<${LetterList} key=${name} name=${name} waiting=${topic?.waiting} mayWrite=${may("write")} />`
 		}`;
 	return html`
 		<${ui.Page} title=${name} trail=${[["Dead letters", link`/dead-letters`]]} badges=${topic && waitingOf(topic)}

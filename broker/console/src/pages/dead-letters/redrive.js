@@ -3,7 +3,7 @@
 import * as ui from "../../ui.js";
 
 /** @import { Query } from "../../types.js" */
-/** @import { Report } from "./types.js" */
+/** @import { Chosen, Report } from "./types.js" */
 
 const { CheckField, format, html, Notice } = ui;
 
@@ -39,13 +39,39 @@ function ReportView({ report, isDone }) {
 		${[...repeated, ...report.notes].map((it) => html`<${Notice} tone="warn">${format.sentence(it)}<//>`)}`;
 }
 
-/** @param {{topic: string}} props */
-export function RedriveDialog({ topic }) {
+/** @typedef {{topic: string, only?: Chosen, onDone?: () => void}} Props Without `only`, all waiting letters are meant. */
+
+/** @param {Props} props */
+export function DiscardDialog({ topic, only, onDone }) {
+	const url = ui.path`/v1/topics/${topic}/redrive`;
+	const options = { only, discard: true };
+	/** @type {Query<Report>} */
+	const dryRun = ui.useQuery(ui.stringifyJson(options), (signal) =>
+		ui.send("POST", url, { ...options, dry_run: true }, { signal }),
+	);
+	async function discard() {
+		await ui.send("POST", url, { ...options, ends: dryRun.data?.ends });
+		onDone?.();
+		ui.refresh();
+	}
+	const view = (/** @type {Report} */ { discarded, notes }) => html`
+		<${Notice} tone="warn" title="${format.plural(discarded, "dead letter")} would be discarded">
+			A discarded dead letter stays in the topic, but no redrive sends it back.
+		<//>
+		${notes.map((it) => html`<${Notice} tone="warn">${format.sentence(it)}<//>`)}`;
+	return html`
+		<${ui.FormDialog} danger title="Discard dead letters of ${topic}" submit="Discard" disabled=${!dryRun.data?.discarded} onSubmit=${discard}>
+			<${ui.Loaded} query=${dryRun}>${view}<//>
+		<//>`;
+}
+
+/** @param {Props} props */
+export function RedriveDialog({ topic, only, onDone }) {
 	const url = ui.path`/v1/topics/${topic}/redrive`;
 	const [fields, bind] = ui.useFields({ to: "", trust: "", reprocess: false, unverified: false, skip: false });
 	const to = ui.useDebounced(fields.to, 400);
 	const trust = ui.useDebounced(fields.trust, 400);
-	const options = { ...fields, to: to.trim() || undefined, trust: trust.trim() ? [trust.trim()] : undefined };
+	const options = { ...fields, only, to: to.trim() || undefined, trust: trust.trim() ? [trust.trim()] : undefined };
 	/** @type {Query<Report>} */
 	const dryRun = ui.useQuery(ui.stringifyJson(options), (signal) =>
 		ui.send("POST", url, { ...options, dry_run: true }, { signal }),
@@ -61,6 +87,7 @@ export function RedriveDialog({ topic }) {
 					<div class="row end"><${ui.Button} kind="primary" onClick=${ui.closeDialog}>Done<//></div>
 				</div>
 			<//>`);
+		onDone?.();
 		ui.refresh();
 	}
 	const hasWork = counted && counted.records + Object.keys(counted.left_out).length > 0;

@@ -1,6 +1,7 @@
 //! The dead letters of connectors, which have the headers that Kafka Connect adds (KIP-298).
 
-use crate::headers::{CONNECTOR_HEADERS, STAGE_HEADER, TASK_HEADER, TRUNCATED_HEADER};
+use crate::headers::{CONNECTOR_HEADERS, STAGE_HEADER, TASK_HEADER, TIMESTAMP_HEADER, TRUNCATED_HEADER};
+use crate::times::{Timestamps, undelayed};
 use millrace_metadata::PluginReference;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::NewRecord;
@@ -30,10 +31,11 @@ impl ErrorContext<'_> {
     pub fn with_dead_letter<T>(
         &self,
         record: NewRecord<'_>,
-        most_bytes: usize,
+        (most_bytes, timestamps): (usize, &Timestamps),
         write: impl FnOnce(NewRecord<'_>) -> T,
     ) -> T {
         let [topic, partition, offset, connector, class, message] = CONNECTOR_HEADERS;
+        let timestamp = timestamps.for_record(Some(record.timestamp));
         let context = [
             (topic, Some(self.topic.to_owned())),
             (partition, self.read_from.map(|(partition, _)| partition.to_string())),
@@ -42,11 +44,12 @@ impl ErrorContext<'_> {
             (TASK_HEADER, self.task.map(|task| task.to_string())),
             (STAGE_HEADER, Some(self.stage.to_owned())),
             (class, Some(self.plugin.to_string())),
+            (TIMESTAMP_HEADER, (timestamp != record.timestamp).then(|| record.timestamp.to_string())),
             (message, Some(self.reason.to_owned())),
         ];
         let added = context.iter().filter_map(|(name, text)| Some((name.as_bytes(), Some(text.as_ref()?.as_bytes()))));
-        let headers: Vec<_> = record.headers.to_pairs().into_iter().chain(added.clone()).collect();
-        let whole = NewRecord { headers: HeaderSource::Pairs(&headers), ..record };
+        let headers: Vec<_> = record.headers.to_pairs().into_iter().map(undelayed).chain(added.clone()).collect();
+        let whole = NewRecord { timestamp, headers: HeaderSource::Pairs(&headers), ..record };
         if HEADER_LEN + whole.bytes() <= most_bytes {
             return write(whole);
         }
@@ -54,6 +57,6 @@ impl ErrorContext<'_> {
         let size = record.value.map_or(0, <[u8]>::len).to_string();
         let headers: Vec<_> = added.chain([(TRUNCATED_HEADER.as_bytes(), Some(size.as_bytes()))]).collect();
         let [key, value] = [record.key, record.value].map(|part| part.map(|part| part.get(..KEPT).unwrap_or(part)));
-        write(NewRecord { key, value, headers: HeaderSource::Pairs(&headers), ..record })
+        write(NewRecord { timestamp, key, value, headers: HeaderSource::Pairs(&headers) })
     }
 }

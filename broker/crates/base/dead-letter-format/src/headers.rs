@@ -34,7 +34,7 @@ pub const QUEUE_HEADERS: [&str; 6] = [
 /// The first header that each kind of dead letter adds to its record. It names the topic.
 pub const FIRST_HEADERS: [&str; 3] = [PLUGIN_HEADERS[0], CONNECTOR_HEADERS[0], QUEUE_HEADERS[0]];
 
-/// The timestamp of the record, in decimal. The dead letters of earlier releases have that timestamp themselves.
+/// The timestamp of the record, in decimal. A dead letter without this header has that timestamp itself.
 pub const TIMESTAMP_HEADER: &str = "millrace.timestamp";
 /// The last header of a dead letter without the key, value and headers of its record, which is only in its own topic.
 pub const OMITTED_HEADER: &str = "millrace.omitted";
@@ -55,4 +55,4 @@ pub(crate) const TRUNCATED_HEADER: &str = "__connect.errors.truncated";
 pub(crate) const TOPIC_ID_HEADER: &str = "millrace.topic-id";
 /// The name that the record's header `millrace.deliver-at` gets, so that the dead letter is neither delayed nor
 /// refused.
-pub(crate) const WAS_DUE_HEADER: &str = "millrace.was-due-at";
+pub const WAS_DUE_HEADER: &str = "millrace.was-due-at";

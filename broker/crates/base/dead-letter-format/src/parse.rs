@@ -1,10 +1,11 @@
 //! Reads dead letters: the record as it was, and where it has failed.
 
 use crate::headers::{
-    ATTACHMENT_HEADER, BATCH_HEADER, CONNECTOR_HEADERS, FIRST_HEADERS, OMITTED_HEADER, PLUGIN_HEADERS, QUEUE_HEADERS,
-    STAGE_HEADER, TIMESTAMP_HEADER, TOPIC_ID_HEADER, TRUNCATED_HEADER,
+    ATTACHMENT_HEADER, BATCH_HEADER, CONNECTOR_HEADERS, OMITTED_HEADER, PLUGIN_HEADERS, QUEUE_HEADERS, STAGE_HEADER,
+    TIMESTAMP_HEADER, TOPIC_ID_HEADER, TRUNCATED_HEADER,
 };
 use crate::marks::{AttachmentMark, BatchMark};
+use crate::times::{last_first_header, restore_delivery_time};
 use millrace_model::record::OwnedRecord;
 use millrace_model::{Offset, PartitionId, Timestamp};
 
@@ -51,8 +52,7 @@ impl DeadLetter {
     /// Returns `None` if the record is no dead letter. If its record was a dead letter itself, the last headers count.
     pub fn read(mut record: OwnedRecord) -> Option<Self> {
         let [first, partition, offset, plugin, component, reason] = PLUGIN_HEADERS;
-        let is_first = |key: &[u8]| FIRST_HEADERS.iter().any(|name| key == name.as_bytes());
-        let added = record.headers.split_off(record.headers.iter().rposition(|(key, _)| is_first(key))?);
+        let added = record.headers.split_off(last_first_header(&record.headers)?);
         let text = |name: &str| str::from_utf8(added.iter().find(|(key, _)| key == name.as_bytes())?.1.as_ref()?).ok();
         let written = record.timestamp;
         record.timestamp = text(TIMESTAMP_HEADER).and_then(|time| time.parse().ok()).map_or(written, Timestamp::new);
@@ -77,6 +77,8 @@ impl DeadLetter {
                 reason,
             });
         }
+        // The time of a share group's record has passed or is invalid, so only other records get theirs back.
+        restore_delivery_time(&mut record.headers, Vec::from);
         let Some(topic) = text(first) else {
             let [topic, partition, offset, connector, ..] = CONNECTOR_HEADERS.map(text);
             let (topic, connector) = (topic?.to_owned(), connector?.to_owned());

@@ -1,14 +1,13 @@
 //! The dead letters of plugins.
 
 use crate::headers::{ATTACHMENT_HEADER, BATCH_HEADER, OMITTED_HEADER, PLUGIN_HEADERS, TIMESTAMP_HEADER};
+use crate::times::{Header, undelayed};
 use millrace_metadata::PluginReference;
 use millrace_model::PartitionId;
 use millrace_model::record::RecordView;
 
 /// The offset in the dead letter of a record that was never stored.
 const NO_OFFSET: &str = "-1";
-
-type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// Makes the headers for the dead letters of one plugin and one partition. Numbers and marks are given as text.
 #[derive(Debug)]
@@ -61,7 +60,7 @@ impl PluginHeaders {
         [offset, timestamp, reason]: [&'a str; 3],
         mark: Header<'a>,
     ) -> Vec<Header<'a>> {
-        let own = record.headers().iter().map(|header| (header.key, header.value));
+        let own = record.headers().iter().map(|header| undelayed((header.key, header.value)));
         let mut all: Vec<_> = own.chain(self.added(offset, reason)).collect();
         all.insert(all.len() - 1, header((TIMESTAMP_HEADER, timestamp)));
         all.insert(all.len() - 1, mark);

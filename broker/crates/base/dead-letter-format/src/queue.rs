@@ -1,12 +1,12 @@
 //! The dead letters of share groups (KIP-1191): the record with all its headers, followed by [`QUEUE_HEADERS`].
 
-use crate::headers::{OMITTED_HEADER, QUEUE_HEADERS, TIMESTAMP_HEADER, TOPIC_ID_HEADER, WAS_DUE_HEADER};
+use crate::headers::{OMITTED_HEADER, QUEUE_HEADERS, TIMESTAMP_HEADER, TOPIC_ID_HEADER};
+use crate::times::{Timestamps, undelayed};
 use millrace_model::delivery::DELIVER_AT;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{RecordView, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, BatchBuilder, Compression, Offset, Timestamp, rewrite};
-use std::ops::Range;
 
 /// No further dead letter joins a batch that has this many bytes before its compression.
 const MOST_BYTES: usize = 4 << 20;
@@ -20,6 +20,8 @@ pub enum Cause {
     Exhausted,
     /// Its header [`DELIVER_AT`] has no valid time.
     InvalidTime,
+    /// A plugin of the queue's view has refused it or failed on it.
+    ViewFault,
 }
 
 /// Makes the dead letters of one queue.
@@ -27,10 +29,8 @@ pub enum Cause {
 pub struct Encoder {
     /// The topic, the partition, the group and the id of the topic.
     pub origin: [String; 4],
-    /// The timestamp of the dead letters that do not take that of their record.
-    pub now: Timestamp,
-    /// The timestamps that a dead letter takes from its record.
-    pub times: Range<Timestamp>,
+    /// Chooses the timestamps of the dead letters.
+    pub timestamps: Timestamps,
     /// Whether the group wants the records in its dead letters.
     pub copies_record: bool,
 }
@@ -84,11 +84,10 @@ impl Encoder {
     ) -> Option<usize> {
         let added = self.headers(offset, count, cause, found.map(|(time, _)| time));
         let own = found.iter().flat_map(|(_, record)| record.headers().iter());
-        let own =
-            own.map(|it| (if it.key == DELIVER_AT.as_bytes() { WAS_DUE_HEADER.as_bytes() } else { it.key }, it.value));
+        let own = own.map(|it| undelayed((it.key, it.value)));
         let headers: Vec<_> =
             own.chain(added.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())))).collect();
-        let time = found.map(|(time, _)| time).filter(|time| self.times.contains(time)).unwrap_or(self.now);
+        let time = self.timestamps.for_record(found.map(|(time, _)| time));
         let (key, value) = found.map_or((None, None), |(_, record)| (record.key(), record.value()));
         builder.append(time, key, value, HeaderSource::Pairs(&headers)).ok()?;
         Some(
@@ -114,12 +113,17 @@ impl Encoder {
             Cause::Rejected => "Offset rejected by client.".to_owned(),
             Cause::Exhausted => "Offset delivery count exceeded the threshold.".to_owned(),
             Cause::InvalidTime => {
-                format!("The header {DELIVER_AT} is not a time in milliseconds within the next 366 days.")
+                format!(
+                    "The header {DELIVER_AT} is not a time in milliseconds within the next 366 days and the retention."
+                )
             }
+            // The reason of the plugin can quote what the view hides.
+            Cause::ViewFault => "A plugin of the view has failed on the record.".to_owned(),
         };
         let [topic, partition, group, topic_id] = self.origin.clone();
         let last = match time {
             Some(time) => (TIMESTAMP_HEADER, time.to_string()),
+            None if cause == Cause::ViewFault => (OMITTED_HEADER, "the view does not show the record".to_owned()),
             None if self.copies_record => {
                 (OMITTED_HEADER, "the record is no longer in its topic, or is damaged".to_owned())
             }

@@ -3,7 +3,9 @@
 use crate::connector::ErrorContext;
 use crate::plugin::PluginHeaders;
 use crate::queue::{Cause, Encoder};
+use crate::times::Timestamps;
 use crate::{DeadLetter, Sender};
+use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_metadata::PluginReference;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, OwnedRecord, Records};
@@ -20,6 +22,12 @@ fn batch() -> Batch {
     let mut batch = BatchBuilder::new();
     RECORD.append_to(&mut batch).unwrap();
     batch.build().unwrap()
+}
+
+/// Returns the timestamps for a topic that refuses records which are older than a second.
+fn timestamps(now: i64) -> Timestamps {
+    let config = [("message.timestamp.before.max.ms".to_owned(), "1000".to_owned())].into();
+    Timestamps::of(&TopicSettings::resolve(&config, &BrokerKeys::default()).unwrap(), Timestamp::new(now))
 }
 
 fn shown(record: &OwnedRecord) -> String {
@@ -75,20 +83,20 @@ fn the_dead_letter_of_a_connector_has_the_headers_of_kafka_connect_and_is_cut_if
                  class.name=mirror@1.0.0 exception.message=bad";
     let added = Vec::from_iter(added.split(' ').map(|it| format!("__connect.errors.{it}"))).join(" ");
 
-    let whole = context.with_dead_letter(RECORD, 1 << 20, OwnedRecord::of);
+    let whole = context.with_dead_letter(RECORD, (1 << 20, &timestamps(9)), OwnedRecord::of);
     assert_eq!(shown(&whole), format!("own=1 {added}"));
     let read = DeadLetter::read(whole).unwrap();
     assert!(read.is_whole && read.offset.get() == 7 && matches!(read.sender, Sender::Sink(name) if name == "out"));
 
-    let cut = context.with_dead_letter(RECORD, 100, OwnedRecord::of);
+    let cut = context.with_dead_letter(RECORD, (100, &timestamps(9)), OwnedRecord::of);
     assert_eq!(shown(&cut), format!("{added} __connect.errors.truncated=5"));
     assert!(!DeadLetter::read(cut).unwrap().is_whole);
 }
 
 #[test]
 fn the_dead_letter_of_a_share_group_has_the_headers_of_kafka_and_the_id_of_the_topic() {
-    let (origin, now) = (["orders", "2", "workers", "id"].map(str::to_owned), Timestamp::new(9));
-    let encoder = Encoder { origin, now, times: now..now, copies_record: true };
+    let (origin, now) = (["orders", "2", "workers", "id"].map(str::to_owned), Timestamp::new(9_000));
+    let encoder = Encoder { origin, timestamps: timestamps(now.get()), copies_record: true };
     let (stored, _) = encoder.encode(&[(Offset::ZERO, 3, Cause::Rejected)], &[batch()]).unwrap();
     let section = stored.records_section();
     let record = OwnedRecord::of(NewRecord::of(stored.header(), &Records::new(&section, 1).next().unwrap().unwrap()));
@@ -102,4 +110,34 @@ fn the_dead_letter_of_a_share_group_has_the_headers_of_kafka_and_the_id_of_the_t
             && read.written == now
             && matches!(read.sender, Sender::Queue { group, .. } if group == "workers")
     );
+}
+
+const DELAYED: NewRecord<'static> =
+    NewRecord { headers: HeaderSource::Pairs(&[(b"millrace.deliver-at", Some(b"soon"))]), ..RECORD };
+
+#[test]
+fn the_times_of_a_record_are_not_those_of_its_dead_letter_and_come_back_in_a_redrive() {
+    let (plugin, mut batch) = (PluginReference::mirror(), BatchBuilder::new());
+    DELAYED.append_to(&mut batch).unwrap();
+    let section = batch.build().unwrap().records_section();
+    let record = Records::new(&section, 1).next().unwrap().unwrap();
+    let headers = PluginHeaders::new("orders", PartitionId::new(2), &plugin);
+    let pairs = headers.at_follow(&record, "7", "5", "bad", "m");
+    let of_plugin = NewRecord { timestamp: Timestamp::new(9_000), headers: HeaderSource::Pairs(&pairs), ..RECORD };
+    let context = ErrorContext {
+        topic: "orders",
+        read_from: Some((PartitionId::new(2), Offset::new(7))),
+        connector: "out",
+        task: None,
+        stage: "TASK_PUT",
+        plugin: &plugin,
+        reason: "bad",
+    };
+    let of_sink = |now| context.with_dead_letter(DELAYED, (1 << 20, &timestamps(now)), OwnedRecord::of);
+    for dead_letter in [OwnedRecord::of(of_plugin), of_sink(9_000), timestamps(9_000).renew(of_sink(9))] {
+        assert!(shown(&dead_letter).starts_with("millrace.was-due-at=soon "), "{}", shown(&dead_letter));
+        assert_eq!(dead_letter.timestamp.get(), 9_000);
+        let record = DeadLetter::read(dead_letter).unwrap().record;
+        assert_eq!((record.timestamp.get(), shown(&record).as_str()), (5, "millrace.deliver-at=soon"));
+    }
 }

@@ -77,6 +77,10 @@ codes! {
     QueueStalled = "queue-stalled",
     /// The dead letters of a share group cannot be written.
     LettersWaiting = "letters-waiting",
+    /// A topic has dead letters that nobody has sent back or discarded.
+    RedrivePending = "redrive-pending",
+    /// A share group without a dead-letter topic has given up records.
+    JobsGivenUp = "jobs-given-up",
     /// A share group has given up a record because its time of delivery is invalid.
     DeliveryTimeInvalid = "delivery-time-invalid",
     /// A source has read bytes that it cannot turn into records yet.

@@ -4,15 +4,17 @@
 
 use crate::QueueContext;
 use crate::read::Collected;
-use crate::task::Task;
+use crate::task::{LISTED_FOR, Task};
 use millrace_access::queues::{self, of_dead_letters};
 use millrace_access::{Caller, rights};
 use millrace_client::{Acks, Client, PartitionRef};
-use millrace_config::kafka_keys::{BrokerKeys, DeadLetterSettings, TopicSettings};
+use millrace_config::kafka_keys::{BrokerKeys, DeadLetterSettings, KeyError, TopicSettings};
 use millrace_dead_letter_format::queue::{Cause, Encoder};
+use millrace_dead_letter_format::times::Timestamps;
+use millrace_dead_letter_format::topic::missing_configs;
 use millrace_metadata::{Command, MetadataVersion, NewTopic, Placement, QueueChange, Relation, Topic};
 use millrace_model::{Batch, Offset, PartitionId, Random, TopicId, lock};
-use millrace_problems::Code;
+use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -50,6 +52,32 @@ fn passing(cause: impl ToString) -> Obstacle {
         cause.to_string(),
         "if this continues, fix the other listed problems of the group's topic and of its dead-letter topic",
     )
+}
+
+/// Lists the records that a queue has given up while it has no dead-letter topic.
+pub(crate) struct GivenUp {
+    problem: Slot,
+    /// The dead records at the last check. It begins at 0, so a new leader lists those of the former one.
+    dead: i64,
+}
+
+impl GivenUp {
+    pub fn new(task: &Task) -> Self {
+        Self { problem: task.slot(Code::JobsGivenUp), dead: 0 }
+    }
+
+    pub fn check(&mut self, task: &Task) {
+        let found = task.queue.look(|it| (it.counts().dead, it.settings.dead_letters.is_some()));
+        let Some((dead, has_topic)) = found else { return };
+        if std::mem::replace(&mut self.dead, dead) < dead && !has_topic {
+            self.problem.report_for(
+                LISTED_FOR,
+                format!("the share group has given up {dead} records so far, and has no dead-letter topic for them"),
+                "set `dead-letter-topic` in the queue's [[queue]] table, so that a redrive can deliver such records \
+                 again; `millrace group seek` delivers all records again from an earlier offset",
+            );
+        }
+    }
 }
 
 /// Writes dead letters whenever there are some.
@@ -125,23 +153,22 @@ async fn write_some(task: &Task, settings: &DeadLetterSettings, dying: &Dying) -
     let each = dying.iter().flat_map(|(offsets, count, cause)| {
         (offsets.start.get()..offsets.end.get()).map(|it| (Offset::new(it), *count, *cause))
     });
-    let dying: Vec<_> = each.take_while(|(offset, ..)| is_read(offset)).collect();
+    // The stored state does not have this cause, so it is lost in a failover.
+    let cause_of = |offset: &Offset, cause| if collected.faulty.contains(offset) { Cause::ViewFault } else { cause };
+    let read = each.take_while(|(offset, ..)| is_read(offset));
+    let dying: Vec<_> = read.map(|(offset, count, cause)| (offset, count, cause_of(&offset, cause))).collect();
     let Some(&(last, ..)) = dying.last() else {
         return Err(passing(collected.error.map(|it| it.to_string()).unwrap_or_default()));
     };
 
-    let now = context.node.clock.now();
-    // A dead letter with an old timestamp would be refused, or deleted early.
-    let kept = rules.retention.map_or(i64::MAX, |it| i64::try_from(it.as_millis() / 2).unwrap_or(i64::MAX));
-    let times =
-        now.plus_ms(-kept.min(rules.timestamp_before_max_ms / 2))..now.plus_ms(rules.timestamp_after_max_ms.max(1));
+    let timestamps = Timestamps::of(&rules, context.node.clock.now());
     let origin = [
         task.topic.clone(),
         queue.key.at.partition.to_string(),
         queue.key.group.to_string(),
         queue.key.at.topic.to_string(),
     ];
-    let encoder = Encoder { origin, now, times, copies_record: settings.copies_record };
+    let encoder = Encoder { origin, timestamps, copies_record: settings.copies_record };
     let batch = context.node.partitions.heavy().call(move || encoder.encode(&dying, &collected.batches)).await;
     let (batch, last) = batch.flatten().ok_or_else(|| Obstacle {
         is_of_records: true,
@@ -243,19 +270,30 @@ pub fn check(settings: &DeadLetterSettings, source: &str, topic: Option<&Topic>)
     }
 }
 
-/// Returns a dead-letter topic that is as safe as that of the records, and takes the largest of them.
-pub fn new_topic(name: &str, source: &Topic, broker: &BrokerKeys, random: &dyn Random) -> NewTopic {
-    let largest = TopicSettings::of(source, broker).map_or(1 << 20, |it| i64::from(it.max_message_bytes));
-    let bytes = (largest + (64 << 10)).min(i32::MAX.into());
-    let config = [(ENABLED, "true".to_owned()), ("max.message.bytes", bytes.to_string())];
-    let factor = i16::try_from(source.replication_factor()).unwrap_or(1);
-    NewTopic {
+/// Returns a dead-letter topic that keeps dead letters as long and as safely as these topics keep records, and that
+/// takes the largest of them.
+///
+/// # Errors
+/// Fails if one of the topics has invalid configs.
+pub fn new_topic(
+    name: &str,
+    sources: &[&Topic],
+    broker: &BrokerKeys,
+    random: &dyn Random,
+) -> Result<NewTopic, KeyError> {
+    let limits = sources.iter().filter_map(|it| Some(TopicSettings::of(it, broker).ok()?.max_message_bytes));
+    let bytes = (limits.max().map_or(1 << 20, i64::from) + (64 << 10)).min(i32::MAX.into());
+    let own = [(ENABLED, "true".to_owned()), ("max.message.bytes", bytes.to_string())];
+    let mut config = missing_configs(&BTreeMap::new(), sources, broker)?;
+    config.extend(own.map(|(key, value)| (key.to_owned(), value)));
+    let factor = i16::try_from(sources.iter().map(|it| it.replication_factor()).max().unwrap_or(1)).unwrap_or(1);
+    Ok(NewTopic {
         id: TopicId::random(random),
         name: name.to_owned(),
         placement: Placement::Spread { partitions: 1, factor, seed: random.u64() },
-        config: BTreeMap::from(config.map(|(key, value)| (key.to_owned(), value))),
+        config,
         attachments: Vec::new(),
-    }
+    })
 }
 
 /// Returns the dead-letter topic with its settings, and creates it if that is allowed.
@@ -267,7 +305,7 @@ async fn destination(task: &Task, settings: &DeadLetterSettings) -> Result<(Arc<
     if let Some(source) =
         image.topic_by_id(task.queue.source.id().topic).filter(|_| settings.creates_topic && existing.is_none())
     {
-        let topics = vec![new_topic(name, source, &broker, &*node.random)];
+        let topics = vec![new_topic(name, &[&**source], &broker, &*node.random).map_err(passing)?];
         if let Err(error) = node.cluster.propose(Command::CreateTopics { topics }).await {
             tracing::warn!(topic = ?name, %error, "a dead-letter topic could not be created");
         }

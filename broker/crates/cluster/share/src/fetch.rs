@@ -268,6 +268,7 @@ impl Fetch<'_> {
 
 /// Returns what a member gets of its acquired records. The queue gets back the others.
 fn settle(queue: &Queue, member: &str, acquired: &[Acquired], collected: Collected) -> Result<Delivered, QueueError> {
+    collected.apply_view(queue, member);
     let Collected { batches, bytes, present, absent, error, .. } = collected;
     // A lock can have ended in spite of the renewals, for example after a step of the clock.
     let held = queue.look(|it| RangeSet::from_iter(acquired.iter().flat_map(|one| it.held_by(member, &one.offsets))));

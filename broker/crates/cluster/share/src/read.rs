@@ -1,17 +1,20 @@
 //! Reads the records of a queue as its group sees them: without markers and aborted transactions, and through the plugins of a view.
 
-use crate::deliveries::{common, length};
+use crate::deliveries::{When, common, length};
 use crate::queue::Queue;
 use crate::{QueueContext, QueueError};
 use millrace_access::Caller;
 use millrace_client::AbortedProducers;
+use millrace_dead_letter_format::queue::Cause;
 use millrace_model::builder::Section;
+use millrace_model::delivery::{NotATime, deliver_at, latest_delivery};
 use millrace_model::record::Records;
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, Compression, Offset, rewrite};
+use millrace_model::{Batch, Compression, Offset, Timestamp, rewrite};
 use millrace_partition::ReadRequest;
 use millrace_view::{Reading, StoredBatch, ViewError};
 use rangemap::RangeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The most bytes of one read, unless a batch is larger.
@@ -72,6 +75,10 @@ pub(crate) struct Collected {
     pub present: RangeSet<Offset>,
     /// The offsets at which the group has no record.
     pub absent: RangeSet<Offset>,
+    /// The absent ones that a plugin of the view has refused or failed on.
+    pub faulty: RangeSet<Offset>,
+    /// The records to which the view has given a delivery time.
+    pub timed: Vec<(Offset, When)>,
     /// If they come from a view: whether its plugins ask who calls.
     pub is_personal: Option<bool>,
     /// Why the read has ended early.
@@ -90,6 +97,16 @@ impl Collected {
         let mut reader = Reader { context, queue, caller, wanted, most_bytes, collected: Self::default() };
         reader.collected.error = reader.read().await.err();
         reader.collected
+    }
+
+    /// Takes the records from a member on which the view has failed, and those that it delays.
+    pub fn apply_view(&self, queue: &Queue, member: &str) {
+        if !self.faulty.is_empty() || !self.timed.is_empty() {
+            queue.update(|deliveries, now| {
+                self.faulty.iter().for_each(|offsets| deliveries.give_up_unsent(member, offsets, Cause::ViewFault));
+                self.timed.iter().for_each(|(offset, when)| deliveries.postpone(member, *offset, *when, now));
+            });
+        }
     }
 }
 
@@ -161,15 +178,7 @@ impl Reader<'_> {
         reading: Option<&Reading<'_>>,
     ) -> Result<(), QueueError> {
         if let Some(reading) = reading {
-            let shown = self
-                .context
-                .views
-                .outcome(reading, (self.queue.key.at.partition, from), StoredBatch::Read(batch))
-                .await;
-            batch = shown.map_err(|error| match error {
-                ViewError::Halted => QueueError::Halted,
-                _ => QueueError::Unreadable("the plugins of the view cannot run at the moment".to_owned()),
-            })?;
+            batch = self.show(batch, from, reading).await?;
         }
         let header = *batch.header();
         let offsets = match (header.records_count > header.last_offset_delta, header.attributes.codec()) {
@@ -190,6 +199,31 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Returns a stored batch as the view shows it. Notes the wanted records that the view fails on or delays.
+    async fn show(&mut self, stored: Batch, from: Offset, reading: &Reading<'_>) -> Result<Batch, QueueError> {
+        let (context, at) = (self.context, (self.queue.key.at.partition, from));
+        let outcome = context.views.outcome_with_faults(reading, at, StoredBatch::Read(stored.clone())).await;
+        let (shown, faulty) = outcome.map_err(|error| match error {
+            ViewError::Halted => QueueError::Halted,
+            _ => QueueError::Unreadable("the plugins of the view cannot run at the moment".to_owned()),
+        })?;
+        if shown.header() != stored.header() {
+            let retention_ms = self.queue.source.settings().deleted_after_ms();
+            let latest = latest_delivery(stored.header().max_timestamp, retention_ms, context.node.clock.now());
+            let (is_plain, copy) = (stored.header().attributes.codec() == 0, shown.clone());
+            let find = move || new_times(&stored, &copy, latest);
+            let timed = match is_plain {
+                true => find(),
+                false => context.node.partitions.heavy().call(find).await.ok_or(QueueError::NotLeader)?,
+            };
+            self.collected.timed.extend(timed.into_iter().filter(|(offset, _)| self.wanted.contains(offset)));
+        }
+        for offsets in &faulty {
+            self.collected.faulty.extend(self.wanted.overlapping(offsets).map(|range| common(range, offsets)));
+        }
+        Ok(shown)
+    }
+
     /// Decides about all wanted offsets before `end`. The batch has records at `existing`.
     fn add(&mut self, batch: Option<Batch>, end: Offset, existing: &RangeSet<Offset>) {
         let (before, mut present) = (Offset::ZERO..end, RangeSet::new());
@@ -205,6 +239,23 @@ impl Reader<'_> {
             self.collected.present.extend(present);
         }
     }
+}
+
+/// Returns the delivery times that a view shows and that the stored records do not have.
+fn new_times(stored: &Batch, shown: &Batch, latest: Timestamp) -> Vec<(Offset, When)> {
+    let times = times_of(shown);
+    let known = if times.is_empty() { BTreeMap::new() } else { times_of(stored) };
+    let new = times.into_iter().filter(|(offset, time)| known.get(offset) != Some(time));
+    new.map(|(offset, time)| (offset, time.ok().filter(|it| *it <= latest).map_or(When::Never, When::At))).collect()
+}
+
+fn times_of(batch: &Batch) -> BTreeMap<Offset, Result<Timestamp, NotATime>> {
+    let header = batch.header();
+    let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).unwrap_or_default();
+    let records = Records::new(&plain, header.records_count).map_while(Result::ok);
+    records
+        .filter_map(|it| Some((header.base_offset.plus(it.offset_delta().into()), deliver_at(it.headers())?)))
+        .collect()
 }
 
 /// Returns the offsets of the records of a batch, or all of its offsets if it is damaged.

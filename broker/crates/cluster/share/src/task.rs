@@ -249,11 +249,13 @@ impl Task {
     /// Ends locks and waits at their time, and returns when nobody has used the queue for a while.
     async fn tick(&self) -> Result<Infallible, QueueError> {
         let (queue, full, mut trimmed) = (&self.queue, self.slot(Code::QueueStalled), Instant::now());
+        let mut given_up = dead_letters::GivenUp::new(self);
         loop {
             if trimmed.elapsed() >= TICK {
                 trimmed = Instant::now();
                 self.trim();
                 queue.update(Deliveries::shorten_backoffs);
+                given_up.check(self);
                 match queue.look(|it| it.is_stalled(queue.readable_end(it), queue.now())) {
                     Some(true) => full.report(
                         "the share group gets no new records from this partition, because too many earlier records are \

@@ -478,7 +478,7 @@ impl Partition {
         }
         let replaced = match outcome {
             StageOutcome::Unchanged => None,
-            StageOutcome::Replaced(batch) => Some(batch),
+            StageOutcome::Replaced(batch) | StageOutcome::Dropped { batch, .. } => Some(batch),
             StageOutcome::Rejected { records, message } => return Err(AppendError::Invalid { records, message }),
             StageOutcome::TooLarge(error) => return Err(AppendError::Undecodable(error)),
             StageOutcome::Outgrown { message } => return Err(AppendError::Outgrown { message }),

@@ -6,6 +6,7 @@ use millrace_access::Identity;
 use millrace_model::codec::CodecError;
 use millrace_model::{Batch, Offset, PartitionId, Timestamp, TopicId};
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The destination of a batch.
@@ -74,6 +75,14 @@ pub enum StageOutcome {
     /// This batch is appended instead. It has the producer id, epoch and last sequence of the
     /// original, so a retry of the original is recognised. The batch of a view may end before the original does.
     Replaced(Batch),
+    /// Like [`Self::Replaced`], for a view that leaves out records under the fault policy `drop`. A queue must tell
+    /// these from the records that a filter leaves out.
+    Dropped {
+        /// The batch without them.
+        batch: Batch,
+        /// Their offset deltas. Those after the end of `batch` do not count.
+        faulty: Arc<[Range<i32>]>,
+    },
     /// Nothing is appended. The response lists the rejected records with their reasons (KIP-467).
     Rejected {
         /// The rejected records. It is empty if the batch was rejected as a whole.

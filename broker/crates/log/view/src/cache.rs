@@ -108,7 +108,9 @@ impl Runs {
     fn including(&self, key: &Key) -> Option<StageOutcome> {
         let (_, earlier) = self.entries.range(Key { first: 0, ..*key }..*key).next_back()?;
         let includes = |outcome: &&StageOutcome| match outcome {
-            StageOutcome::Replaced(batch) => batch.header().last_offset_delta >= key.first,
+            StageOutcome::Replaced(batch) | StageOutcome::Dropped { batch, .. } => {
+                batch.header().last_offset_delta >= key.first
+            }
             outcome => **outcome == StageOutcome::Unchanged,
         };
         earlier.run.peek().filter(includes).cloned()
@@ -212,6 +214,7 @@ fn result(outcome: &StageOutcome) -> Option<usize> {
     match outcome {
         StageOutcome::Unchanged => Some(0),
         StageOutcome::Replaced(batch) => Some(batch.bytes().len()),
+        StageOutcome::Dropped { batch, faulty } => Some(batch.bytes().len() + size_of_val(&**faulty)),
         StageOutcome::Rejected { .. }
         | StageOutcome::TooLarge(_)
         | StageOutcome::Outgrown { .. }

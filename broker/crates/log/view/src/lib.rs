@@ -38,6 +38,7 @@ use futures::future::Either;
 use futures::{StreamExt, TryFutureExt, stream};
 use millrace_model::{Batch, Clock, Offset, PartitionId};
 use millrace_partition::{RecordOffsets, StageContext, StageOutcome};
+use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
@@ -132,16 +133,30 @@ impl Views {
     pub async fn outcome(
         &self,
         reading: &Reading<'_>,
+        at: (PartitionId, Offset),
+        stored: StoredBatch,
+    ) -> Result<Batch, ViewError> {
+        self.outcome_with_faults(reading, at, stored).await.map(|(batch, _)| batch)
+    }
+
+    /// Like [`Self::outcome`], with the offsets of the records that the batch lacks because a plugin has refused them
+    /// or failed on them.
+    ///
+    /// # Errors
+    /// Fails if the plugins have no result for the batch.
+    pub async fn outcome_with_faults(
+        &self,
+        reading: &Reading<'_>,
         (partition, from): (PartitionId, Offset),
         mut stored: StoredBatch,
-    ) -> Result<Batch, ViewError> {
+    ) -> Result<(Batch, Vec<Range<Offset>>), ViewError> {
         if reading.view.stage.objection().is_some() {
             return Err(ViewError::Unavailable);
         }
         let header = *stored.header();
         let mut read = || stored.read().ok_or(ViewError::Unavailable);
         if header.attributes.is_control() || header.records_count == 0 {
-            return read();
+            return Ok((read()?, Vec::new()));
         }
         let first = i32::try_from(from.since(header.base_offset).max(0)).unwrap_or(i32::MAX);
         let tables = reading.tables_version(partition).await.ok_or(ViewError::Unavailable)?;
@@ -160,8 +175,14 @@ impl Views {
             }
         };
         match outcome {
-            StageOutcome::Unchanged => read(),
-            StageOutcome::Replaced(batch) => Ok(batch),
+            StageOutcome::Unchanged => Ok((read()?, Vec::new())),
+            StageOutcome::Replaced(batch) => Ok((batch, Vec::new())),
+            StageOutcome::Dropped { batch, faulty } => {
+                let end = batch.header().next_offset();
+                let offset = |delta: i32| header.base_offset.plus(delta.into()).min(end);
+                let offsets = faulty.iter().map(|deltas| offset(deltas.start)..offset(deltas.end));
+                Ok((batch, offsets.filter(|it| !it.is_empty()).collect()))
+            }
             StageOutcome::Rejected { .. } | StageOutcome::TooLarge(_) | StageOutcome::Outgrown { .. } => {
                 Err(ViewError::Halted)
             }

@@ -4,15 +4,18 @@ use crate::rows::Refused;
 use crate::topics::permitted_output;
 use crate::typed;
 use crate::worker::Worker;
+use millrace_config::kafka_keys::TopicSettings;
 use millrace_connector_config::{ConnectorSettings, TopicCreation};
 use millrace_dead_letter_format::connector::ErrorContext;
+use millrace_dead_letter_format::times::Timestamps;
+use millrace_dead_letter_format::topic::missing_configs;
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::Failure;
-use millrace_topic_io::TopicError;
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
+use millrace_topic_io::{TopicError, TopicIo};
 use serde_json::Value;
 
 /// A record as it was polled or fetched, its topic, and where a sink has read it.
@@ -53,13 +56,43 @@ pub(crate) async fn tolerate(
     };
     skip(worker, settings, &record, &first.explanation())?;
     let Some(name) = &settings.dead_letter_topic else { return Ok(Vec::new()) };
-    let creation = TopicCreation { is_set: true, ..settings.creation.clone() };
+    let creation = dead_letter_creation(&worker.io, settings, name, read_from.is_some())?;
     let output = permitted_output(&worker.io, &worker.owner, name, &creation).await?;
+    let timestamps = timestamps(&worker.io, name)?;
     let mut batches = Batches::new(settings.codec);
     for refused in records {
-        refused.append_to(&mut batches, &output, worker)?;
+        refused.append_to(&mut batches, (&output, &timestamps), worker)?;
     }
     Ok(batches.close()?)
+}
+
+/// Returns how a dead-letter topic is created if it is missing. That of a sink keeps dead letters as long and as safely
+/// as the sink's topics keep records, unless the config of the connector says otherwise.
+fn dead_letter_creation(
+    io: &TopicIo,
+    settings: &ConnectorSettings,
+    name: &str,
+    is_sink: bool,
+) -> Result<TopicCreation, TopicError> {
+    let (image, creation) = (io.cluster.image(), TopicCreation { is_set: true, ..settings.creation.clone() });
+    if !is_sink || image.topic(name).is_some() {
+        return Ok(creation);
+    }
+    let sources = Vec::from_iter(
+        image.topics().filter(|it| settings.topics.contains(it.name.as_str())).map(|it| image.source(it)),
+    );
+    let mut config = missing_configs(&creation.config, &sources, &io.broker_keys(&image))?;
+    config.extend(creation.config.clone());
+    let running = image.brokers().filter(|broker| !broker.fenced && !broker.drained).count();
+    let factor = sources.iter().map(|it| it.replication_factor().min(running)).max().filter(|factor| *factor > 1);
+    Ok(TopicCreation { config, factor: creation.factor.or_else(|| i16::try_from(factor?).ok()), ..creation })
+}
+
+/// Returns the timestamps that a dead-letter topic accepts now.
+fn timestamps(io: &TopicIo, name: &str) -> Result<Timestamps, TopicError> {
+    let image = io.cluster.image();
+    let topic = image.topic(name).ok_or_else(|| TopicError::Missing(name.to_owned()))?;
+    Ok(Timestamps::of(&TopicSettings::of(topic, &io.broker_keys(&image))?, io.clock.now()))
 }
 
 /// Fails unless the connector skips refused records.
@@ -99,7 +132,12 @@ impl RefusedRecord<'_> {
     }
 
     /// Appends its dead letter.
-    fn append_to(&self, batches: &mut Batches, output: &Output, worker: &Worker) -> Result<(), TopicError> {
+    fn append_to(
+        &self,
+        batches: &mut Batches,
+        (output, timestamps): (&Output, &Timestamps),
+        worker: &Worker,
+    ) -> Result<(), TopicError> {
         let context = ErrorContext {
             topic: self.topic,
             read_from: self.read_from,
@@ -113,7 +151,7 @@ impl RefusedRecord<'_> {
         own.retain(|(name, _)| self.read_from.is_some() || !typed::HEADERS.contains(name));
         let record = NewRecord { headers: HeaderSource::Pairs(&own), ..self.record };
         let from = self.read_from.map_or(PartitionId::new(0), |(partition, _)| partition);
-        context.with_dead_letter(record, output.most_bytes, |it| {
+        context.with_dead_letter(record, (output.most_bytes, timestamps), |it| {
             batches.append(output, (from, RoutePartition::ByKey), it, 0)
         })
     }

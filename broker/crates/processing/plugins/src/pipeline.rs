@@ -194,6 +194,8 @@ pub struct Processed {
     pub dead_letters: Vec<RecordRejection>,
     /// For each of them, the position of that plugin in the pipeline.
     pub refused_by: Vec<usize>,
+    /// In a view, the offset deltas of the records that plugins refused or failed on under the fault policy `drop`.
+    pub dropped: Vec<i32>,
     /// In a shadow, the records that plugins refused or failed on under the fault policy `pass`, each with the position of its plugin.
     pub passed: Vec<(usize, RecordRejection)>,
     /// The positions of the dead letters that an earlier plugin has split, and of which the batch has other parts.
@@ -538,9 +540,10 @@ impl BatchRun<'_> {
                 RunMode::Inline => self.withheld.borrow_mut().push(tally),
                 RunMode::GuestThread => tally.show(state, self),
             }
-            let RunResult { mut applied, refusals, late, deferred: rest, balance } = result?;
+            let RunResult { mut applied, refusals, dropped, late, deferred: rest, balance } = result?;
             deferred = rest.or(deferred);
             processed.balances.push(balance);
+            processed.dropped.extend(dropped);
             if state.effect() == Effect::DeadLettered {
                 processed.dead_letters.extend(refusals);
                 processed.refused_by.resize(processed.dead_letters.len(), position);

@@ -116,6 +116,8 @@ pub(super) struct RunResult {
     pub applied: Applied,
     /// The records that the plugin refused or failed on. Of dropped and unchanged records only the first ones are listed.
     pub refusals: Vec<RecordRejection>,
+    /// The offset deltas of all records that a view has left out under the fault policy `drop`.
+    pub dropped: Vec<i32>,
     /// The records that an aggregate has left out because they are late.
     pub late: Vec<RecordRejection>,
     /// The offset delta of the first record that is left for the next run.
@@ -143,6 +145,7 @@ pub(super) struct AttachmentRun<'a> {
     refusals: Vec<RecordRejection>,
     /// The size of those reasons.
     reason_bytes: usize,
+    dropped: Vec<i32>,
     /// The number of records whose fate is decided. The next call begins at this position.
     handled: usize,
     /// The number of records that the plugin refused.
@@ -187,6 +190,7 @@ impl<'a> AttachmentRun<'a> {
             out,
             refusals: Vec::new(),
             reason_bytes: 0,
+            dropped: Vec::new(),
             handled: 0,
             refused: 0,
             failed: 0,
@@ -433,6 +437,9 @@ impl<'a> AttachmentRun<'a> {
         // A producer gets all records because of which its batch is refused.
         let needs_all = matches!(self.state.effect(), Effect::BatchRefused | Effect::DeadLettered);
         let index = self.records.offset_delta(position).unwrap_or_default();
+        if self.state.effect() == Effect::Dropped && self.attached.options().stage == Stage::Fetch.name() {
+            self.dropped.push(index);
+        }
         let is_new = self.faults.is_new(index, self.position);
         self.repeated += u64::from(!is_new);
         if needs_all || self.stop.is_some() || is_new && self.refusals.len() < KEPT {
@@ -518,6 +525,13 @@ impl<'a> AttachmentRun<'a> {
             let message = format!("{name} refuses {faulty} of {of} records; record {}: {}", first.index, first.reason);
             return Err(StageOutcome::Rejected { records: self.refusals, message });
         }
-        Ok(RunResult { balance: self.balance(), applied: self.out, refusals: self.refusals, late: self.late, deferred })
+        Ok(RunResult {
+            balance: self.balance(),
+            applied: self.out,
+            refusals: self.refusals,
+            dropped: self.dropped,
+            late: self.late,
+            deferred,
+        })
     }
 }

@@ -191,6 +191,8 @@ fn output(input: &Batch, outcome: Result<Processed, StageOutcome>) -> Result<San
             | StageOutcome::Outgrown { message }
             | StageOutcome::Unavailable { message },
         ) => Err(message),
-        Err(StageOutcome::Unchanged | StageOutcome::Replaced(_)) => Err("the plugins have no result".to_owned()),
+        Err(StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. }) => {
+            Err("the plugins have no result".to_owned())
+        }
     }
 }

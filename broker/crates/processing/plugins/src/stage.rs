@@ -167,7 +167,7 @@ impl TopicStage {
             }
             StageOutcome::Unavailable { message } | StageOutcome::Outgrown { message } => halt(message),
             StageOutcome::TooLarge(error) => halt(error),
-            StageOutcome::Unchanged | StageOutcome::Replaced(_) => halt(""),
+            StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => halt(""),
         })
     }
 
@@ -328,7 +328,7 @@ impl TopicStage {
         let StageContext { partition, now, .. } = *context;
         let (topic, effect) = (&*self.topic, || self.effect_on_batches().name());
         match outcome {
-            StageOutcome::Unchanged | StageOutcome::Replaced(_) => return,
+            StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => return,
             StageOutcome::Rejected { records, message } if records.is_empty() => {
                 self.keep_refusal(context, message.clone(), self.effect_on_batches());
                 if let Some(suppressed) = self.unreadable.admit(now) {
@@ -413,7 +413,8 @@ impl TopicStage {
                 self.note_dropped(context, [records]);
                 self.states.iter().take(1).for_each(|it| it.metrics.count(RecordBalance::all_faulty(records, false)));
                 let emptied = rewrite::replace_records(header, Section::default(), Compression::None, None);
-                emptied.map_or(outcome, StageOutcome::Replaced)
+                let all = 0..header.last_offset_delta.saturating_add(1);
+                emptied.map_or(outcome, |batch| StageOutcome::Dropped { batch, faulty: std::iter::once(all).collect() })
             }
             Effect::StoredUnchanged => {
                 self.states.iter().for_each(|it| it.metrics.count(RecordBalance::all_written(records)));
@@ -421,6 +422,18 @@ impl TopicStage {
             }
             _ => outcome,
         }
+    }
+}
+
+/// Returns the outcome of a batch of which the plugins have kept these records, unless they have changed nothing.
+fn accepted(kept: Option<Batch>, dropped: &[i32]) -> StageOutcome {
+    match kept {
+        None => StageOutcome::Unchanged,
+        Some(batch) if dropped.is_empty() => StageOutcome::Replaced(batch),
+        Some(batch) => StageOutcome::Dropped {
+            batch,
+            faulty: dropped.iter().map(|delta| *delta..delta.saturating_add(1)).collect(),
+        },
     }
 }
 
@@ -496,7 +509,7 @@ impl BatchStage for TopicStage {
             let processed = processed.await;
             let Some(stage) = stage.upgrade() else { return detached() };
             let outcome = match processed {
-                Ok(Processed { batch: kept, dead_letters, refused_by, partly_kept, balances, .. }) => {
+                Ok(Processed { batch: kept, dead_letters, refused_by, partly_kept, balances, dropped, .. }) => {
                     let stored = match dead_letters.is_empty() {
                         true => Ok(()),
                         false => {
@@ -510,7 +523,7 @@ impl BatchStage for TopicStage {
                         stage.note_dropped(&context, balances.iter().map(|balance| balance.dropped));
                         stage.states.iter().zip(balances).for_each(|(state, balance)| state.metrics.count(balance));
                     }
-                    stored.err().unwrap_or_else(|| kept.map_or(StageOutcome::Unchanged, StageOutcome::Replaced))
+                    stored.err().unwrap_or_else(|| accepted(kept, &dropped))
                 }
                 Err(outcome) => outcome,
             };

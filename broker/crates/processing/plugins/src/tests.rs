@@ -178,7 +178,7 @@ fn run(attachments: Vec<Attachment>, batch: &Batch) -> StageOutcome {
 
 /// Returns the offset deltas and values of a batch.
 fn stored(outcome: StageOutcome) -> (Batch, Vec<(i32, Option<String>)>) {
-    let StageOutcome::Replaced(batch) = outcome else { panic!("{outcome:?}") };
+    let (StageOutcome::Replaced(batch) | StageOutcome::Dropped { batch, .. }) = outcome else { panic!("{outcome:?}") };
     batch.check_crc().unwrap();
     let plain = rewrite::plain_records(&batch, 1 << 20).unwrap();
     let views = millrace_model::record::Records::new(&plain, batch.header().records_count);

@@ -81,7 +81,7 @@ pub struct DeadLetterInfo {
 pub enum DeadLetterState {
     /// The next redrive gets it.
     Waiting,
-    /// A redrive has sent it back, or has skipped it.
+    /// A redrive has sent it back, skipped it or discarded it.
     Redriven,
     /// The coordinator that has the progress of redrives does not answer.
     Unknown,

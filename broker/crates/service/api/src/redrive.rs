@@ -26,6 +26,13 @@ pub struct RedriveRequest {
     /// The offsets at which it ends, by partition. With those of a dry run, it sends no dead letter that was not
     /// counted.
     pub ends: BTreeMap<i32, i64>,
+    /// The offsets of the chosen dead letters in the dead-letter topic, by partition. All others continue to wait.
+    /// Without it, all waiting dead letters are taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<BTreeMap<i32, BTreeSet<i64>>>,
+    /// Send nothing back, and only mark the dead letters as done.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub discard: bool,
 }
 
 /// What a redrive has done, or would do.
@@ -39,10 +46,13 @@ pub struct RedriveReport {
     pub to: BTreeMap<String, u64>,
     /// How many of them the readers of their topic get a second time, as a whole or in part.
     pub repeated: u64,
+    /// The number of dead letters that are discarded. They remain in the dead-letter topic, but no longer wait.
+    #[serde(default)]
+    pub discarded: u64,
     /// The numbers of dead letters that are skipped, by reason. They remain in the dead-letter topic.
     pub left_out: BTreeMap<String, u64>,
-    /// The numbers of records that a topic or a transform has refused again, by reason. Their dead letters are appended
-    /// to the dead-letter topic.
+    /// The numbers of records that a topic, a transform or a share group has refused again, by reason. Their dead
+    /// letters are appended to the dead-letter topic.
     pub refused: BTreeMap<String, u64>,
     /// The dead letters before which it stops, at most one in each partition.
     pub stops: Vec<RedriveStop>,

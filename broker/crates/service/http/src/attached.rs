@@ -69,7 +69,7 @@ fn commands() -> [Route; 5] {
         post("/v1/topics/{name}/rollback", to(Topic(AlterConfigs), roll_back), "Attaches the previous plugins")
             .takes(Content::json::<Map<String, Value>>())
             .returns(Content::json::<PlanAnswer>()),
-        post("/v1/topics/{name}/redrive", to(Topic(Read), redrive), "Sends dead letters back")
+        post("/v1/topics/{name}/redrive", to(Topic(Read), redrive), "Sends dead letters back, or discards them")
             .takes(Content::json::<RedriveRequest>())
             .returns(Content::json::<RedriveReport>()),
         post("/v1/topics/{name}/shadow", to(Topic(AlterConfigs), shadow), "Compares new plugins with those in force")

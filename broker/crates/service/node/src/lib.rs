@@ -418,6 +418,9 @@ impl Node {
         let handles = (Arc::clone(&self.control.schemas), self.cluster.clone());
         self.tasks
             .push(keep_running("schemas of plugins", handles, |(schemas, cluster)| schemas.watch_schemas(cluster)));
+        let handles = (Arc::clone(&self.control.records), self.cluster.clone());
+        self.tasks
+            .push(keep_running("dead letters", handles, |(records, cluster)| records.watch_dead_letters(cluster)));
         let handles = (self.scraper(), Arc::clone(&self.io));
         self.tasks.push(keep_running("lag of groups", handles, |(scraper, io)| problems::watch_groups(scraper, io)));
     }

@@ -45,7 +45,7 @@ impl GroupMachine {
             for partition in partitions {
                 // The offset metadata of a plugin has a bound of its own, and a lower limit for clients must not stop
                 // it.
-                if self.is_too_long(partition.metadata.as_deref())
+                if self.is_too_long(&commit.group, partition.metadata.as_deref())
                     && !self.images.image().is_group_of_follower(&commit.group)
                 {
                     outcome.push((partition.partition, Some(GroupError::OffsetMetadataTooLarge)));
@@ -81,9 +81,10 @@ impl GroupMachine {
         }
     }
 
-    /// Kafka counts the text in UTF-16 units.
-    fn is_too_long(&self, metadata: Option<&str>) -> bool {
-        let max = self.options.offset_metadata_max_bytes.min(LONGEST);
+    /// Kafka counts the text in UTF-16 units. A redrive lists its chosen dead letters there, whatever clients may store.
+    fn is_too_long(&self, group: &str, metadata: Option<&str>) -> bool {
+        let is_redrive = millrace_metadata::is_redrive_group(group);
+        let max = if is_redrive { LONGEST } else { self.options.offset_metadata_max_bytes.min(LONGEST) };
         metadata.is_some_and(|text| text.len() > max && (text.len() > LONGEST || text.encode_utf16().count() > max))
     }
 

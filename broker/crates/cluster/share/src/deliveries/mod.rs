@@ -13,6 +13,7 @@ mod acknowledge;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod viewed;
 
 pub use acknowledge::Acknowledgement;
 
@@ -108,6 +109,8 @@ pub(crate) struct Deliveries {
     /// The ends of the batches whose records are available for the first time.
     batch_ends: VecDeque<Offset>,
     unstored: stored::Unstored,
+    /// The records that wait or have waited for a time that the view has given them, and were not sent since.
+    postponed: RangeSet<Offset>,
     /// The state of a generator of random numbers.
     jitter: u64,
 }

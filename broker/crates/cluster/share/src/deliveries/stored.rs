@@ -43,6 +43,7 @@ impl Deliveries {
             next_expiry: Tick::MAX,
             batch_ends: <_>::default(),
             unstored: Unstored::default(),
+            postponed: RangeSet::new(),
             jitter: seed,
         };
         deliveries.set(known.clone(), Some(State::Available { count: 0 }));

@@ -41,7 +41,9 @@ fn shown_in_parts(plugin: Attachment, source: &Batch) -> (Vec<i32>, usize) {
     while first <= source.header().last_offset_delta {
         let offsets = RecordOffsets::Rest { base: Offset::ZERO, first };
         let outcome = futures::executor::block_on(stage.run(source.clone(), StageContext { offsets, ..context() }));
-        let StageOutcome::Replaced(part) = outcome else { panic!("{outcome:?}") };
+        let (StageOutcome::Replaced(part) | StageOutcome::Dropped { batch: part, .. }) = outcome else {
+            panic!("{outcome:?}")
+        };
         let plain = rewrite::plain_records(&part, 128 << 20).unwrap();
         let records = millrace_model::record::Records::new(&plain, part.header().records_count);
         deltas.extend(records.map(|record| record.unwrap().offset_delta()));

@@ -12,9 +12,10 @@ use millrace_config::kafka_keys::{
     validate_group,
 };
 use millrace_config::{Problem, Problems};
+use millrace_dead_letter_format::topic::missing_configs;
 use millrace_files::queue::Queue;
 use millrace_files::topic::{TopicFile, parse_all};
-use millrace_metadata::{Command, Feature, Image, MetadataVersion, QueueChange};
+use millrace_metadata::{Command, Feature, Image, MetadataVersion, QueueChange, Topic};
 use millrace_model::Random;
 use millrace_share::{StateKey, dead_letters};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +63,7 @@ impl FileService {
                     );
                     return Err(refused(queue.group.place.problem(reason)));
                 }
-                planner.declare(file, queue, |topic| desired.iter().any(|it| it.file.name.value == topic))?;
+                planner.declare(file, queue, desired)?;
             }
             planner.remove_others(file)?;
         }
@@ -156,12 +157,8 @@ impl Planner<'_> {
         Ok(names)
     }
 
-    fn declare(
-        &mut self,
-        file: &TopicFile,
-        queue: &Queue,
-        has_file: impl Fn(&str) -> bool,
-    ) -> Result<(), ControlError> {
+    fn declare(&mut self, file: &TopicFile, queue: &Queue, desired: &[Desired]) -> Result<(), ControlError> {
+        let has_file = |topic: &str| desired.iter().any(|it| it.file.name.value == topic);
         let (topic, group) = (&file.name.value, &queue.group.value);
         let problem = |config: &str, reason: String| {
             refused(queue.configs.get(config).map_or(&queue.group.place, |it| &it.place).problem(reason))
@@ -192,16 +189,32 @@ impl Planner<'_> {
         let existing = self.image.topic(&dead_letters.topic);
         dead_letters::check(&dead_letters, topic, existing.map(|it| &**it))
             .map_err(|it| problem(DEAD_LETTER_TOPIC, format!("{}; {}", it.cause, it.next_step)))?;
-        if existing.is_none() {
-            self.guard.authorizer().require_creation(self.before, self.caller, &dead_letters.topic)?;
-            let new = dead_letters::new_topic(&dead_letters.topic, self.image.source(&source), &self.keys, self.random);
-            let mut differences = Differences::of(&dead_letters.topic);
-            differences.push("partitions", None, Some(1.into()));
-            differences.configs(&BTreeMap::new(), &new.config);
-            self.plan.differences.extend(differences.all);
-            self.push(Command::CreateTopics { topics: vec![new] });
+        if let Some(existing) = existing {
+            self.plan.warnings.extend(weakness(existing, self.image.source(&source), &self.keys));
+            return Ok(());
         }
+        self.guard.authorizer().require_creation(self.before, self.caller, &dead_letters.topic)?;
+        let new = dead_letters::new_topic(
+            &dead_letters.topic,
+            &self.sources_of(&dead_letters.topic, desired),
+            &self.keys,
+            self.random,
+        );
+        let new = new.map_err(|error| problem(DEAD_LETTER_TOPIC, error.to_string()))?;
+        let mut differences = Differences::of(&dead_letters.topic);
+        differences.push("partitions", None, Some(1.into()));
+        differences.configs(&BTreeMap::new(), &new.config);
+        self.plan.differences.extend(differences.all);
+        self.push(Command::CreateTopics { topics: vec![new] });
         Ok(())
+    }
+
+    /// Returns the topics that have the records of all queues in the files with this dead-letter topic.
+    fn sources_of(&self, dead_letter_topic: &str, desired: &[Desired]) -> Vec<&Topic> {
+        let names_it = |it: &Queue| it.configs.get(DEAD_LETTER_TOPIC).is_some_and(|it| it.value == dead_letter_topic);
+        let files = desired.iter().filter(|it| it.file.queues.iter().any(names_it));
+        let topics = files.filter_map(|it| self.image.topic(&it.file.name.value));
+        topics.map(|topic| self.image.source(topic)).collect()
     }
 
     /// Gives the dead letters of a queue the owner that its file names.
@@ -247,6 +260,17 @@ impl Planner<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns a warning if a dead-letter topic that exists already could lose dead letters before their records are lost.
+fn weakness(topic: &Topic, source: &Topic, keys: &BrokerKeys) -> Option<String> {
+    let missing = missing_configs(&topic.config, &[source], keys).ok().filter(|it| !it.is_empty())?;
+    let configs = Vec::from_iter(missing.iter().map(|(key, value)| format!("{key}={value}"))).join(", ");
+    Some(format!(
+        "the dead-letter topic {} does not keep dead letters as long or as safely as {} keeps records; give it the \
+         configs {configs}",
+        topic.name, source.name
+    ))
 }
 
 /// Adds the configs of the broker that determine a range.

@@ -41,7 +41,7 @@ pub(super) struct Judge<'a> {
     image: Arc<Image>,
     /// The name of the dead-letter topic.
     dead_letter_topic: &'a str,
-    request: &'a RedriveRequest,
+    pub request: &'a RedriveRequest,
     rights: RightsCheck<'a>,
     provenance: Provenance<'a>,
     sink_deadline: Option<Instant>,

@@ -13,11 +13,13 @@
 //! - A record that a producer has sent is published only if its batch was stored and its transaction was committed (`batches`).
 //! - Anybody who can write to a dead-letter topic can forge a dead letter. So it goes only to a sender that the
 //!   metadata links with this topic (`provenance`), and the caller needs the rights to write there (`rights`).
-//! - The progress passes only dead letters that were sent, or that are counted under a reason.
+//! - The progress passes only dead letters that were sent or discarded, or that are counted under a reason. Chosen
+//!   ones can be passed while earlier ones wait (`progress`).
 
 mod batches;
 mod judge;
 mod plan;
+pub(crate) mod progress;
 mod provenance;
 mod rights;
 mod send;
@@ -99,10 +101,10 @@ impl RedriveService {
         }
     }
 
-    /// Sends the dead letters of a dead-letter topic back, or only counts them.
+    /// Sends the dead letters of a dead-letter topic back, discards them, or only counts them.
     ///
     /// # Errors
-    /// Fails if there is no such topic, or if a leader or a coordinator does not answer.
+    /// Fails if there is no such topic or chosen dead letter, or if a leader or a coordinator does not answer.
     pub async fn run(
         &self,
         caller: &Caller,
@@ -118,7 +120,10 @@ impl RedriveService {
         let topic = self.metadata.image().topic(name).filter(|topic| topic.view_of.is_none()).cloned();
         let topic = topic.ok_or_else(|| ControlError::UnknownTopic(format!("{name:.250}")))?;
         let (handles, turn) = (required(&self.handles)?.clone(), Arc::clone(&self.redriving));
-        let sender = caller.clone();
+        if let Some(chosen) = &request.only {
+            progress::check_chosen(&handles.io, &topic, chosen).await?;
+        }
+        let (sender, is_discard) = (caller.clone(), request.discard);
         // The task continues if this future is dropped, so no transaction stays open.
         let task = tokio::spawn(async move {
             if request.dry_run {
@@ -128,7 +133,10 @@ impl RedriveService {
             run(&handles, &topic, (&sender, &request)).await
         });
         let report = task.await.map_err(ControlError::unavailable)?.map_err(ControlError::unavailable)?;
-        if is_change {
+        if is_change && is_discard {
+            let change = self.guard.changed(caller, "discard", name);
+            tracing::info!(parent: &change, topic = name, records = report.discarded, "dead letters discarded");
+        } else if is_change {
             let change = self.guard.changed(caller, "redrive", name);
             tracing::info!(parent: &change, topic = name, records = report.records, "dead letters sent back");
         }

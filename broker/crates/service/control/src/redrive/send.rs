@@ -2,14 +2,17 @@
 //! them.
 
 use super::Handles;
-use super::RedriveError;
 use super::judge;
 use super::plan::{PartitionPlan, RedrivePlan};
 use super::verdict::{Reader, Target, Verdict};
+use super::{RETRY, RedriveError};
+use futures::{StreamExt, stream};
 use millrace_api::RedriveReport;
-use millrace_client::{GroupOffset, Producer};
+use millrace_client::{GroupOffset, Producer, Retry};
+use millrace_config::kafka_keys::TopicSettings;
 use millrace_connect::Connectors;
-use millrace_dead_letter_format::DeadLetter;
+use millrace_dead_letter_format::times::Timestamps;
+use millrace_dead_letter_format::{DeadLetter, Progress};
 use millrace_dead_letters::inbox;
 use millrace_metadata::{Topic, redrive_group};
 use millrace_model::record::OwnedRecord;
@@ -18,18 +21,21 @@ use millrace_plugin_host::RoutePartition;
 use millrace_share::{Queues, REOPENED_AT_ONCE, StateKey};
 use millrace_topic_io::output::{Batches, Output};
 use millrace_topic_io::{TopicError, TopicIo};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The most different reasons that a report has for refused records.
 const MOST_REASONS: usize = 20;
+/// The queues that get their records at the same time.
+const QUEUES_AT_ONCE: usize = 16;
 
 /// The records for one recipient, each with the position of its dead letter among those of the transaction, and with
 /// its partition.
 type Delivery = Vec<(usize, PartitionId, OwnedRecord)>;
 
-/// A queue, and the offsets that become available in it.
-type Reopened = (StateKey, Vec<Offset>);
+/// For each queue, the positions of its dead letters among those of the transaction, and the offsets of their records.
+type Reopened = BTreeMap<StateKey, (Vec<usize>, Vec<Offset>)>;
 
 /// Sends the dead letters of a plan, and adds those that are committed to a report.
 pub(super) async fn all(
@@ -48,11 +54,11 @@ pub(super) async fn all(
     }
     // Consumers without `read_committed` would get the records of an aborted transaction twice.
     producer.set_retry(Producer::DURING_FAILOVER);
-    let mut dispatcher = Dispatcher { io, connectors, queues, topic, producer, report };
+    let mut dispatcher = Dispatcher { io, connectors, queues, topic, producer, report, refusing: BTreeSet::new() };
     for (partition, planned) in &plan.partitions {
-        let mut next = planned.range.start;
-        while next < planned.range.end {
-            next = dispatcher.transaction(*partition, planned, next).await?;
+        let (mut next, mut progress) = (planned.range.start, planned.progress.clone());
+        while let Some(from) = planned.next(next) {
+            next = dispatcher.transaction((*partition, planned), from, &mut progress).await?;
         }
     }
     Ok(())
@@ -66,21 +72,23 @@ struct Dispatcher<'a> {
     topic: &'a Topic,
     producer: Producer,
     report: &'a mut RedriveReport,
+    /// The queues that have not taken their records in time. The redrive does not wait for them again.
+    refusing: BTreeSet<StateKey>,
 }
 
 impl Dispatcher<'_> {
     /// Sends the first dead letters from an offset on. Returns the offset after them.
     async fn transaction(
         &mut self,
-        partition: PartitionId,
-        planned: &PartitionPlan,
+        (partition, planned): (PartitionId, &PartitionPlan),
         from: Offset,
+        progress: &mut Progress,
     ) -> Result<Offset, RedriveError> {
         let image = self.io.cluster.image();
         let topic = image.topic_by_id(self.topic.id).ok_or(TopicError::Deleted)?;
         let chunk = self.io.read(topic, partition, from..planned.range.end).await?;
         let mut dead_letters = chunk.owned_records()?;
-        let (reopened, taken) = self.first_of_queue(&dead_letters, planned)?;
+        let (reopened, taken) = self.for_queues(&dead_letters, planned)?;
         let next = dead_letters.split_off(taken).first().map_or(chunk.next, |(offset, _)| *offset);
         let (mut batches, mut refused) = (Batches::new(Compression::Lz4), BTreeMap::new());
         for (target, delivery) in self.deliveries(&dead_letters, planned).await? {
@@ -89,18 +97,20 @@ impl Dispatcher<'_> {
         let by_topics = self.io.produce(&mut self.producer, batches.close()?).await?.into_iter();
         refused.extend(by_topics.filter_map(|it| Some((usize::try_from(it.index).ok()?, it.reason))));
 
-        let (output, mut again) = (self.output(&topic.name)?, Batches::new(Compression::Lz4));
-        for (_, dead_letter) in refused.keys().filter_map(|position| dead_letters.get(*position)) {
-            dead_letter.lend(|dead_letter| again.append(&output, (partition, RoutePartition::Same), dead_letter, 0))?;
+        self.reopen(&reopened, &mut refused).await?;
+        let again = Vec::from_iter(refused.keys().filter_map(|at| dead_letters.get(*at)).map(|(_, it)| it.clone()));
+        self.append_again(topic, partition, again).await?;
+
+        if planned.chosen.is_none() {
+            progress.pass(from..next);
+        } else {
+            // The markers after a chosen dead letter are passed with it, or they would remain as gaps.
+            let ends = dead_letters.iter().skip(1).map(|(offset, _)| *offset).chain([next]);
+            let spans = dead_letters.iter().zip(ends).map(|((offset, _), end)| *offset..end);
+            spans.filter(|span| planned.verdicts.contains_key(&span.start)).for_each(|span| progress.pass(span));
         }
-        if let Some(refused) = self.io.produce(&mut self.producer, again.close()?).await?.first() {
-            return Err(RedriveError::DeadLetterRefused(refused.reason.clone()));
-        }
-        if let Some((key, offsets)) = reopened {
-            self.queues.reopen(&key, &offsets).await.map_err(RedriveError::Queue)?;
-        }
-        let progress = GroupOffset::new(&topic.name, partition, next, String::new());
-        self.producer.commit_with(&redrive_group(&topic.name), &[progress]).await?;
+        let offset = GroupOffset::new(&topic.name, partition, progress.offset(), progress.metadata());
+        self.producer.commit_with(&redrive_group(&topic.name), &[offset]).await?;
         for (position, (offset, _)) in dead_letters.iter().enumerate() {
             match refused.remove(&position) {
                 Some(reason) if self.report.refused.len() < MOST_REASONS => {
@@ -145,14 +155,13 @@ impl Dispatcher<'_> {
         Ok(deliveries)
     }
 
-    /// Returns the first records for a queue, and the number of dead letters that this transaction takes. A queue gets
-    /// all of these or none, so the progress never stays before records that are available again.
-    fn first_of_queue(
+    /// Returns the records for queues, and the number of dead letters that this transaction takes.
+    fn for_queues(
         &self,
         dead_letters: &[(Offset, OwnedRecord)],
         planned: &PartitionPlan,
-    ) -> Result<(Option<Reopened>, usize), RedriveError> {
-        let (image, mut first) = (self.io.cluster.image(), None);
+    ) -> Result<(Reopened, usize), RedriveError> {
+        let (image, mut reopened) = (self.io.cluster.image(), Reopened::new());
         for (position, (offset, stored)) in dead_letters.iter().enumerate() {
             if let Some(Verdict::Send(target, _)) = planned.verdicts.get(offset)
                 && let Reader::Queue { group } = &target.reader
@@ -160,14 +169,59 @@ impl Dispatcher<'_> {
                 let found = DeadLetter::read(stored.clone()).zip(image.topic(&target.topic));
                 let (dead_letter, topic) = found.ok_or(RedriveError::RecordDeleted(*offset))?;
                 let key = StateKey { group: group.as_str().into(), at: topic.at(dead_letter.partition) };
-                let (queue, offsets) = first.get_or_insert_with(|| (key.clone(), Vec::new()));
-                if *queue != key || offsets.len() == REOPENED_AT_ONCE {
-                    return Ok((first, position));
+                let (positions, offsets) = reopened.entry(key).or_default();
+                if offsets.len() == REOPENED_AT_ONCE {
+                    return Ok((reopened, position));
                 }
+                positions.push(position);
                 offsets.push(dead_letter.offset);
             }
         }
-        Ok((first, dead_letters.len()))
+        Ok((reopened, dead_letters.len()))
+    }
+
+    /// Makes records available in their queues, each of which takes all or none. Fails if no queue takes any.
+    ///
+    /// Otherwise the progress must move, or the next redrive would repeat the records that are available now. So the
+    /// records of the other queues are added to `refused`.
+    async fn reopen(&mut self, reopened: &Reopened, refused: &mut BTreeMap<usize, String>) -> Result<(), RedriveError> {
+        let (mut requests, mut failures) = (Vec::new(), Vec::new());
+        let now = Instant::now();
+        for (key, (_, offsets)) in reopened {
+            // If the only queue fails, the whole redrive is tried again.
+            let waits = reopened.len() > 1 && !self.refusing.contains(key);
+            requests.push(reopen_one(self.queues, key, offsets, if waits { now + RETRY } else { now }));
+        }
+        let outcomes: Vec<_> = stream::iter(requests).buffered(QUEUES_AT_ONCE).collect().await;
+        for ((key, (positions, _)), outcome) in reopened.iter().zip(outcomes) {
+            failures.extend(outcome.err().map(|reason| (key, positions, RedriveError::Queue(reason))));
+        }
+        let is_refused_by_all = failures.len() == reopened.len();
+        for (key, positions, error) in failures {
+            if is_refused_by_all {
+                return Err(error);
+            }
+            self.refusing.insert(key.clone());
+            refused.extend(positions.iter().map(|position| (*position, error.to_string())));
+        }
+        Ok(())
+    }
+
+    /// Appends the dead letters of records that are refused again to their partition.
+    async fn append_again(
+        &mut self,
+        topic: &Topic,
+        partition: PartitionId,
+        dead_letters: Vec<OwnedRecord>,
+    ) -> Result<(), RedriveError> {
+        let settings = TopicSettings::of(topic, &self.io.broker_keys(&self.io.cluster.image()))?;
+        let timestamps = Timestamps::of(&settings, self.io.clock.now());
+        let (output, mut again) = (self.output(&topic.name)?, Batches::new(Compression::Lz4));
+        for dead_letter in dead_letters {
+            timestamps.renew(dead_letter).lend(|it| again.append(&output, (partition, RoutePartition::Same), it, 0))?;
+        }
+        let refused = self.io.produce(&mut self.producer, again.close()?).await?.into_iter().next();
+        refused.map_or(Ok(()), |refused| Err(RedriveError::DeadLetterRefused(refused.reason)))
     }
 
     /// Adds records to the batches for their recipient. Adds those that a transform refuses to `refused`.
@@ -200,4 +254,10 @@ impl Dispatcher<'_> {
     fn output(&self, name: &str) -> Result<Output, TopicError> {
         self.io.output(&self.io.cluster.image(), name)
     }
+}
+
+/// Makes records available in one queue. Until a deadline, it tries again while the queue is full or has no leader.
+async fn reopen_one(queues: &Queues, key: &StateKey, offsets: &[Offset], until: Instant) -> Result<(), String> {
+    let retry = Retry::within(until.saturating_duration_since(Instant::now()));
+    retry.run(|| queues.reopen(key, offsets)).await
 }

@@ -107,6 +107,8 @@ pub(super) enum Verdict {
     Send(Arc<Target>, Option<[i64; 4]>),
     /// It is passed over for this reason.
     LeaveOut(Cow<'static, str>),
+    /// The request discards it.
+    Discard,
     Stop(Obstacle),
 }
 
@@ -120,6 +122,7 @@ impl Verdict {
                 *report.to.entry(target.to_string()).or_default() += 1;
             }
             Self::LeaveOut(reason) => *report.left_out.entry(reason.to_string()).or_default() += 1,
+            Self::Discard => report.discarded += 1,
             Self::Stop(_) => {}
         }
     }

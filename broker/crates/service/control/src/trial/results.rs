@@ -49,7 +49,8 @@ fn single(timestamp: Timestamp, record: &RecordView<'_>, headers: HeaderSource<'
 pub(super) fn without_dead_letter_headers(dead_letter: &Batch) -> Result<Batch, &'static str> {
     let original = with_record(dead_letter, |record| {
         let (info, own) = dead_letters::read(record, dead_letter.header().base_timestamp)?;
-        let headers = Vec::from_iter(record.headers().iter().take(own).map(|header| (header.key, header.value)));
+        let mut headers = Vec::from_iter(record.headers().iter().take(own).map(|header| (header.key, header.value)));
+        millrace_dead_letter_format::times::restore_delivery_time(&mut headers, |name| name.as_bytes());
         single(Timestamp::new(info.timestamp), record, HeaderSource::Pairs(&headers))
     });
     original.flatten().ok_or("the dead letter cannot be read")

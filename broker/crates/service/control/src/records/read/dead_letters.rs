@@ -3,6 +3,7 @@
 
 use super::leaders::{Leaders, PATIENCE};
 use super::show::lossy;
+use crate::redrive::progress::by_partition;
 use crate::{ControlError, Operation, RecordService, Resource, required};
 use futures::future::join;
 use futures::{StreamExt, stream};
@@ -13,12 +14,11 @@ use millrace_api::{
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
 use millrace_dead_letter_format::headers::FIRST_HEADERS;
-use millrace_dead_letter_format::{DeadLetter, Sender};
+use millrace_dead_letter_format::{DeadLetter, Progress, Sender};
 use millrace_metadata::{CONSUMER_OFFSETS, ConnectorKind, Image, redrive_group};
 use millrace_model::record::{OwnedRecord, RecordView};
 use millrace_model::{Offset, PartitionId, Timestamp, TopicPartition, lock};
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -28,13 +28,23 @@ const DEAD_LETTER_HEADERS: usize = 32;
 /// The bytes after which the text of such a header is cut.
 const HEADER_BYTES: usize = 4 << 10;
 /// The time after which a list counts no further dead letters.
-const COUNTING: Duration = Duration::from_millis(300);
+pub(super) const COUNTING: Duration = Duration::from_millis(300);
 /// The topics whose dead letters are counted at the same time.
 const AT_ONCE: usize = 64;
 
-/// For partitions of dead-letter topics, the offsets that were counted and their dead letters. Not each offset has one,
-/// because of transactions.
-pub(crate) type DeadLetterCounts = Mutex<BTreeMap<TopicPartition, (Range<Offset>, u64)>>;
+/// For partitions of dead-letter topics, the progress at the time of the count, the offset up to which it has come, and
+/// the dead letters that wait before that. Not each offset has one, because of transactions.
+pub(crate) type DeadLetterCounts = Mutex<BTreeMap<TopicPartition, (Progress, Offset, u64)>>;
+
+/// The dead letters of a topic that no redrive has passed.
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    pub count: u64,
+    /// False if some offsets count as dead letters without having been read.
+    pub is_exact: bool,
+    /// For each partition, the start of its log and the progress of redrives.
+    pub partitions: BTreeMap<TopicPartition, (Offset, Progress)>,
+}
 
 fn is_first_header(name: &[u8]) -> bool {
     FIRST_HEADERS.iter().any(|first| name == first.as_bytes())
@@ -99,7 +109,11 @@ impl RecordService {
     }
 
     /// Returns all dead-letter topics, each with the sources whose configs the caller may see.
-    fn dead_letter_sources(&self, caller: &Caller, image: &Image) -> BTreeMap<String, Vec<DeadLetterSource>> {
+    pub(super) fn dead_letter_sources(
+        &self,
+        caller: &Caller,
+        image: &Image,
+    ) -> BTreeMap<String, Vec<DeadLetterSource>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();
         let mut add = |dead_letters: &str, configured: Resource<'_>, source: DeadLetterSource| {
             let is_visible = self.guard.may(caller, Operation::DescribeConfigs, configured);
@@ -138,51 +152,65 @@ impl RecordService {
         if !self.guard.may(caller, Operation::Read, Resource::topic(&info.topic)) {
             return info;
         }
-        let counted = if info.exists { self.count_waiting(caller, &info.topic, until).await } else { Ok((0, true)) };
+        let counted = match info.exists {
+            true => self.count_waiting(caller, &info.topic, until).await,
+            false => Ok(Waiting { is_exact: true, ..Waiting::default() }),
+        };
         match counted {
-            Ok((waiting, exact)) => DeadLetterTopicInfo { waiting: Some(waiting), exact, ..info },
+            Ok(it) => DeadLetterTopicInfo { waiting: Some(it.count), exact: it.is_exact, ..info },
             Err(reason) => DeadLetterTopicInfo { unanswered: Some(reason), ..info },
         }
     }
 
-    /// Returns the dead letters after the progress of redrives, and false if some offsets count as dead letters without
-    /// having been read.
-    async fn count_waiting(&self, caller: &Caller, name: &str, until: Instant) -> Result<(u64, bool), String> {
+    /// Counts the dead letters that no redrive has passed. It continues an earlier count, and reads until a deadline.
+    pub(super) async fn count_waiting(&self, caller: &Caller, name: &str, until: Instant) -> Result<Waiting, String> {
         let leaders = Leaders::new(self, caller, name).map_err(|error| error.to_string())?;
         let all = Vec::from_iter(leaders.partitions());
         let bounds = join(leaders.offsets(&all, OffsetSpec::LogStart), leaders.offsets(&all, OffsetSpec::LastStable));
         let ((starts, ends), redriven) = join(bounds, self.redriven(name)).await;
-        let (redriven, mut waiting, mut is_exact) = (redriven?, 0, true);
+        let (mut redriven, mut waiting) = (redriven?, Waiting { is_exact: true, ..Waiting::default() });
         for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
-            let (start, end) = (start?.max(redriven.get(&partition).copied().unwrap_or(Offset::ZERO)), end?);
-            let at = leaders.topic.at(partition);
-            let known = lock(&self.dead_letter_counts).get(&at).filter(|(counted, _)| counted.start == start).cloned();
-            let (mut counted, mut dead_letters) = known.unwrap_or((start..start, 0));
-            while counted.end < end && Instant::now() < until && leaders.charge(0).is_zero() {
-                let Some((next, more)) = self.count_batches(&leaders, partition, counted.end).await else { break };
-                (counted.end, dead_letters) = (next, dead_letters + more);
+            let (at, start, end) = (leaders.topic.at(partition), start?, end?);
+            let mut progress = redriven.remove(&partition).unwrap_or_default();
+            waiting.partitions.insert(at, (start, progress.clone()));
+            progress.pass(Offset::ZERO..start);
+            let known = lock(&self.dead_letter_counts).get(&at).filter(|it| it.0 == progress).map(|it| (it.1, it.2));
+            let (mut counted, mut dead_letters) = known.unwrap_or((progress.offset(), 0));
+            while counted < end && Instant::now() < until && leaders.charge(0).is_zero() {
+                let found = self.count_batches(&leaders, (partition, counted), &progress).await;
+                let Some((next, more)) = found else { break };
+                (counted, dead_letters) = (next, dead_letters + more);
             }
-            waiting += dead_letters + end.since(counted.end).max(0).unsigned_abs();
-            is_exact &= counted.end >= end;
-            lock(&self.dead_letter_counts).insert(at, (counted, dead_letters));
+            waiting.count += dead_letters + progress.remaining(&(counted..end));
+            waiting.is_exact &= counted >= end;
+            lock(&self.dead_letter_counts).insert(at, (progress, counted, dead_letters));
         }
-        Ok((waiting, is_exact))
+        Ok(waiting)
     }
 
-    /// Counts the committed records of one fetch by the headers of their batches. Returns the offset after them, too.
-    async fn count_batches(&self, leaders: &Leaders, partition: PartitionId, from: Offset) -> Option<(Offset, u64)> {
+    /// Counts the committed records of one fetch that are not passed, by the headers of their batches. Returns the
+    /// offset after them, too.
+    async fn count_batches(
+        &self,
+        leaders: &Leaders,
+        (partition, from): (PartitionId, Offset),
+        progress: &Progress,
+    ) -> Option<(Offset, u64)> {
         let _turn = timeout(COUNTING, self.readers.turn()).await.ok()?.ok()?;
         let (batches, mut aborted) = leaders.fetch(&[(partition, from)]).await.ok()?.pop()?.ok()?.into_batches();
         let admitted = batches.iter().filter(|batch| aborted.admits(batch) && !batch.header().attributes.is_control());
-        let counts = admitted.map(|it| it.header().next_offset().since(from).min(it.header().records_count.into()));
-        let dead_letters = counts.sum::<i64>().max(0).unsigned_abs();
+        let counts = admitted.map(|batch| {
+            let header = batch.header();
+            let offsets = progress.remaining(&(header.base_offset.max(from)..header.next_offset()));
+            offsets.min(u64::try_from(header.records_count).unwrap_or(0))
+        });
+        let dead_letters = counts.sum::<u64>();
         Some((batches.last()?.header().next_offset(), dead_letters))
     }
 
-    /// Returns the offsets up to which redrives have passed the dead letters of a topic. They belong to the broker and
-    /// to no group of a client, so the node reads them, as for the dry run of a redrive. The caller must have READ on
-    /// the topic.
-    pub(super) async fn redriven(&self, topic: &str) -> Result<BTreeMap<PartitionId, Offset>, String> {
+    /// Returns the progress of redrives in the partitions of a topic. It belongs to the broker and to no group of a
+    /// client, so the node reads it, as for the dry run of a redrive. The caller must have READ on the topic.
+    pub(super) async fn redriven(&self, topic: &str) -> Result<BTreeMap<PartitionId, Progress>, String> {
         // Asking for the coordinator would create this topic.
         if self.metadata.image().topic(CONSUMER_OFFSETS).is_none() {
             return Ok(BTreeMap::new());
@@ -192,7 +220,6 @@ impl RecordService {
         let offsets = timeout(PATIENCE, client.group_offsets(&group, None, PendingOffsets::Ignore)).await;
         let offsets =
             offsets.map_err(|_| unknown(&"its coordinator does not answer"))?.map_err(|error| unknown(&error))?;
-        let own = offsets.into_iter().filter(|it| *it.topic == *topic);
-        Ok(own.map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).collect())
+        Ok(by_partition(topic, offsets))
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod dead_letters;
 mod decode;
 mod keys;
 mod leaders;
+mod letter_problems;
 mod options;
 mod reader;
 mod scan;

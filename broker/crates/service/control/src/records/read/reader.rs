@@ -16,6 +16,7 @@ use futures::future::join3;
 use millrace_access::Caller;
 use millrace_api::{DeadLetterState, ReadProgress, RecordsAnswer, UnansweredPartitions};
 use millrace_client::{FetchedPartition, Isolation, OffsetSpec};
+use millrace_dead_letter_format::Progress;
 use millrace_model::{Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -178,7 +179,7 @@ impl Reader {
             match first.and_then(|first| Ok((first, end?, times.remove(&partition).transpose()?))) {
                 Ok(offsets) => {
                     track.window = window;
-                    self.place(selection, at, offsets, redriven.get(&partition).copied());
+                    self.place(selection, at, offsets, redriven.get(&partition).map(Progress::offset));
                 }
                 Err(reason) => track.failure = Some(reason),
             }
@@ -317,17 +318,21 @@ impl Reader {
         Page { found, answer: RecordsAnswer { records: Vec::new(), next, newer, complete, progress } }
     }
 
-    async fn add_dead_letter_states(&self, leaders: &Leaders, found: &mut [Found]) {
-        if found.iter().all(|found| found.info.dead_letter.is_none()) {
+    async fn add_dead_letter_states(&self, leaders: &Leaders, found: &mut Vec<Found>) {
+        let is_waiting_only = self.options.is_waiting_only;
+        if !is_waiting_only && found.iter().all(|found| found.info.dead_letter.is_none()) {
             return;
         }
         let Ok(redriven) = self.service.redriven(&leaders.image.source(&leaders.topic).name).await else { return };
-        for Found { info, .. } in found {
-            let is_passed = redriven.get(&PartitionId::new(info.partition)).is_some_and(|it| info.offset < it.get());
+        found.retain_mut(|Found { info, .. }| {
+            let progress = redriven.get(&PartitionId::new(info.partition));
+            let is_passed = progress.is_some_and(|it| it.has_passed(Offset::new(info.offset)));
             if let Some(dead_letter) = &mut info.dead_letter {
                 dead_letter.state = if is_passed { DeadLetterState::Redriven } else { DeadLetterState::Waiting };
             }
-        }
+            // Chosen dead letters can be passed while earlier ones wait.
+            !(is_waiting_only && is_passed)
+        });
     }
 }
 

@@ -1,0 +1,46 @@
+//! What the plugins of a view do to the records of a queue besides changing them: they fail on some, and delay others.
+//!
+//! Plugins run for a member, so the queue learns of this only when that member holds the records.
+
+use super::{Cause, Deliveries, State, When};
+use millrace_coordinator::runtime::machine::Now;
+use millrace_model::Offset;
+use std::ops::Range;
+
+impl Deliveries {
+    /// Returns the records among these that a member holds, with the number of their deliveries before this one.
+    fn unsent(&self, member: &str, offsets: &Range<Offset>) -> Vec<(Range<Offset>, i16)> {
+        let held = self.held_by(member, offsets).flat_map(|range| self.pieces(&range));
+        held.filter_map(
+            |(range, state)| if let State::Held { count, .. } = state { Some((range, count - 1)) } else { None },
+        )
+        .collect()
+    }
+
+    /// Gives up records that were acquired and cannot be sent.
+    pub fn give_up_unsent(&mut self, member: &str, offsets: &Range<Offset>, cause: Cause) {
+        for (range, count) in self.unsent(member, offsets) {
+            self.unstored.is_urgent = true;
+            self.give_up(range, count, cause);
+        }
+    }
+
+    /// Takes back an acquired record to which the view has given a time, unless that has come. A record waits only
+    /// once, because a plugin that adds a delay to the present time names a later one in each run.
+    pub fn postpone(&mut self, member: &str, offset: Offset, when: When, now: Now) {
+        let (offsets, start) = (offset..offset.next(), self.start());
+        if start > Offset::ZERO {
+            self.postponed.remove(Offset::ZERO..start);
+        }
+        let Some((_, count)) = self.unsent(member, &offsets).pop() else { return };
+        match when {
+            _ if count > 0 || self.postponed.contains(&offset) => self.postponed.remove(offsets),
+            When::At(due) if due > now.earliest => {
+                self.postponed.insert(offsets.clone());
+                self.set(offsets, Some(State::Waiting { count, due }));
+            }
+            When::At(_) | When::AtOnce => {}
+            When::Never => self.give_up_unsent(member, &offsets, Cause::InvalidTime),
+        }
+    }
+}
