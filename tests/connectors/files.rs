@@ -14,7 +14,7 @@ use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
 use serde_json::{Value, json};
 
-use crate::support::{committed, deploy, produce, refusal, rest, task_in_state};
+use crate::support::{command, committed, deploy, produce, refusal, rest, task_in_state};
 
 fn append(path: &Path, text: &str) {
     File::options().create(true).append(true).open(path).unwrap().write_all(text.as_bytes()).unwrap();
@@ -291,4 +291,24 @@ fn a_row_of_totals_is_in_the_list_of_problems_until_its_file_is_replaced() {
     assert!(problem["cause"].as_str().unwrap().contains(&cause), "{problem}");
     fs::write(&file, "id;n\n3;4\n").unwrap();
     until(problems, |all| *all == json!([]));
+}
+
+#[test]
+fn a_missing_grant_is_found_by_the_validation_and_by_the_plan() {
+    let (broker, directory) = (Broker::start(), tempfile::tempdir().unwrap());
+    let (http, dir) = (broker.http(), directory.path().display());
+    let validate = |config| rest(http, "PUT", "/connector-plugins/file-source/config/validate", Some(config)).1;
+    let mut config = source(directory.path());
+    config["name"] = "lines".into();
+    assert_eq!(validate(config.clone())["error_count"], 0);
+    config["grants.read"] = "".into();
+    let (answer, advice) = (validate(config), format!("add {dir} to grants.read"));
+    let grant = answer["configs"].as_array().unwrap().iter().find(|it| it["value"]["name"] == "grants.read").unwrap();
+    assert!(answer["error_count"] == 1 && grant["value"]["errors"].to_string().contains(&advice), "{answer}");
+
+    let file = directory.path().join("lines.toml");
+    let text = "[connector]\nname = 'lines'\nuse = 'file-source'\n[connector.config]\ntopic = 'lines'";
+    fs::write(&file, format!("{text}\nfile = '{dir}/app.log'")).unwrap();
+    let (is_planned, printed) = command(http, &["plan", file.to_str().unwrap()]);
+    assert!(!is_planned && printed.contains("lines.toml:6") && printed.contains(&advice), "{printed}");
 }

@@ -39,7 +39,10 @@ await run({
 	},
 
 	async "a connector is deployed and runs, and its name stays text"(tab) {
-		await tab.fill({ format: "" });
+		await tab.fill({ format: "", "grants.read": "" });
+		await tab.click("Validate");
+		await tab.see(`add ${dir} to grants.read`);
+		await tab.fill({ "grants.read": dir });
 		await tab.click("Deploy");
 		await tab.see("1 of 1");
 		await tab.page.reload();

@@ -4,6 +4,7 @@ use crate::class::{Described, problem};
 use crate::classes;
 use crate::connectors::{Connectors, resolve};
 use crate::error::ConnectError;
+use crate::needed_grants::{MissingGrant, missing_grants};
 use crate::transforms::attachment;
 use crate::wasm::kind;
 use millrace_access::{Caller, rights};
@@ -35,6 +36,8 @@ pub struct Checked {
     pub problems: Vec<FieldProblem>,
     /// The keys that neither the plugin nor the broker defines.
     pub unknown: Vec<String>,
+    /// The grants without which it cannot run. Kafka Connect's API stores such a config, so they are not among the problems.
+    pub missing_grants: Vec<MissingGrant>,
 }
 
 /// Refuses the references to config providers that no node has. One that is stored stays, because earlier releases took it for a text.
@@ -149,13 +152,17 @@ impl Connectors {
         problems.extend(misplaced);
         problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
         problems.append(&mut refused);
+        let missing_grants = match problems.is_empty() {
+            true => missing_grants(&plugin.name, &fields, (&stored, &settings)),
+            false => Vec::new(),
+        };
         let owner = before.and_then(|before| before.owner.clone());
         let mut spec =
             ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node, owner };
         if before != Some(&spec) {
             spec.owner = self.io.authorizer.owner(image, caller);
         }
-        Ok(Checked { spec, fields, problems, unknown })
+        Ok(Checked { spec, fields, problems, unknown, missing_grants })
     }
 
     fn check_placement(&self, image: &Image, settings: &ConnectorSettings) -> Option<FieldProblem> {

@@ -88,7 +88,9 @@ impl ConnectorService {
         if let Some(included) = settings.get(CLASS).filter(|included| plugin(included) != plugin(class)) {
             return Err(invalid(format!("Included connector type {included} does not match request type {class}")));
         }
-        let Checked { spec, fields, problems, .. } = self.runtime()?.check(caller, &image, settings).await?;
+        let Checked { spec, fields, mut problems, missing_grants, .. } =
+            self.runtime()?.check(caller, &image, settings).await?;
+        problems.extend(missing_grants.into_iter().map(|it| it.problem));
         let values = shown(&spec);
         Ok(Validation { described: Described { plugin: spec.plugin, kind: spec.kind, fields }, values, problems })
     }

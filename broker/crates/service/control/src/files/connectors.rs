@@ -8,7 +8,7 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ApplyRequest, Difference};
 use millrace_config::Problems;
 use millrace_config::suggest::did_you_mean;
-use millrace_connect::{Checked, ConnectError, Connectors, only_waits_for_right};
+use millrace_connect::{Checked, ConnectError, Connectors, MissingGrant, only_waits_for_right};
 use millrace_connector_config::{CLASS, common_fields, restore_secrets, shown};
 use millrace_files::connector::{ConnectorFile, parse_connectors};
 use millrace_files::topic::Component;
@@ -99,14 +99,18 @@ async fn plan_file(
         ConnectError::Forbidden(denied) => ControlError::Forbidden(denied),
         error => Problems::from(file.problem(CLASS, &error.to_string())).into(),
     })?;
-    let Checked { mut spec, fields, problems, unknown } = checked;
+    let Checked { mut spec, fields, problems, unknown, missing_grants } = checked;
     spec.owner = owner.unwrap_or(spec.owner);
     let known: Vec<_> = fields.into_iter().chain(common_fields(spec.kind)).map(|field| field.name).collect();
     let unknown = unknown
         .iter()
         .map(|key| file.problem(key, &format!("unknown key{}", did_you_mean(key, known.iter().map(String::as_str)))));
-    let problems: Vec<_> = problems.iter().map(|it| file.problem(&it.field, &it.reason)).chain(unknown).collect();
-    Problems::check(problems)?;
+    let ungranted = missing_grants.iter().map(|MissingGrant { setting, problem }| {
+        let has_grant = file.settings.contains_key(&problem.field);
+        file.problem(if has_grant { &problem.field } else { setting }, &problem.reason)
+    });
+    let problems = problems.iter().map(|it| file.problem(&it.field, &it.reason));
+    Problems::check(problems.chain(unknown).chain(ungranted).collect())?;
     let differences = differences(name, before, &spec);
     commands.push(Command::Connector { name: name.clone(), change: ConnectorChange::Put(Box::new(spec)) });
     let (_, tried) = image.apply(image.index(), &Command::All(commands.clone()));

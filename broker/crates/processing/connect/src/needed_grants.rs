@@ -1,0 +1,214 @@
+//! Finds the grants that the config of a first-party connector lacks, without running the connector.
+//!
+//! A grant is reported only if the connector certainly cannot work without it. No name is looked up, so a granted name may stand for any IP address.
+
+use crate::class::problem;
+use millrace_connector_config::for_plugin;
+use millrace_metadata::Settings;
+use millrace_plugin_types::{Address, Field, FieldProblem, FieldType};
+use millrace_secrets::has_references;
+use std::path::{Path, PathBuf};
+
+/// The settings that have PEM text, or the path of a file for TLS, end with one of these.
+const TLS_FILES: [&str; 9] = [
+    ".sslrootcert",
+    ".sslcert",
+    ".sslkey",
+    ".ssl.ca",
+    ".ssl.certificate",
+    ".ssl.key",
+    ".cacert",
+    ".key.cert",
+    ".key.file",
+];
+
+/// A grant that a config lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingGrant {
+    /// The setting that needs the grant.
+    pub setting: String,
+    /// The key of the grant, and what must be added to it.
+    pub problem: FieldProblem,
+}
+
+/// What a connector must reach. An address is `None` if the config does not show it.
+enum Access {
+    Read(PathBuf),
+    Write(PathBuf),
+    Connect(Option<Address>),
+    Listen(Option<Address>),
+}
+
+/// Returns the grants that a valid config lacks. `stored` has references to secrets, and `resolved` has their values.
+pub(crate) fn missing_grants(
+    plugin: &str,
+    fields: &[Field],
+    (stored, resolved): (&Settings, &Settings),
+) -> Vec<MissingGrant> {
+    let config = Settings::from_iter(for_plugin(fields, resolved));
+    let is_password = |key: &str| fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key));
+    // A setting that is not stored may have been translated from any other.
+    let is_secret = |key: &str| match stored.get(key) {
+        Some(text) => has_references(text) || is_password(key),
+        None => stored.values().any(|text| has_references(text)),
+    };
+    let mut missing = Vec::new();
+    for (setting, access) in needs(plugin, &config) {
+        let Some((key, value)) = access.lacking_in(stored) else { continue };
+        let kind = if matches!(access, Access::Read(_) | Access::Write(_)) { "directory" } else { "address" };
+        let reason = match value.filter(|_| !is_secret(setting)) {
+            Some(value) => format!("the connector is not granted the {kind} of `{setting}`; add {value:.300} to {key}"),
+            None => format!("the connector is not granted the {kind} of `{setting}`; add it to {key}"),
+        };
+        missing.push(MissingGrant { setting: setting.to_owned(), problem: problem(key, reason) });
+    }
+    missing
+}
+
+/// Returns what a plugin reaches with this config, each with the setting that names it.
+fn needs<'a>(plugin: &str, config: &'a Settings) -> Vec<(&'a str, Access)> {
+    let get = |key: &str| config.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
+    let directory = |key: &'static str| Some((key, PathBuf::from(get(key)?)));
+    let parent = |key: &'static str| Some((key, Path::new(get(key)?).parent()?.to_owned()));
+    let read = |(key, path): (&'static str, PathBuf)| (key, Access::Read(path));
+    let write = |(key, path): (&'static str, PathBuf)| (key, Access::Write(path));
+    let url = |key: &'static str, port: Option<&str>| Some((key, Access::Connect(address_of(get(key)?, port))));
+    let pair = |host: &str, port: &str| Some(Address::new(get(host)?, get(port)?.parse().ok()?));
+    let bucket = || match get("s3.path.style.access.enabled") {
+        Some(style) if style.eq_ignore_ascii_case("false") => None,
+        _ => url("store.url", None),
+    };
+    let any_bucket = || bucket().or(get("s3.bucket.name").map(|_| ("s3.bucket.name", Access::Connect(None))));
+    let target = match plugin {
+        "file-source" => parent("file").or_else(|| parent("file.pattern")).map(read),
+        "file-sink" => parent("file").or_else(|| directory("directory")).map(write),
+        "object-source" => directory("directory").map(read).or_else(any_bucket),
+        "object-sink" => directory("directory").map(write).or_else(any_bucket),
+        "http-source" => url("url", None),
+        "http-sink" => url("http.api.url", None),
+        "mqtt-source" | "mqtt-sink" => url("mqtt.server.uri", None),
+        "postgres-sink" => url("connection.url", None),
+        "postgres-cdc" => Some(("database.hostname", Access::Connect(pair("database.hostname", "database.port")))),
+        "redis-sink" => url("redis.uri", get("redis.port"))
+            .or_else(|| Some(("redis.host", Access::Connect(pair("redis.host", "redis.port"))))),
+        "syslog-source" => Some(("syslog.port", Access::Listen(pair("syslog.listen.address", "syslog.port")))),
+        _ => None,
+    };
+    let Some((setting, access)) = target else { return Vec::new() };
+    let has_tls = get(setting)
+        .is_some_and(|url| ["https:", "ssl:", "mqtts:", "rediss:"].iter().any(|it| url.starts_with(it)))
+        || get("redis.tls").is_some_and(|text| text.eq_ignore_ascii_case("true"))
+        || get("syslog.listener").is_some_and(|text| text.to_uppercase().contains("TLS"))
+        || get("database.sslmode").or(get("connection.sslmode")).is_some_and(|it| !["disable", "allow"].contains(&it));
+    let mut all: Vec<(&'a str, Access)> = vec![(setting, access)];
+    for (key, text) in config {
+        if has_tls && text.starts_with('/') && TLS_FILES.iter().any(|end| key.ends_with(end)) {
+            all.extend(Path::new(text).parent().map(|path| (key.as_str(), Access::Read(path.to_owned()))));
+        }
+    }
+    all
+}
+
+/// Returns the host and the port of a URL. `port` replaces the default port of its scheme.
+fn address_of(url: &str, port: Option<&str>) -> Option<Address> {
+    let (scheme, rest) = url.trim_start_matches("jdbc:").split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?;
+    // An `@` after the authority may belong to a password without escapes.
+    if rest.matches('@').count() > authority.matches('@').count() {
+        return None;
+    }
+    let default = match scheme {
+        "http" => "80",
+        "https" => "443",
+        "tcp" | "mqtt" => "1883",
+        "ssl" | "mqtts" => "8883",
+        "postgres" | "postgresql" => "5432",
+        "redis" | "rediss" => "6379",
+        _ => return None,
+    };
+    let server = authority.rsplit('@').next()?;
+    server.parse().or_else(|_| format!("{server}:{}", port.unwrap_or(default)).parse()).ok()
+}
+
+impl Access {
+    /// Returns the key of the grant that does not allow this, with the value that it needs.
+    fn lacking_in(&self, stored: &Settings) -> Option<(&'static str, Option<String>)> {
+        let items = |key: &str| stored.get(key).into_iter().flat_map(|text| text.split(',')).map(str::trim);
+        let has_path = |key: &str, path: &Path| items(key).any(|it| !it.is_empty() && path.starts_with(it));
+        let addresses = |key: &str| Vec::from_iter(items(key).filter_map(|it| it.parse::<Address>().ok()));
+        let (key, is_granted) = match self {
+            Self::Read(path) => ("grants.read", has_path("grants.read", path) || has_path("grants.write", path)),
+            Self::Write(path) => ("grants.write", has_path("grants.write", path)),
+            Self::Connect(None) => ("grants.network", !addresses("grants.network").is_empty()),
+            Self::Connect(Some(address)) => ("grants.network", may_reach(&addresses("grants.network"), address)),
+            Self::Listen(None) => ("grants.listen", !addresses("grants.listen").is_empty()),
+            Self::Listen(Some(address)) => ("grants.listen", addresses("grants.listen").contains(address)),
+        };
+        let value = match self {
+            Self::Read(path) | Self::Write(path) => Some(path.display().to_string()),
+            Self::Connect(address) | Self::Listen(address) => address.as_ref().map(Address::to_string),
+        };
+        (!is_granted).then_some((key, value))
+    }
+}
+
+/// Returns false if these grants cannot allow a connection, whatever their names resolve to.
+fn may_reach(granted: &[Address], wanted: &Address) -> bool {
+    let mut with_port = granted.iter().filter(|it| it.port == wanted.port);
+    match wanted.ip() {
+        Some(_) => with_port.any(|it| it == wanted || it.ip().is_none()),
+        None => with_port.next().is_some() && granted.iter().any(|it| it.host == wanted.host),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns what a config lacks, as `KEY VALUE`.
+    fn lacking(plugin: &str, config: &str) -> Vec<String> {
+        let pairs = config.split(' ').filter_map(|it| it.split_once('='));
+        let config: Settings = pairs.map(|(key, text)| (key.to_owned(), text.to_owned())).collect();
+        let found = needs(plugin, &config).into_iter().filter_map(|(_, access)| access.lacking_in(&config));
+        found.map(|(key, value)| format!("{key} {}", value.unwrap_or_default())).collect()
+    }
+
+    #[test]
+    fn each_connector_names_the_grant_that_it_lacks_until_it_has_it() {
+        for (plugin, config, grant) in [
+            ("file-source", "file=/var/log/app.log grants.read=/var/lo", "grants.read /var/log"),
+            ("file-source", "file.pattern=/var/log/*.log", "grants.read /var/log"),
+            ("file-sink", "file=/out/all grants.read=/out", "grants.write /out"),
+            ("object-sink", "directory=/lake", "grants.write /lake"),
+            ("object-source", "s3.bucket.name=b store.url=http://s3:9000", "grants.network s3:9000"),
+            (
+                "http-source",
+                "url=https://API.example/a?b=c grants.network=api.example:80",
+                "grants.network api.example:443",
+            ),
+            ("http-sink", "http.api.url=http://u:p@[::1]:81 grants.network=10.0.0.1:81", "grants.network [::1]:81"),
+            ("mqtt-sink", "mqtt.server.uri=tcp://m grants.network=other:1883", "grants.network m:1883"),
+            ("postgres-sink", "connection.url=jdbc:postgresql://db/shop", "grants.network db:5432"),
+            ("postgres-cdc", "database.hostname=db database.port=5433", "grants.network db:5433"),
+            ("redis-sink", "redis.uri=redis://:secret@cache redis.port=7000", "grants.network cache:7000"),
+            ("syslog-source", "syslog.listen.address=0.0.0.0 syslog.port=5514", "grants.listen 0.0.0.0:5514"),
+            ("http-sink", "http.api.url=https://a grants.network=a:443 http.ssl.ca=/tls/ca.pem", "grants.read /tls"),
+        ] {
+            assert_eq!(lacking(plugin, config), [grant], "{config}");
+            assert_eq!(lacking(plugin, &format!("{config} {}", grant.replace(' ', "="))), [""; 0], "{config}");
+        }
+    }
+
+    #[test]
+    fn a_config_that_may_work_lacks_nothing() {
+        for (plugin, config) in [
+            ("file-source", "file=/var/log/app/a.log grants.write=/srv,/var/log/"),
+            ("mqtt-sink", "mqtt.server.uri=tcp://127.0.0.1 grants.network=localhost:1883"),
+            ("http-sink", "http.api.url=http://a grants.network=a:80 http.ssl.ca=/tls/ca.pem"),
+            ("redis-sink", "redis.uri=redis://u:1/2@cache grants.network=cache:6379"),
+            ("another-sink", "file=/out/all"),
+        ] {
+            assert_eq!(lacking(plugin, config), [""; 0], "{config}");
+        }
+    }
+}
