@@ -56,7 +56,7 @@ pub(super) fn attach_with(project: &Project, runtime: RuntimeOptions) -> Result<
     let (path, use_of) = (project.sources.component_path(), &project.plugin);
     let bytes = read_component(&path)
         .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
-    let refused = |reason: String| CliError::from(Problems::from(use_of.config.place.problem(reason)));
+    let refused = |reason: String| CliError::from(Problems::from(use_of.config_problem(reason)));
     let (runtime, plugin) = load_with(&bytes, runtime)?;
     let plugin = plugin.map_err(|error| refused(format!("{}: {error}", path.display())))?;
     let others = use_of.follow.iter().flat_map(|follow| &follow.inputs.value);

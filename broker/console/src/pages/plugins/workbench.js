@@ -137,6 +137,7 @@ function Workbench({ topic, bundle, plugins, may }) {
 	const add = () =>
 		ui.openDialog(html`<${AddDialog} isView=${/^kind = "view"/m.test(inForce)} values=${values} onAdd=${onAdd} />`);
 	const tools = html`<${Tools} file=${file} text=${text} inForce=${inForce} onDiscard=${() => setDraft(null)} />`;
+	const marks = trial.error?.problems.map((it) => (it.file === file ? it : { ...it, line: 0 }));
 	const plan = () => showPlan(topic, withText(text), () => setDraft(null));
 	const results = mayTry
 		? html`<${Source} plugins=${plugins} trial=${trial} /><${Results} trial=${trial} plugins=${plugins} isStale=${settled !== text} />`
@@ -145,7 +146,7 @@ function Workbench({ topic, bundle, plugins, may }) {
 		${draft && draft.base !== inForce && html`<${Outdated} draft=${draft} inForce=${inForce} />`}
 		<div class="workbench">
 			<${ui.Card} title=${html`<${ui.Text} value=${file} /> ${draft && html`<${ui.Badge} tone="warn">Draft<//>`}`} actions=${tools}>
-				<${ui.Editor} label="Topic file" value=${text} onChange=${edit} marks=${trial.error?.problems} rows=${14} maxRows=${24} />
+				<${ui.Editor} label="Topic file" value=${text} onChange=${edit} marks=${marks} rows=${14} maxRows=${24} />
 				${draft && html`<${NewTopics} problems=${trial.error?.problems} creates=${creates} onChange=${(creates) => setDraft({ ...draft, creates })} />`}
 				<div class="row">
 					<${Button} icon="plus" onClick=${add}>Add a plugin<//>

@@ -15,6 +15,7 @@
 //! when = { use = "filter-fields", config = { where = "region == 'eu'" } }     # or: unless
 //! ```
 
+use crate::config_lines::ConfigLines;
 use crate::document::{Document, Located, Section, has_table};
 use crate::owner::NamedOwner;
 use crate::topic::{Component, SourceFile, component};
@@ -35,6 +36,8 @@ pub struct ConnectorFile {
     pub owner: Option<NamedOwner>,
     /// The place of the table `config`.
     config: FileLocation,
+    /// The config of each transform and predicate, by the key that names its plugin.
+    step_configs: BTreeMap<String, (FileLocation, ConfigLines)>,
 }
 
 /// Returns true if the text has the table `[connector]`, even if it is invalid otherwise.
@@ -67,6 +70,9 @@ pub fn parse_connectors(files: &[SourceFile]) -> Result<Vec<ConnectorFile>, Prob
 impl ConnectorFile {
     /// Returns a problem at the place of a setting, or at the table that lacks it.
     pub fn problem(&self, key: &str, reason: &str) -> Problem {
+        if let Some((config, lines)) = self.step_configs.get(key).filter(|(_, lines)| lines.line_of(reason).is_some()) {
+            return lines.problem(config, reason);
+        }
         let place = self.settings.get(key).map(|it| &it.place).or(self.components.get(key).map(|it| &it.place));
         match place {
             Some(place) => place.problem(reason),
@@ -92,6 +98,7 @@ impl ConnectorFile {
             settings: config.iter().flat_map(Section::scalars).collect(),
             owner: NamedOwner::read(&section),
             config: config.as_ref().unwrap_or(&section).place(),
+            step_configs: BTreeMap::new(),
         };
         for key in
             ["name", CLASS].into_iter().filter(|key| file.settings.contains_key(*key) && (*key != CLASS || !has_class))
@@ -135,6 +142,7 @@ impl ConnectorFile {
     fn add_step(&mut self, prefix: &str, section: Section<'_, '_>) {
         self.components.extend(component(&section).map(|plugin| (format!("{prefix}type"), plugin)));
         let config = section.json("config").map(|it| Located { value: it.value.to_string(), place: it.place });
+        self.step_configs.insert(format!("{prefix}type"), (section.place_of("config"), section.lines_in("config")));
         self.settings.extend(config.map(|config| (format!("{prefix}config"), config)));
         section.finish();
     }

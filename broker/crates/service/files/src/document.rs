@@ -4,10 +4,12 @@
 //! other key as unknown. Problems are collected in the [`Document`], so one run reports all problems of a file. The
 //! getters return `None` for a missing and for an invalid value.
 
+use super::config_lines::ConfigLines;
 use super::environment::Variable;
 use millrace_config::suggest::nearest;
 use millrace_config::{FileLocation, Problem};
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use toml::de::{DeTable, DeValue};
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
@@ -21,6 +23,9 @@ const MAX_DEPTH: usize = 64;
 
 /// The most characters of a line that an error quotes.
 const MAX_QUOTE: usize = 60;
+
+/// The most values in the config of a plugin whose lines are kept.
+const MAX_CONFIG_LINES: usize = 1000;
 
 /// A value with its place in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -248,6 +253,25 @@ impl<'s, 'a> Section<'s, 'a> {
     /// Reads a value of any type as JSON.
     pub fn json(&self, key: &'static str) -> Option<Located<serde_json::Value>> {
         self.read(key, "a value that JSON can express", json)
+    }
+
+    /// Returns the lines of the values inside a key, those near its top first. The key does not count as read.
+    pub fn lines_in(&self, key: &str) -> ConfigLines {
+        let mut waiting = VecDeque::from_iter(self.find(key).map(|(_, value)| (String::new(), value)));
+        let mut lines = Vec::new();
+        while let Some((path, value)) = waiting.pop_front() {
+            let dot = if path.is_empty() { "" } else { "." };
+            let fields = value.as_table().into_iter().flat_map(|table| table.iter());
+            let fields =
+                fields.map(|(name, field)| (format!("{path}{dot}{:.200}", name.get_ref()), name.span().start, field));
+            let items = value.as_array().into_iter().flat_map(|items| items.iter().enumerate());
+            let items = items.map(|(at, item)| (format!("{path}[{at}]"), item.span().start, item));
+            for (inner, start, value) in fields.chain(items).take(MAX_CONFIG_LINES - lines.len()) {
+                lines.push((inner.clone(), self.document.line(start)));
+                waiting.push_back((inner, value.get_ref()));
+            }
+        }
+        ConfigLines(lines)
     }
 
     /// Reads a table inside this table.

@@ -7,6 +7,7 @@ pub mod access;
 pub mod client;
 pub mod cluster;
 pub mod component;
+mod config_lines;
 pub mod connector;
 mod connector_policy;
 mod console;
@@ -33,6 +34,7 @@ pub mod topic;
 mod golden;
 
 pub use cluster::{ClusterTable, Roles};
+pub use config_lines::ConfigLines;
 pub use document::Located;
 pub use environment::Environment;
 pub use node::{NodeOptions, Overrides};

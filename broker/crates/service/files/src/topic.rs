@@ -34,6 +34,7 @@
 //! accepts its config.
 
 use super::access::describes_access;
+use super::config_lines::ConfigLines;
 use super::connector::describes_connector;
 use super::document::{Document, Located, Section};
 use super::follow::{self, FollowOptions};
@@ -92,6 +93,8 @@ pub struct PluginUse {
     pub dead_letter_topic: Option<Located<String>>,
     /// The plugin's config as JSON; the default is `{}`.
     pub config: Located<String>,
+    /// The lines of the keys in that config.
+    pub config_lines: ConfigLines,
     /// The memory limit of each instance, in bytes.
     pub memory: u64,
     /// The limit on the CPU time of each call.
@@ -139,6 +142,11 @@ impl PluginUse {
     /// Returns its name at the follow stage. The offset is stored under it, so it does not depend on what else is in the plugin store.
     pub fn step_name(&self) -> String {
         self.follow.as_ref().and_then(|follow| follow.name.clone()).unwrap_or_else(|| self.component.value.name())
+    }
+
+    /// Returns a problem of its config, in the line of the key that the reason names.
+    pub fn config_problem(&self, reason: impl Into<String>) -> Problem {
+        self.config_lines.problem(&self.config.place, reason)
     }
 
     /// Returns its table, if it has one.
@@ -424,6 +432,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<Pl
         on_fault,
         dead_letter_topic,
         config,
+        config_lines: section.lines_in("config"),
         memory,
         time,
         failures,

@@ -225,11 +225,13 @@ fn components(desired: &[Desired], plan: &Plan) -> BTreeSet<ContentHash> {
 
 /// Converts the error of an attachment to a problem at the key that must change.
 pub(crate) fn refused(plugin: &PluginUse, error: &AttachmentError) -> Problem {
-    let place = match error.part() {
-        AttachmentPart::Plugin => &plugin.component.place,
-        AttachmentPart::Config => &plugin.config.place,
-        AttachmentPart::Limits => &plugin.limits,
-        AttachmentPart::Outputs => plugin.follow.as_ref().map_or(&plugin.component.place, |it| &it.outputs.place),
-    };
-    place.problem(serde_text::plain(&error.to_string()))
+    let reason = serde_text::plain(&error.to_string());
+    match error.part() {
+        AttachmentPart::Plugin => plugin.component.place.problem(reason),
+        AttachmentPart::Config => plugin.config_problem(reason),
+        AttachmentPart::Limits => plugin.limits.problem(reason),
+        AttachmentPart::Outputs => {
+            plugin.follow.as_ref().map_or(&plugin.component.place, |it| &it.outputs.place).problem(reason)
+        }
+    }
 }

@@ -124,7 +124,7 @@ impl SchemaService {
                 let (findings, values) = self.findings(&planned, topic, at).await;
                 is_new |= values.written.as_ref().is_some_and(|(_, it)| is_unregistered(image, it));
                 plan.warnings.extend(findings.conflicts.into_iter().chain(findings.warnings));
-                problems.extend(findings.refusals.into_iter().map(|reason| plugin.config.place.problem(reason)));
+                problems.extend(findings.refusals.into_iter().map(|reason| plugin.config_problem(reason)));
             }
             match is_new {
                 true => Problems::check(problems)?,
