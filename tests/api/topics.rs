@@ -9,7 +9,7 @@ use crate::admin::{broker, bundle, column, done, done_json, get, ok, post, refus
 fn topics_are_listed_with_their_figures_and_internal_ones_only_on_request() {
     let broker = broker(&[("log.retention.ms", "5000000")]);
     let port = broker.http();
-    done(port, "topic create orders -p 2 -r 1 -c retention.ms=7000000");
+    done(port, "topic create orders -p 2 -r 1 -c retention.ms=7000s");
     ok(port, "POST /v1/topics", &json!({"name": "payments"}));
     post(port, "orders", 1, 5);
     done(port, "group seek billing --to 0 -t orders");
@@ -41,7 +41,7 @@ fn a_change_is_shown_by_its_dry_run_and_names_the_file_that_would_undo_it() {
     let said = done(port, "topic alter-config jobs -c retention.ms=9000000 --dry-run");
     assert!(said.contains("+ retention.ms") && said.contains("the next apply undoes it"), "{said}");
     assert_eq!(config(), json!({}));
-    assert_eq!(done_json(port, "topic alter-config jobs --set retention.ms=9000000")["applied"], true);
+    assert_eq!(done_json(port, "topic alter-config jobs --set retention.ms=2.5h")["applied"], true);
     assert_eq!(config(), json!({"retention.ms": "9000000"}));
     assert!(done(port, "topic alter-config jobs -d retention.ms -d segment.mss").contains("does not set segment.mss"));
     assert_eq!(config(), json!({}));

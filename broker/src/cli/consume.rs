@@ -6,12 +6,11 @@ use super::escape::{in_json, on_one_line};
 use super::format::{self, Encoding, Format, Piece, RecordWriter, Text};
 use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
 use super::output::{MOST_LISTED, Output, Paint, counted};
-use super::time::timestamp;
+use super::time::{age, timestamp};
 use super::typed::Reader;
 use clap::Args;
 use millrace_api::as_json;
 use millrace_client::ClientError;
-use millrace_config::units;
 use millrace_model::{Clock, Offset, SystemClock};
 use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
@@ -147,7 +146,7 @@ fn start_offset(text: &str) -> Result<StartOffset, String> {
         (_, Ok(offset)) if offset >= 0 => Ok(StartOffset::Offset(offset)),
         (_, Ok(last)) => Ok(StartOffset::Last(last.saturating_neg())),
         _ => {
-            let ago = units::duration(text.strip_suffix("ago").unwrap_or(text)).ok().map(StartOffset::Ago);
+            let ago = age(text).map(StartOffset::Ago);
             ago.or_else(|| timestamp(text).map(StartOffset::Time)).ok_or_else(|| {
                 "write beginning, end, an offset, -10 for the last ten records, 15m for 15 minutes ago, or a date such as \
                  2026-12-17 or 2026-12-17T08:30 in UTC"

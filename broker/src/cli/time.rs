@@ -1,6 +1,13 @@
 //! Reads the times in arguments. They include all forms in which `consume` prints a timestamp.
 
 use millrace_config::units;
+use millrace_files::durations;
+use std::time::Duration;
+
+/// Returns the duration in `15m` or `1.5 h ago`.
+pub fn age(text: &str) -> Option<Duration> {
+    durations::parse(text.strip_suffix("ago").unwrap_or(text))
+}
 
 /// Returns the milliseconds since 1970 of a date, which may have a fraction of a second and a zone, or of `@` with 10 digits
 /// for seconds or 13 for milliseconds.

@@ -79,7 +79,7 @@ await run({
 		await tab.click("Edit retention.ms");
 		await tab.fill({ Value: "soon" });
 		await tab.scope.getByRole("alert").waitFor();
-		await tab.fill({ Value: "7200000" });
+		await tab.fill({ Value: "2h" });
 		await tab.confirm("Save");
 		await tab.see("2 h");
 		assert.deepEqual((await detail("audit")).info.config, { "retention.ms": "7200000" });

@@ -47,8 +47,13 @@ pub struct DirectoryOptions {
     #[arg(long, value_name = "DIR", default_value = "secure")]
     dir: PathBuf,
     /// The days for which the certificates of the nodes are valid
-    #[arg(long, value_name = "N", default_value_t = NODE_DAYS, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    #[arg(long, value_name = "N", default_value_t = NODE_DAYS, value_parser = days)]
     days: u32,
+}
+
+fn days(text: &str) -> Result<u32, String> {
+    let days = text.strip_suffix('d').unwrap_or(text).parse::<u32>().ok().filter(|days| (1..=3650).contains(days));
+    days.ok_or_else(|| "write a number of days from 1 to 3650, such as 90 or 90d".to_owned())
 }
 
 fn host(text: &str) -> Result<String, String> {

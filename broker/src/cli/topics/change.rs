@@ -4,13 +4,12 @@ use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, counted, printable};
 use crate::cli::produce::pair;
-use crate::cli::time::timestamp;
+use crate::cli::time::{age, timestamp};
 use clap::{ArgGroup, Args};
 use millrace_api::{
     AddPartitionsRequest, AlterConfigsRequest, PlanAnswer, TopicDetail, TrimAnswer, TrimPoint, TrimRequest,
 };
 use millrace_config::client::path_segment;
-use millrace_config::units;
 use millrace_model::{Clock, SystemClock};
 
 /// `millrace topic alter-config`
@@ -74,7 +73,7 @@ pub fn point(text: &str) -> Result<TrimPoint, String> {
     let ago = |age: std::time::Duration| {
         SystemClock::default().now().get().saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX))
     };
-    let time = || units::duration(text.strip_suffix("ago").unwrap_or(text)).ok().map(ago).or_else(|| timestamp(text));
+    let time = || age(text).map(ago).or_else(|| timestamp(text));
     match (text, text.parse()) {
         ("end", _) => Ok(TrimPoint::End),
         (_, Ok(offset @ 0..)) => Ok(TrimPoint::Offset(offset)),

@@ -16,6 +16,7 @@ use clap::{Args, Subcommand};
 use millrace_api::PreviewRequest;
 use millrace_client::{ClientError, text, topic_name};
 use millrace_config::client::path_segment;
+use millrace_files::durations::as_number;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
@@ -31,14 +32,12 @@ pub enum TopicCommand {
     /// List topics with their plugins, as `millrace topics` does.
     List(ListOptions),
     /// Create a topic without plugins. To create one with plugins, apply a topic file.
-    #[command(after_help = "Example:\n  millrace topic create orders --partitions 6 --config retention.ms=3600000")]
+    #[command(after_help = "Example:\n  millrace topic create orders --partitions 6 --config retention.ms=7d")]
     Create(CreateTopicOptions),
     /// Show a topic's configs, plugins, partitions and offsets.
     Describe(TopicOptions),
     /// Set configs of a topic, or return them to their defaults.
-    #[command(
-        after_help = "Example:\n  millrace topic alter-config orders -c retention.ms=3600000 --delete segment.ms"
-    )]
+    #[command(after_help = "Example:\n  millrace topic alter-config orders -c retention.ms=7d --delete segment.ms")]
     AlterConfig(change::AlterConfigOptions),
     /// Add partitions to a topic. This cannot be undone.
     #[command(after_help = "Example:\n  millrace topic add-partitions orders -p 12")]
@@ -138,7 +137,7 @@ pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliE
 
 fn create(options: &CreateTopicOptions, output: &mut Output) -> Result<(), CliError> {
     let config = |(key, value): &(String, String)| {
-        CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
+        CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(&as_number(key, value))))
     };
     let topic = CreatableTopic::default()
         .with_name(topic_name(&options.name))

@@ -70,7 +70,7 @@ export function CreateTopic({ name }) {
 				<${TextField} label="Partitions" max="65535" ...${number} ...${bind("partitions")} />
 				<${TextField} label="Replicas" max="255" ...${number} ...${bind("replicas")} />
 			</div>
-			<${TextField} label="Configs" rows="3" mono placeholder="retention.ms=3600000" hint="One in each line." ...${bind("configs")} />
+			<${TextField} label="Configs" rows="3" mono placeholder="retention.ms=7d" hint="One in each line." ...${bind("configs")} />
 		<//>`;
 }
 
@@ -85,7 +85,7 @@ export function EditConfig({ topic, config }) {
 	return html`
 		<${PreviewDialog} title=${config.name} submit="Save" url=${path`/v1/topics/${topic}/configs`} body=${body}
 			effect=${planView} result=${() => `The config ${config.name} is saved.`}>
-			<${TextField} label="Value" mono disabled=${isDefault} hint=${config.description} ...${bind("value")} />
+			<${TextField} label="Value" mono disabled=${isDefault} hint=${config.description + (config.name.endsWith(".ms") ? " Write milliseconds, or a duration such as 7d." : "")} ...${bind("value")} />
 			${config.source === "own" && html`<${CheckField} label=${`Use the default: ${config.default ?? "none"}`} ...${bind("isDefault")} />`}
 		<//>`;
 }

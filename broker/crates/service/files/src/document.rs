@@ -5,6 +5,7 @@
 //! getters return `None` for a missing and for an invalid value.
 
 use super::config_lines::ConfigLines;
+use super::durations::as_number;
 use super::environment::Variable;
 use millrace_config::suggest::nearest;
 use millrace_config::{FileLocation, Problem};
@@ -306,7 +307,7 @@ impl<'s, 'a> Section<'s, 'a> {
     }
 
     /// Returns all strings, numbers, booleans and lists of strings in the table, as strings. Values of other types are
-    /// problems.
+    /// problems. A duration for a key such as `retention.ms` becomes its number.
     pub fn scalars(&self) -> Vec<(String, Located<String>)> {
         let mut all = Vec::new();
         for (key, value) in self.table {
@@ -314,7 +315,7 @@ impl<'s, 'a> Section<'s, 'a> {
             let name = key.get_ref().to_string();
             let place = self.document.place(line, self.join(&name));
             match scalar(value.get_ref()) {
-                Some(text) => all.push((name, Located { value: text, place })),
+                Some(text) => all.push((name.clone(), Located { value: as_number(&name, &text), place })),
                 None if value.get_ref().is_table() => {
                     let reason = "expected a value, found a table: a key with dots in it needs quotes around it, as in \
                                   \"retention.ms\" = 1000";

@@ -13,6 +13,7 @@ mod connector_policy;
 mod console;
 pub mod directory;
 mod document;
+pub mod durations;
 mod environment;
 pub mod follow;
 pub mod http_port;

@@ -10,6 +10,7 @@ use millrace_api::{LogsAnswer, LogsQuery, Page, PageQuery};
 use millrace_config::HostPort;
 use millrace_connect::{Checked, ConnectError, Connectors, Described, only_waits_for_right};
 use millrace_connector_config::{CLASS, ConnectorSettings, find_plugin, shown, shown_of};
+use millrace_files::durations::as_numbers;
 use millrace_metadata::{
     Connector, ConnectorChange, ConnectorKind, Image, PluginReference, Run, RunState, Settings, TargetState,
 };
@@ -89,7 +90,7 @@ impl ConnectorService {
             return Err(invalid(format!("Included connector type {included} does not match request type {class}")));
         }
         let Checked { spec, fields, mut problems, missing_grants, .. } =
-            self.runtime()?.check(caller, &image, settings).await?;
+            self.runtime()?.check(caller, &image, as_numbers(settings)).await?;
         problems.extend(missing_grants.into_iter().map(|it| it.problem));
         let values = shown(&spec);
         Ok(Validation { described: Described { plugin: spec.plugin, kind: spec.kind, fields }, values, problems })
@@ -172,7 +173,7 @@ impl ConnectorService {
             return Err(invalid(format!("Connector config contains no connector type: {CLASS} is missing")));
         }
         let tasks_before = self.connector(name).ok().map(|before| before.tasks.len());
-        self.runtime()?.put(caller, name, settings, initial).await?;
+        self.runtime()?.put(caller, name, as_numbers(settings), initial).await?;
         let span = self.guard.changed(caller, "put-connector", name);
         tracing::info!(parent: &span, connector = name, "config of a connector stored");
         // The new tasks are not known yet, so the answer has the earlier ones, as that of Kafka does.

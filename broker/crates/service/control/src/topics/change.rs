@@ -9,7 +9,9 @@ use millrace_api::{
     AddPartitionsRequest, AlterConfigsRequest, CreateTopicRequest, CreatedTopic, ErrorKind, PlanAnswer,
 };
 use millrace_config::kafka_keys::declared_topics;
+use millrace_files::durations::as_numbers;
 use millrace_metadata::{Image, REPARTITION_PREFIX, Topic};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The time for which a change waits until the other brokers know it, because the caller's next request may go to one of them.
@@ -28,7 +30,7 @@ impl TopicService {
         let CreateTopicRequest { name, partitions, replication_factor, configs } = request;
         self.guard.authorizer().require_creation(&self.metadata.image(), caller, &name)?;
         let (numbers, configs) =
-            ((partitions.map(i32::from), replication_factor.map(i16::from)), Vec::from_iter(configs));
+            ((partitions.map(i32::from), replication_factor.map(i16::from)), as_numbers::<Vec<_>>(configs));
         let created = client_for(&self.io, caller)?.create_topic(&name, numbers, &configs).await;
         created.map_err(|error| failure(&format!("{name:.250} is not created"), &error))?;
         let topic = self.metadata.topic(&name)?;
@@ -68,6 +70,7 @@ impl TopicService {
         self.guard.authorize(caller, Operation::AlterConfigs, Resource::topic(name))?;
         let image = self.metadata.image();
         let topic = existing(&image, name)?;
+        let set: BTreeMap<_, _> = as_numbers(set.clone());
         let values = set.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
         let changes: Vec<_> = values.chain(delete.iter().map(|key| (key.as_str(), None))).collect();
         if changes.is_empty() {

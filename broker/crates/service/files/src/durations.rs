@@ -1,0 +1,63 @@
+//! Durations such as `7d` for the configs that Kafka gives as a number of milliseconds, seconds, minutes or hours.
+
+use millrace_config::units;
+use std::time::Duration;
+
+/// The ends of the names of such configs, with their units in milliseconds.
+const UNITS: [(&str, u128); 5] =
+    [(".ms", 1), (".seconds", 1000), (".secs", 1000), (".minutes", 60_000), (".hours", 3_600_000)];
+
+/// Parses a duration with a unit. It may have a fraction, as those in the console do: `1.5 h`.
+pub fn parse(text: &str) -> Option<Duration> {
+    let Some((whole, rest)) = text.split_once('.') else { return units::duration(text).ok() };
+    let places = u32::try_from(rest.bytes().take_while(u8::is_ascii_digit).count()).ok().filter(|it| *it > 0)?;
+    units::duration(&format!("{whole}{rest}")).ok()?.checked_div(10_u32.checked_pow(places)?)
+}
+
+/// Returns the value of a config as Kafka takes it: a duration becomes a number in the unit that the key names. Any other
+/// value stays, and so does a duration that is no whole number of that unit. The check of the config then refuses it.
+pub fn as_number(key: &str, value: &str) -> String {
+    let unit = UNITS.iter().find(|(end, _)| key.ends_with(end)).map(|(_, ms)| ms * 1_000_000);
+    match unit.zip(parse(value).map(|time| time.as_nanos())) {
+        Some((unit, time)) if time.is_multiple_of(unit) => (time / unit).to_string(),
+        _ => value.to_owned(),
+    }
+}
+
+/// Applies [`as_number`] to each of some configs.
+pub fn as_numbers<T: FromIterator<(String, String)>>(configs: impl IntoIterator<Item = (String, String)>) -> T {
+    let converted = |(key, value): (String, String)| {
+        let value = as_number(&key, &value);
+        (key, value)
+    };
+    configs.into_iter().map(converted).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topic::{SourceFile, parse_all};
+
+    #[test]
+    fn a_duration_becomes_a_number_in_the_unit_of_its_key() {
+        for (key, value, number) in [
+            ("retention.ms", "7d", "604800000"),
+            ("retention.ms", "1.5 h", "5400000"),
+            ("retention.ms", "-1", "-1"),
+            ("retention.ms", "1.5", "1.5"),
+            ("retention.ms", "1.h", "1.h"),
+            ("log.retention.hours", "7d", "168"),
+            ("log.retention.hours", "90m", "90m"),
+            ("retention.bytes", "7m", "7m"),
+        ] {
+            assert_eq!(as_number(key, value), number, "{key} = {value}");
+        }
+    }
+
+    #[test]
+    fn a_topic_file_takes_durations() {
+        let text = "[topic]\nname = 'a'\n[topic.config]\n'segment.ms' = '2h'".to_owned();
+        let files = parse_all(&[SourceFile { file: "a.toml".to_owned(), text }]).unwrap();
+        assert_eq!(files[0].configs()["segment.ms"], "7200000");
+    }
+}
