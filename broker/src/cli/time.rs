@@ -1,4 +1,4 @@
-//! Reads the times in arguments. They include all forms in which `consume` prints a timestamp.
+//! Reads the times in arguments. They include all forms in which `consume` and the console show a timestamp.
 
 use millrace_config::units;
 use millrace_files::durations;
@@ -19,6 +19,9 @@ pub fn timestamp(text: &str) -> Option<i64> {
             _ => None,
         };
     }
+    // The console writes `14:05:09 UTC` and `15:05:09 UTC+01:00`.
+    let text = text.trim().replacen(" UTC", "", 1).replacen(" +", "+", 1).replacen(" -", "-", 1);
+    let text = text.as_str();
     let (local, ahead) = match text.rsplit_once(['+', '-']).filter(|(local, _)| local.contains(':')) {
         Some((local, zone)) => {
             let distance = units::date(&format!("1970-01-01T{zone}"))?;
@@ -54,6 +57,9 @@ mod tests {
             ("2023-11-14T22:13:20.012345Z", 12),
             ("2023-11-15T03:43:20.123+05:30", 123),
             ("2023-11-14 14:13:20-08:00", 0),
+            ("2023-11-14 22:13:20 UTC", 0),
+            ("2023-11-15 03:43:20.123 UTC+05:30", 123),
+            ("2023-11-14 14:13:20 -08:00", 0),
             ("2023-11-14", -80_000_000),
         ] {
             assert_eq!(timestamp(text), Some(1_700_000_000_000 + ms), "{text}");

@@ -68,7 +68,7 @@ await run({
 		await tab.open("/topics/orders");
 		await seeRecords(tab, 50, "0:119", "0:70");
 		await tab.click("Details of 0:117");
-		await tab.see("117.50");
+		await tab.see("117.50", /\d\d:\d\d:\d\d\.\d{3} UTC$/);
 		await tab.audit("records");
 		await tab.click("Older");
 		await seeRecords(tab, 50, "0:69", "0:20");

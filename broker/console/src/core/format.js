@@ -43,19 +43,18 @@ export function duration(milliseconds) {
 	return `${rounded.format(value / size)} ${unit}`;
 }
 
-/** 2026-03-01 14:05:09, in the browser's zone. A number that is no date stays a number. @param {Figure} milliseconds */
+/** 2026-03-01 14:05:09 UTC+01:00, in the browser's zone. A number that is no date stays a number. @param {Figure} milliseconds */
 export function time(milliseconds, withMilliseconds = false) {
 	if (milliseconds === null || milliseconds === undefined) return NONE;
-	const local = new Date(Number(milliseconds) - new Date(Number(milliseconds)).getTimezoneOffset() * 60_000);
-	if (Number.isNaN(local.getTime())) return String(milliseconds);
-	return local
-		.toISOString()
-		.replace("T", " ")
-		.slice(0, withMilliseconds ? -1 : -5);
+	const ahead = -Math.round(new Date(Number(milliseconds)).getTimezoneOffset()) * 60_000;
+	const local = new Date(Number(milliseconds) + ahead).toJSON();
+	if (!local) return String(milliseconds);
+	const zone = ahead ? (ahead > 0 ? "+" : "-") + new Date(Math.abs(ahead)).toJSON().slice(11, 16) : "";
+	return `${local.replace("T", " ").slice(0, withMilliseconds ? -1 : -5)} UTC${zone}`;
 }
 
-/** 14:05:09. @param {Figure} milliseconds */
-export const clock = (milliseconds) => time(milliseconds).replace(/^.* /, "");
+/** 14:05:09 UTC. @param {Figure} milliseconds */
+export const clock = (milliseconds) => time(milliseconds).replace(/^\S* /, "");
 
 /** 5 min ago. @param {Figure} milliseconds */
 export function ago(milliseconds) {

@@ -95,7 +95,7 @@ function Condition({ where = "", error, reload }) {
 /** A field that changes its parameter when it has a new value. @param {{name: string, value?: string}} props */
 function Parameter({ name, value = "", ...field }) {
 	const isTime = name === "time";
-	const shown = isTime ? format.time(Number(value)).replace(" ", "T") : value;
+	const shown = isTime ? format.time(Number(value)).split(" ", 2).join("T") : value;
 	const [text, setText] = useState(shown);
 	const settled = useDebounced(text, 400);
 	const isWrong = !isTime && !/^\d{0,18}$/.test(settled);

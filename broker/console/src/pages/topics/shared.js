@@ -48,7 +48,8 @@ export const IntegerField = (props) =>
 	html`<${TextField} mono error=${props.value.length > +props.value.startsWith("-") && integer(props.value) === null && "write a whole number"} ...${props} />`;
 
 /** @param {object} props */
-export const TimeField = (props) => html`<${TextField} label="Time" type="datetime-local" step="1" ...${props} />`;
+export const TimeField = (props) =>
+	html`<${TextField} label="Time" type="datetime-local" step="1" hint=${Intl.DateTimeFormat().resolvedOptions().timeZone} ...${props} />`;
 
 /** Returns the exact sum of a figure of rows. @template T @param {T[]} rows @param {(row: T) => number | bigint} of */
 export const sum = (rows, of) => rows.reduce((total, row) => total + BigInt(of(row)), 0n);
