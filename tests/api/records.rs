@@ -112,6 +112,18 @@ fn keys_and_values_keep_their_exact_content_in_every_encoding() {
 }
 
 #[test]
+fn a_text_is_found_in_keys_values_and_headers_as_people_read_them() {
+    let (_broker, site) = start(&[]);
+    site.apply(&[ORDERS]);
+    [r#"{"n":0,"name":"Anna M\u00fcller"}"#, r#"{"n":1,"name":"Smith"}"#].iter().for_each(|it| site.put("orders", it));
+    let headers = json!([{"name": "by", "value": {"text": "ANNA MÜLLER"}}]);
+    site.post("/v1/topics/orders/produce", &json!({"value": {"json": r#"{"n":2}"#}, "headers": headers}));
+    site.post("/v1/topics/orders/produce", &json!({"key": {"text": "anna müller"}, "value": {"json": r#"{"n":3}"#}}));
+    assert_eq!(numbers(&site.read("orders", "text=Anna%20M%C3%BCller", ALL)), [0, 2, 3]);
+    assert_eq!(numbers(&site.read("orders", &format!("text=anna&{}", search("n < 3")), ALL)), [0, 2]);
+}
+
+#[test]
 fn a_search_counts_what_it_cannot_judge_and_streams_its_progress() {
     let (_broker, site) = start(&[]);
     site.apply(&[ORDERS]);

@@ -40,6 +40,7 @@ await api("POST", "/subjects/proto-value/versions", {
 await apply(
 	"[topic]\nname = 'orders'\npartitions = 2",
 	"[topic]\nname = 'odd'",
+	"[topic]\nname = 'people'",
 	"[topic]\nname = 'ticks'",
 	"[topic]\nname = 'guarded'\npartitions = 2\n[[plugin]]\nuse = 'filter-fields'\nstage = 'produce'\non-fault = 'reject'\nconfig = { where = 'id > 0', otherwise = 'reject' }",
 	typed("avro"),
@@ -53,6 +54,8 @@ await post(
 	Array.from({ length: 120 }, (_, at) => order({ 7: BIG, 8: "9007199254740992" }[at] ?? at, at)),
 );
 for (const topic of ["avro", "proto"]) await post(topic, 0, [`{"id":${BIG}}`, '{"id":9007199254740992}']);
+await post("people", 0, ['{"name": "Anna M\\u00fcller"}', '{"name": "a > b"}']);
+await produce("people", { key: { text: "=1+1" }, value: { text: "-5" }, headers: [{ name: "by", value: { text: "ANNA MÜLLER" } }] });
 const LARGE = JSON.stringify({ digits: "0123 56789".repeat(5000) });
 await produce("odd", {
 	key: { text: HOSTILE },
@@ -116,6 +119,15 @@ await run({
 			await tab.see(`${encoding} · schema`);
 			assert.match(await tab.page.locator(".record pre").innerText(), new RegExp(BIG));
 		}
+	},
+
+	async "a text is found in any case, behind escapes and in headers, and is shown readable"(tab) {
+		await tab.open("/topics/people");
+		await search(tab, "'a > b'");
+		await seeRecords(tab, 1, "0:1", "0:1");
+		await search(tab, "anna müller");
+		await seeRecords(tab, 2, "0:2", "0:0");
+		await tab.see('"Anna Müller"');
 	},
 
 	async "a search is cancelled and continued"(tab) {

@@ -37,10 +37,14 @@ export function stringifyJson(value) {
 	return `{${fields.map(([key, field]) => `${JSON.stringify(key)}:${stringifyJson(field)}`)}}`;
 }
 
+/** Spells out the escapes of JSON that stand for letters, such as `\u00fc`. The meaning stays. @param {string} json */
+export const readableJson = (json) =>
+	json.replace(/(?:\\u[\da-fA-F]{4})+|\\./g, (it) => (it.length > 2 ? JSON.stringify(JSON.parse(`"${it}"`)).slice(1, -1) : it));
+
 /** @typedef {{kind: "key" | "string" | "number" | "word" | "mark", text: string}} Token */
 
 /**
- * Returns the tokens of a text with indentation, or null if it is not JSON. Numbers and strings keep their spelling.
+ * Returns the tokens of a text with indentation, or null if it is not JSON. Numbers keep their spelling.
  * @param {string} text
  * @param {boolean} [compact] Puts all tokens on one line.
  * @param {boolean} [isCut] True for a text that is known to be the beginning of JSON.
@@ -66,7 +70,7 @@ export function jsonTokens(text, compact = false, isCut = false) {
 		}
 		if (token === ",") return { kind: "mark", text: `,${line() || " "}` };
 		if (token === ":") return { kind: "mark", text: ": " };
-		if (token.startsWith('"')) return { kind: after === ":" ? "key" : "string", text: token };
+		if (token.startsWith('"')) return { kind: after === ":" ? "key" : "string", text: readableJson(token) };
 		return { kind: /^[tfn]/.test(token) ? "word" : "number", text: token };
 	});
 }

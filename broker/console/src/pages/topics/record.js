@@ -13,6 +13,7 @@ import {
 	loadStyles,
 	Notice,
 	path,
+	readableJson,
 	Table,
 	Text,
 	Time,
@@ -58,10 +59,11 @@ export function PayloadView({ payload: { encoding, text, size, truncated }, inli
 	if (!inline) return html`<${JsonView} cut=${cut} text=${text} />`;
 	if (encoding !== "binary") {
 		// A key such as 9E3318 is a JSON number only by chance, so it gets no colour.
+		const plain = encoding === "text" ? text : readableJson(text);
 		const view = /^\s*[[{]/.test(text)
 			? html`<${JsonView} inline cut=${cut} max=${max} text=${text} />`
-			: html`<${Text} mono value=${text.length > max ? `${text.slice(0, max)}…` : text} />`;
-		return [view, truncated && text.length <= max && "…"];
+			: html`<${Text} mono value=${plain.length > max ? `${plain.slice(0, max)}…` : plain} />`;
+		return [view, truncated && plain.length <= max && "…"];
 	}
 	const bytes = atob(text).slice(0, max / 3);
 	return html`<${Badge}>hex<//> <span class="mono">${hex(bytes)}${bytes.length < size && " …"}</span>`;

@@ -51,41 +51,48 @@ const STARTS = [
 	["live", "Live"],
 ];
 const FIRST_PAGE = { cursor: null, order: null };
+/** A condition begins with a path and a comparison. Everything else is a text. */
+const CONDITION = /^(\(\s*|not\b\s*)*([\w$.-]|\\.|[^\s -~])+(\s*(==|!=|[<>])|\s+(=|in\s*[[$]|exists\b|(contains|\w+s-with)\s*['"]))/;
 const EXAMPLES = {
+	"Anna Müller": "Text in the key, the value or a header, in any letter case. Put it in quotes if it looks like a condition",
 	"amount > 100 and city == 'Oslo'": "Fields of JSON, Avro or Protobuf, with == != < <= > >= and, or, not",
 	"customer.tier in ['gold', 'silver']": "A path into objects and arrays; one of several values",
-	"$value contains 'timeout'": "Text anywhere in the value; also starts-with and ends-with",
+	"$value contains 'timeout'": "Exactly this text in the value; also starts-with and ends-with",
 	"$key == 'eu' or $header.trace exists": "The key and the headers; $timestamp is in milliseconds",
 };
 
 /** Returns the query of the API for the parameters of the page. @param {Given} given */
-function queryOf({ from, offset = "0", time = "0", partition, where, order, cursor }) {
-	if (from === "live") return { from: "end", follow: true, partition, where };
+function queryOf({ from, offset = "0", time = "0", partition, where, text, order, cursor }) {
+	if (from === "live") return { from: "end", follow: true, partition, where, text };
 	const start = { beginning: {}, offset: { offset }, time: { time } }[from ?? ""];
-	return { order: order ?? (start ? "oldest" : "newest"), ...start, partition, where, cursor };
+	return { order: order ?? (start ? "oldest" : "newest"), ...start, partition, where, text, cursor };
 }
 
-/** @param {{where?: string, error?: string, reload: () => void}} props */
-function Condition({ where = "", error, reload }) {
-	const [text, setText] = useState(where);
+/** @param {{given: Given, error?: string, reload: () => void}} props */
+function Condition({ given, error, reload }) {
+	const phrase = given.text ?? "";
+	const shown = given.where ?? (CONDITION.test(phrase) || /^\s|\s$/.test(phrase) ? `"${phrase}"` : phrase);
+	const [text, setText] = useState(shown);
 	const [hasHelp, setHelp] = useState(false);
-	useLayoutEffect(() => setText(where), [where]);
+	useLayoutEffect(() => setText(shown), [shown]);
+	function search(/** @type {string} */ wanted) {
+		const isCondition = CONDITION.test(wanted);
+		const unquoted = wanted.replace(/^(['"])((?:(?!\1).)*)\1$/, "$2");
+		setParams({ where: isCondition ? wanted : null, text: isCondition ? null : unquoted, ...FIRST_PAGE });
+	}
 	function submit(/** @type {Event} */ event) {
 		event.preventDefault();
-		// One word is never a condition. It is written out as one, which also shows the user how.
-		const wanted = text.trim().replace(/^[^\s'"\\=<>$]+$/, "$$value contains '$&' or $$key contains '$&'");
-		setText(wanted);
-		if (wanted === where) reload();
-		else setParams({ where: wanted, ...FIRST_PAGE });
+		if (text.trim() === shown) reload();
+		else search(text.trim());
 	}
 	function change(/** @type {string} */ value) {
 		setText(value);
-		if (value === "" && where) setParams({ where: null, ...FIRST_PAGE });
+		if (value === "" && shown) search("");
 	}
 	const examples = Object.entries(EXAMPLES).map(([code, meaning]) => [html`<code>${code}</code>`, meaning]);
 	return html`
 		<form class="record-search" onSubmit=${submit}>
-			<${TextField} label="Condition" type="search" mono placeholder="A word, or a condition such as amount > 100 and $key starts-with 'eu'" error=${error} value=${text} onChange=${change} />
+			<${TextField} label="Condition" type="search" mono placeholder="A text, or a condition such as amount > 100 and $key starts-with 'eu'" error=${error} value=${text} onChange=${change} />
 			<${Button} type="submit" icon="search">Search<//>
 			<${Button} kind="quiet" icon="info" label="Help on conditions" aria-expanded=${hasHelp} onClick=${() => setHelp(!hasHelp)} />
 		</form>
@@ -193,13 +200,14 @@ function Pages({ given, reading, isNewest }) {
 }
 
 /** @param {{given: Given, reading: Reading, topic: string}} props */
-function Nothing({ given: { from, where, partition, cursor }, reading: { end, error, isStopped }, topic }) {
+function Nothing({ given: { from, where, text, partition, cursor }, reading: { end, error, isStopped }, topic }) {
 	if (error || isStopped) return null;
 	if (from === "live")
 		return html`<${Empty} icon="clock" title="Waiting for records">New records appear here as they arrive.<//>`;
 	if (!end) return html`<${Loading} />`;
 	if (where)
 		return html`<${Empty} icon="search" title="No record meets the condition">Texts need quotes, and upper and lower case differ.<//>`;
+	if (text) return html`<${Empty} icon="search" title="No record has this text" />`;
 	if (partition || cursor || (from && from !== "beginning"))
 		return html`<${Empty} title="No records here">Choose another start or another partition.<//>`;
 	return html`<${Empty} title="No records yet" command="millrace produce ${topic} hello">Produce one here, with a Kafka client, or with this command.<//>`;
@@ -216,9 +224,9 @@ export function Records({ topic: { name, partitions } }) {
 		<div class="card list">
 			<div class="toolbar">
 				<${Start} given=${given} partitions=${partitions} />
-				<${Condition} where=${given.where} error=${wrong} reload=${reload} />
+				<${Condition} given=${given} error=${wrong} reload=${reload} />
 			</div>
-			${error ? !wrong && html`<${ErrorNotice} error=${error} retry=${reload} />` : html`<${Status} reading=${reading} isLive=${isLive} isSearch=${!!given.where} />`}
+			${error ? !wrong && html`<${ErrorNotice} error=${error} retry=${reload} />` : html`<${Status} reading=${reading} isLive=${isLive} isSearch=${!!(given.where || given.text)} />`}
 			${progress && html`<${Omissions} progress=${progress} />`}
 			<${RecordList} key=${reading.url} topic=${name} records=${records} onOpen=${isLive ? reading.stop : undefined}
 				empty=${html`<${Nothing} given=${given} reading=${reading} topic=${name} />`} />

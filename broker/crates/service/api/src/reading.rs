@@ -26,6 +26,9 @@ pub struct RecordsQuery {
     /// Only the records that meet this condition of the plugin `filter-fields`.
     #[serde(rename = "where")]
     pub condition: Option<String>,
+    /// Only the records that have this text in their key, their value or a header: in any letter case, and also if JSON
+    /// has it with escapes.
+    pub text: Option<String>,
     /// Only the dead letters that no redrive has passed.
     pub waiting: bool,
     /// The bytes after which a key or a value is cut: 16,384 by default, and 1,048,576 at most.

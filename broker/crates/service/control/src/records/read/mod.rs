@@ -18,6 +18,7 @@ mod keys;
 mod leaders;
 mod letter_problems;
 mod options;
+mod phrase;
 mod reader;
 mod scan;
 mod search;

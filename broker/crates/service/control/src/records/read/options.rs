@@ -2,6 +2,7 @@
 
 use super::cursor::{Cursor, Start};
 use super::invalid;
+use super::phrase::Phrase;
 use crate::ControlError;
 use millrace_api::{PartitionEnd, RecordOrder, RecordsQuery};
 use millrace_model::Offset;
@@ -10,7 +11,7 @@ use millrace_model::Offset;
 const CUT: u32 = 16 << 10;
 /// The most bytes of a key or a value that a response has.
 pub(crate) const LONGEST_CUT: u32 = 1 << 20;
-/// The most bytes of a condition.
+/// The most bytes of a condition, and of the text of a search.
 const LONGEST_CONDITION: usize = 16 << 10;
 
 /// What a reader reads, and what it keeps of a record.
@@ -18,6 +19,7 @@ const LONGEST_CONDITION: usize = 16 << 10;
 pub(crate) struct ReadOptions {
     pub(super) cursor: Cursor,
     pub(super) condition: Option<String>,
+    pub(super) phrase: Option<Phrase>,
     /// It begins after the dead letters that redrives have passed.
     pub(super) is_waiting_only: bool,
     /// The offset before which it ends.
@@ -48,8 +50,21 @@ impl ReadOptions {
         if condition.as_ref().is_some_and(|condition| condition.len() > LONGEST_CONDITION) {
             return Err(invalid(format!("`where` has more than {LONGEST_CONDITION} bytes")));
         }
+        if query.text.as_ref().is_some_and(|text| text.len() > LONGEST_CONDITION) {
+            return Err(invalid(format!("`text` has more than {LONGEST_CONDITION} bytes")));
+        }
+        let phrase = query.text.as_deref().filter(|text| !text.is_empty()).map(Phrase::new);
         let (is_waiting_only, cut) = (query.waiting, cut as usize);
-        Ok(Self { cursor, condition, is_waiting_only, until: None, keeps_whole: false, is_exact: query.exact, cut })
+        Ok(Self {
+            cursor,
+            condition,
+            phrase,
+            is_waiting_only,
+            until: None,
+            keeps_whole: false,
+            is_exact: query.exact,
+            cut,
+        })
     }
 
     /// Makes the reader return each record also as a whole.

@@ -139,7 +139,8 @@ impl Reader {
         let (until, remaining) = (Instant::now() + time, selection.remaining());
         let decoder = Decoder::new(&self.service, &self.caller, &leaders.image, &leaders.topic);
         let (search, most_bytes) = (self.search.clone(), self.progress.scanned_bytes + SCANNED_BYTES);
-        let mut scan = Scan { selection, decoder, search, pieces: VecDeque::new(), cut, keeps_whole, is_exact, until };
+        let (phrase, pieces) = (self.options.phrase.clone(), VecDeque::new());
+        let mut scan = Scan { selection, decoder, search, phrase, pieces, cut, keeps_whole, is_exact, until };
         self.progress.throttled_ms = 0;
         while Instant::now() < until && self.progress.scanned_bytes < most_bytes {
             let chosen = self.choose(&leaders, &scan.selection);
@@ -247,7 +248,7 @@ impl Reader {
     /// Fetches some partitions once, and scans their batches.
     async fn round(&mut self, leaders: &Leaders, mut scan: Scan, chosen: &[usize]) -> Result<Scan, ControlError> {
         let (readers, plugins) = (&self.service.readers, required(&self.service.sandboxes)?);
-        let searching = if self.search.is_some() { Some(readers.search().await?) } else { None };
+        let searching = if scan.is_search() { Some(readers.search().await?) } else { None };
         let mut turn = readers.turn().await?;
         let from = Vec::from_iter(chosen.iter().filter_map(|at| fetch_offset(&scan.selection, *at)));
         let (fetched, mut is_stalled) = (leaders.fetch(&from).await?, false);

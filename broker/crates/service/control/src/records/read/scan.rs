@@ -1,6 +1,7 @@
 //! Passes the records of fetched batches to the selection. This runs on a guest thread.
 
 use super::decode::{Decoded, Decoder};
+use super::phrase::Phrase;
 use super::search::{Search, Verdict};
 use super::selection::{Found, Selection, WholeRecord};
 use super::{dead_letters, show};
@@ -40,6 +41,7 @@ pub(super) struct Scan {
     pub selection: Selection,
     pub decoder: Decoder,
     pub search: Option<Arc<Search>>,
+    pub phrase: Option<Phrase>,
     pub pieces: VecDeque<FetchedBatches>,
     pub cut: usize,
     pub keeps_whole: bool,
@@ -68,6 +70,12 @@ struct Row<'a> {
 }
 
 impl Row<'_> {
+    fn has(&self, phrase: &Phrase) -> bool {
+        let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| phrase.is_in(bytes));
+        self.parts.iter().any(|part| has(part.bytes.as_deref()))
+            || self.record.headers().iter().any(|header| phrase.is_in(header.key) || has(header.value))
+    }
+
     /// `types` is the header for the condition of a search.
     fn append_decoded(&self, types: Option<Vec<u8>>, batch: &mut BatchBuilder) -> Result<(), BuildError> {
         let [key, value] = self.parts.each_ref().map(|part| part.bytes.as_deref());
@@ -117,6 +125,10 @@ impl Scan {
         Ok(())
     }
 
+    pub fn is_search(&self) -> bool {
+        self.search.is_some() || self.phrase.is_some()
+    }
+
     fn is_over(&self, cancel: &CancelToken) -> bool {
         cancel.is_cancelled() || Instant::now() >= self.until
     }
@@ -160,7 +172,7 @@ impl Scan {
 
     /// Decodes the next slice of records.
     fn decode<'a>(&mut self, header: &BatchHeader, records: &mut impl Iterator<Item = RecordView<'a>>) -> Vec<Row<'a>> {
-        let most = if self.search.is_some() { SLICE_RECORDS.0 } else { SLICE_RECORDS.1 };
+        let most = if self.is_search() { SLICE_RECORDS.0 } else { SLICE_RECORDS.1 };
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while rows.len() < most
             && bytes < SLICE_BYTES
@@ -183,6 +195,7 @@ impl Scan {
             if !self.selection.pass(at, row.offset, row.timestamp) {
                 return Ok(false);
             }
+            let verdict = if self.phrase.as_ref().is_none_or(|phrase| row.has(phrase)) { verdict } else { Ok(false) };
             let problem = row.parts.iter().rev().find_map(|part| part.problem.as_ref());
             match (&verdict, problem) {
                 (Ok(true), _) => self.add(at, row).map_err(|error| error.to_string())?,
