@@ -19,6 +19,10 @@ fn topics_are_listed_with_their_figures_and_internal_ones_only_on_request() {
     assert!(listed[0]["bytes"].as_u64() > Some(0) && listed[0]["bytes_in"].as_u64() > Some(0), "{listed}");
     assert_eq!(column(&get(port, "/v1/topic-summaries?offset=1&limit=1"), "name"), json!(["payments"]));
     assert_eq!(get(port, "/v1/topic-summaries?internal=true&search=CONSUMER")[0]["kind"], "internal");
+    let commits = "/v1/topics/__consumer_offsets/records?key_decoder=internal&value_decoder=internal&text=orders";
+    let commit = until(|| get(port, commits), |it| !it["records"][0].is_null())["records"][0].take();
+    let [key, value] = ["key", "value"].map(|it| commit[it]["text"].as_str().unwrap().parse::<Value>().unwrap());
+    assert_eq!(json!([key["type"], key["group"], value["offset"]]), json!(["offset", "billing", 0]));
     let lists = ["topics", "topic list", "topic list -i", "topics --json"];
     assert_eq!(lists.map(|it| done(port, it).contains("__consumer_offsets")), [false, false, true, true]);
 

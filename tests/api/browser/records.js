@@ -160,6 +160,9 @@ await run({
 
 	async "markup stays text, bytes are hex, and a cut value is downloaded whole"(tab) {
 		await tab.open("/topics/odd");
+		await tab.fill({ "Values as": "integer" });
+		await tab.see("-16760510");
+		await tab.fill({ "Values as": "auto" });
 		await tab.see("Tombstone", "ff 00 41 42");
 		await tab.click("Details of 0:1");
 		await tab.see("..AB");

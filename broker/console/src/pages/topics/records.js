@@ -50,6 +50,14 @@ const STARTS = [
 	["time", "Time"],
 	["live", "Live"],
 ];
+const DECODERS = Object.entries({
+	auto: "Automatic",
+	text: "Text",
+	binary: "Hex",
+	integer: "Integer",
+	float: "Float",
+	internal: "Internal topic",
+});
 const FIRST_PAGE = { cursor: null, order: null };
 /** A condition begins with a path and a comparison. Everything else is a text. */
 const CONDITION = /^(\(\s*|not\b\s*)*([\w$.-]|\\.|[^\s -~])+(\s*(==|!=|[<>])|\s+(=|in\s*[[$]|exists\b|(contains|\w+s-with)\s*['"]))/;
@@ -67,6 +75,17 @@ function queryOf({ from, offset = "0", time = "0", partition, where, text, order
 	const start = { beginning: {}, offset: { offset }, time: { time } }[from ?? ""];
 	return { order: order ?? (start ? "oldest" : "newest"), ...start, partition, where, text, cursor };
 }
+
+/** @param {string} topic @param {Given} given */
+function decodersOf(topic, given) {
+	const usual = /^__(consumer_offsets|transaction_state|share_group_state)$/.test(topic) ? "internal" : undefined;
+	return { key_decoder: given.key_decoder ?? usual, value_decoder: given.value_decoder ?? usual };
+}
+
+/** @param {ReturnType<typeof decodersOf>} decoders */
+const Decoders = ({ key_decoder = "auto", value_decoder = "auto" }) => html`
+	<${SelectField} inline label="Keys as" options=${DECODERS} value=${key_decoder} onChange=${(it) => setParams({ key_decoder: it })} />
+	<${SelectField} inline label="Values as" options=${DECODERS} value=${value_decoder} onChange=${(it) => setParams({ value_decoder: it })} />`;
 
 /** @param {{given: Given, error?: string, reload: () => void}} props */
 function Condition({ given, error, reload }) {
@@ -217,13 +236,16 @@ function Nothing({ given: { from, where, text, partition, cursor }, reading: { e
 export function Records({ topic: { name, partitions } }) {
 	const given = useParams();
 	const [query, isLive] = [queryOf(given), given.from === "live"];
-	const reading = useReading(withQuery(path`/v1/topics/${name}/records`, query), isLive);
+	const decoders = decodersOf(name, given);
+	const url = withQuery(path`/v1/topics/${name}/records`, decoders);
+	const reading = useReading(withQuery(url, query), isLive);
 	const { records, progress, error, reload } = reading;
 	const wrong = error?.message.startsWith("the condition") ? error.message.replace("`where`, ", "") : undefined;
 	return html`
 		<div class="card list">
 			<div class="toolbar">
 				<${Start} given=${given} partitions=${partitions} />
+				<${Decoders} ...${decoders} />
 				<${Condition} given=${given} error=${wrong} reload=${reload} />
 			</div>
 			${error ? !wrong && html`<${ErrorNotice} error=${error} retry=${reload} />` : html`<${Status} reading=${reading} isLive=${isLive} isSearch=${!!(given.where || given.text)} />`}
@@ -237,10 +259,12 @@ export function Records({ topic: { name, partitions } }) {
 /** @param {{name: string, partition: string, offset: string}} props */
 export function RecordPage({ name, partition, offset }) {
 	const may = useRights("topic", name);
+	const decoders = decodersOf(name, useParams());
+	const url = withQuery(path`/v1/topics/${name}/records/${partition}/${offset}`, decoders);
 	/** @type {Query<StoredRecord>} */
-	const query = useGet(may("read") ? path`/v1/topics/${name}/records/${partition}/${offset}` : null);
+	const query = useGet(may("read") ? url : null);
 	const view = (/** @type {StoredRecord} */ record) =>
-		html`<${Card}><${RecordView} topic=${name} record=${record} /><//>`;
+		html`<${Card}><div class="row"><${Decoders} ...${decoders} /></div><${RecordView} topic=${name} record=${record} /><//>`;
 	const about =
 		query.data &&
 		html`Partition ${partition} · offset ${offset} · ${timeOf(query.data)} · ${format.bytes(query.data.size)}`;

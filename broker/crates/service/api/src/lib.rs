@@ -55,8 +55,9 @@ pub use plan::{
 };
 pub use plugins::{LogsAnswer, LogsQuery, PluginInfo, RefusalsAnswer, UsageAnswer};
 pub use reading::{
-    HeaderInfo, HeaderInput, PartitionEnd, Payload, PayloadEncoding, PayloadInput, ProduceRequest, ReadProgress,
-    RecordInfo, RecordOrder, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery, SkippedRecord, UnansweredPartitions,
+    HeaderInfo, HeaderInput, PartitionEnd, Payload, PayloadDecoder, PayloadEncoding, PayloadInput, ProduceRequest,
+    ReadProgress, RecordInfo, RecordOrder, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery, SkippedRecord,
+    UnansweredPartitions,
 };
 pub use records::{
     Destination, IndexProgress, IngestAnswer, KeysAnswer, ReflectedOffset, StateAnswer, StateEntry, StateQuery,

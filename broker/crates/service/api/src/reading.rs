@@ -35,6 +35,10 @@ pub struct RecordsQuery {
     pub max_bytes: Option<u32>,
     /// Returns typed keys and values as exact JSON, with their schema, message type and union branches.
     pub exact: bool,
+    /// How keys are decoded, for the response and for a search.
+    pub key_decoder: PayloadDecoder,
+    /// How values are decoded.
+    pub value_decoder: PayloadDecoder,
     /// Answers with a stream of events, as `Accept: text/event-stream` does.
     pub stream: bool,
     /// Answers with a stream that waits for new records at the end.
@@ -72,6 +76,29 @@ pub struct RecordQuery {
     pub max_bytes: Option<u32>,
     /// Returns typed keys and values as exact JSON, with their schema, message type and union branches.
     pub exact: bool,
+    /// How keys are decoded.
+    pub key_decoder: PayloadDecoder,
+    /// How values are decoded.
+    pub value_decoder: PayloadDecoder,
+}
+
+/// How the bytes of a key or a value are read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum PayloadDecoder {
+    /// With the schema that they name, or else as JSON, text or binary.
+    #[default]
+    Auto,
+    /// As UTF-8, with U+FFFD in place of other bytes.
+    Text,
+    /// As they are stored, in Base64.
+    Binary,
+    /// As a signed big-endian integer of 2, 4 or 8 bytes.
+    Integer,
+    /// As a big-endian floating-point number of 4 or 8 bytes.
+    Float,
+    /// As a record of `__consumer_offsets`, `__transaction_state` or `__share_group_state`.
+    Internal,
 }
 
 /// The key or the value of a record.

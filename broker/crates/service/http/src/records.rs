@@ -64,13 +64,13 @@ async fn list(call: Call) -> Answer {
 }
 
 async fn record(call: Call) -> Answer {
-    let RecordQuery { download, max_bytes, exact } = call.query()?;
+    let query: RecordQuery = call.query()?;
     let (Ok(partition), Ok(offset)) = (call.segment("partition").parse(), call.segment("offset").parse()) else {
         return Err(ApiError::new(ErrorKind::InvalidRequest, "the partition and the offset in the path are numbers"));
     };
     let (control, topic, at) = (&call.context.control, call.name(), (partition, offset));
-    let Some(part) = download else {
-        return held_json(&call, &control.records.read_record(&call.caller, topic, at, (max_bytes, exact)).await?);
+    let Some(part) = query.download else {
+        return held_json(&call, &control.records.read_record(&call.caller, topic, at, query).await?);
     };
     let bytes = control.records.download(&call.caller, topic, at, part).await?;
     // The topic exists, so its name needs no escapes.

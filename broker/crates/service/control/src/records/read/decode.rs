@@ -2,10 +2,11 @@
 //!
 //! Nothing here waits, except [`Decoder::load`]. A scan calls [`Decoder::prepare`] for its records, and ends its job if a schema is missing.
 
-use super::dead_letters;
 use super::leaders::PATIENCE;
+use super::{chosen, dead_letters};
 use crate::{Operation, RecordService, Resource};
 use millrace_access::Caller;
+use millrace_api::{PayloadDecoder, PayloadEncoding};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_metadata::{Image, REPARTITION_PREFIX, Topic};
 use millrace_model::record::RecordView;
@@ -28,6 +29,8 @@ pub(crate) struct Decoded<'a> {
     pub schema: Option<(Format, i32)>,
     /// That schema.
     pub writer: Option<Arc<Writer>>,
+    /// What the bytes are, if the reader has chosen their decoder.
+    pub encoding: Option<PayloadEncoding>,
     /// Why it is not decoded.
     pub problem: Option<String>,
 }
@@ -39,6 +42,7 @@ impl<'a> Decoded<'a> {
             size: bytes.map_or(0, <[u8]>::len),
             schema: None,
             writer: None,
+            encoding: None,
             problem: None,
         }
     }
@@ -50,6 +54,8 @@ pub(super) struct Decoder {
     caller: Caller,
     image: Arc<Image>,
     topic: Arc<Topic>,
+    /// The decoders that the reader has chosen for keys and for values.
+    chosen: [PayloadDecoder; 2],
     /// By the name of the topic. A dead letter has the schemas of the topic from which it came.
     sources: BTreeMap<String, SchemaSource>,
 }
@@ -76,7 +82,18 @@ fn framed<'a>(record: &RecordView<'a>, part: Part) -> Option<(&'a [u8], Option<&
 impl Decoder {
     pub fn new(service: &Arc<RecordService>, caller: &Caller, image: &Arc<Image>, topic: &Arc<Topic>) -> Self {
         let (service, image, topic) = (Arc::clone(service), Arc::clone(image), Arc::clone(topic));
-        Self { service, caller: caller.clone(), image, topic, sources: BTreeMap::new() }
+        Self {
+            service,
+            caller: caller.clone(),
+            image,
+            topic,
+            chosen: [PayloadDecoder::Auto; 2],
+            sources: BTreeMap::new(),
+        }
+    }
+
+    pub fn with(self, chosen: [PayloadDecoder; 2]) -> Self {
+        Self { chosen, ..self }
     }
 
     fn source(&mut self, record: &RecordView<'_>) -> Option<(&mut SchemaSource, &Image)> {
@@ -142,8 +159,13 @@ impl Decoder {
 
     /// Returns the key and the value of a record that was prepared.
     pub fn decode<'a>(&mut self, record: &RecordView<'a>, is_exact: bool) -> [Decoded<'a>; 2] {
+        let ([of_key, of_value], topic) = (self.chosen, Arc::clone(&self.topic));
         let mut source = self.source(record);
         Part::BOTH.map(|part| {
+            let bytes = (record.key(), record.value());
+            if let Some(decoded) = chosen::decode(part.of(of_key, of_value), &topic.name, part, bytes) {
+                return decoded;
+            }
             let stored = Decoded::as_stored(part.of(record.key(), record.value()));
             let decoded =
                 source.as_mut().and_then(|(source, image)| source.decode(image, part, framed(record, part)?, is_exact));

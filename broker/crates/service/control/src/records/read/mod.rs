@@ -11,9 +11,11 @@
 //! - No thread that serves sockets decompresses or decodes a record.
 
 pub(crate) mod budget;
+mod chosen;
 mod cursor;
 pub(crate) mod dead_letters;
 mod decode;
+mod internal;
 mod keys;
 mod leaders;
 mod letter_problems;
@@ -37,7 +39,7 @@ use super::RecordService;
 use crate::{ControlError, Operation, Resource};
 use bytes::Bytes;
 use millrace_access::Caller;
-use millrace_api::{ErrorKind, RecordInfo, RecordPart, RecordsAnswer, RecordsQuery};
+use millrace_api::{ErrorKind, RecordInfo, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery};
 use millrace_model::Offset;
 use millrace_model::record::Records;
 use std::sync::Arc;
@@ -77,10 +79,10 @@ impl RecordService {
         caller: &Caller,
         topic: &str,
         at: (i32, i64),
-        (max_bytes, exact): (Option<u32>, bool),
+        query: RecordQuery,
     ) -> Result<RecordInfo, ControlError> {
         let _request = self.readers.request().await?;
-        Ok(self.read_at(caller, topic, at, (max_bytes.unwrap_or(LONGEST_CUT), false), exact).await?.info)
+        Ok(self.read_at(caller, topic, at, (query.max_bytes.unwrap_or(LONGEST_CUT), false), query).await?.info)
     }
 
     /// Returns the stored bytes of the key or the value at an offset.
@@ -122,7 +124,7 @@ impl RecordService {
         at: (i32, i64),
         kept: (u32, bool),
     ) -> Result<Found, ControlError> {
-        self.read_at(caller, topic, at, kept, false).await
+        self.read_at(caller, topic, at, kept, RecordQuery::default()).await
     }
 
     async fn read_at(
@@ -131,11 +133,19 @@ impl RecordService {
         topic: &str,
         (partition, offset): (i32, i64),
         (max_bytes, keeps_whole): (u32, bool),
-        exact: bool,
+        RecordQuery { exact, key_decoder, value_decoder, .. }: RecordQuery,
     ) -> Result<Found, ControlError> {
         self.guard.authorize(caller, Operation::Read, Resource::topic(topic))?;
         let (partition, max_bytes) = (Some(partition), Some(max_bytes));
-        let query = RecordsQuery { partition, offset: Some(offset), max_bytes, exact, ..RecordsQuery::default() };
+        let query = RecordsQuery {
+            partition,
+            offset: Some(offset),
+            max_bytes,
+            exact,
+            key_decoder,
+            value_decoder,
+            ..RecordsQuery::default()
+        };
         let until = Some(Offset::new(offset.saturating_add(1)));
         let options = ReadOptions { keeps_whole, until, ..ReadOptions::of(&query)? };
         let Page { mut found, answer } = Reader::open(self, caller, topic, options).await?.page(1, RECORD_TIME).await?;

@@ -4,7 +4,7 @@ use super::cursor::{Cursor, Start};
 use super::invalid;
 use super::phrase::Phrase;
 use crate::ControlError;
-use millrace_api::{PartitionEnd, RecordOrder, RecordsQuery};
+use millrace_api::{PartitionEnd, PayloadDecoder, RecordOrder, RecordsQuery};
 use millrace_model::Offset;
 
 /// The bytes after which keys and values are cut by default.
@@ -27,6 +27,8 @@ pub(crate) struct ReadOptions {
     pub(super) keeps_whole: bool,
     /// Typed keys and values are shown as exact JSON.
     pub(super) is_exact: bool,
+    /// The decoders of keys and of values.
+    pub(super) decoders: [PayloadDecoder; 2],
     /// The bytes after which keys and values are cut.
     pub cut: usize,
 }
@@ -63,13 +65,14 @@ impl ReadOptions {
             until: None,
             keeps_whole: false,
             is_exact: query.exact,
+            decoders: [query.key_decoder, query.value_decoder],
             cut,
         })
     }
 
-    /// Makes the reader return each record also as a whole.
+    /// Makes the reader return each record also as a whole. Plugins get these, so their schemas decode them.
     pub fn with_whole_records(self) -> Self {
-        Self { keeps_whole: true, ..self }
+        Self { keeps_whole: true, decoders: [PayloadDecoder::Auto; 2], ..self }
     }
 }
 

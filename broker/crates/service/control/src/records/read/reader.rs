@@ -137,7 +137,8 @@ impl Reader {
         let mut selection = Selection::new(is_newest, std::mem::take(&mut self.tracks), room);
         self.locate(&leaders, &mut selection, limit).await?;
         let (until, remaining) = (Instant::now() + time, selection.remaining());
-        let decoder = Decoder::new(&self.service, &self.caller, &leaders.image, &leaders.topic);
+        let decoder =
+            Decoder::new(&self.service, &self.caller, &leaders.image, &leaders.topic).with(self.options.decoders);
         let (search, most_bytes) = (self.search.clone(), self.progress.scanned_bytes + SCANNED_BYTES);
         let (phrase, pieces) = (self.options.phrase.clone(), VecDeque::new());
         let mut scan = Scan { selection, decoder, search, phrase, pieces, cut, keeps_whole, is_exact, until };

@@ -16,8 +16,11 @@ const HEADER_BYTES: usize = 256;
 const OVERHEAD: usize = 128;
 
 /// Returns a key or a value with at most `cut` of its bytes.
-pub(crate) fn payload(Decoded { bytes, size, schema, problem, .. }: &Decoded<'_>, cut: usize) -> Payload {
-    let (encoding, text) = match bytes.as_deref().map(|bytes| (bytes, as_text(bytes))) {
+pub(crate) fn payload(
+    Decoded { bytes, size, schema, encoding: chosen, problem, .. }: &Decoded<'_>,
+    cut: usize,
+) -> Payload {
+    let (encoding, text) = match bytes.as_deref().map(|bytes| (bytes, as_text(bytes, *chosen))) {
         None => (PayloadEncoding::Null, String::new()),
         Some((bytes, None)) => (PayloadEncoding::Binary, STANDARD.encode(bytes.get(..cut).unwrap_or(bytes))),
         Some((bytes, Some(text))) => {
@@ -29,7 +32,7 @@ pub(crate) fn payload(Decoded { bytes, size, schema, problem, .. }: &Decoded<'_>
                 Some((Format::Protobuf, _)) => PayloadEncoding::Protobuf,
                 Some((Format::Json, _)) => PayloadEncoding::JsonSchema,
             };
-            (encoding, text.get(..text.floor_char_boundary(cut)).unwrap_or_default().to_owned())
+            (chosen.unwrap_or(encoding), text.get(..text.floor_char_boundary(cut)).unwrap_or_default().to_owned())
         }
     };
     let truncated = bytes.as_ref().is_some_and(|bytes| bytes.len() > cut);
@@ -37,10 +40,12 @@ pub(crate) fn payload(Decoded { bytes, size, schema, problem, .. }: &Decoded<'_>
     Payload { encoding, text, size: *size as u64, truncated, schema_id, problem: problem.clone() }
 }
 
-/// Returns UTF-8 without the control characters that neither texts nor coloured log lines have.
-fn as_text(bytes: &[u8]) -> Option<&str> {
+/// Returns UTF-8 without the control characters that neither texts nor coloured log lines have. A chosen encoding decides by itself.
+fn as_text(bytes: &[u8], chosen: Option<PayloadEncoding>) -> Option<&str> {
     let is_binary = |byte: &u8| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r' | 0x1b);
-    str::from_utf8(bytes).ok().filter(|_| !bytes.iter().any(is_binary))
+    str::from_utf8(bytes)
+        .ok()
+        .filter(|_| chosen.map_or_else(|| !bytes.iter().any(is_binary), |it| it != PayloadEncoding::Binary))
 }
 
 /// Returns the beginning of any bytes as a text, which ends with `…` if there are more.
