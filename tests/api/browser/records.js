@@ -130,6 +130,20 @@ await run({
 		await tab.see('"Anna Müller"');
 	},
 
+	async "results are downloaded from all pages, and a formula stays text"(tab) {
+		async function saved(kind) {
+			const file = tab.page.waitForEvent("download");
+			await tab.click(`Download as ${kind}`);
+			return readFile(await (await file).path(), "utf8");
+		}
+		const [, first, second] = (await saved("CSV")).split("\r\n");
+		assert.match(first, /^0,2,".* UTC","'=1\+1","-5",".*ANNA MÜLLER.*",false$/);
+		assert(second.includes('"{""name"": ""Anna Müller""}"'), second);
+		await tab.open("/topics/orders");
+		const text = await saved("JSON");
+		assert.deepEqual([JSON.parse(text).length, text.includes(`{"id":${BIG},`)], [120, true]);
+	},
+
 	async "a search is cancelled and continued"(tab) {
 		// The request is held back, because a search of so few records would end at once.
 		await tab.page.route(/where=/, () => {}, { times: 1 });

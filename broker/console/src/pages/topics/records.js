@@ -34,11 +34,12 @@ import {
 	useState,
 	withQuery,
 } from "../../ui.js";
+import { Downloads } from "./download.js";
 import { MOST_LIVE, useReading } from "./reading.js";
 import { RecordList, RecordView, timeOf } from "./record.js";
 import { integer, milliseconds, TimeField } from "./shared.js";
 
-/** @import { Params, Query } from "../../types.js" */
+/** @import { Children, Params, Query } from "../../types.js" */
 /** @import { ReadProgress, StoredRecord, TopicSummary } from "./types.js" */
 /** @typedef {ReturnType<typeof useReading>} Reading */
 /** @typedef {ReturnType<typeof useParams>} Given */
@@ -153,8 +154,9 @@ function Start({ given: { from = "newest", offset = "0", time, partition = "" },
 		${(partitions > 1 || partition) && chooser}`;
 }
 
-/** @param {{reading: Reading, isLive: boolean, isSearch: boolean}} props */
-function Status({ reading: { records, progress, end, isStopped, hasGaps, stop, reload }, isLive, isSearch }) {
+/** @param {{reading: Reading, isLive: boolean, isSearch: boolean, tools: Children}} props */
+function Status({ reading, isLive, isSearch, tools }) {
+	const { records, progress, end, isStopped, hasGaps, stop, reload } = reading;
 	const [count, isRunning] = [format.plural(records.length, "record"), !end && !isStopped];
 	const scanned =
 		progress &&
@@ -173,6 +175,7 @@ function Status({ reading: { records, progress, end, isStopped, hasGaps, stop, r
 				${[isSearch ? `${count} found` : count, isLive ? live : isSearch && scanned, progress?.throttled_ms && "your quota slows this down"].filter(Boolean).join(" · ")}
 			</span>
 			${isRunning && !isLive && isSearch && html`<${Progress} label="The search" value=${progress && Number(progress.scanned)} max=${Number(progress?.total)} />`}
+			${records.length > 0 && tools}
 			${button}
 		</div>`;
 }
@@ -240,6 +243,8 @@ export function Records({ topic: { name, partitions } }) {
 	const url = withQuery(path`/v1/topics/${name}/records`, decoders);
 	const reading = useReading(withQuery(url, query), isLive);
 	const { records, progress, error, reload } = reading;
+	const all = isLive ? undefined : withQuery(url, queryOf({ ...given, order: undefined, cursor: undefined }));
+	const downloads = html`<${Downloads} topic=${name} url=${all} shown=${records} />`;
 	const wrong = error?.message.startsWith("the condition") ? error.message.replace("`where`, ", "") : undefined;
 	return html`
 		<div class="card list">
@@ -248,7 +253,7 @@ export function Records({ topic: { name, partitions } }) {
 				<${Decoders} ...${decoders} />
 				<${Condition} given=${given} error=${wrong} reload=${reload} />
 			</div>
-			${error ? !wrong && html`<${ErrorNotice} error=${error} retry=${reload} />` : html`<${Status} reading=${reading} isLive=${isLive} isSearch=${!!(given.where || given.text)} />`}
+			${error ? !wrong && html`<${ErrorNotice} error=${error} retry=${reload} />` : html`<${Status} reading=${reading} isLive=${isLive} isSearch=${!!(given.where || given.text)} tools=${downloads} />`}
 			${progress && html`<${Omissions} progress=${progress} />`}
 			<${RecordList} key=${reading.url} topic=${name} records=${records} onOpen=${isLive ? reading.stop : undefined}
 				empty=${html`<${Nothing} given=${given} reading=${reading} topic=${name} />`} />
