@@ -51,6 +51,8 @@ export interface Column<T> {
 	title: string;
 	/** A string is shown as untrusted text. */
 	cell: (row: T) => Children;
+	/** The value by which a `List` can be sorted. */
+	by?: (row: T) => string | number | bigint | null | undefined;
 	/** `number` aligns to the right. `actions` also hides the title. */
 	kind?: "number" | "actions";
 }

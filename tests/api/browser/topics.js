@@ -22,6 +22,8 @@ await run({
 		await tab.page.locator("tr:has-text('orders') [data-title='Largest lag']").getByText("5").waitFor();
 		await tab.fill({ "Internal topics": true });
 		await tab.see("__consumer_offsets");
+		await tab.click("Sort by Largest lag");
+		await tab.page.locator("tbody tr:first-child", { hasText: "orders" }).waitFor();
 		await tab.audit("topics");
 		await tab.page.keyboard.press("Control+k");
 		await tab.page.getByRole("combobox").fill("loca");

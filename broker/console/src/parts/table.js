@@ -1,4 +1,4 @@
-// Tables, and lists whose search and page are the parameters `search` and `page` of the URL.
+// Tables, and lists whose search, order and page are the parameters `search`, `sort` and `page` of the URL.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "../../vendor/hooks.js";
 import { getPage, withQuery } from "../core/api.js";
@@ -25,14 +25,21 @@ const PAGE_SIZE = 50;
  * @param {(row: T) => string | number} [props.rowKey] Keeps the focus in its row when rows move.
  * @param {(row: T) => Children} [props.detail] Content of the full width below a row, if it returns any.
  * @param {Children} [props.empty]
+ * @param {string} [props.sort] The title of the column that orders the rows, after `-` if they descend. Only `List` sets it.
  */
-export function Table({ label, columns, rows, rowKey, detail, empty }) {
+export function Table({ label, columns, rows, rowKey, detail, empty, sort }) {
 	if (rows.length === 0 && empty) return empty;
 	const shown = columns.filter((column) => !!column);
-	const titles = shown.map(
-		({ title, kind }) =>
-			html`<th scope="col" class=${kind}><span class=${kind === "actions" ? "unseen" : undefined}>${title}</span></th>`,
-	);
+	const titles = shown.map(({ title, kind, by }) => {
+		const order = sort === title ? "ascending" : sort === `-${title}` ? "descending" : undefined;
+		// Numbers begin with the largest.
+		const next = (order ? order === "ascending" : kind === "number") ? `-${title}` : title;
+		const name =
+			by && sort !== undefined
+				? html`<button type="button" aria-label="Sort by ${title}" onClick=${() => setParams({ sort: next, page: null })}>${title}</button>`
+				: html`<span class=${kind === "actions" ? "unseen" : undefined}>${title}</span>`;
+		return html`<th scope="col" class=${kind} aria-sort=${order}>${name}</th>`;
+	});
 	const body = rows.flatMap((row, at) => {
 		const [key, below] = [rowKey?.(row) ?? at, detail?.(row)];
 		const cells = shown.map(
@@ -47,22 +54,23 @@ export function Table({ label, columns, rows, rowKey, detail, empty }) {
 }
 
 function usePaging() {
-	const { search = "", page } = useParams();
+	const { search = "", sort = "", page } = useParams();
 	const number = /^[1-9]\d{0,6}$/.test(page ?? "") ? Number(page) : 1;
-	return { search, page: number, offset: (number - 1) * PAGE_SIZE };
+	return { search, sort, page: number, offset: (number - 1) * PAGE_SIZE };
 }
 
 /**
- * Loads the current page of a list that the broker pages and searches.
+ * Loads the current page of a list that the broker pages and searches. For another order it loads all pages, less often.
  * @template T
  * @param {string | null} url
  * @param {{every?: number}} [options]
  * @returns {Query<ListPage<T>>}
  */
 export function useList(url, options) {
-	const { search, offset } = usePaging();
-	const paged = url && withQuery(url, { search, offset, limit: PAGE_SIZE });
-	return useQuery(paged, (signal) => getPage(paged ?? "", { signal }), { ...options, keep: true });
+	const { search, sort, offset } = usePaging();
+	const paged = url && withQuery(url, sort ? { search } : { search, offset, limit: PAGE_SIZE });
+	const every = options?.every && options.every * (sort ? 3 : 1);
+	return useQuery(paged, (signal) => getPage(paged ?? "", { signal }), { every, keep: true });
 }
 
 /**
@@ -73,10 +81,20 @@ export function useList(url, options) {
  * @returns {Query<ListPage<T>>}
  */
 export function useLocalList(source, textOf) {
-	const { search, offset } = usePaging();
+	const { search, sort, offset } = usePaging();
 	const query = Array.isArray(source) ? { data: source, error: undefined, loading: false, reload() {} } : source;
 	const found = query.data?.filter((row) => textOf(row).toLowerCase().includes(search.toLowerCase()));
-	return { ...query, data: found && { rows: found.slice(offset, offset + PAGE_SIZE), total: found.length } };
+	return { ...query, data: found && { rows: sort ? found : found.slice(offset, offset + PAGE_SIZE), total: found.length } };
+}
+
+/** Rows without a value come last. @template T @param {T[]} rows @param {(Column<T> | false)[]} columns @param {string} sort */
+function sorted(rows, columns, sort) {
+	const [sign, title] = sort.startsWith("-") ? [-1, sort.slice(1)] : [1, sort];
+	const by = columns.filter((it) => !!it).find((it) => it.title === title)?.by ?? (() => 0);
+	return rows.toSorted((first, second) => {
+		const [a = null, b = null] = [by(first), by(second)];
+		return a === null || b === null ? Number(a === null) - Number(b === null) : sign * (Number(a > b) - Number(a < b));
+	});
 }
 
 /** A box for the parameter `search`. The key / leads to it. @param {{label: string}} props */
@@ -122,12 +140,15 @@ function Pager({ total }) {
  * @param {object} props
  * @param {string} props.label The plural of what it lists, such as "topics".
  * @param {Query<ListPage<T>>} props.list
+ * @param {(Column<T> | false)[]} props.columns
  * @param {Children} [props.tools] Filters and buttons beside the search box.
  * @param {Children} [props.empty] Shown if there are no rows without a search.
  * @param {boolean} [props.quiet] True if the page itself names the nodes that have not answered.
  */
-export function List({ label, list, tools, empty, quiet, ...table }) {
-	const { search } = usePaging();
+export function List({ label, list, columns, tools, empty, quiet, ...table }) {
+	const { search, sort, offset } = usePaging();
+	const pageOf = (/** @type {T[]} */ rows) =>
+		sort ? sorted(rows, columns, sort).slice(offset, offset + PAGE_SIZE) : rows.slice(0, PAGE_SIZE);
 	const clear = html`<${Button} onClick=${() => setParams({ search: null, page: null })}>Clear the search<//>`;
 	const nothing = search
 		? html`<${Empty} icon="search" title=${`No ${label} match “${search}”`} actions=${clear} />`
@@ -144,7 +165,7 @@ export function List({ label, list, tools, empty, quiet, ...table }) {
 			</div>
 			<${Loaded} query=${list}>
 				${(/** @type {ListPage<T>} */ { rows, total }) => html`
-					<${Table} label=${label} rows=${rows} empty=${total === 0 && nothing} ...${table} />
+					<${Table} label=${label} columns=${columns} rows=${pageOf(rows)} sort=${sort} empty=${total === 0 && nothing} ...${table} />
 					<${Pager} total=${total} />`}
 			<//>
 		</div>`;

@@ -27,8 +27,8 @@ const COLUMNS = [
 		title: "Name",
 		cell: ({ status }) => html`<${NameLink} href=${link`/connectors/${status.name}`} name=${status.name} />`,
 	},
-	{ title: "State", cell: ({ status }) => html`<${State} status=${status} />` },
-	{ title: "Direction", cell: ({ status }) => html`<${Badge}>${status.type}<//>` },
+	{ title: "State", by: (it) => it.status.connector.state, cell: ({ status }) => html`<${State} status=${status} />` },
+	{ title: "Direction", by: (it) => it.status.type, cell: ({ status }) => html`<${Badge}>${status.type}<//>` },
 	{ title: "Plugin", cell: ({ info }) => info.config["connector.class"] },
 	{
 		title: "Topics",

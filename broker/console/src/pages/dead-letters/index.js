@@ -35,7 +35,7 @@ function waitingOf({ waiting, exact, unanswered }) {
 /** @type {Column<LetterTopic>[]} */
 const COLUMNS = [
 	{ title: "Topic", cell: (it) => html`<${ui.NameLink} href=${link`/dead-letters/${it.topic}`} name=${it.topic} />` },
-	{ title: "Dead letters", cell: waitingOf },
+	{ title: "Dead letters", by: (it) => it.waiting, cell: waitingOf },
 	{ title: "Sources", cell: sourcesOf },
 ];
 

@@ -54,11 +54,11 @@ function positionLink({ topic, partition, committed_offset: offset }) {
 
 /** @type {Column<Position>[]} */
 const PLACE_COLUMNS = [
-	{ title: "Topic", cell: (it) => topicLink(it.topic) },
+	{ title: "Topic", by: (it) => it.topic, cell: (it) => topicLink(it.topic) },
 	{ title: "Partition", kind: "number", cell: (it) => String(it.partition) },
 	{ title: "Offset", kind: "number", cell: positionLink },
 	{ title: "End", kind: "number", cell: (it) => String(it.end_offset ?? "–") },
-	{ title: "Lag", kind: "number", cell: (it) => html`<strong>${format.count(it.lag)}</strong>` },
+	{ title: "Lag", by: (it) => it.lag, kind: "number", cell: (it) => html`<strong>${format.count(it.lag)}</strong>` },
 ];
 
 /** @param {{group: GroupSummary}} props */

@@ -40,12 +40,21 @@ const topicsOf = ({ topics: [first], topic_count }) =>
 
 /** @type {Column<GroupSummary>[]} */
 const COLUMNS = [
-	{ title: "Name", cell: ({ name }) => html`<${NameLink} href=${link`/groups/${name}`} name=${name} />` },
+	{
+		title: "Name",
+		by: (it) => it.name,
+		cell: ({ name }) => html`<${NameLink} href=${link`/groups/${name}`} name=${name} />`,
+	},
 	{ title: "Kind", cell: kindOf },
-	{ title: "State", cell: stateOf },
+	{ title: "State", by: (it) => it.state, cell: stateOf },
 	{ title: "Topics", cell: topicsOf },
-	{ title: "Members", kind: "number", cell: (it) => (it.owner ? "–" : format.count(it.members)) },
-	{ title: "Lag", kind: "number", cell: (it) => format.count(it.lag) },
+	{
+		title: "Members",
+		by: (it) => it.members,
+		kind: "number",
+		cell: (it) => (it.owner ? "–" : format.count(it.members)),
+	},
+	{ title: "Lag", by: (it) => it.lag, kind: "number", cell: (it) => format.count(it.lag) },
 ];
 
 /** @param {{list: unknown, empty: unknown}} props */

@@ -33,9 +33,9 @@ function TopicDialog() {
 }
 
 function Attached() {
-	const { search, page } = ui.useParams();
+	const { search, sort, page } = ui.useParams();
 	const offset = /^[1-9]\d{0,6}$/.test(page ?? "") ? (Number(page) - 1) * 50 : 0;
-	const list = useAttachments({ search, offset, limit: 50 });
+	const list = useAttachments(sort ? { search } : { search, offset, limit: 50 });
 	const cause = (/** @type {Attachment} */ { halted, problems: [first] }) =>
 		first && html`<${ui.Notice} tone=${halted ? "bad" : "warn"}>${format.sentence(first.cause)}<//>`;
 	const empty = html`

@@ -69,7 +69,7 @@ export const FIGURES = [
 	},
 	{ title: "Of a core", kind: "number", cell: (it) => format.percent(it.rates && Number(it.rates.load.toFixed(3))) },
 	{ title: "Faults", kind: "number", cell: ({ usage }) => format.count(usage && usage.refused + usage.failed) },
-	{ title: "Lag", kind: "number", cell: (it) => format.count(it.usage?.lag) },
+	{ title: "Lag", by: (it) => it.usage?.lag, kind: "number", cell: (it) => format.count(it.usage?.lag) },
 ];
 
 /** Returns the name in the parameter `of`, or else the first. @param {string[]} names */

@@ -32,13 +32,17 @@ const pluginsOf = ({ plugins }) =>
 
 /** @type {Column<TopicSummary>[]} */
 const COLUMNS = [
-	{ title: "Name", cell: (it) => html`<div class="row">${topicLink(it.name)}${kindOf(it)}${pluginsOf(it)}</div>` },
-	{ title: "Health", cell: healthOf },
-	{ title: "Partitions", kind: "number", cell: (it) => format.count(it.partitions) },
+	{
+		title: "Name",
+		by: (it) => it.name,
+		cell: (it) => html`<div class="row">${topicLink(it.name)}${kindOf(it)}${pluginsOf(it)}</div>`,
+	},
+	{ title: "Health", by: (it) => it.health, cell: healthOf },
+	{ title: "Partitions", by: (it) => it.partitions, kind: "number", cell: (it) => format.count(it.partitions) },
 	{ title: "Replicas", kind: "number", cell: (it) => format.count(it.replication_factor) },
-	{ title: "Records", kind: "number", cell: (it) => atMost(it) + format.count(it.records) },
-	{ title: "Size", kind: "number", cell: (it) => format.bytes(it.bytes) },
-	{ title: "Largest lag", kind: "number", cell: (it) => format.count(it.largest_lag) },
+	{ title: "Records", by: (it) => it.records, kind: "number", cell: (it) => atMost(it) + format.count(it.records) },
+	{ title: "Size", by: (it) => it.bytes, kind: "number", cell: (it) => format.bytes(it.bytes) },
+	{ title: "Largest lag", by: (it) => it.largest_lag, kind: "number", cell: (it) => format.count(it.largest_lag) },
 ];
 
 function TopicsPage() {

@@ -57,12 +57,16 @@ function Partitions({ name }) {
 	const href = (/** @type {Partition} */ { partition }) => withQuery(link`/topics/${name}`, { partition });
 	/** @type {Column<Partition>[]} */
 	const columns = [
-		{ title: "Partition", cell: (it) => html`<${NameLink} href=${href(it)} name="Partition ${it.partition}" />` },
+		{
+			title: "Partition",
+			by: (it) => it.partition,
+			cell: (it) => html`<${NameLink} href=${href(it)} name="Partition ${it.partition}" />`,
+		},
 		{ title: "Health", cell: healthOf },
 		{ title: "Replicas", cell: replicasOf },
 		{ title: "First offset", kind: "number", cell: (it) => String(it.first_offset ?? "–") },
-		{ title: "End offset", kind: "number", cell: (it) => String(it.end_offset ?? "–") },
-		{ title: "Size", kind: "number", cell: (it) => format.bytes(it.bytes) },
+		{ title: "End offset", by: (it) => it.end_offset, kind: "number", cell: (it) => String(it.end_offset ?? "–") },
+		{ title: "Size", by: (it) => it.bytes, kind: "number", cell: (it) => format.bytes(it.bytes) },
 	];
 	return html`<${List} label="partitions" quiet list=${list} columns=${columns} rowKey=${(it) => it.partition} />`;
 }
