@@ -90,3 +90,14 @@ fn a_trim_counts_its_records_and_names_the_groups_that_have_not_read_them() {
     assert!(done(port, "topic trim orders --before 4 -p 0").contains("deleted 4 records"));
     assert_eq!(starts(), json!([4, 0]));
 }
+
+#[test]
+fn the_configs_of_a_broker_are_listed_with_their_source() {
+    let broker = broker(&[("log.retention.hours", "2d")]);
+    let port = broker.http();
+    assert_eq!(done(port, "cluster config get log.retention.hours").trim(), "48");
+    let all = done_json(port, "cluster config list");
+    let retention = all.as_array().unwrap().iter().find(|it| it["name"] == "log.retention.hours").unwrap();
+    assert_eq!(json!([retention["source"], retention["default"]]), json!(["node-file", "168"]));
+    refused(port, "GET /v1/broker-configs?node=99", &Value::Null, 404, "no broker 99");
+}

@@ -25,6 +25,12 @@ await run({
 		await tab.page.unroute("**/v1/overview");
 	},
 
+	async "the configs are those of the chosen broker"(tab) {
+		await tab.click("Broker configs");
+		await tab.fill({ Node: "3", "Search configs": "node.id" });
+		await tab.page.locator("tr:has-text('node.id') [data-title=Value]").getByText("3", { exact: true }).waitFor();
+	},
+
 	async "a drain shows its moves first, and then its progress"(tab) {
 		await tab.open("/cluster");
 		await tab.see("3 of 3", "controller");

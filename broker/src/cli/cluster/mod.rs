@@ -1,5 +1,6 @@
 //! `millrace cluster`: the state of a cluster, its voters, and where its replicas are.
 
+mod config;
 mod moves;
 mod recover;
 mod status;
@@ -36,6 +37,9 @@ pub enum ClusterCommand {
   millrace cluster status --exit-code && echo 'nothing needs attention'
   millrace cluster status --exit-code --only-replicas && echo 'every partition is in sync'")]
     Status(StatusOptions),
+    /// Show the configs of a broker.
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     /// Give a node a vote in elections of the controller.
     #[command(after_help = "\
 A cluster needs a majority of its voters for every change of the metadata: two of three, three of five. A new node has no vote
@@ -85,6 +89,7 @@ Examples:
 pub fn run(command: &ClusterCommand, output: &mut Output) -> Result<ExitCode, CliError> {
     match command {
         ClusterCommand::Status(options) => return status::run(options, output),
+        ClusterCommand::Config(command) => config::run(command, output),
         ClusterCommand::AddVoter(options) => voters::change_voter(options, true, output),
         ClusterCommand::RemoveVoter(options) => voters::change_voter(options, false, output),
         ClusterCommand::Recover(options) => recover::run(options, output),

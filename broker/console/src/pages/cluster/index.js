@@ -1,4 +1,5 @@
 import * as ui from "../../ui.js";
+import { Configs } from "../topics/configs.js";
 import { JobCard, MoveDialog, MovesCard } from "./moves.js";
 import { NodeTable, runningNodes } from "./nodes.js";
 
@@ -63,6 +64,7 @@ function ClusterPage() {
 		roles.includes("broker") && !isAlone && (!drained || replicas > 0) && button(drain(id)),
 		drained && button(undrain(id)),
 	];
+	const configs = may("describe-configs") && html`<${ui.Button} href=${ui.link`/cluster/configs`}>Broker configs<//>`;
 	const hint = isAlone && "With a second broker, you can drain a node and rebalance the replicas here.";
 	const content = (/** @type {Overview} */ data) => html`
 		<${ui.Unanswered} nodes=${data.unanswered} />
@@ -73,10 +75,26 @@ function ClusterPage() {
 		<${MovesCard} overview=${data} />`;
 	return html`
 		<${ui.Page} title="Cluster" about=${`The nodes of the cluster ${status?.cluster_id ?? ""}, and where its replicas are.`}
-			actions=${may("alter") && !isAlone && button(REBALANCE)}>
+			actions=${[configs, may("alter") && !isAlone && button(REBALANCE)]}>
 			${job && html`<${JobCard} job=${job} onEnd=${() => setJob(null)} />`}
 			<${ui.Loaded} query=${overview}>${content}<//>
 		<//>`;
 }
 
-export const routes = { "/cluster": ClusterPage };
+function ConfigsPage() {
+	const may = ui.useRights("cluster");
+	/** @type {Query<Overview>} */
+	const overview = ui.useGet("/v1/overview");
+	const ids = overview.data?.nodes.filter((it) => it.roles.includes("broker")).map((it) => String(it.id)) ?? [];
+	const { node = ids[0] } = ui.useParams();
+	const query = ui.useGet(node && may("describe-configs") ? ui.withQuery("/v1/broker-configs", { node }) : null);
+	const chooser = html`<${ui.SelectField} inline label="Node" options=${ids} value=${node} onChange=${(node) => ui.setParams({ node })} />`;
+	return html`
+		<${ui.Page} title="Broker configs" trail=${[["Cluster", ui.link`/cluster`]]} actions=${chooser}>
+			<${ui.Allowed} may=${may} needs="describe-configs">
+				<${ui.Loaded} query=${overview.data ? query : overview}>${() => html`<${Configs} label="configs" configs=${query.data} />`}<//>
+			<//>
+		<//>`;
+}
+
+export const routes = { "/cluster": ClusterPage, "/cluster/configs": ConfigsPage };

@@ -19,9 +19,10 @@ function valueView(name, value) {
 	return html`<div class=${plain ? "nowrap" : undefined}><${Text} mono value=${value || "–"} /> <span class="muted">${plain}</span></div>`;
 }
 
-/** The configs of a topic or a queue, its own first. @param {{label: string, configs: Config[], edit?: (config: Config) => void}} props */
+/** The configs of a topic, a queue or a broker, its own first. @param {{label: string, configs: Config[], edit?: (config: Config) => void}} props */
 export function Configs({ label, configs, edit }) {
-	const sorted = configs.toSorted((a, b) => Number(b.source === "own") - Number(a.source === "own"));
+	const rank = (/** @type {Config} */ it) => Number(it.source === "own") + Number(it.source !== "default");
+	const sorted = configs.toSorted((a, b) => rank(b) - rank(a));
 	/** @type {(Column<Config> | false)[]} */
 	const columns = [
 		{

@@ -1,6 +1,7 @@
 //! The requests that create, change and delete topics, and that describe configs.
 
 use crate::{Client, ClientError, Destination, check, check_with, text, topic_name};
+use millrace_model::NodeId;
 use millrace_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -25,6 +26,8 @@ const DELETE: i8 = 1;
 pub enum ConfigOwner {
     /// A topic.
     Topic = 2,
+    /// A broker, whose name is its id.
+    Broker = 4,
     /// A group.
     Group = 32,
 }
@@ -95,7 +98,7 @@ impl Client {
         check_with("IncrementalAlterConfigs", result.error_code, result.error_message.as_ref())
     }
 
-    /// Returns all configs of a topic or a group, with their documentation.
+    /// Returns all configs of a topic, a group or a broker, with their documentation.
     pub async fn describe_configs(
         &self,
         owner: ConfigOwner,
@@ -106,7 +109,9 @@ impl Client {
             .with_resource_name(text(name))
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]).with_include_documentation(true);
-        let result = single("DescribeConfigs", name, self.ask(Destination::Any, &request).await?.results)?;
+        let broker = name.parse::<i32>().ok().filter(|_| owner == ConfigOwner::Broker);
+        let destination = broker.map_or(Destination::Any, |id| Destination::Broker(NodeId::new(id)));
+        let result = single("DescribeConfigs", name, self.ask(destination, &request).await?.results)?;
         check_with("DescribeConfigs", result.error_code, result.error_message.as_ref()).map(|()| result.configs)
     }
 

@@ -70,9 +70,9 @@ pub use session::{
     SessionAnswer,
 };
 pub use topic_admin::{
-    AddPartitionsRequest, AlterConfigsRequest, ConfigInfo, ConfigSource, CreateTopicRequest, CreatedTopic,
-    PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicKind, TopicSummary, TrimAnswer, TrimPoint,
-    TrimRequest, TrimmedPartition, is_topic_of_brokers,
+    AddPartitionsRequest, AlterConfigsRequest, BrokerConfigsQuery, ConfigInfo, ConfigSource, CreateTopicRequest,
+    CreatedTopic, PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicKind, TopicSummary, TrimAnswer,
+    TrimPoint, TrimRequest, TrimmedPartition, is_topic_of_brokers,
 };
 pub use topics::{AttachmentInfo, GenerationInfo, JoinInfo, TopicInfo};
 pub use trial::{

@@ -110,7 +110,15 @@ pub enum ConfigSource {
     Default,
 }
 
-/// A config of a topic or a group.
+/// The broker that `GET /v1/broker-configs` describes.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BrokerConfigsQuery {
+    /// Its id. The default is that of the node that answers.
+    pub node: Option<i32>,
+}
+
+/// A config of a topic, a group or a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigInfo {
     /// Its key.

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use millrace_access::Caller;
 use millrace_api::{ConfigInfo, ConfigSource, ErrorKind};
 use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef, TransportError};
-use millrace_config::kafka_keys::{Source, describe_group, describe_topic, schema_keys};
+use millrace_config::kafka_keys::{Source, broker_key, describe_group, describe_topic, schema_keys};
 use millrace_metadata::{Image, Topic};
 use millrace_model::PartitionId;
 use millrace_protocol::ErrorCode;
@@ -123,7 +123,7 @@ pub(crate) fn client_for(io: &Option<Arc<TopicIo>>, caller: &Caller) -> Result<C
     Ok(required(io)?.client.acting_for(caller))
 }
 
-/// Returns all configs of a topic or a group, or none if the caller may not describe them.
+/// Returns all configs of a topic, a group or a broker, or none if the caller may not describe them.
 pub(crate) async fn configs(
     guard: &Guard,
     (io, image): (&TopicIo, &Image),
@@ -135,6 +135,7 @@ pub(crate) async fn configs(
     let (resource, defaults, unlisted) = match owner {
         ConfigOwner::Topic => (Resource::topic(name), describe_topic(&none, &keys), schema_keys()),
         ConfigOwner::Group => (Resource::group(name), describe_group(&none, &keys), &[][..]),
+        ConfigOwner::Broker => (Resource::CLUSTER, Ok(Vec::new()), &[][..]),
     };
     if !guard.may(caller, Operation::DescribeConfigs, resource) {
         return Ok(Vec::new());
@@ -152,7 +153,10 @@ pub(crate) async fn configs(
     for config in described {
         let (name, description) = (config.name.to_string(), config.documentation.as_deref().unwrap_or_default().into());
         let (value, source) = (config.value.as_deref().map(str::to_owned), source(config.config_source));
-        let default = all.remove(&name).and_then(|it| it.default);
+        let default = match owner {
+            ConfigOwner::Broker => broker_key(&name).and_then(|key| key.default).map(str::to_owned),
+            _ => all.remove(&name).and_then(|it| it.default),
+        };
         all.insert(name.clone(), ConfigInfo { name, value, source, default, description });
     }
     Ok(all.into_values().collect())

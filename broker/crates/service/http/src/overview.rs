@@ -5,8 +5,8 @@ use crate::routes::Answer;
 use crate::rule::Rule::{Cluster, Each};
 use crate::table::{Content, Route};
 use axum::http::Method;
-use millrace_access::Operation::Describe;
-use millrace_api::{Flow, FlowQuery, Overview};
+use millrace_access::Operation::{Describe, DescribeConfigs};
+use millrace_api::{BrokerConfigsQuery, ConfigInfo, Flow, FlowQuery, Overview};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -20,6 +20,14 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(Method::GET, "/v1/flow", to(Each, flow), "Shows the flow of records as a graph")
             .query::<FlowQuery>()
             .returns(Content::json::<Flow>()),
+        Route::new(
+            Method::GET,
+            "/v1/broker-configs",
+            to(Cluster(DescribeConfigs), configs),
+            "Lists a broker's configs",
+        )
+        .query::<BrokerConfigsQuery>()
+        .returns(Content::json::<Vec<ConfigInfo>>()),
     ]
 }
 
@@ -30,4 +38,9 @@ async fn overview(call: Call) -> Answer {
 async fn flow(call: Call) -> Answer {
     let query = call.query()?;
     Ok(json(&call.control().cluster.flow(&call.caller, &query).await?))
+}
+
+async fn configs(call: Call) -> Answer {
+    let query = call.query()?;
+    Ok(json(&call.control().cluster.broker_configs(&call.caller, query).await?))
 }
