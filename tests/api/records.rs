@@ -8,6 +8,7 @@ use millrace_tests::cluster::Cluster;
 use millrace_tests::patience;
 use serde_json::{Value, json};
 
+use crate::commands::Shell;
 use crate::records_site::{Site, append, batch, files, search, start, values};
 
 const ALL: usize = usize::MAX;
@@ -121,6 +122,21 @@ fn a_text_is_found_in_keys_values_and_headers_as_people_read_them() {
     site.post("/v1/topics/orders/produce", &json!({"key": {"text": "anna müller"}, "value": {"json": r#"{"n":3}"#}}));
     assert_eq!(numbers(&site.read("orders", "text=Anna%20M%C3%BCller", ALL)), [0, 2, 3]);
     assert_eq!(numbers(&site.read("orders", &format!("text=anna&{}", search("n < 3")), ALL)), [0, 2]);
+}
+
+#[test]
+fn consume_prints_only_what_a_search_finds_and_names_what_it_cannot_judge() {
+    let (broker, site) = start(&[]);
+    site.apply(&[&format!("{ORDERS}[topic.config]\n'retention.ms' = -1")]);
+    let shell = Shell::new(broker.http());
+    assert!(shell.run("consume orders --where n␣>>␣1", b"").2.contains("the condition is wrong"));
+    append(&broker, "orders", vec![(0, batch(Compression::None, (0..2500).map(numbered)))]);
+    site.put("orders", "No JSON");
+    let (code, out, notes) = shell.run("consume orders --where odd␣==␣1 --values", b"");
+    assert_eq!((code, String::from_utf8(out).unwrap().lines().count()), (0, 1250), "{notes}");
+    assert!(notes.contains("0:2500 is left out") && notes.contains("1 record could not be checked"), "{notes}");
+    assert_eq!(shell.done("consume orders --where n␣>␣6 -n 2 -F %o,"), "7,8,");
+    assert_eq!(shell.done("consume orders --search no␣json --values"), "No JSON\n");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use super::escape::{in_json, on_one_line};
 use super::format::{self, Encoding, Format, Piece, RecordWriter, Text};
 use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
 use super::output::{MOST_LISTED, Output, Paint, counted};
+use super::selection::Selection;
 use super::time::{age, timestamp};
 use super::typed::Reader;
 use clap::Args;
@@ -53,6 +54,12 @@ pub struct ConsumeOptions {
     /// Read only this partition
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     pub partition: Option<i32>,
+    /// Print only the records that meet this condition of the plugin filter-fields, such as 'amount > 100'
+    #[arg(long = "where", value_name = "CONDITION", conflicts_with_all = ["queue", "uncommitted"])]
+    pub condition: Option<String>,
+    /// Print only the records that have this text in their key, their value or a header, in any letter case
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["queue", "uncommitted"])]
+    pub search: Option<String>,
     /// Print values only
     #[arg(long, conflicts_with = "json")]
     pub values: bool,
@@ -210,6 +217,7 @@ struct Consumer<'a> {
     kafka: Kafka,
     options: &'a ConsumeOptions,
     printer: Printer<'a>,
+    selection: Option<Selection>,
     /// The end offset of each partition at the start. Later records are read only with `--follow`.
     ends: BTreeMap<i32, Offset>,
     /// The next offset of each partition.
@@ -233,6 +241,7 @@ impl<'a> Consumer<'a> {
             kafka,
             options,
             printer: Printer::new(options, output),
+            selection: Selection::new(options)?,
             ends,
             next_offsets,
             committed: BTreeMap::new(),
@@ -248,6 +257,9 @@ impl<'a> Consumer<'a> {
         self.commit().await?;
         while self.left > 0 && self.show_next(output).await? {
             self.commit().await?;
+        }
+        if let Some(selection) = &self.selection {
+            selection.finish(output);
         }
         Ok(())
     }
@@ -267,6 +279,12 @@ impl<'a> Consumer<'a> {
             for (partition, next_offset) in &mut reading {
                 *next_offset = (*next_offset).min(ends.get(partition).copied().unwrap_or(*next_offset));
             }
+        }
+        if let Some(selection) = &mut self.selection
+            && let Err(error) = selection.retain(&mut records, output).await
+        {
+            self.printer.outcome = Err(error);
+            return Ok(false);
         }
         // Records beyond the limit are not printed. The offsets stay before them, so the group continues there.
         for record in records.drain(self.left.min(records.len())..).rev() {

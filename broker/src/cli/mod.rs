@@ -35,6 +35,7 @@ mod runtime;
 mod sandbox;
 pub mod schema;
 mod security;
+mod selection;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -219,6 +220,7 @@ Examples:
   millrace consume orders --from 15m --follow     since a quarter of an hour ago, and on
   millrace consume orders --from 2026-12-17       since the beginning of that day in UTC
   millrace consume orders --group audit           what the group has not read yet; commits the offsets
+  millrace consume orders --where 'amount > 100'  only the records that meet a condition
   millrace consume orders --json | jq .value
   millrace consume orders -p 0 -o 17 -n 1 -F '%d{iso} %k %v{hex}\\n'
 

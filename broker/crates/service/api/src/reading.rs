@@ -20,6 +20,8 @@ pub struct RecordsQuery {
     pub time: Option<i64>,
     /// Continues at the `next` or the `newer` of a response. It replaces all parameters above.
     pub cursor: Option<String>,
+    /// Ends before this offset of each partition. It needs the order `oldest`, and must be repeated with a cursor.
+    pub until: Option<i64>,
     /// The maximum number of records. A response has 100 by default and 1,000 at most; a stream has no limit by
     /// default.
     pub limit: Option<u32>,

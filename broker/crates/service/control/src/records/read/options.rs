@@ -44,6 +44,9 @@ impl ReadOptions {
         if query.follow && cursor.is_newest {
             return Err(invalid("`follow` needs the order oldest; continue at the cursor `newer` of a response"));
         }
+        if query.until.is_some_and(|until| until < 0 || query.follow || cursor.is_newest) {
+            return Err(invalid("`until` cannot be negative, and needs the order oldest without `follow`"));
+        }
         let cut = query.max_bytes.unwrap_or(CUT);
         if cut > LONGEST_CUT {
             return Err(invalid(format!("`max_bytes` is at most {LONGEST_CUT}; download a larger key or value")));
@@ -62,7 +65,7 @@ impl ReadOptions {
             condition,
             phrase,
             is_waiting_only,
-            until: None,
+            until: query.until.map(Offset::new),
             keeps_whole: false,
             is_exact: query.exact,
             decoders: [query.key_decoder, query.value_decoder],
