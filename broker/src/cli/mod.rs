@@ -30,6 +30,7 @@ mod queue;
 pub mod quickstart;
 mod rebuilt;
 mod remote;
+mod rpk;
 mod run;
 mod runtime;
 mod sandbox;
@@ -254,7 +255,7 @@ Examples:
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let run_command = || match Arguments::command().try_get_matches() {
+    let run_command = || match rpk::parse(std::env::args_os().collect()) {
         Ok(arguments) => run(&arguments, &mut Output::of_the_process()),
         Err(error) => refuse(&error),
     };

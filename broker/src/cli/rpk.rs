@@ -1,0 +1,126 @@
+//! The names of rpk's commands. One that means the same as a command of Millrace runs it; the others say what to use.
+
+use super::Arguments;
+use clap::error::ErrorKind;
+use clap::{ArgMatches, CommandFactory};
+use std::ffi::OsString;
+
+/// The first words of a command of rpk, and the words that replace them.
+const ALIASES: &[(&str, &str)] = &[
+    ("topic consume", "consume"),
+    ("topic produce", "produce"),
+    ("topic ls", "topic list"),
+    ("group ls", "group list"),
+    ("cluster health", "cluster status"),
+    ("cluster info", "cluster status"),
+    ("cluster metadata", "cluster status"),
+    ("cluster connections", "connection"),
+    ("cluster quotas", "quota"),
+    ("quota describe", "quota list"),
+    ("security acl", "acl"),
+    ("security user", "user"),
+    ("acl user", "user"),
+    ("user create", "user add"),
+    ("user delete", "user remove"),
+    ("profile create", "profile add"),
+    ("profile delete", "profile remove"),
+    ("profile print", "profile show"),
+    ("registry subject list", "schema list"),
+    ("registry schema list", "schema list"),
+    ("registry schema get", "schema show"),
+    ("generate shell-completion", "completions"),
+];
+
+/// The first words of a command of rpk that takes other arguments or works in another way, and what to do instead.
+const HINTS: &[(&str, &str)] = &[
+    ("acl create", "use `millrace acl allow` or `millrace acl deny`"),
+    ("acl delete", "use `millrace acl remove`"),
+    ("user update", "use `millrace user password`"),
+    ("security role", "use `millrace user roles`, and --role of `millrace acl allow`"),
+    ("quota alter", "use `millrace quota set` or `millrace quota remove`"),
+    (
+        "group offset-delete",
+        "`millrace group delete` deletes all offsets of a group, and `millrace group seek` moves some",
+    ),
+    ("topic trim-prefix", "use `millrace topic trim` with --before. It does not ask first, so try it with --dry-run"),
+    ("topic describe-storage", "`millrace topic describe` shows the partitions of a topic"),
+    ("cluster config set", "edit [config] in the node file, or use kafka-configs.sh with --entity-type brokers"),
+    ("cluster config edit", "edit [config] in the node file, or use kafka-configs.sh with --entity-type brokers"),
+    ("cluster config export", "use `millrace cluster config list`"),
+    ("cluster brokers", "use `millrace cluster drain`, and then `millrace cluster unregister`"),
+    ("cluster maintenance", "`millrace cluster drain` moves all partitions from a broker"),
+    ("cluster partitions", "use `millrace cluster reassign` or `millrace cluster rebalance`"),
+    ("registry", "`millrace schema` lists, shows, compares, registers and deletes schemas"),
+    ("registry schema create", "use `millrace schema register`"),
+    ("registry schema check-compatibility", "use `millrace schema compare` with --file"),
+    ("transform", "transforms are plugins: see `millrace plugin`"),
+    ("transform init", "use `millrace plugin new`"),
+    ("transform build", "use `millrace plugin build`"),
+    ("transform deploy", "name the plugin in a topic file, and use `millrace apply`"),
+    ("transform logs", "use `millrace plugin logs`"),
+    ("connect", "sources and sinks run in the broker: see `millrace connector`"),
+    ("container", "use `millrace quickstart` or `millrace sandbox`"),
+    ("redpanda", "`millrace serve` runs a broker, and `millrace cluster` operates the nodes"),
+];
+
+/// Parses the arguments of the process. The names of rpk count only where Millrace has no such command.
+///
+/// # Errors
+/// Fails with the help, the version or the mistake in the arguments.
+pub(super) fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+    loop {
+        let error = match Arguments::command().try_get_matches_from(arguments.clone()) {
+            Err(error) if error.kind() == ErrorKind::InvalidSubcommand => error,
+            parsed => return parsed,
+        };
+        let start = 1 + arguments.iter().skip(1).take_while(|it| it.to_str() == Some("--json")).count();
+        let given = arguments.get(start..).unwrap_or_default();
+        if let Some((name, ours)) = longest(ALIASES, given) {
+            drop(arguments.splice(start..start + name.split(' ').count(), ours.split(' ').map(OsString::from)));
+        } else if let Some((name, hint)) = longest(HINTS, given) {
+            let message = format!("there is no command `{name}`; {hint}\n");
+            return Err(clap::Error::raw(ErrorKind::InvalidSubcommand, message));
+        } else {
+            return Err(error);
+        }
+    }
+}
+
+/// Returns the entry with the most words among those with which the arguments begin.
+fn longest(table: &[(&'static str, &'static str)], given: &[OsString]) -> Option<(&'static str, &'static str)> {
+    let is_given = |name: &str| {
+        name.split(' ').enumerate().all(|(at, word)| given.get(at).and_then(|it| it.to_str()) == Some(word))
+    };
+    table.iter().copied().filter(|&(name, _)| is_given(name)).max_by_key(|&(name, _)| name.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(line: &str) -> Result<ArgMatches, clap::Error> {
+        parse(format!("millrace {line}").split(' ').map(OsString::from).collect())
+    }
+
+    #[test]
+    fn each_alias_and_each_hint_leads_to_a_command() {
+        let help = |line: &str| parsed(&format!("{line} --help")).unwrap_err();
+        for (name, ours) in ALIASES {
+            assert_eq!(help(name).kind(), ErrorKind::DisplayHelp, "{name}");
+            assert_eq!(help(name).to_string(), help(ours).to_string());
+        }
+        for (name, hint) in HINTS {
+            assert!(help(name).to_string().contains(hint), "{name}");
+            for command in hint.split('`').filter_map(|it| it.strip_prefix("millrace ")) {
+                assert_eq!(help(command).kind(), ErrorKind::DisplayHelp, "{command}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_alias_keeps_its_arguments_and_can_lead_to_a_hint() {
+        assert_eq!(parsed("--json topic consume orders -n 1").unwrap().subcommand_name(), Some("consume"));
+        assert!(parsed("security acl create --topic a").unwrap_err().to_string().contains("millrace acl allow"));
+        assert!(parsed("topic unheard-of").unwrap_err().to_string().contains("unrecognized subcommand"));
+    }
+}
