@@ -163,4 +163,9 @@ pub trait BatchStage: Send + Sync + fmt::Debug {
     fn may_use_caller(&self) -> bool {
         false
     }
+
+    /// Returns true if the plugins have started, and use [`StageContext::caller`].
+    fn uses_caller(&self) -> bool {
+        false
+    }
 }

@@ -26,6 +26,7 @@
 //! its view.
 
 mod cache;
+mod hidden;
 mod merge;
 mod reading;
 mod stored;
@@ -36,6 +37,7 @@ use bytes::{Bytes, BytesMut};
 use cache::{Cache, Key, Run};
 use futures::future::Either;
 use futures::{StreamExt, TryFutureExt, stream};
+use hidden::HiddenOffsets;
 use millrace_model::{Batch, Clock, Offset, PartitionId};
 use millrace_partition::{RecordOffsets, StageContext, StageOutcome};
 use std::ops::Range;
@@ -79,12 +81,18 @@ pub struct ShownBatches {
 pub struct Views {
     clock: Arc<dyn Clock>,
     cache: Cache,
+    hidden: HiddenOffsets,
 }
 
 impl Views {
     /// Creates the views of a node, with an empty cache.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, cache: Cache::new(CACHE_BYTES) }
+        Self { clock, cache: Cache::new(CACHE_BYTES), hidden: HiddenOffsets::default() }
+    }
+
+    /// Returns the first offset from this one on at which the view may have a record, as far as earlier calls of [`Self::show`] tell.
+    pub fn skip_hidden(&self, reading: &Reading<'_>, partition: PartitionId, from: Offset) -> Offset {
+        self.hidden.skip(reading, partition, from)
     }
 
     /// Runs consecutive batches of the source through the pipeline of a view, from an offset on. Returns those that were done at `until`, as far as
@@ -118,6 +126,7 @@ impl Views {
             shown.push(batch);
         }
         let last = shown.last().map(|batch| *batch.header()).ok_or(ViewError::Unavailable)?;
+        self.hidden.note(reading, (partition, from), &shown);
         let is_emptied = shown.iter().all(|batch| batch.header().records_count == 0);
         Ok(ShownBatches {
             parts: parts(&shown),

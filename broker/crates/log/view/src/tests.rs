@@ -101,7 +101,7 @@ async fn a_batch_without_a_result_runs_again_a_second_after_a_consumer_has_found
 async fn results_use_limited_memory() {
     const LIMIT: usize = 100_000;
     let (large, clock) = (batch(&[7; 10_000]), Arc::<Time>::default());
-    let views = Views { clock, cache: Cache::new(LIMIT) };
+    let views = Views { clock, cache: Cache::new(LIMIT), hidden: HiddenOffsets::default() };
     // Small batches, each of which the plugins replace by a large one.
     let (view, pipeline) = view(Some(StageOutcome::Replaced(large.clone())));
     for number in 0..200_u32 {
@@ -130,6 +130,9 @@ async fn a_slow_batch_does_not_hold_up_those_before_it() {
     let until = Instant::now() + Duration::from_secs(1);
     let shown = views.show(&reading(&view), START, stored(batches.into()), usize::MAX, until).await.unwrap();
     assert_eq!((shown.end, shown.emptied), (Offset::new(1), Some(Offset::ZERO)));
+    assert_eq!(views.skip_hidden(&reading(&view), START.0, START.1), Offset::new(1));
+    let changed = View { generation: 2, ..view };
+    assert_eq!(views.skip_hidden(&reading(&changed), START.0, START.1), START.1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -457,6 +457,12 @@ impl BatchStage for TopicStage {
         pipeline.is_none_or(|pipeline| pipeline.uses_caller())
     }
 
+    fn uses_caller(&self) -> bool {
+        let last = lock(&self.started);
+        let pipeline = last.as_ref().and_then(|(_, started)| started.peek()?.as_ref().ok());
+        pipeline.is_some_and(|pipeline| pipeline.uses_caller())
+    }
+
     fn accepts_at_once(&self, batch: &Batch, limit: usize) -> bool {
         self.attachments.is_empty() && self.has_valid_ids(batch, limit)
     }

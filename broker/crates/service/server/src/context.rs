@@ -46,7 +46,7 @@ pub struct Context {
     /// Limits what followers that are not in sync fetch from this node.
     pub(super) throttle: Throttle,
     /// Runs the plugins of views.
-    pub(super) views: Arc<Views>,
+    pub views: Arc<Views>,
     /// Hands records to the members of share groups.
     pub queues: Queues,
     /// What stands for the connections of clients that use the HTTP port.
@@ -57,6 +57,8 @@ pub struct Context {
     pub telemetry: Arc<crate::telemetry::Telemetry>,
     /// What clients have produced and fetched.
     pub traffic: Arc<crate::traffic::Traffic>,
+    /// The clients of groups and transactions, and those that are throttled.
+    pub clients: Arc<crate::clients::RecentClients>,
     /// The clients that cannot write.
     pub stalled_writes: crate::stalls::StalledWrites,
     /// The names of topics that are being created because a client asked for their metadata.
@@ -150,6 +152,7 @@ impl Context {
             stand_ins: crate::relayed::StandIns::default(),
             relayed_reads: crate::relayed::ReadLimit::default(),
             traffic: Arc::default(),
+            clients: Arc::default(),
             stalled_writes: crate::stalls::StalledWrites::default(),
             subsystems,
             sessions: Arc::default(),

@@ -56,6 +56,7 @@
 //! partitions aside, so a fetch takes time only for those that are written (`server/fetch_session/idle.rs`).
 
 pub mod api;
+pub mod clients;
 mod connection;
 pub mod context;
 mod encrypted;

@@ -229,6 +229,13 @@ impl RequestContext {
         self.client_id.as_deref().and_then(|text| std::str::from_utf8(text).ok()).unwrap_or_default()
     }
 
+    /// Notes that the client consumes in a group. What a node sends for a client of its HTTP port, such as a seek, does not count.
+    fn note_consumer(&self, group: &str) {
+        if self.connection.is_of_client() {
+            self.server.clients.note_consumer(group, &self.caller, self.client_id());
+        }
+    }
+
     fn writes(&self) -> Writes<'_> {
         Writes::of(&self.server, &self.connection)
     }

@@ -34,6 +34,7 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> 
         topics.extend(known);
     }
     if !topics.is_empty() {
+        cx.note_consumer(&request.group_id);
         let commit = OffsetCommit {
             group: request.group_id.as_str().into(),
             generation: request.generation_id_or_member_epoch,

@@ -6,6 +6,7 @@
 
 use super::{Context, RequestContext};
 use crate::service::{Answer, Call, ConnectionInfo, Outcome};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_access::quotas::{CONNECTION_RATE, Limit};
 use millrace_access::{Caller, Proof};
@@ -33,6 +34,8 @@ pub(super) struct Meter {
     time: Option<Limit>,
     /// The time that the request has occupied its thread.
     busy: Duration,
+    /// The caller and the client id of a fetch.
+    consumer: Option<(Caller, Bytes)>,
 }
 
 impl Meter {
@@ -65,7 +68,9 @@ impl Meter {
             matches!(key, ApiKey::Produce | ApiKey::Fetch) && [&produce, &fetch, &time].iter().all(|it| it.is_none());
         (!is_free).then(|| {
             let (context, connection) = (Arc::clone(context), Arc::clone(&call.connection));
-            Self { context, connection, key, version, fetch, time, busy: Duration::ZERO }
+            let consumer = matches!(key, ApiKey::Fetch | ApiKey::ShareFetch)
+                .then(|| (call.caller.clone(), call.header.client_id.clone().unwrap_or_default()));
+            Self { context, connection, key, version, fetch, time, busy: Duration::ZERO, consumer }
         })
     }
 
@@ -99,8 +104,12 @@ impl Meter {
         if let Some(limit) = &self.time {
             self.context.charge(&self.connection, limit, self.busy.as_secs_f64());
         }
-        let ms = self.connection.mute.remaining().as_micros().div_ceil(1000);
+        let pause = self.connection.mute.remaining();
+        let ms = pause.as_micros().div_ceil(1000);
         if ms > 0 {
+            if let Some((caller, id)) = &self.consumer {
+                self.context.clients.note_throttled(caller, std::str::from_utf8(id).unwrap_or_default(), pause);
+            }
             set_throttle_time(self.key, self.version, &mut reply.bytes, i32::try_from(ms).unwrap_or(i32::MAX));
         }
         outcome

@@ -54,6 +54,7 @@ pub(super) async fn handle(cx: RequestContext, request: TxnOffsetCommitRequest) 
         topics.extend(known);
     }
     if !topics.is_empty() {
+        cx.note_consumer(&request.group_id);
         codes.extend(store(&cx, &request, topics).await);
     }
     let partition =

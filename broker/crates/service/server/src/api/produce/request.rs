@@ -97,8 +97,20 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let client_id = if client_id.starts_with(FORWARDED) { IN_PROCESS } else { client_id };
         production.topics.iter().for_each(|topic| count(context, topic, client_id, &client.principal));
+        if has_transactional_id && let Some(producer) = producer_id(&production) {
+            context.clients.note_producer(producer, &caller, std::str::from_utf8(client_id).unwrap_or_default());
+        }
     }
     Ok((production, request.transactional_id))
+}
+
+/// Returns the producer id of the first batch that has passed the checks of the request.
+fn producer_id(production: &Production) -> Option<i64> {
+    production.topics.iter().flat_map(|topic| &topic.partitions).find_map(|(_, state)| match state {
+        BatchState::Ready(batch, _) => Some(batch.header().producer_id.get()),
+        BatchState::Unverified(unverified) => Some(unverified.batch.header().producer_id.get()),
+        _ => None,
+    })
 }
 
 /// Counts the batches of a topic that have passed the checks of the request. Its plugins may still refuse them.

@@ -30,6 +30,7 @@ async fn beat(
     if !request.subscribed_topic_names.iter().flatten().all(|it| cx.allows(Operation::Describe, Resource::topic(it))) {
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
+    cx.note_consumer(&request.group_id);
     let beat = ShareHeartbeat {
         group: request.group_id.as_str().into(),
         member_id: request.member_id.as_str().into(),
