@@ -45,6 +45,13 @@ structs! {
         dead, with_dead: i64 = 0, since(0);
         // The age of the first record that is available or in flight, or -1.
         oldest_ms, with_oldest_ms: i64 = -1, since(0);
+        // No record before this offset is available or in flight. It is -1 if that is not known.
+        #10100 oldest_offset, with_oldest_offset: i64 = -1, since(0);
+        // The offsets that an open transaction hides from the group. No other count has them.
+        #10101 unstable, with_unstable: i64 = 0, since(0);
+        #10102 reads_committed, with_reads_committed: bool = false, since(0);
+        // No further records are delivered before others are done with.
+        #10103 is_full, with_is_full: bool = false, since(0);
     }
     // Asks the leader of a partition for the counts of a share group, after it has made the records at `reopen` available again.
     QueueRequest {

@@ -100,6 +100,14 @@ async fn count(queue: &Queue) -> Result<QueueCounts, QueueError> {
             waiting: counts.waiting + counts.dying + deliveries.timetable.len() - due,
             dead: counts.dead,
             oldest_ms: -1,
+            oldest_offset: if due > 0 { deliveries.start() } else { deliveries.oldest() }.get(),
+            unstable: if deliveries.settings.reads_committed {
+                queue.source.high_watermark().since(end).max(0)
+            } else {
+                0
+            },
+            reads_committed: deliveries.settings.reads_committed,
+            is_full: deliveries.is_stalled(end, now),
         };
         (counts, deliveries.oldest().max(queue.source.log_start())..end, now.wall)
     });

@@ -69,7 +69,7 @@ pub async fn committed_offsets(
 }
 
 fn of_queue(counts: &QueueCounts) -> GroupPosition {
-    let QueueCounts { start_offset, available, in_flight, waiting, dead, oldest_ms } = *counts;
+    let QueueCounts { start_offset, available, in_flight, waiting, dead, oldest_ms, .. } = *counts;
     let [start_offset, oldest_ms] = [start_offset, oldest_ms].map(|number| Some(number).filter(|it| *it >= 0));
     let queue = Some(QueueInfo { start_offset, available, in_flight, waiting, dead, oldest_ms });
     GroupPosition {
