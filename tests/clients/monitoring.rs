@@ -8,6 +8,7 @@ use millrace_tests::patience::until;
 use millrace_tests::{paths, ports, rest, tools};
 use serde_json::Value;
 
+use super::commands::done;
 use super::metrics::produce_and_commit;
 
 /// A Prometheus server that scrapes one broker.
@@ -111,7 +112,10 @@ fn alerts_and_dashboard_name_only_series_that_a_broker_has() {
     std::fs::write(topics.path().join("customers.toml"), topic).expect("a topic file");
     let broker = Broker::with(Options { topics: Some(topics.path().to_owned()), ..Options::default() });
     produce_and_commit(broker.port());
+    done(&broker, &["produce", "customers", "{}"], "");
+    done(&broker, &["group", "seek", "absent", "--to", "start", "-t", "customers"], "");
     let prometheus = Prometheus::start(program, &broker);
+    until(|| prometheus.query("millrace_reader_held"), |series| !series.is_empty());
 
     let rules = prometheus.get("rules").expect("the rules");
     let rules = rules["groups"][0]["rules"].as_array().expect("alerts").clone();

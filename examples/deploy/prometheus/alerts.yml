@@ -92,9 +92,19 @@ groups:
         expr: |
           sum by (job, consumergroup, topic) (delta(kafka_consumergroup_lag[15m])) > 0
             and sum by (job, consumergroup, topic) (delta(kafka_consumergroup_current_offset[15m])) == 0
+            unless on (job, consumergroup, topic)
+              label_replace(millrace_reader_waiting_records == 0, "consumergroup", "$1", "group", "(.*)")
         for: 15m
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.consumergroup }} commits nothing, and its lag on {{ $labels.topic }} grows" }
+
+      - alert: MillraceReaderHeld # whoever has paused a reader knows that records wait
+        expr: |
+          max without (instance) (millrace_reader_held{reason!="paused"})
+            and on (job, group, topic) millrace_reader_oldest_seconds > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "Records of {{ $labels.topic }} wait for {{ $labels.group }}: {{ $labels.reason }}" }
 
       - alert: MillracePluginFaults
         expr: sum by (job, plugin, topic) (increase(millrace_plugin_faults_total[10m])) > 0

@@ -46,19 +46,31 @@ tests:
           - exp_labels: { severity: warning, job: millrace, instance: b }
             exp_annotations: { summary: "b is 60 metadata changes behind" }
 
-  - name: two groups lag, and one of them commits nothing
+  - name: three groups lag, two of them commit nothing, and records wait for one of those
     interval: 1m
     input_series:
       - { series: 'kafka_consumergroup_lag{job="millrace", consumergroup="slow", topic="t", partition="0"}', values: "0+5x60" }
       - { series: 'kafka_consumergroup_current_offset{job="millrace", consumergroup="slow", topic="t", partition="0"}', values: "0+5x60" }
       - { series: 'kafka_consumergroup_lag{job="millrace", consumergroup="stuck", topic="t", partition="0"}', values: "0+5x60" }
       - { series: 'kafka_consumergroup_current_offset{job="millrace", consumergroup="stuck", topic="t", partition="0"}', values: "9x60" }
+      - { series: 'millrace_reader_waiting_records{job="millrace", group="stuck", topic="t"}', values: "0+5x60" }
+      - { series: 'millrace_reader_oldest_seconds{job="millrace", group="stuck", topic="t"}', values: "0+60x60" }
+      - { series: 'millrace_reader_held{job="millrace", group="stuck", topic="t", reason="no-consumers"}', values: "1x60" }
+      - { series: 'kafka_consumergroup_lag{job="millrace", consumergroup="alerts", topic="v", partition="0"}', values: "0+5x60" }
+      - { series: 'kafka_consumergroup_current_offset{job="millrace", consumergroup="alerts", topic="v", partition="0"}', values: "9x60" }
+      - { series: 'millrace_reader_waiting_records{job="millrace", group="alerts", topic="v"}', values: "0x60" }
     alert_rule_test:
       - eval_time: 50m
         alertname: MillraceGroupStuck
         exp_alerts:
           - exp_labels: { severity: warning, job: millrace, consumergroup: stuck, topic: t }
             exp_annotations: { summary: "stuck commits nothing, and its lag on t grows" }
+      - { eval_time: 15m, alertname: MillraceReaderHeld }
+      - eval_time: 25m
+        alertname: MillraceReaderHeld
+        exp_alerts:
+          - exp_labels: { severity: warning, job: millrace, group: stuck, topic: t, reason: no-consumers }
+            exp_annotations: { summary: "Records of t wait for stuck: no-consumers" }
 
   - name: two nodes list the same problem, and another one ends soon
     interval: 1m

@@ -25,7 +25,8 @@ pub use durations::Durations;
 pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
 pub use process::ProcessUsage;
 pub use snapshot::{
-    ClientSample, CommittedOffset, MOST_SERIES, PartitionSample, QueueSample, ReplicationSample, SchemaSample, Snapshot,
+    ClientSample, CommittedOffset, MOST_SERIES, PartitionSample, QueueSample, ReaderSample, ReplicationSample,
+    SchemaSample, Snapshot,
 };
 pub use usage::PluginUsage;
 

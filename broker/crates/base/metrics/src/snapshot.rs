@@ -28,6 +28,8 @@ pub struct Snapshot {
     pub committed: Vec<CommittedOffset>,
     /// The partitions of the share groups that this node coordinates.
     pub queues: Vec<QueueSample>,
+    /// The readers whose groups this node coordinates.
+    pub readers: Vec<ReaderSample>,
     /// The metrics that clients have sent.
     pub clients: Vec<ClientSample>,
     /// The number of their values for which there was no room.
@@ -114,6 +116,19 @@ pub struct QueueSample {
     pub dead: i64,
     /// The age of the first record that is available or in flight, or 0.
     pub oldest_ms: i64,
+}
+
+/// What waits for a group, a queue, a plugin or a sink in a topic.
+#[derive(Clone, Debug)]
+pub struct ReaderSample {
+    /// The group, the topic and the kind of the reader.
+    pub names: [String; 3],
+    /// At most this many records wait.
+    pub records: u64,
+    /// The age of the first one, or 0.
+    pub oldest_ms: i64,
+    /// The reasons for which the reader is held back, each once.
+    pub holds: Vec<&'static str>,
 }
 
 /// The name, the labels and the value of a series of a client. The names are valid in Prometheus.
@@ -253,6 +268,28 @@ impl Snapshot {
         family(encoder, "millrace_queue_oldest_seconds", "Age of the first record that is available or in flight", ages)
     }
 
+    fn encode_readers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        fn labels(reader: &ReaderSample) -> Vec<(&str, Escaped<'_>)> {
+            ["group", "topic", "kind"].into_iter().zip(reader.names.iter().map(|name| Escaped(name))).collect()
+        }
+        let each = || self.readers.iter().take(MOST_SERIES);
+        let records = each().map(|it| (labels(it), gauge(it.records)));
+        family(
+            encoder,
+            "millrace_reader_waiting_records",
+            "Upper bound of the records that wait for a reader",
+            records,
+        )?;
+        let ages = each().map(|it| (labels(it), ConstGauge::new(it.oldest_ms as f64 / 1000.0)));
+        family(encoder, "millrace_reader_oldest_seconds", "Age of the first record that waits for a reader", ages)?;
+        let holds = each().flat_map(|it| {
+            it.holds.iter().map(move |reason| {
+                (Vec::from_iter(labels(it).into_iter().chain([("reason", Escaped(reason))])), gauge(1))
+            })
+        });
+        family(encoder, "millrace_reader_held", "1 for each reason for which a reader is held back", holds)
+    }
+
     fn encode_clients(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut sorted: Vec<_> = self.clients.iter().collect();
         sorted.sort_by_key(|((name, _), _)| name);
@@ -303,6 +340,7 @@ impl Collector for Snapshot {
         self.encode_partitions(&mut encoder)?;
         self.encode_groups(&mut encoder)?;
         self.encode_queues(&mut encoder)?;
+        self.encode_readers(&mut encoder)?;
         self.encode_clients(&mut encoder)?;
         self.encode_problems(&mut encoder)?;
         let SchemaSample { subjects, schemas, bytes } = self.schemas;
@@ -351,6 +389,12 @@ mod tests {
                 committed("g", "elsewhere", 0, 5),
                 committed("\"} 1\nforged 2 \\", "orders", 0, 10),
             ],
+            readers: vec![ReaderSample {
+                names: ["g", "orders", "group"].map(str::to_owned),
+                records: 4,
+                oldest_ms: 1500,
+                holds: vec!["quota"],
+            }],
             volumes: vec![("/data".to_owned(), (1000, 400))],
             ..Snapshot::default()
         });
@@ -365,6 +409,9 @@ mod tests {
             r#"kafka_consumergroup_lag{consumergroup="g",topic="orders-public",partition="0"} 9"#,
             r#"kafka_consumergroup_current_offset{consumergroup="g",topic="elsewhere",partition="0"} 5"#,
             r#"kafka_consumergroup_lag{consumergroup="\"} 1\nforged 2 \\",topic="orders",partition="0"} 0"#,
+            r#"millrace_reader_waiting_records{group="g",topic="orders",kind="group"} 4"#,
+            r#"millrace_reader_oldest_seconds{group="g",topic="orders",kind="group"} 1.5"#,
+            r#"millrace_reader_held{group="g",topic="orders",kind="group",reason="quota"} 1"#,
             r#"millrace_disk_free_bytes{directory="/data"} 400"#,
         ] {
             assert!(text.lines().any(|it| it == line), "{line} in {text}");

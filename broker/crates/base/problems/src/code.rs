@@ -67,6 +67,8 @@ codes! {
     RightMissing = "right-missing",
     /// The topic of the audit log cannot be written.
     AuditNotStored = "audit-not-stored",
+    /// A transaction has held back the consumers of a partition for minutes.
+    TransactionOpen = "transaction-open",
     /// A plugin processes no records.
     PluginHalted = "plugin-halted",
     /// The task of a connector has failed, or tries again and again.
@@ -103,7 +105,9 @@ codes! {
     RecordsSkipped = "records-skipped",
     /// A view has left out records because a plugin was at fault for them.
     RecordsDropped = "records-dropped",
-    /// The lag of a plugin, a sink or a group only grows.
+    /// A group with members, a queue or a running sink makes no progress, although records wait for it.
+    ReaderStalled = "reader-stalled",
+    /// The lag of a plugin, a sink, a queue or a group only grows.
     LagGrowing = "lag-growing",
     /// Other machines can connect to a port without authentication.
     Unauthenticated = "unauthenticated",

@@ -1,12 +1,13 @@
-//! The lag of a plugin at the follow stage, and the problems that it shows. The leader of a partition reports both,
-//! because it knows the offset and the end.
+//! The lag of a plugin at the follow stage in offsets, and the problem of a task that has stopped. The leader of a
+//! partition reports both, because it knows the offset and the end. Whether the lag grows is judged like that of any
+//! other reader (`control/readers/watch.rs`).
 //!
 //! The offset is watched from outside, so a task that waits without an error is noticed, too.
 
 use crate::task::Task;
 use millrace_metrics::PartitionLag;
 use millrace_model::{Offset, Timestamp, lock};
-use millrace_problems::{Code, LagTrend, Probe, Slot};
+use millrace_problems::{Code, Probe, Slot};
 use millrace_topic_io::SKIPPED_FOR;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -17,8 +18,6 @@ use tokio::time::Instant;
 /// An offset that does not move for this long while records wait is a problem: the first if the task has named a
 /// reason, else the second.
 const STANDSTILL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
-/// The period of the trend of the lag.
-const PERIOD: Duration = Duration::from_secs(15);
 
 /// Reports the distance from the committed offset of a task to the last stable offset, until the result is dropped.
 /// While the offset is not known, the whole partition counts.
@@ -27,14 +26,12 @@ pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<LagWatch>) {
     let watch = Arc::new(LagWatch {
         task: Arc::clone(task),
         halted: problems.slot(Code::PluginHalted, task.subject()),
-        growing: problems.slot(Code::LagGrowing, task.subject()),
         seen: Mutex::new(Seen {
             offset: Offset::ZERO,
             since: (Instant::now(), task.io.clock.now()),
             reason: None,
             failure: None,
             open: None,
-            trend: LagTrend::new(PERIOD),
         }),
     });
     let watched = Arc::clone(&watch);
@@ -69,7 +66,6 @@ pub(crate) fn report_skipped(task: &Task, topic: &str, Range { start, end }: Ran
 pub(crate) struct LagWatch {
     task: Arc<Task>,
     halted: Slot,
-    growing: Slot,
     seen: Mutex<Seen>,
 }
 
@@ -84,7 +80,6 @@ struct Seen {
     failure: Option<(String, Instant)>,
     /// The first offset of the oldest open transaction, and since when it is that.
     open: Option<(Offset, Instant)>,
-    trend: LagTrend,
 }
 
 impl LagWatch {
@@ -142,8 +137,8 @@ impl LagWatch {
                      begins at offset {end} of partition {partition}"
                 ),
                 format!(
-                    "commit or abort that transaction, or wait until it times out; `kafka-transactions.sh \
-                     describe-producers --topic {topic} --partition {partition}` shows the producer"
+                    "commit or abort that transaction, or wait until it times out; `millrace topic describe {topic}` \
+                     shows its id, its client and its age"
                 ),
             ),
             None => self.halted.clear(),
@@ -193,17 +188,5 @@ impl Probe for LagWatch {
         } else {
             self.report_standstill(&mut seen, offset, end);
         }
-        let Some(lag) = seen.trend.observe(offset.get(), end.get()) else { return self.growing.clear() };
-        let (topic, name, partition) = self.task.names();
-        let next_step = match is_paused {
-            true => format!("the plugin is paused; resume it with `millrace plugin resume {topic} --name {name}`"),
-            false => "raise the plugin's `rate` limit if it has one, or add partitions to the topic; \
-                 `millrace plugin top` shows how much processor time the plugin uses"
-                .to_owned(),
-        };
-        self.growing.report(
-            format!("the lag of the plugin in partition {partition} keeps growing, and is now {lag} offsets"),
-            next_step,
-        );
     }
 }

@@ -310,8 +310,8 @@ impl<'a> Goal<'a> {
             return Some((
                 format!("an open transaction begins at offset {offset} of partition {partition} of {topic}"),
                 format!(
-                    "commit or abort that transaction, or wait until it times out; `kafka-transactions.sh \
-                     describe-producers --topic {topic} --partition {partition}` shows the producer"
+                    "commit or abort that transaction, or wait until it times out; `millrace topic describe {topic}` \
+                     shows its id, its client and its age"
                 ),
             ));
         };

@@ -1,6 +1,6 @@
 //! Groups of all kinds, and changes of their offsets.
 
-use crate::{ConfigInfo, UnansweredBroker};
+use crate::{Backlog, ConfigInfo, UnansweredBroker};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +72,9 @@ pub struct GroupSummary {
     pub topic_count: usize,
     /// At most 20 of them, those with the largest lag first.
     pub topics: Vec<TopicLag>,
+    /// What really waits for it in these topics, and why. It is missing without offsets, or if a leader has not answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backlog: Option<Backlog>,
 }
 
 /// A member of a group.
@@ -136,6 +139,9 @@ pub struct GroupPosition {
     /// The counts of a share group, if the leader has answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<QueueInfo>,
+    /// What really waits after the offset, and why. It is missing without an offset, or if a broker has not answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backlog: Option<Backlog>,
 }
 
 /// Where a seek puts a group. An offset outside of a partition becomes its start or its end.

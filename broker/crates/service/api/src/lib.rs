@@ -18,6 +18,7 @@ mod overview;
 mod page;
 mod plan;
 mod plugins;
+mod readers;
 mod reading;
 mod records;
 mod redrive;
@@ -27,6 +28,7 @@ mod schemas;
 mod session;
 mod topic_admin;
 mod topics;
+mod transactions;
 mod trial;
 
 pub use access::{AccessRequest, CheckAnswer, CheckRequest, QuotaInfo, UserInfo};
@@ -54,6 +56,7 @@ pub use plan::{
     Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, ShadowRequest, StartInfo, Upload,
 };
 pub use plugins::{LogsAnswer, LogsQuery, PluginInfo, RefusalsAnswer, UsageAnswer};
+pub use readers::{Backlog, Hold, ReaderKind, TopicReader};
 pub use reading::{
     HeaderInfo, HeaderInput, PartitionEnd, Payload, PayloadDecoder, PayloadEncoding, PayloadInput, ProduceRequest,
     ReadProgress, RecordInfo, RecordOrder, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery, SkippedRecord,
@@ -75,6 +78,9 @@ pub use topic_admin::{
     TrimPoint, TrimRequest, TrimmedPartition, is_topic_of_brokers,
 };
 pub use topics::{AttachmentInfo, GenerationInfo, JoinInfo, TopicInfo};
+pub use transactions::{
+    AbortAnswer, AbortRequest, OpenTransaction, TransactionClient, TransactionInfo, TransactionPartition,
+};
 pub use trial::{
     TrialAnswer, TrialOutcome, TrialOutput, TrialPipeline, TrialRecord, TrialRefusal, TrialRequest, TrialResult,
 };

@@ -126,6 +126,9 @@ pub struct RecordsAnswer {
     pub complete: bool,
     /// How far the request has got.
     pub progress: ReadProgress,
+    /// The open transactions behind which further records wait. A stream does not have them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_transactions: Vec<crate::OpenTransaction>,
 }
 
 /// How far a request has got. In a stream, it is the event `progress`, and the numbers count from its start.

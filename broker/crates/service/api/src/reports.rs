@@ -1,6 +1,6 @@
 //! What a node tells another one for the figures of the HTTP API. No client gets these types, so they ignore all rights.
 
-use crate::{ConnectionFilter, ConnectionsAnswer, GroupState, NodeFigures};
+use crate::{ConnectionFilter, ConnectionsAnswer, GroupState, NodeFigures, TransactionClient, TransactionInfo};
 use millrace_metrics::PluginUsage;
 use millrace_model::TopicId;
 use millrace_problems::Problem;
@@ -28,6 +28,18 @@ pub struct ReportRequest {
     pub connections: Option<ConnectionFilter>,
     /// Whether the node ends those.
     pub ends_connections: bool,
+    /// The only group of [`Report::groups`]. A node of an earlier release ignores it.
+    pub group: Option<String>,
+    /// Whether groups have [`GroupReport::consumers`], and the report has [`Report::throttled`].
+    pub consumers: bool,
+    /// Whether it has [`Report::problems`].
+    pub problems: bool,
+    /// The queries of [`Report::backlogs`].
+    pub backlogs: Vec<BacklogQuery>,
+    /// Whether it has [`Report::transactions`].
+    pub transactions: bool,
+    /// Whether it has [`Report::open_transactions`].
+    pub open_transactions: bool,
 }
 
 /// The figures of one node.
@@ -50,6 +62,93 @@ pub struct Report {
     pub logs: Vec<LogReport>,
     /// Its connections and sessions. A node of an earlier release leaves them out.
     pub connections: Option<ConnectionsAnswer>,
+    /// The consumers whose fetches it throttles.
+    pub throttled: Vec<ConsumerReport>,
+    /// The answer to each query, if it leads the partition.
+    pub backlogs: Vec<Option<BacklogReport>>,
+    /// The unfinished transactions that it coordinates. A node of an earlier release leaves them out.
+    pub transactions: Option<Vec<TransactionInfo>>,
+    /// The open transactions in the partitions that it leads.
+    pub open_transactions: Vec<OpenTransactionReport>,
+}
+
+/// A client that consumes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ConsumerReport {
+    /// Its client id.
+    pub id: String,
+    /// Its principal.
+    pub principal: String,
+    /// Its identity, in the form in which nodes forward it.
+    pub identity: Option<String>,
+}
+
+/// Asks the leader of a partition which records wait from an offset on.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BacklogQuery {
+    /// The topic or the view.
+    pub topic: TopicId,
+    /// The partition.
+    pub partition: i32,
+    /// The offset.
+    pub offset: i64,
+    /// False if the reader also gets the records of open and aborted transactions.
+    pub reads_committed: bool,
+    /// For a view, the [identity](ConsumerReport::identity) for which its plugins run.
+    pub consumer: Option<String>,
+}
+
+/// The answer to a [`BacklogQuery`].
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BacklogReport {
+    /// The records that the leader has found, and the offsets that it has not read.
+    pub records: u64,
+    /// False if that is only an upper bound.
+    pub exact: bool,
+    /// True if it has found no record so far, and has not read all offsets in time.
+    pub is_undecided: bool,
+    /// The age of the first record.
+    pub oldest_ms: Option<i64>,
+    /// The first offset of an open transaction, if no record waits before it.
+    pub transaction_at: Option<i64>,
+}
+
+/// An open transaction as the leader of one of its partitions knows it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OpenTransactionReport {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset of its first record.
+    pub first_offset: i64,
+    /// Its producer id.
+    pub producer_id: i64,
+    /// The epoch of its producer.
+    pub producer_epoch: i16,
+    /// The time since its last record.
+    pub idle_ms: Option<i64>,
+    /// Its client, if that has written to this node.
+    pub client: Option<TransactionClient>,
+}
+
+/// The unfinished records of a partition for a share group.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct QueueReport {
+    /// The partition.
+    pub partition: i32,
+    /// The records that are available, in flight, or behind an open transaction. Offsets that were not read yet count, too.
+    pub pending: i64,
+    /// Those that are in flight.
+    pub in_flight: i64,
+    /// No pending record is before this offset.
+    pub oldest_offset: i64,
+    /// False if the group also gets the records of open and aborted transactions.
+    pub reads_committed: bool,
+    /// True if the queue has no room for further records.
+    pub is_full: bool,
 }
 
 /// A group with its committed offsets.
@@ -61,6 +160,9 @@ pub struct GroupReport {
     pub members: usize,
     /// Its offsets by topic.
     pub topics: Vec<TopicOffsetsReport>,
+    /// Its last consumers, the latest one last.
+    #[serde(default)]
+    pub consumers: Vec<ConsumerReport>,
 }
 
 /// The offsets of a group in a topic.
@@ -74,6 +176,9 @@ pub struct TopicOffsetsReport {
     pub lag: Option<u64>,
     /// The number of records that a share group has given up.
     pub dead: u64,
+    /// The partitions that a share group has begun to read, in their order.
+    #[serde(default)]
+    pub queues: Vec<QueueReport>,
 }
 
 impl TopicOffsetsReport {

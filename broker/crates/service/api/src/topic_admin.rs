@@ -33,7 +33,7 @@ pub enum TopicKind {
     Internal,
 }
 
-/// The state of the replicas of a partition. A topic has that of its worst partition.
+/// The state of the replicas of a partition. A topic has that of its worst partition, or that of its plugins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplicaHealth {
@@ -41,6 +41,8 @@ pub enum ReplicaHealth {
     Healthy,
     /// A replica is not in sync.
     UnderReplicated,
+    /// A plugin of the topic processes no records. A partition never has this state.
+    PluginHalted,
     /// Fewer replicas are in sync than `min.insync.replicas`, so records with `acks=all` are refused.
     UnderMinIsr,
     /// There is no leader.
@@ -58,7 +60,7 @@ pub struct TopicSummary {
     pub partitions: usize,
     /// The number of replicas of each partition.
     pub replication_factor: usize,
-    /// The state of its worst partition.
+    /// The state of its worst partition, or `plugin-halted`.
     pub health: ReplicaHealth,
     /// Its plugins in order, as `name@version`. They need DESCRIBE_CONFIGS.
     pub plugins: Vec<String>,

@@ -55,10 +55,12 @@ mod files;
 pub mod groups;
 mod plugins;
 mod preview;
+mod readers;
 mod records;
 mod redrive;
 mod schemas;
 mod topics;
+mod transactions;
 mod trial;
 
 // What several services use.
@@ -85,11 +87,13 @@ pub use millrace_connect::{ConnectError, Described};
 pub use node::{ClusterMetadata, PluginStore};
 pub use plugins::PluginService;
 pub use preview::PreviewService;
+pub use readers::ReaderService;
 pub use records::read::{RecordStream, StreamSlot};
 pub use records::{IngestError, RecordService};
 pub use redrive::RedriveService;
 pub use schemas::SchemaService;
 pub use topics::{PartialPage, TopicService};
+pub use transactions::TransactionService;
 pub use trial::TrialService;
 
 use groups::GroupService;
@@ -168,6 +172,8 @@ pub struct Control {
     pub plugins: Arc<PluginService>,
     /// Counts the records that a command would repeat or skip.
     pub preview: PreviewService,
+    /// Lists the readers of a topic, and reports the problems of readers.
+    pub readers: Arc<ReaderService>,
     /// Reads, searches and appends records for the clients of the HTTP port.
     pub records: Arc<RecordService>,
     /// Sends dead letters back.
@@ -176,6 +182,8 @@ pub struct Control {
     pub schemas: Arc<SchemaService>,
     /// Lists, describes, creates, changes and deletes topics without files.
     pub topics: TopicService,
+    /// Lists, describes and aborts transactions.
+    pub transactions: TransactionService,
     /// Runs the plugins of a topic file on stored records.
     pub trial: TrialService,
 }
@@ -204,8 +212,10 @@ impl Control {
             connectors: ConnectorService::new(options, node, guard.clone()),
             groups: GroupService::new(options, node, guard.clone(), stats.clone()),
             preview: PreviewService::new(options, node, guard.clone(), plugins.clone()),
+            readers: Arc::new(ReaderService::new(options, node, guard.clone(), stats.clone())),
             redrive: RedriveService::new(options, node, guard.clone()),
             topics: TopicService::new(options, node, guard.clone(), stats.clone()),
+            transactions: TransactionService::new(options, node, guard.clone(), stats.clone()),
             trial: TrialService::new(options, node, guard.clone(), files.clone(), records.clone()),
             access,
             files,

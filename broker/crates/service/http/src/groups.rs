@@ -2,13 +2,15 @@
 
 use crate::call::{Call, json, paged, to};
 use crate::routes::Answer;
-use crate::rule::Rule::{Each, Group};
+use crate::rule::Rule::{Each, Group, Topic};
 use crate::table::{Content, Route};
 use crate::topics::partial;
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
 use millrace_access::Operation::{Delete, Describe, Read};
-use millrace_api::{DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, PageQuery, SeekAnswer, SeekRequest};
+use millrace_api::{
+    DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, PageQuery, SeekAnswer, SeekRequest, TopicReader,
+};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -36,6 +38,15 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .takes(Content::json::<SeekRequest>())
         .returns(Content::json::<SeekAnswer>()),
+        Route::new(
+            Method::GET,
+            "/v1/topics/{name}/readers",
+            to(Topic(Describe), readers),
+            "Lists the readers of a topic",
+        )
+        .query::<PageQuery>()
+        .partial()
+        .returns(Content::json::<Vec<TopicReader>>()),
     ]
 }
 
@@ -62,4 +73,9 @@ async fn positions(call: Call) -> Answer {
 async fn seek(call: Call) -> Answer {
     let request = call.json().await?;
     Ok(json(&call.control().groups.seek(&call.caller, call.name(), &request).await?))
+}
+
+async fn readers(call: Call) -> Answer {
+    let page = call.query()?;
+    Ok(partial(&call.control().readers.of_topic(&call.caller, call.name(), &page).await?))
 }

@@ -52,6 +52,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod transactions;
 mod uploads;
 
 pub use connect::LogLevels;

@@ -103,6 +103,7 @@ fn tag(route: &Route) -> &'static str {
         (_, "session" | "rights" | "users" | "acls" | "quotas" | "access" | "credentials") => "access",
         (_, "plugins" | "components" | "usage") => "plugins",
         (_, "plan" | "apply" | "preview" | "export") => "files",
+        (_, "transactions" | "producers") => "transactions",
         (_, own @ ("topics" | "groups" | "connectors" | "schemas")) => own,
         _ => "cluster",
     }

@@ -29,6 +29,7 @@ fn all() -> Vec<table::Route> {
     all.extend(crate::kafka::routes());
     all.extend(crate::topics::routes());
     all.extend(crate::groups::routes());
+    all.extend(crate::transactions::routes());
     all.extend(crate::overview::routes());
     all.extend(crate::records::routes());
     all

@@ -19,6 +19,8 @@ pub(crate) enum Rule {
     Topic(Operation),
     /// A right on the group in the path.
     Group(Operation),
+    /// A right on the transactional id in the path.
+    Transaction(Operation),
     /// A right on the plugin in the path.
     Plugin(Operation),
     /// A right on the connector in the path.
@@ -38,6 +40,7 @@ impl Rule {
             Self::Cluster(operation) => (operation, Resource::CLUSTER),
             Self::Topic(operation) => (operation, Resource::topic(millrace_access::rights::topic_of_file(name))),
             Self::Group(operation) => (operation, Resource::group(name)),
+            Self::Transaction(operation) => (operation, Resource::transactional_id(name)),
             Self::Plugin(operation) => (operation, Resource::plugin(name)),
             Self::Connector(operation) => (operation, Resource::connector(name)),
         };

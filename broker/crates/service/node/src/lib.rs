@@ -35,6 +35,7 @@
 //!    (`storage/log/legacy.rs`).
 
 mod adopt;
+mod backlog;
 mod certificates;
 mod clock;
 mod connections;
@@ -265,7 +266,13 @@ impl Node {
         });
         let (stop, stopped) = watch::channel(false);
         let (queues, telemetry) = (context.queues.clone(), Arc::clone(&context.telemetry));
-        let traffic = Arc::clone(&context.traffic);
+        let (traffic, recent_clients) = (Arc::clone(&context.traffic), Arc::clone(&context.clients));
+        let backlogs = backlog::BacklogCounter::new(
+            options.node_id,
+            partitions.clone(),
+            Arc::clone(&context.views),
+            Arc::clone(&seams.clock),
+        );
         tasks.push(keep_running("stalled writes", Arc::clone(&context), problems::watch_writes));
         let service = Arc::new(KafkaApi(context));
         queues.connect(Arc::<KafkaApi>::downgrade(&service));
@@ -347,10 +354,18 @@ impl Node {
             monitor: Arc::clone(&monitor),
             queues: queues.clone(),
             telemetry,
+            readers: Arc::default(),
         };
         let (connections, clock) = (Arc::clone(logins.environment.connections()), Arc::clone(&seams.clock));
-        let reporter: Arc<dyn Reporter<_, _>> =
-            Arc::new(reports::NodeReporter { node: scraper.clone(), traffic, connections, clock });
+        let reporter: Arc<dyn Reporter<_, _>> = Arc::new(reports::NodeReporter {
+            node: scraper.clone(),
+            traffic,
+            connections,
+            clock,
+            clients: recent_clients,
+            backlogs,
+            transactions: transactions.clone(),
+        });
         cluster.serve_reports(&reporter);
         let sandboxes = plugins.plugins.clone();
         let control_options = ControlOptions {
@@ -421,8 +436,8 @@ impl Node {
         let handles = (Arc::clone(&self.control.records), self.cluster.clone());
         self.tasks
             .push(keep_running("dead letters", handles, |(records, cluster)| records.watch_dead_letters(cluster)));
-        let handles = (self.scraper(), Arc::clone(&self.io));
-        self.tasks.push(keep_running("lag of groups", handles, |(scraper, io)| problems::watch_groups(scraper, io)));
+        let handles = (Arc::clone(&self.control.readers), Arc::clone(&self.scraper.readers));
+        self.tasks.push(keep_running("lag of readers", handles, |(readers, samples)| readers.watch(samples)));
     }
 
     /// Returns the handle to the cluster metadata.

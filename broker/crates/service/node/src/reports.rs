@@ -1,20 +1,27 @@
 //! Collects the figures of this node for the HTTP API of any node. It reads only what a request names.
 
+use crate::backlog::BacklogCounter;
 use crate::scrape::Scraper;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_api::reports::{
-    GroupReport, LedOffsets, LogReport, ProducerReport, ReplicaReport, Report, ReportRequest, TopicOffsetsReport,
+    ConsumerReport, GroupReport, LedOffsets, LogReport, OpenTransactionReport, ProducerReport, QueueReport,
+    ReplicaReport, Report, ReportRequest, TopicOffsetsReport,
 };
-use millrace_api::{DiskInfo, DiskState, GroupState, NodeFigures};
+use millrace_api::{
+    DiskInfo, DiskState, GroupState, NodeFigures, TransactionClient, TransactionInfo, TransactionPartition,
+};
 use millrace_cluster::Reporter;
 use millrace_coordinator::group::{GroupOverview, OffsetFetch, SharePartitions};
 use millrace_coordinator::groups::{a_few_at_a_time, state_keys};
 use millrace_coordinator::share_state::StateKey;
+use millrace_coordinator::transactions::TxnCoordinator;
+use millrace_coordinator::txn::{ListTxns, TxnDescription, TxnState};
 use millrace_metrics::ProcessUsage;
-use millrace_model::{Clock, TopicId};
+use millrace_model::{Clock, Timestamp, TopicId};
 use millrace_partition::{Directory, PartitionHandle, TopicPartitions};
 use millrace_protocol::queues::QueueCounts;
+use millrace_server::clients::{RecentClients, SeenClient};
 use millrace_server::traffic::Traffic;
 use millrace_storage::data_dir::Condition;
 use std::collections::BTreeMap;
@@ -26,6 +33,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 const WAITING: Duration = Duration::from_millis(400);
 /// The number of topics after which other tasks get their turn.
 const TOPICS_AT_ONCE: usize = 100;
+/// The most open transactions of a partition that are reported. They are the oldest ones.
+const MOST_OPEN: usize = 100;
 
 /// The parts of a node that have figures.
 #[derive(Debug)]
@@ -34,6 +43,9 @@ pub(super) struct NodeReporter {
     pub(super) traffic: Arc<Traffic>,
     pub(super) connections: Arc<millrace_login::Connections>,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) clients: Arc<RecentClients>,
+    pub(super) backlogs: BacklogCounter,
+    pub(super) transactions: TxnCoordinator,
 }
 
 impl Reporter<ReportRequest, Report> for NodeReporter {
@@ -49,11 +61,25 @@ impl Reporter<ReportRequest, Report> for NodeReporter {
                 report.connections = Some(crate::connections::select(&self.connections, node, filter, ends));
             }
             if request.groups {
-                report.groups = self.groups().await?;
+                report.groups = self.groups(request).await?;
             }
             if request.flow {
-                report.producers = self.producers();
-                (report.plugins, report.problems) = (self.node.metrics.plugin_usage(), self.node.monitor.of_node());
+                (report.producers, report.plugins) = (self.producers(), self.node.metrics.plugin_usage());
+            }
+            if request.consumers {
+                report.throttled = self.clients.throttled().into_iter().map(consumer).collect();
+            }
+            if request.open_transactions {
+                report.open_transactions = self.open_transactions();
+            }
+            if request.transactions {
+                report.transactions = Some(self.coordinated_transactions().await?);
+            }
+            let image = self.node.cluster.image();
+            report.backlogs = self.backlogs.count(&image, &request.backlogs).boxed().await;
+            // Counting can show that a view halts, so the problems come after it.
+            if request.flow || request.problems {
+                report.problems = self.node.monitor.of_node();
             }
             Ok(report)
         }
@@ -115,11 +141,51 @@ impl NodeReporter {
         all
     }
 
-    async fn groups(&self) -> Result<Vec<GroupReport>, String> {
+    fn open_transactions(&self) -> Vec<OpenTransactionReport> {
+        let held = self.node.partitions.select(|it| it.is_leader() && it.last_stable_offset() < it.high_watermark());
+        let (now, mut all) = (self.clock.now(), Vec::new());
+        for partition in held {
+            let producers = partition.producers().unwrap_or_default().into_iter();
+            let mut open = Vec::from_iter(producers.filter_map(|it| Some((it.transaction_start?, it))));
+            open.sort_by_key(|(first, _)| *first);
+            all.extend(open.into_iter().take(MOST_OPEN).map(|(first, producer)| OpenTransactionReport {
+                topic: partition.topic().to_string(),
+                partition: partition.index().get(),
+                first_offset: first.get(),
+                producer_id: producer.id.get(),
+                producer_epoch: producer.epoch.get(),
+                idle_ms: age(now, producer.last_timestamp),
+                client: self.clients.producer(producer.id.get()).map(|it| TransactionClient {
+                    id: it.id,
+                    principal: it.identity.principal.clone(),
+                    host: it.identity.host,
+                }),
+            }));
+        }
+        all
+    }
+
+    async fn coordinated_transactions(&self) -> Result<Vec<TransactionInfo>, String> {
+        let states = vec![TxnState::Ongoing, TxnState::PrepareCommit, TxnState::PrepareAbort];
+        let filter = ListTxns { states, longer_than_ms: -1, ..ListTxns::default() };
+        let listed = self.transactions.list(&filter).await;
+        let (listed, now) =
+            (listed.map_err(|error| format!("it cannot list its transactions: {error}"))?, self.clock.now());
+        Ok(listed.iter().map(|it| transaction(it, now)).collect())
+    }
+
+    async fn groups(&self, request: &ReportRequest) -> Result<Vec<GroupReport>, String> {
         let listed = self.node.groups.list(Vec::new(), Vec::new()).await;
-        let listed = listed.map_err(|error| format!("it cannot list its groups: {error}"))?;
+        let mut listed = listed.map_err(|error| format!("it cannot list its groups: {error}"))?;
+        listed.retain(|it| request.group.as_deref().is_none_or(|name| name == &*it.group));
         let until = Instant::now() + WAITING;
-        Ok(a_few_at_a_time(listed.into_iter().map(|listed| self.group(listed, until))).await)
+        let mut groups = a_few_at_a_time(listed.into_iter().map(|listed| self.group(listed, until))).await;
+        if request.consumers {
+            for group in &mut groups {
+                group.consumers = self.clients.consumers(&group.group.name).into_iter().map(consumer).collect();
+            }
+        }
+        Ok(groups)
     }
 
     async fn group(&self, listed: GroupOverview, until: Instant) -> GroupReport {
@@ -127,7 +193,7 @@ impl NodeReporter {
         let group = GroupState { name: name.to_string(), state: state.to_owned(), protocol: kind.to_owned() };
         let topics =
             if group.is_share() { self.queues(&name, until).boxed().await } else { self.committed(name).await };
-        GroupReport { group, members, topics }
+        GroupReport { group, members, topics, consumers: Vec::new() }
     }
 
     async fn committed(&self, group: Arc<str>) -> Vec<TopicOffsetsReport> {
@@ -158,6 +224,14 @@ impl NodeReporter {
             if let Some(counts) = counts.filter(|it| it.start_offset >= 0) {
                 report.offsets.push((at.partition.get(), counts.start_offset));
                 report.dead += counts.dead.max(0).unsigned_abs();
+                report.queues.push(QueueReport {
+                    partition: at.partition.get(),
+                    pending: counts.available + counts.in_flight + counts.unstable,
+                    in_flight: counts.in_flight,
+                    oldest_offset: counts.oldest_offset.max(counts.start_offset),
+                    reads_committed: counts.reads_committed,
+                    is_full: counts.is_full,
+                });
             }
         }
         topics.into_values().collect()
@@ -170,6 +244,32 @@ impl NodeReporter {
             Err(error) if error.is_retriable() => None,
             _ => Some(QueueCounts::default()),
         }
+    }
+}
+
+fn consumer(SeenClient { id, identity, .. }: SeenClient) -> ConsumerReport {
+    ConsumerReport { id, principal: identity.principal.clone(), identity: identity.forwarding_id() }
+}
+
+fn age(now: Timestamp, time: Timestamp) -> Option<i64> {
+    (time.get() >= 0).then(|| now.since(time).max(0))
+}
+
+fn transaction(described: &TxnDescription, now: Timestamp) -> TransactionInfo {
+    let partitions = described.partitions.iter().map(|(topic, partition)| TransactionPartition {
+        topic: topic.to_string(),
+        partition: *partition,
+        first_offset: None,
+    });
+    TransactionInfo {
+        id: Some(described.id.to_string()),
+        producer_id: described.producer.id.get(),
+        producer_epoch: described.producer.epoch.get(),
+        state: described.state.name().to_owned(),
+        age_ms: age(now, described.started),
+        timeout_ms: Some(described.timeout_ms),
+        client: None,
+        partitions: partitions.collect(),
     }
 }
 

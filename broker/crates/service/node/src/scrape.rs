@@ -9,15 +9,15 @@ use millrace_coordinator::groups::{GroupCoordinator, state_keys};
 use millrace_coordinator::share_state::StateKey;
 use millrace_metadata::{Image, NO_LEADER};
 use millrace_metrics::{
-    CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, QueueSample, ReplicationSample, SchemaSample,
-    Snapshot,
+    CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, QueueSample, ReaderSample, ReplicationSample,
+    SchemaSample, Snapshot,
 };
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::Code;
 use millrace_server::telemetry::Telemetry;
 use millrace_share::Queues;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The time that a scrape waits for the group coordinator. After that, the committed offsets are omitted.
@@ -33,6 +33,8 @@ pub(super) struct Scraper {
     pub(super) monitor: Arc<Monitor>,
     pub(super) queues: Queues,
     pub(super) telemetry: Arc<Telemetry>,
+    /// The last accounts of the readers, so that a scrape reads no records.
+    pub(super) readers: Arc<Mutex<Vec<ReaderSample>>>,
 }
 
 impl Scraper {
@@ -52,11 +54,13 @@ impl Scraper {
             (code.name(), subjects.collect())
         };
         let problems = Code::ALL.iter().map(of_kind).collect();
+        let readers = lock(&self.readers).clone();
         self.metrics.encode_with(Snapshot {
             replication,
             partitions,
             committed,
             queues,
+            readers,
             clients,
             dropped_of_clients,
             volumes,
@@ -67,7 +71,7 @@ impl Scraper {
     }
 
     /// Returns the committed offsets of the groups that this node coordinates, or none if that takes too long.
-    pub(super) async fn committed(&self) -> Vec<CommittedOffset> {
+    async fn committed(&self) -> Vec<CommittedOffset> {
         tokio::time::timeout(GROUPS_WITHIN, committed(&self.groups, &self.partitions)).await.unwrap_or_default()
     }
 

@@ -1,20 +1,22 @@
 //! Lists, describes, moves and deletes groups of all kinds.
 //!
-//! The list and the sums of lag come from the [statistics](crate::stats), and can be some seconds old. Members and
-//! offsets are read for each request.
+//! The list and the sums of lag and backlog come from the [statistics](crate::stats), and can be some seconds old.
+//! Members, offsets and the backlogs of partitions are read for each request.
 
 pub mod read;
 mod seek;
 
 use crate::guard::Guard;
 use crate::requests::{self, client_for, failure, partition_of, refusal};
-use crate::stats::{ClusterStats, REPORT_LIMIT, owner_of_group};
+use crate::stats::{AccountScope, Accounts, ClusterStats, REPORT_LIMIT, owner_of_group};
 use crate::topics::PartialPage;
 use crate::{ClusterMetadata, ControlError, ControlOptions, NodeHandles, Operation, Resource, required};
+use futures::future::join;
 use millrace_access::Caller;
 use millrace_api::reports::GroupReport;
 use millrace_api::{
-    ErrorKind, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary, Page, PageQuery, TopicLag,
+    Backlog, ErrorKind, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary, Page, PageQuery,
+    TopicLag,
 };
 use millrace_client::{Client, ClientError, ConfigOwner, CoordinatorKind, Retry};
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
@@ -26,8 +28,9 @@ use std::time::Duration;
 const MOST_TOPICS: usize = 20;
 /// The longest name of a group that Kafka's protocol can carry.
 const LONGEST_NAME: usize = i16::MAX as usize;
-/// A coordinator that has just taken over loads its groups first.
-const WHILE_LOADING: Retry<ClientError> = Retry { is_retriable: is_passing, ..Retry::within(Duration::from_secs(3)) };
+/// A coordinator that has just taken over loads its groups or transactions first.
+pub(crate) const WHILE_LOADING: Retry<ClientError> =
+    Retry { is_retriable: is_passing, ..Retry::within(Duration::from_secs(3)) };
 
 fn is_passing(error: &ClientError) -> bool {
     error.is_of_restart() || matches!(error, ClientError::NoCoordinator(_))
@@ -58,13 +61,16 @@ impl GroupService {
     /// Returns a part of the groups that the caller may describe, by name.
     pub async fn list(&self, caller: &Caller, page: &PageQuery) -> Result<PartialPage<GroupSummary>, ControlError> {
         self.guard.admit(caller)?;
-        let (groups, image) = (required(&self.stats)?.groups().await, self.metadata.image());
+        let (accounts, image) = (required(&self.stats)?.accounts().await, self.metadata.image());
+        let groups = &accounts.groups;
         let visible = groups
             .by_name
             .values()
             .filter(|it| self.guard.may(caller, Operation::Describe, Resource::group(&it.group.name)));
         let page = page.select(visible, |it| &it.group.name);
-        Ok((page.map(|group| summary(&image, group, |topic| self.sees(caller, topic))), groups.unanswered.clone()))
+        let describe =
+            |group| summary((&self.guard, caller), &image, &accounts, group, |topic| self.sees(caller, topic));
+        Ok((page.map(describe), groups.unanswered.clone()))
     }
 
     /// Returns a group with its members.
@@ -87,10 +93,11 @@ impl GroupService {
             Vec::new()
         };
         settings.retain(|it| !["consumer.", "streams."].iter().any(|kind| it.name.starts_with(kind)));
-        let groups = required(&self.stats)?.groups().await;
+        let accounts = required(&self.stats)?.accounts().await;
+        let (groups, image) = (&accounts.groups, self.metadata.image());
         let topics = groups.by_name.get(name).map(|it| it.topics.clone()).unwrap_or_default();
-        let report = GroupReport { group, members: members.len(), topics };
-        let summary = summary(&self.metadata.image(), &report, |topic| self.sees(caller, topic));
+        let report = GroupReport { group, members: members.len(), topics, consumers: Vec::new() };
+        let summary = summary((&self.guard, caller), &image, &accounts, &report, |topic| self.sees(caller, topic));
         Ok(GroupDetail { summary, members, settings, unanswered: groups.unanswered.clone() })
     }
 
@@ -115,7 +122,12 @@ impl GroupService {
             page.entries.iter().filter_map(|it| Some(partition_of(&image, image.topic(&it.topic)?, it.partition)));
         let partitions: Vec<_> = located.collect();
         // The offsets of a leader that does not answer have no end.
-        drop(read::add_ends(&client, &mut page.entries, &partitions, REPORT_LIMIT).await);
+        let ends = read::add_ends(&client, &mut page.entries, &partitions, REPORT_LIMIT);
+        let (_, accounts) = join(ends, required(&self.stats)?.take_accounts(AccountScope::Group(name))).await;
+        for position in &mut page.entries {
+            let account = accounts.of(name, &position.topic).iter().find(|it| it.partition == position.partition);
+            position.backlog = account.map(|it| self.guard.visible_backlog(caller, it.backlog.clone()));
+        }
         Ok(page)
     }
 
@@ -169,16 +181,27 @@ async fn find(client: &Client, name: &str) -> Result<Option<FoundGroup>, ClientE
     Ok(Some((group, members)))
 }
 
-/// Describes a group with its lag in some of its topics.
-pub(crate) fn summary(image: &Image, report: &GroupReport, is_shown: impl Fn(&str) -> bool) -> GroupSummary {
+/// Describes a group with its lag and its backlog in some of its topics.
+pub(crate) fn summary(
+    (guard, caller): (&Guard, &Caller),
+    image: &Image,
+    accounts: &Accounts,
+    report: &GroupReport,
+    is_shown: impl Fn(&str) -> bool,
+) -> GroupSummary {
     let mut shown: Vec<_> = report.topics.iter().filter(|it| is_shown(&it.topic)).collect();
     shown.sort_by_key(|it| std::cmp::Reverse(it.lag));
     let lag = shown.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.lag?)));
+    let lag = lag.filter(|_| !shown.is_empty());
+    let partitions = shown.iter().flat_map(|it| accounts.of(&report.group.name, &it.topic));
+    let is_complete = shown.iter().all(|it| accounts.of(&report.group.name, &it.topic).len() == it.offsets.len());
+    let backlog = (lag.is_some() && is_complete).then(|| Backlog::sum(partitions.map(|it| &it.backlog)));
     GroupSummary {
         group: report.group.clone(),
         owner: owner_of_group(image, &report.group.name),
         members: report.members,
-        lag: lag.filter(|_| !shown.is_empty()),
+        lag,
+        backlog: backlog.map(|it| guard.visible_backlog(caller, it)),
         topic_count: shown.len(),
         topics: shown.iter().take(MOST_TOPICS).map(|it| TopicLag { topic: it.topic.clone(), lag: it.lag }).collect(),
     }

@@ -2,7 +2,7 @@
 
 use super::{Guard, feeds};
 use millrace_access::{Caller, Operation, Resource, rights};
-use millrace_api::{PluginInfo, TopicInfo, UsageAnswer};
+use millrace_api::{Backlog, Hold, OpenTransaction, PluginInfo, TopicInfo, UsageAnswer};
 use millrace_builtins::builtins;
 use millrace_connect::only_waits_for_right;
 use millrace_metadata::security::Owner;
@@ -69,6 +69,29 @@ impl Guard {
         usage
     }
 
+    /// Returns true if the caller may see a transaction. One without an id is a matter of the cluster.
+    pub(crate) fn may_describe_transaction(&self, caller: &Caller, id: Option<&str>) -> bool {
+        self.may(caller, Operation::Describe, id.map_or(Resource::CLUSTER, Resource::transactional_id))
+    }
+
+    /// Leaves out whose transaction it is, unless the caller may describe it. Its offset and its age are facts about the partition.
+    pub(crate) fn visible_transaction(&self, caller: &Caller, open: OpenTransaction) -> OpenTransaction {
+        match self.may_describe_transaction(caller, open.id.as_deref()) {
+            true => open,
+            false => OpenTransaction { id: None, producer_id: None, client: None, ..open },
+        }
+    }
+
+    /// Applies [`Self::visible_transaction`] to the holds of a backlog.
+    pub(crate) fn visible_backlog(&self, caller: &Caller, mut backlog: Backlog) -> Backlog {
+        for hold in &mut backlog.holds {
+            if let Hold::OpenTransaction { transaction } = hold {
+                *transaction = self.visible_transaction(caller, std::mem::take(transaction));
+            }
+        }
+        backlog
+    }
+
     /// Leaves out the problems that a caller may not see, and hides the causes that can quote records.
     pub fn visible_problems(&self, caller: &Caller, mut problems: Vec<Problem>) -> Vec<Problem> {
         let (image, sees_all) = (self.metadata.image(), self.may(caller, Operation::Describe, Resource::CLUSTER));
@@ -86,6 +109,11 @@ impl Guard {
             .map(Code::name);
             if quoting.contains(&problem.code.as_str()) && !is_readable && !sees_records {
                 WITHHELD.clone_into(&mut problem.cause);
+            }
+            // These causes can name a transaction and its client, and their subject can be a topic. The details follow a colon.
+            if !sees_all && [Code::TransactionOpen, Code::LagGrowing].iter().any(|it| it.name() == problem.code) {
+                let general = problem.cause.split(':').next().unwrap_or_default().len();
+                problem.cause.truncate(general);
             }
             sees_all || is_visible
         });

@@ -22,7 +22,8 @@ fn name_of(attachment: &Attachment) -> &str {
     attachment.follow.as_ref().map_or(attachment.plugin.name.as_str(), |follow| follow.name.as_str())
 }
 
-fn halts(problem: &Problem) -> bool {
+/// Returns true if the problem keeps a plugin from processing records.
+pub(crate) fn halts(problem: &Problem) -> bool {
     problem.code == Code::PluginHalted.name() || problem.code == Code::RightMissing.name()
 }
 

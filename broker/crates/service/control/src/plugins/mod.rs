@@ -7,7 +7,7 @@ mod pipelines;
 mod state;
 mod store;
 
-pub(crate) use attachments::usage_of;
+pub(crate) use attachments::{halts, usage_of};
 pub(crate) use operate::BEFORE_START;
 
 use crate::guard::Guard;

@@ -1,12 +1,12 @@
 //! All groups with their lag. The coordinators report the offsets, and then the leaders the ends of the topics that are
 //! read.
 
-use super::{ClusterStats, Reports, brokers, count, merged};
+use super::{ClusterStats, Reports, answering, brokers, count, merged};
 use crate::groups::read::lag_in;
 use millrace_api::reports::{GroupReport, ReportRequest, TopicOffsetsReport};
 use millrace_api::{GroupOwner, UnansweredBroker};
 use millrace_metadata::{Image, redrive_group};
-use millrace_model::TopicId;
+use millrace_model::{NodeId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +18,9 @@ pub(crate) struct GroupStats {
     pub by_name: BTreeMap<String, GroupReport>,
     pub unanswered: Vec<UnansweredBroker>,
     pub time_ms: i64,
+    pub(super) ends: Ends,
+    /// The cost of making it, for a cache.
+    pub(super) entries: usize,
 }
 
 /// The offsets from the log start to the high watermark, by topic and partition.
@@ -26,40 +29,55 @@ type Ends = BTreeMap<TopicId, BTreeMap<i32, Range<i64>>>;
 impl ClusterStats {
     /// Returns all groups with their lag. The result can be some seconds old.
     pub(crate) async fn groups(&self) -> Arc<GroupStats> {
-        self.groups.get(|_| take(self, self.metadata.image())).await
+        let take = |_| async move {
+            let (image, request) = (self.metadata.image(), ReportRequest { groups: true, ..ReportRequest::default() });
+            let groups = self.take_groups(&image, brokers(&image), request).await;
+            let entries = groups.entries;
+            (groups, entries)
+        };
+        self.groups.get(take).await
     }
 
-    /// Makes the next call of [`Self::groups`] ask the nodes again.
+    /// Makes the next calls of [`Self::groups`] and [`Self::accounts`] ask the nodes again.
     pub(crate) async fn expire_groups(&self) {
         self.groups.expire().await;
+        self.accounts.expire().await;
     }
-}
 
-async fn take(stats: &ClusterStats, image: Arc<Image>) -> (GroupStats, usize) {
-    let request = ReportRequest { groups: true, ..ReportRequest::default() };
-    let Reports { of_nodes, unanswered, time_ms } = stats.reports(brokers(&image), request).await;
-    let (answering, mut read) = (BTreeSet::from_iter(of_nodes.keys().copied()), BTreeSet::new());
-    let (mut groups, mut entries) = (BTreeMap::new(), 0);
-    for mut group in of_nodes.into_values().flat_map(|report| report.groups) {
-        group
-            .topics
-            .retain(|it| image.topic(&it.topic).is_some_and(|_| !it.offsets.is_empty() || group.group.is_share()));
-        read.extend(group.topics.iter().filter_map(|it| Some(image.source(image.topic(&it.topic)?).id)));
-        // A group costs as much as ten of its offsets.
-        entries += 10 + group.topics.iter().map(|it| 2 + it.offsets.len()).sum::<usize>();
-        groups.insert(group.group.name.clone(), group);
+    /// Asks these coordinators for their groups, and then the leaders for the ends of the topics that those read.
+    pub(super) async fn take_groups(
+        &self,
+        image: &Image,
+        nodes: BTreeSet<NodeId>,
+        request: ReportRequest,
+    ) -> GroupStats {
+        let only = request.group.clone();
+        let Reports { of_nodes, unanswered, time_ms } = self.reports(nodes, request).await;
+        let (mut groups, mut read, mut entries) = (BTreeMap::new(), BTreeSet::new(), 0);
+        for mut group in of_nodes.into_values().flat_map(|report| report.groups) {
+            if only.as_ref().is_some_and(|name| *name != group.group.name) {
+                continue;
+            }
+            group
+                .topics
+                .retain(|it| image.topic(&it.topic).is_some_and(|_| !it.offsets.is_empty() || group.group.is_share()));
+            read.extend(group.topics.iter().filter_map(|it| Some(image.source(image.topic(&it.topic)?).id)));
+            // A group costs as much as ten of its offsets.
+            entries += 10 + group.topics.iter().map(|it| 2 + it.offsets.len()).sum::<usize>();
+            groups.insert(group.group.name.clone(), group);
+        }
+        let nodes = if read.is_empty() { BTreeSet::new() } else { answering(image, &unanswered) };
+        let leaders =
+            self.reports(nodes, ReportRequest { ends: read.into_iter().collect(), ..ReportRequest::default() }).await;
+        let mut ends = Ends::new();
+        for (topic, led) in leaders.of_nodes.into_values().flat_map(|report| report.ends) {
+            ends.entry(topic).or_default().extend(led);
+        }
+        for group in groups.values_mut().filter(|it| !it.group.is_share()) {
+            group.topics.iter_mut().for_each(|committed| committed.lag = lag(image, committed, &ends));
+        }
+        GroupStats { by_name: groups, unanswered: merged(&[&unanswered, &leaders.unanswered]), time_ms, ends, entries }
     }
-    let nodes = if read.is_empty() { BTreeSet::new() } else { answering };
-    let leaders =
-        stats.reports(nodes, ReportRequest { ends: read.into_iter().collect(), ..ReportRequest::default() }).await;
-    let mut ends = Ends::new();
-    for (topic, led) in leaders.of_nodes.into_values().flat_map(|report| report.ends) {
-        ends.entry(topic).or_default().extend(led);
-    }
-    for group in groups.values_mut().filter(|it| !it.group.is_share()) {
-        group.topics.iter_mut().for_each(|committed| committed.lag = lag(&image, committed, &ends));
-    }
-    (GroupStats { by_name: groups, unanswered: merged(&[&unanswered, &leaders.unanswered]), time_ms }, entries)
 }
 
 fn lag(image: &Image, committed: &TopicOffsetsReport, ends: &Ends) -> Option<u64> {

@@ -5,18 +5,25 @@
 //! - What costs more the larger the cluster is, is in a [`Cache`] for all callers. The logs of a page of topics
 //!   are not.
 
+mod accounts;
 mod cache;
 mod groups;
+mod readers;
+mod transactions;
 
+pub(crate) use accounts::{AccountScope, Accounts, PartitionAccount};
 pub(crate) use cache::Cache;
 pub(crate) use groups::{GroupStats, owner_of_group};
+pub(crate) use readers::{is_sink_of, kind_of};
+pub(crate) use transactions::{HANGING, Transactions};
 
+use crate::plugins::halts;
 use crate::{ClusterMetadata, NodeHandles};
 use futures::future::join_all;
 use millrace_api::UnansweredBroker;
 use millrace_api::reports::{ReplicaReport, Report, ReportRequest};
 use millrace_cluster::{ClusterHandle, Reporter};
-use millrace_metadata::{Image, Topic};
+use millrace_metadata::{Image, Topic, topic_of_file};
 use millrace_model::{Clock, NodeId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,6 +42,7 @@ pub(crate) struct ClusterStats {
     clock: Arc<dyn Clock>,
     reporter: Arc<dyn Reporter<ReportRequest, Report>>,
     groups: Cache<GroupStats>,
+    accounts: Cache<Accounts>,
 }
 
 /// The responses of several nodes.
@@ -52,6 +60,8 @@ pub(crate) struct Logs {
     replicas: BTreeMap<(TopicId, i32, NodeId), ReplicaReport>,
     /// The bytes that clients have produced and fetched.
     traffic: BTreeMap<TopicId, (u64, u64)>,
+    /// The topics whose files have a halted plugin.
+    halted: BTreeSet<String>,
     pub unanswered: Vec<UnansweredBroker>,
     pub time_ms: i64,
 }
@@ -65,6 +75,11 @@ impl Logs {
     pub fn sum(&self, topic: &Topic, figure: fn(ReplicaReport) -> u64) -> Option<u64> {
         let mut leaders = topic.numbered().map(|(index, it)| self.replica(topic, index.get(), it.leader));
         leaders.try_fold(0_u64, |sum, leader| Some(sum.saturating_add(figure(leader?))))
+    }
+
+    /// Returns true if a plugin of the topic processes no records on one of its replicas.
+    pub fn has_halted_plugin(&self, topic: &Topic) -> bool {
+        self.halted.contains(topic_of_file(&topic.name))
     }
 
     pub fn traffic(&self, topic: &Topic) -> (u64, u64) {
@@ -87,6 +102,11 @@ pub(crate) fn brokers(image: &Image) -> BTreeSet<NodeId> {
     image.brokers().map(|broker| broker.id()).collect()
 }
 
+/// Returns the brokers that are worth asking again.
+fn answering(image: &Image, unanswered: &[UnansweredBroker]) -> BTreeSet<NodeId> {
+    brokers(image).into_iter().filter(|node| unanswered.iter().all(|it| it.id != node.get())).collect()
+}
+
 impl ClusterStats {
     pub(crate) fn new(metadata: &Arc<dyn ClusterMetadata>, NodeHandles { io, reporter, .. }: &NodeHandles) -> Self {
         Self {
@@ -95,6 +115,7 @@ impl ClusterStats {
             clock: Arc::clone(&io.clock),
             reporter: Arc::clone(reporter),
             groups: Cache::default(),
+            accounts: Cache::default(),
         }
     }
 
@@ -128,10 +149,13 @@ impl ClusterStats {
             ids.extend([topic.id, source.id]);
             nodes.extend(source.partitions.iter().flat_map(|it| it.replicas.iter().copied()));
         }
-        let request = ReportRequest { logs: ids.into_iter().collect(), ..ReportRequest::default() };
+        let request = ReportRequest { logs: ids.into_iter().collect(), problems: true, ..ReportRequest::default() };
         let Reports { of_nodes, unanswered, time_ms } = self.reports(nodes, request).await;
         let mut logs = Logs { unanswered, time_ms, ..Logs::default() };
         for (node, report) in of_nodes {
+            let subjects =
+                report.problems.iter().filter(|it| halts(it)).filter_map(|it| it.subject.strip_prefix("topic "));
+            logs.halted.extend(subjects.filter_map(|rest| Some(topic_of_file(rest.split(',').next()?).to_owned())));
             for log in report.logs {
                 let (bytes_in, bytes_out) = logs.traffic.entry(log.topic).or_default();
                 (*bytes_in, *bytes_out) = (*bytes_in + log.bytes_in, *bytes_out + log.bytes_out);

@@ -81,7 +81,8 @@ impl TopicService {
         let (stats, image) = (required(&self.stats)?, self.metadata.image());
         let topic = existing(&image, name)?;
         let info = self.guard.visible_topic(caller, &image, topic).ok_or_else(|| unknown(name))?;
-        let (logs, groups) = join(stats.logs(&image, &[topic]), stats.groups()).await;
+        let (logs, accounts) = join(stats.logs(&image, &[topic]), stats.accounts()).await;
+        let groups = &accounts.groups;
         let configs = requests::configs(
             &self.guard,
             (required(&self.io)?, &self.metadata.image()),
@@ -93,10 +94,14 @@ impl TopicService {
         let readers = groups.by_name.values().filter(|group| group.topics.iter().any(|it| it.topic == name));
         let readers = readers.filter(|it| self.guard.may(caller, Operation::Describe, Resource::group(&it.group.name)));
         Ok(TopicDetail {
-            summary: self.summary(caller, &image, topic, &logs, &self.largest_lags(caller, &groups, &[topic])),
+            summary: self.summary(caller, &image, topic, &logs, &self.largest_lags(caller, groups, &[topic])),
             info,
             configs,
-            groups: readers.map(|group| crate::groups::summary(&image, group, |topic| topic == name)).collect(),
+            groups: readers
+                .map(|group| {
+                    crate::groups::summary((&self.guard, caller), &image, &accounts, group, |topic| topic == name)
+                })
+                .collect(),
             unanswered: merged(&[&logs.unanswered, &groups.unanswered]),
         })
     }
@@ -153,12 +158,14 @@ impl TopicService {
         let (source, (bytes_in, bytes_out)) = (image.source(topic), logs.traffic(topic));
         let (min_insync, sees_plugins) =
             (image.min_insync_replicas(source), self.guard.may_topic(caller, Operation::DescribeConfigs, &topic.name));
+        let of_plugins = logs.has_halted_plugin(topic).then_some(ReplicaHealth::PluginHalted);
+        let worst = source.partitions.iter().map(|it| health(it, min_insync)).chain(of_plugins).max();
         TopicSummary {
             name: topic.name.clone(),
             kind: kind(topic),
             partitions: source.partitions.len(),
             replication_factor: source.replication_factor(),
-            health: source.partitions.iter().map(|it| health(it, min_insync)).max().unwrap_or(ReplicaHealth::Healthy),
+            health: worst.unwrap_or(ReplicaHealth::Healthy),
             plugins: topic.attachments.iter().filter(|_| sees_plugins).map(|it| it.plugin.to_string()).collect(),
             bytes: logs.sum(source, |log| log.bytes).filter(|_| topic.view_of.is_none()),
             records: logs.sum(source, |log| count(log.end - log.start)),

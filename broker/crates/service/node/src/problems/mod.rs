@@ -1,12 +1,10 @@
 //! Puts the list of problems together: what the modules of this node report, what the metadata shows, and what the other nodes have.
 
 mod exposure;
-mod groups;
 mod of_image;
 mod writes;
 
 pub(super) use exposure::{report_exposure, report_ignored_login};
-pub(super) use groups::watch_groups;
 pub(super) use writes::watch_writes;
 
 use millrace_cluster::ClusterHandle;

@@ -317,7 +317,17 @@ impl Reader {
         self.options.cursor.first = (first..tracks.len()).chain(0..tracks.len()).find(is_unread).unwrap_or(0);
         let (next, newer, progress) = (self.cursor(tracks).text(), self.newer.clone(), self.progress.clone());
         self.tracks = selection.tracks;
-        Page { found, answer: RecordsAnswer { records: Vec::new(), next, newer, complete, progress } }
+        Page {
+            found,
+            answer: RecordsAnswer {
+                records: Vec::new(),
+                next,
+                newer,
+                complete,
+                progress,
+                open_transactions: Vec::new(),
+            },
+        }
     }
 
     async fn add_dead_letter_states(&self, leaders: &Leaders, found: &mut Vec<Found>) {

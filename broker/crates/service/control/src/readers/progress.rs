@@ -1,0 +1,116 @@
+//! Decides from the successive accounts of a reader whether its lag only grows, or whether it stands still.
+
+use crate::stats::PartitionAccount;
+use millrace_api::{Hold, ReaderKind};
+use millrace_problems::{Code, LagTrend};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Applications commit at least this often; it is the default of Kafka Connect.
+const PERIOD: Duration = Duration::from_secs(60);
+/// The same for plugins, which commit many times a second.
+const PERIOD_OF_PLUGINS: Duration = Duration::from_secs(15);
+/// A reader stands still if it has finished no record for this long.
+const STANDSTILL: Duration = Duration::from_secs(180);
+/// A reader that waits for a transaction of this age is not at fault. The transaction gets an entry of its own.
+const EXCUSING_AGE_MS: i64 = 60_000;
+
+/// What the accounts of a reader show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ReaderTrouble {
+    /// Its lag only grows, and is now so many offsets.
+    Growing(i64),
+    /// It stands still in these partitions, and no other problem explains that.
+    Stalled(Vec<i32>),
+}
+
+/// The recent accounts of one reader in one topic.
+#[derive(Debug)]
+pub(super) struct ReaderProgress {
+    trend: LagTrend,
+    /// For each partition with waiting records: the number of finished offsets, and since when it has not risen.
+    standing: BTreeMap<i32, (i64, Instant)>,
+}
+
+/// Returns true if records certainly wait, and the reader itself has to get them.
+fn has_work(account: &PartitionAccount) -> bool {
+    let excuses = |hold: &Hold| match hold {
+        Hold::OpenTransaction { transaction } => transaction.age_ms >= Some(EXCUSING_AGE_MS),
+        // The records of a merged topic wait for their turns.
+        Hold::Halted { problem } => problem == Code::TimeHeld.name(),
+        _ => false,
+    };
+    account.backlog.records > 0 && !account.is_undecided && !account.backlog.holds.iter().any(excuses)
+}
+
+impl ReaderProgress {
+    pub(super) fn new(kind: ReaderKind) -> Self {
+        let period = if kind == ReaderKind::Plugin { PERIOD_OF_PLUGINS } else { PERIOD };
+        Self { trend: LagTrend::new(period), standing: BTreeMap::new() }
+    }
+
+    /// Adds the present accounts of all partitions.
+    pub(super) fn observe(&mut self, accounts: &[PartitionAccount]) -> Option<ReaderTrouble> {
+        let (mut ends, mut lag, now, before) = (0_i64, 0_i64, Instant::now(), std::mem::take(&mut self.standing));
+        for account in accounts {
+            ends = ends.saturating_add(account.end);
+            if !has_work(account) {
+                continue;
+            }
+            lag = lag.saturating_add(account.lag);
+            let is_explained = account.backlog.holds.iter().any(|it| !matches!(it, Hold::NoConsumers));
+            if !is_explained && !account.is_in_flight {
+                let finished = account.end.saturating_sub(account.lag);
+                let unchanged = before.get(&account.partition).filter(|(earlier, _)| *earlier == finished);
+                self.standing.insert(account.partition, unchanged.copied().unwrap_or((finished, now)));
+            }
+        }
+        if let Some(lag) = self.trend.observe(ends.saturating_sub(lag), ends) {
+            return Some(ReaderTrouble::Growing(lag));
+        }
+        let stalled = self.standing.iter().filter(|(_, (_, since))| now - *since >= STANDSTILL);
+        let stalled = Vec::from_iter(stalled.map(|(partition, _)| *partition));
+        (!stalled.is_empty()).then_some(ReaderTrouble::Stalled(stalled))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_api::{Backlog, OpenTransaction};
+
+    fn account(lag: i64, records: u64, holds: Vec<Hold>) -> PartitionAccount {
+        let backlog = Backlog { records, holds, ..Backlog::NONE };
+        PartitionAccount { partition: 2, end: 7 + lag, lag, backlog, is_undecided: false, is_in_flight: false }
+    }
+
+    /// Returns the result after the accounts of the minutes 1 to 5.
+    async fn after_five_minutes(of_minute: impl Fn(i64) -> PartitionAccount) -> Option<ReaderTrouble> {
+        let (mut progress, mut last) = (ReaderProgress::new(ReaderKind::Group), None);
+        for minute in 1..=5 {
+            last = progress.observe(&[of_minute(minute)]);
+            tokio::time::advance(PERIOD).await;
+        }
+        last
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_with_waiting_records_is_reported_whether_or_not_more_arrive() {
+        let growing = after_five_minutes(|minute| account(100 * minute, 1, vec![Hold::NoConsumers])).await;
+        assert_eq!(growing, Some(ReaderTrouble::Growing(500)));
+        assert_eq!(after_five_minutes(|_| account(3, 3, Vec::new())).await, Some(ReaderTrouble::Stalled(vec![2])));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_that_has_got_all_it_can_is_not_reported() {
+        assert_eq!(after_five_minutes(|minute| account(100 * minute, 0, Vec::new())).await, None);
+        let behind_transaction = |minute: i64| {
+            let transaction = OpenTransaction { age_ms: Some(60_000 * minute), ..OpenTransaction::default() };
+            account(100 * minute, 9, vec![Hold::OpenTransaction { transaction }])
+        };
+        assert_eq!(after_five_minutes(behind_transaction).await, None);
+        let working = |_| PartitionAccount { is_in_flight: true, ..account(3, 3, Vec::new()) };
+        assert_eq!(after_five_minutes(working).await, None);
+    }
+}

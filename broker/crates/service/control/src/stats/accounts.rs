@@ -1,0 +1,264 @@
+//! The account of each reader: which records wait for it, and what holds it back.
+//!
+//! ```text
+//! coordinators ─offsets─▶ leaders ─ends─▶ leaders ─waiting records, problems, quotas─▶ all nodes ─transactions─▶ accounts
+//! ```
+//!
+//! The third round happens only if a reader lags, and the fourth only if one has reached an open transaction. A node that does not answer in a round
+//! is not asked in the later ones.
+
+use super::groups::GroupStats;
+use super::{ClusterStats, answering, brokers, count, merged, owner_of_group};
+use crate::groups::read::lag_in;
+use futures::future::join_all;
+use millrace_api::reports::{
+    BacklogQuery, BacklogReport, ConsumerReport, GroupReport, QueueReport, Report, ReportRequest, TopicOffsetsReport,
+};
+use millrace_api::{Backlog, GroupOwner, Hold, OpenTransaction, UnansweredBroker};
+use millrace_metadata::{Image, TargetState, Topic};
+use millrace_model::{NodeId, PartitionId};
+use millrace_problems::Code;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The most queries that one leader gets. The other readers have their lag as an upper bound.
+const MOST_QUERIES: usize = 10_000;
+/// The problems that stop a reader.
+const STOPPING: [Code; 6] =
+    [Code::RightMissing, Code::PluginHalted, Code::TaskFailed, Code::QueueStalled, Code::TableHeld, Code::TimeHeld];
+
+/// The groups of which accounts are taken.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum AccountScope<'a> {
+    All,
+    Group(&'a str),
+    /// Those that this node coordinates.
+    Coordinated,
+}
+
+/// The account of a reader in one partition.
+#[derive(Clone, Debug)]
+pub(crate) struct PartitionAccount {
+    pub partition: i32,
+    /// The high watermark.
+    pub end: i64,
+    /// The offsets that the reader has not finished, with or without records. For a queue, those that are due.
+    pub lag: i64,
+    pub backlog: Backlog,
+    /// True if it is not known yet whether any of these offsets has a record for the reader.
+    pub is_undecided: bool,
+    /// True if the consumers of a queue hold all its waiting records.
+    pub is_in_flight: bool,
+}
+
+/// The accounts of some groups.
+#[derive(Debug)]
+pub(crate) struct Accounts {
+    pub groups: GroupStats,
+    /// By group and topic. A partition is missing if its leader has not answered.
+    partitions: BTreeMap<String, BTreeMap<String, Vec<PartitionAccount>>>,
+}
+
+impl Accounts {
+    /// Returns the accounts of a group in the partitions of a topic.
+    pub fn of(&self, group: &str, topic: &str) -> &[PartitionAccount] {
+        self.partitions.get(group).and_then(|topics| topics.get(topic)).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// A reader in a partition.
+struct ReaderPosition<'a> {
+    group: &'a GroupReport,
+    topic: &'a Topic,
+    leader: NodeId,
+    end: i64,
+    lag: i64,
+    queue: Option<QueueReport>,
+    query: BacklogQuery,
+}
+
+/// What a leader has answered.
+#[derive(Default)]
+struct LeaderFacts {
+    backlogs: BTreeMap<BacklogQuery, BacklogReport>,
+    /// The code of the first stopping problem of each subject. Those of a connector's tasks are under the connector.
+    problems: BTreeMap<String, String>,
+    throttled: Vec<ConsumerReport>,
+}
+
+impl LeaderFacts {
+    fn new(queries: Vec<BacklogQuery>, report: Report) -> Self {
+        let answered = queries.into_iter().zip(report.backlogs).filter_map(|(query, answer)| Some((query, answer?)));
+        let mut problems = BTreeMap::new();
+        for problem in report.problems.into_iter().filter(|it| STOPPING.iter().any(|code| code.name() == it.code)) {
+            let connector = problem.subject.rsplit_once(", task ").filter(|_| problem.code == Code::TaskFailed.name());
+            let subject = connector.map_or(problem.subject.as_str(), |(connector, _)| connector).to_owned();
+            problems.entry(subject).or_insert(problem.code);
+        }
+        Self { backlogs: answered.collect(), problems, throttled: report.throttled }
+    }
+}
+
+impl ClusterStats {
+    /// Returns the accounts of all groups. The result can be some seconds old.
+    pub(crate) async fn accounts(&self) -> Arc<Accounts> {
+        let take = |_| async move {
+            let accounts = self.take_accounts(AccountScope::All).await;
+            let entries = accounts.groups.entries;
+            (accounts, entries)
+        };
+        self.accounts.get(take).await
+    }
+
+    /// Asks the nodes for the accounts of some groups.
+    pub(crate) async fn take_accounts(&self, scope: AccountScope<'_>) -> Accounts {
+        let image = self.metadata.image();
+        let (coordinators, group) = match scope {
+            AccountScope::All => (brokers(&image), None),
+            AccountScope::Group(name) => (brokers(&image), Some(name.to_owned())),
+            AccountScope::Coordinated => (BTreeSet::from([self.cluster.node_id()]), None),
+        };
+        let request = ReportRequest { groups: true, consumers: true, group, ..ReportRequest::default() };
+        let mut groups = self.take_groups(&image, coordinators, request).await;
+        let positions = positions(&image, &groups);
+        let (facts, silent) = self.ask_leaders(&positions).await;
+        let unanswered = merged(&[&groups.unanswered, &silent]);
+        let mut open = BTreeMap::new();
+        if facts.values().any(|leader| leader.backlogs.values().any(|it| it.transaction_at.is_some())) {
+            open = self.transactions(answering(&image, &unanswered)).await.by_partition();
+        }
+        let (none, mut partitions) = (LeaderFacts::default(), BTreeMap::<String, BTreeMap<String, Vec<_>>>::new());
+        for position in positions {
+            let account = position.account(&image, facts.get(&position.leader).unwrap_or(&none), &open);
+            let topics = partitions.entry(position.group.group.name.clone()).or_default();
+            topics.entry(position.topic.name.clone()).or_default().push(account);
+        }
+        groups.unanswered = unanswered;
+        Accounts { groups, partitions }
+    }
+
+    async fn ask_leaders(
+        &self,
+        positions: &[ReaderPosition<'_>],
+    ) -> (BTreeMap<NodeId, LeaderFacts>, Vec<UnansweredBroker>) {
+        let mut queries = BTreeMap::<NodeId, BTreeSet<BacklogQuery>>::new();
+        for position in positions.iter().filter(|it| it.lag > 0) {
+            queries.entry(position.leader).or_default().insert(position.query.clone());
+        }
+        let mut asked = Vec::new();
+        for (leader, queries) in queries {
+            let backlogs = queries.into_iter().take(MOST_QUERIES).collect();
+            let request = ReportRequest { backlogs, problems: true, consumers: true, ..ReportRequest::default() };
+            asked.push(async move {
+                let report = self.report_of(leader, &request).await;
+                (leader, report.map(|report| LeaderFacts::new(request.backlogs, report)))
+            });
+        }
+        let (mut facts, mut unanswered) = (BTreeMap::new(), Vec::new());
+        for (leader, answer) in join_all(asked).await {
+            match answer {
+                Ok(answer) => drop(facts.insert(leader, answer)),
+                Err(reason) => unanswered.push(UnansweredBroker { id: leader.get(), reason }),
+            }
+        }
+        (facts, unanswered)
+    }
+}
+
+fn positions<'a>(image: &'a Image, groups: &'a GroupStats) -> Vec<ReaderPosition<'a>> {
+    let mut all = Vec::new();
+    for group in groups.by_name.values() {
+        for committed in &group.topics {
+            all.extend(committed.offsets.iter().filter_map(|at| position(image, groups, (group, committed), *at)));
+        }
+    }
+    all
+}
+
+fn position<'a>(
+    image: &'a Image,
+    groups: &GroupStats,
+    (group, committed): (&'a GroupReport, &TopicOffsetsReport),
+    (partition, offset): (i32, i64),
+) -> Option<ReaderPosition<'a>> {
+    let topic: &Topic = image.topic(&committed.topic)?;
+    let source = image.source(topic);
+    let offsets = groups.ends.get(&source.id)?.get(&partition)?;
+    let queue = committed.queues.iter().find(|it| it.partition == partition).copied();
+    let consumer = group.consumers.last().filter(|_| topic.view_of.is_some()).and_then(|it| it.identity.clone());
+    let query = BacklogQuery {
+        topic: topic.id,
+        partition,
+        offset: queue.map_or(offset, |it| it.oldest_offset),
+        reads_committed: queue.is_none_or(|it| it.reads_committed),
+        consumer,
+    };
+    let lag = queue.map_or_else(|| lag_in(offsets, offset), |it| it.pending);
+    let leader = source.partition(PartitionId::new(partition))?.leader;
+    Some(ReaderPosition { group, topic, leader, end: offsets.end, lag, queue, query })
+}
+
+impl ReaderPosition<'_> {
+    fn account(
+        &self,
+        image: &Image,
+        facts: &LeaderFacts,
+        open: &BTreeMap<(String, i32), OpenTransaction>,
+    ) -> PartitionAccount {
+        let (partition, lag) = (self.query.partition, count(self.lag));
+        let is_undecided = lag > 0 && self.topic.view_of.is_some();
+        let unread = BacklogReport { records: lag, is_undecided, ..BacklogReport::default() };
+        let found = facts.backlogs.get(&self.query).copied().filter(|_| lag > 0).unwrap_or(unread);
+        // The log does not show which records a queue has finished out of order.
+        let records = if self.queue.is_some() { found.records.min(lag) } else { found.records };
+        let mut backlog = Backlog::NONE;
+        if records > 0 {
+            let transaction = found.transaction_at.map(|first_offset| {
+                let known = open.get(&(image.source(self.topic).name.clone(), partition)).cloned();
+                // A transaction can begin before the first offset that the log still has.
+                let known = known.filter(|it| it.first_offset <= first_offset).unwrap_or_default();
+                OpenTransaction { topic: self.topic.name.clone(), partition, first_offset, ..known }
+            });
+            let oldest_ms = found.oldest_ms.or(transaction.as_ref().and_then(|it| it.age_ms));
+            let mut holds = Vec::from_iter(transaction.map(|transaction| Hold::OpenTransaction { transaction }));
+            holds.extend(self.holds(image, facts));
+            backlog = Backlog { records, exact: found.exact && records == found.records, oldest_ms, holds };
+        }
+        let is_in_flight = self.queue.is_some_and(|it| it.in_flight >= it.pending);
+        let (end, is_undecided) = (self.end, found.is_undecided);
+        PartitionAccount { partition, end, lag: self.lag, backlog, is_undecided, is_in_flight }
+    }
+
+    /// Returns what holds the reader back, apart from transactions.
+    fn holds(&self, image: &Image, facts: &LeaderFacts) -> Vec<Hold> {
+        let (name, topic, mut holds) = (&self.group.group.name, &self.topic.name, Vec::new());
+        let mut subjects = Vec::from_iter(self.topic.view_of.map(|_| format!("topic {topic}")));
+        match owner_of_group(image, name) {
+            Some(GroupOwner::Plugin { topic, name }) => {
+                if let Some(owner) = image.topic(&topic) {
+                    holds.extend(owner.control(&name).paused.then_some(Hold::Paused));
+                    let steps = owner.chain_of(&name).into_iter().filter_map(|step| step.follow.as_ref());
+                    subjects.extend(steps.map(|step| format!("topic {topic}, plugin {}", step.name)));
+                }
+            }
+            Some(GroupOwner::Connector { name }) => {
+                let is_paused = image.connector(&name).is_some_and(|it| it.target != TargetState::Running);
+                holds.extend(is_paused.then_some(Hold::Paused));
+                subjects.push(format!("connector {name}"));
+            }
+            Some(GroupOwner::Redrive { .. }) => {}
+            None => holds.extend((self.group.members == 0).then_some(Hold::NoConsumers)),
+        }
+        match self.queue {
+            Some(queue) if queue.is_full => holds.push(Hold::QueueFull),
+            Some(queue) => subjects.push(format!("share group {name:.250}, {topic}-{}", queue.partition)),
+            None => {}
+        }
+        let problem = subjects.iter().find_map(|subject| facts.problems.get(subject));
+        holds.extend(problem.map(|code| Hold::Halted { problem: code.clone() }));
+        let is_throttled =
+            |own: &&ConsumerReport| facts.throttled.iter().any(|it| it.id == own.id && it.principal == own.principal);
+        holds.extend(self.group.consumers.iter().find(is_throttled).map(|it| Hold::Quota { client: it.id.clone() }));
+        holds
+    }
+}

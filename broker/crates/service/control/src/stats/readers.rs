@@ -1,0 +1,71 @@
+//! The readers of a topic with their offsets. Whatever deletes records must ask here who has not read them.
+
+use super::{ClusterStats, Reports, brokers, owner_of_group};
+use millrace_api::reports::{GroupReport, ReportRequest};
+use millrace_api::{GroupOwner, ReaderKind, TopicReader, UnansweredBroker};
+use millrace_config::kafka_keys::declared_topics;
+use millrace_metadata::{Connector, ConnectorKind, Image, Topic};
+use std::collections::BTreeMap;
+
+impl ClusterStats {
+    /// Returns all readers of a topic and of its views, by group, with the offsets that their coordinators have now. Plugins, sinks and
+    /// declared queues are included before they have an offset. The other groups of an unanswered broker are missing.
+    pub(crate) async fn readers_of(&self, image: &Image, topic: &Topic) -> (Vec<TopicReader>, Vec<UnansweredBroker>) {
+        let request = ReportRequest { groups: true, ..ReportRequest::default() };
+        let Reports { of_nodes, unanswered, .. } = self.reports(brokers(image), request).await;
+        let groups = Vec::from_iter(of_nodes.into_values().flat_map(|report| report.groups));
+        (readers(image, topic, &groups), unanswered)
+    }
+}
+
+fn readers(image: &Image, topic: &Topic, groups: &[GroupReport]) -> Vec<TopicReader> {
+    let (partitions, mut all) = (image.source(topic).partitions.len(), BTreeMap::new());
+    let mut add = |group: &str, kind: ReaderKind, read: &Topic, known: &[(i32, i64)]| {
+        let mut offsets = vec![None; partitions];
+        for (partition, offset) in known {
+            if let Some(slot) = usize::try_from(*partition).ok().and_then(|at| offsets.get_mut(at)) {
+                *slot = Some(*offset);
+            }
+        }
+        let (group, topic) = (group.to_owned(), read.name.clone());
+        all.insert((group.clone(), topic.clone()), TopicReader { group, kind, topic, offsets });
+    };
+    for read in image.topics().filter(|it| it.id == topic.id || it.view_of == Some(topic.id)) {
+        for (_, follow) in read.followers() {
+            add(&follow.group(&read.name), ReaderKind::Plugin, read, &[]);
+        }
+        for sink in image.connectors().filter(|it| is_sink_of(it, &read.name)) {
+            add(&sink.group(), ReaderKind::Sink, read, &[]);
+        }
+        for (group, configs) in image.group_configs() {
+            if declared_topics(configs).any(|name| name == read.name) {
+                add(group, ReaderKind::Queue, read, &[]);
+            }
+        }
+        for group in groups {
+            let known = group.topics.iter().find(|it| it.topic == read.name);
+            if let Some(known) = known.filter(|it| !it.offsets.is_empty() || group.group.is_share()) {
+                add(&group.group.name, kind_of(image, group), read, &known.offsets);
+            }
+        }
+    }
+    all.into_values().collect()
+}
+
+/// Returns true if the connector is a sink that reads the topic with its present config.
+pub(crate) fn is_sink_of(connector: &Connector, topic: &str) -> bool {
+    let listed = connector.spec.settings.get("topics").filter(|list| !list.trim().is_empty());
+    connector.spec.kind == ConnectorKind::Sink
+        && listed.map_or_else(|| connector.topics.contains(topic), |list| list.split(',').any(|it| it.trim() == topic))
+}
+
+/// Returns what has its offsets in a group.
+pub(crate) fn kind_of(image: &Image, group: &GroupReport) -> ReaderKind {
+    match owner_of_group(image, &group.group.name) {
+        _ if group.group.is_share() => ReaderKind::Queue,
+        Some(GroupOwner::Plugin { .. }) => ReaderKind::Plugin,
+        Some(GroupOwner::Connector { .. }) => ReaderKind::Sink,
+        Some(GroupOwner::Redrive { .. }) => ReaderKind::Redrive,
+        None => ReaderKind::Group,
+    }
+}
