@@ -82,6 +82,7 @@ mod problems;
 mod python_libraries;
 mod queues;
 mod racks;
+mod readers;
 mod recovery;
 mod redrive;
 mod replicas;

@@ -8,6 +8,7 @@ use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
 use super::output::{MOST_LISTED, Output, Paint, counted};
 use super::selection::Selection;
 use super::time::{age, timestamp};
+use super::transactions::HoldNotes;
 use super::typed::Reader;
 use clap::Args;
 use millrace_api::as_json;
@@ -255,8 +256,16 @@ impl<'a> Consumer<'a> {
         // The first commit includes all partitions. A partition without a committed offset would not count in the
         // group's lag.
         self.commit().await?;
+        let (options, mut notes) = (self.options, HoldNotes::new());
         while self.left > 0 && self.show_next(output).await? {
             self.commit().await?;
+            let standing = notes.standing(&self.next_offsets);
+            if options.follow && !options.uncommitted {
+                notes.check((&self.kafka, &options.connection), &options.topic, &standing, output).await;
+            }
+        }
+        if self.left > 0 && !options.uncommitted {
+            notes.check((&self.kafka, &options.connection), &options.topic, &self.next_offsets, output).await;
         }
         if let Some(selection) = &self.selection {
             selection.finish(output);

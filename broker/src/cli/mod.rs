@@ -42,6 +42,7 @@ mod target;
 mod tests;
 mod time;
 mod topics;
+mod transactions;
 mod typed;
 
 use attached::dead_letters::DeadLettersCommand;
@@ -177,6 +178,9 @@ Example:
     /// List groups, show the offsets and the lag of one, change its offsets, or delete it.
     #[command(subcommand)]
     Group(GroupCommand),
+    /// List, describe and abort the transactions of producers.
+    #[command(subcommand)]
+    Transaction(transactions::TransactionCommand),
     /// Create users with their rights and client configs, and change or remove them.
     #[command(subcommand)]
     User(access::user::UserCommand),
@@ -325,6 +329,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::State(command) => attached::state::run(&command, output),
         Command::Lookup(options) => attached::state::lookup(&options, output),
         Command::Group(command) => groups::run(&command, output),
+        Command::Transaction(command) => transactions::run(&command, output),
         Command::User(command) => access::user::run(&command, output),
         Command::Acl(command) => return access::acl::run(&command, output),
         Command::Quota(command) => access::quota::run(&command, output),

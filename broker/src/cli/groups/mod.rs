@@ -1,24 +1,35 @@
-//! `millrace group`: groups of all kinds, their members and their lag. `list` and `describe` need only Kafka's requests.
+//! `millrace group`: groups of all kinds, their members and their lag. `list` and `describe` need only Kafka's requests,
+//! and add the backlogs if they have an HTTP port.
 
 mod change;
 
-use super::client::KafkaConnection;
+use super::client::{self, KafkaConnection};
 use super::error::CliError;
 use super::kafka::{Kafka, named};
 use super::output::{Output, Paint, cell, counted, printable};
 use clap::{Args, Subcommand};
-use millrace_api::{GroupMember, GroupPosition, GroupState, QueueInfo};
+use futures::StreamExt;
+use millrace_api::{Backlog, GroupMember, GroupPosition, GroupState, GroupSummary, Hold, QueueInfo};
 use millrace_client::{Client, ClientError};
+use millrace_config::client::path_segment;
+use millrace_config::units::show_age;
 use millrace_control::groups::read;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// The number of groups that are described at the same time, if the broker does not name their lag.
+const DESCRIBED_AT_ONCE: usize = 8;
+/// The time for the description of one of them.
+const DESCRIPTION_LIMIT: Duration = Duration::from_secs(5);
 
 /// `millrace group …`
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// List consumer groups, share groups and streams groups.
+    /// List consumer groups, share groups and streams groups, with their lag.
     List(KafkaConnection),
-    /// Show a group's committed offsets, its lag and its members, or the records of a share group by their state.
+    /// Show a group's committed offsets, its lag and its members, or the records of a share group by their state, and what holds it back.
     Describe(GroupOptions),
     /// Reset the committed offsets of a group that has no members.
     #[command(after_help = "\
@@ -48,6 +59,18 @@ struct Queue {
     partition: i32,
     #[serde(flatten)]
     counts: QueueInfo,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backlog: Option<Backlog>,
+}
+
+/// A group in the list.
+#[derive(Debug, Serialize)]
+struct ListedGroup {
+    #[serde(flatten)]
+    group: GroupState,
+    lag: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backlog: Option<Backlog>,
 }
 
 #[derive(Debug, Serialize)]
@@ -59,6 +82,19 @@ struct Description {
     /// Only a share group has these, and it has no committed offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     queues: Option<Vec<Queue>>,
+}
+
+impl Description {
+    fn add_backlogs(&mut self, known: Vec<GroupPosition>) {
+        let known = known.into_iter().filter_map(|it| Some(((it.topic, it.partition), it.backlog?)));
+        let mut known = BTreeMap::from_iter(known);
+        for position in &mut self.positions {
+            position.backlog = known.remove(&(position.topic.clone(), position.partition));
+        }
+        for queue in self.queues.iter_mut().flatten() {
+            queue.backlog = known.remove(&(queue.topic.clone(), queue.partition));
+        }
+    }
 }
 
 /// `millrace group …`
@@ -74,13 +110,51 @@ pub fn run(command: &GroupCommand, output: &mut Output) -> Result<(), CliError> 
 fn list(connection: &KafkaConnection, output: &mut Output) -> Result<(), CliError> {
     connection.run(async |kafka| {
         let groups = groups(&kafka).await?;
+        let summaries = accounts::<GroupSummary>(connection, "/v1/groups", output).into_iter();
+        let mut summaries = BTreeMap::from_iter(summaries.map(|it| (it.group.name.clone(), it)));
+        let each = groups.into_iter().map(|group| listed(kafka.client(), summaries.remove(&group.name), group));
+        let groups: Vec<_> = futures::stream::iter(each).buffered(DESCRIBED_AT_ONCE).collect().await;
         if connection.http.json {
             return output.json(&groups);
         }
-        let rows = groups.into_iter().map(|group| vec![group.name, group.state, group.protocol]);
-        output.table(&["group", "state", "protocol"], rows);
+        let rows = groups.into_iter().map(|ListedGroup { group, lag, backlog }| {
+            let [records, oldest, holds] = cells(backlog.as_ref());
+            vec![group.name, group.state, group.protocol, cell(lag), records, oldest, holds]
+        });
+        output.table(&["group", "state", "protocol", "lag", "backlog", "oldest", "held by"], rows);
         Ok(())
     })
+}
+
+async fn listed(client: &Client, summary: Option<GroupSummary>, group: GroupState) -> ListedGroup {
+    if let Some(GroupSummary { lag, backlog, .. }) = summary {
+        return ListedGroup { group, lag, backlog };
+    }
+    let described = tokio::time::timeout(DESCRIPTION_LIMIT, description(client, group.clone())).await;
+    let lag = described.ok().and_then(Result::ok).and_then(|Description { positions, queues, .. }| {
+        let begun = queues.into_iter().flatten().map(|it| it.counts).filter(|it| it.start_offset.is_some());
+        let of_queues = begun.map(|it| it.available + it.in_flight + it.waiting);
+        positions.iter().filter_map(|it| it.lag).chain(of_queues).reduce(i64::saturating_add)
+    });
+    ListedGroup { group, lag: lag.and_then(|lag| u64::try_from(lag).ok()), backlog: None }
+}
+
+/// Returns a list with backlogs from the HTTP port. It is empty if there is no such port.
+fn accounts<T: DeserializeOwned>(connection: &KafkaConnection, path: &str, output: &mut Output) -> Vec<T> {
+    if connection.is_only_kafka().unwrap_or(true) {
+        return Vec::new();
+    }
+    client::Client::new(&connection.http).and_then(|client| client.get(path)).unwrap_or_else(|error| {
+        output.note(format!("note: the backlog is not known: {}", printable(&error.error)));
+        Vec::new()
+    })
+}
+
+/// Returns the number of records, the age of the oldest, and the reasons of the holds.
+fn cells(backlog: Option<&Backlog>) -> [String; 3] {
+    let reasons = BTreeSet::from_iter(backlog.iter().flat_map(|it| &it.holds).map(Hold::reason));
+    let reasons = Some(Vec::from_iter(reasons).join(", ")).filter(|it| !it.is_empty());
+    [cell(backlog.map(Backlog::count)), cell(backlog.and_then(|it| it.oldest_ms).map(show_age)), cell(reasons)]
 }
 
 async fn groups(kafka: &Kafka) -> Result<Vec<GroupState>, ClientError> {
@@ -94,7 +168,11 @@ fn describe(options: &GroupOptions, output: &mut Output) -> Result<(), CliError>
             CliError::not_found(format!("there is no group {}", options.name))
                 .next("list groups with `millrace group list`")
         })?;
-        let description = kafka.client().retry(&kafka.retry(), || description(kafka.client(), group.clone())).await?;
+        let mut description =
+            kafka.client().retry(&kafka.retry(), || description(kafka.client(), group.clone())).await?;
+        let known =
+            accounts(&options.connection, &format!("/v1/groups/{}/positions", path_segment(&group.name)), output);
+        description.add_backlogs(known);
         if options.connection.http.json {
             return output.json(&description);
         }
@@ -112,6 +190,7 @@ async fn description(client: &Client, group: GroupState) -> Result<Description, 
             topic: it.topic,
             partition: it.partition,
             counts: it.queue.unwrap_or_default(),
+            backlog: None,
         };
         let queues = Some(positions.into_iter().map(queue).collect());
         return Ok(Description { group, members, positions: Vec::new(), queues });
@@ -130,18 +209,30 @@ fn show(description: Description, output: &mut Output) {
         group.protocol,
         counted(members.len(), "member")
     ));
+    let of_queues = queues.iter().flatten().filter_map(|it| it.backlog.as_ref());
+    let total = Backlog::sum(positions.iter().filter_map(|it| it.backlog.as_ref()).chain(of_queues));
     if let Some(queues) = queues {
-        let rows = queues.into_iter().map(|Queue { topic, partition, counts: one }| {
+        let rows = queues.into_iter().map(|Queue { topic, partition, counts: one, backlog }| {
             let counts = [one.available, one.in_flight, one.waiting, one.dead].map(|count| count.to_string());
-            let oldest = cell(one.oldest_ms.map(|ms| format!("{:.1} s", ms as f64 / 1000.0)));
-            [topic, partition.to_string(), cell(one.start_offset)].into_iter().chain(counts).chain([oldest]).collect()
+            let oldest_ms = backlog.as_ref().map_or(one.oldest_ms, |it| it.oldest_ms);
+            let oldest = cell(oldest_ms.map(|ms| format!("{:.1} s", ms as f64 / 1000.0)));
+            let last = [oldest, cell(backlog.as_ref().map(Backlog::count))];
+            [topic, partition.to_string(), cell(one.start_offset)].into_iter().chain(counts).chain(last).collect()
         });
-        return output
-            .table(&["topic", "partition", "start", "available", "in flight", "waiting", "dead", "oldest"], rows);
+        let head = ["topic", "partition", "start", "available", "in flight", "waiting", "dead", "oldest", "backlog"];
+        output.table(&head, rows);
+    } else {
+        let rows = positions.into_iter().map(|one| {
+            let (committed, end) = (cell(one.committed_offset), cell(one.end_offset));
+            let [records, oldest, _] = cells(one.backlog.as_ref());
+            vec![one.topic, one.partition.to_string(), committed, end, cell(one.lag), cell(one.client), records, oldest]
+        });
+        output.table(&["topic", "partition", "committed", "end", "lag", "client", "backlog", "oldest"], rows);
     }
-    let rows = positions.into_iter().map(|one| {
-        let (committed, end) = (cell(one.committed_offset), cell(one.end_offset));
-        vec![one.topic, one.partition.to_string(), committed, end, cell(one.lag), cell(one.client)]
-    });
-    output.table(&["topic", "partition", "committed", "end", "lag", "client"], rows);
+    if !total.holds.is_empty() {
+        output.line("");
+    }
+    for hold in &total.holds {
+        output.line(printable(&format!("held back: {hold}")));
+    }
 }

@@ -5,6 +5,7 @@ use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{self, EARLIEST, LATEST};
 use crate::cli::output::{Output, Paint, cell, joined, printable};
+use crate::cli::transactions;
 use millrace_api::{JoinInfo, TopicInfo};
 use millrace_metadata::topic_of_file;
 use millrace_model::Offset;
@@ -30,6 +31,7 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
         let (first, ends) = (first.unwrap_or_default(), ends.unwrap_or_default());
         let offset = |of: &BTreeMap<i32, Offset>, index: i32| of.get(&index).map(|offset| offset.get());
         let ids = |nodes: &[BrokerId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+        let open = transactions::of_topic(&options.connection, name).unwrap_or_default();
         if http.json {
             let partition = |one: &MetadataResponsePartition| {
                 json!({
@@ -41,8 +43,8 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
                     "end_offset": offset(&ends, one.partition_index),
                 })
             };
-            return output
-                .json(&json!({"topic": topic, "partitions": partitions.iter().map(partition).collect::<Vec<_>>()}));
+            let partitions = Vec::from_iter(partitions.iter().map(partition));
+            return output.json(&json!({"topic": topic, "partitions": partitions, "open_transactions": open}));
         }
         if let Some(topic) = topic {
             head(topic, &topics, output);
@@ -54,6 +56,7 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
             vec![index.to_string(), one.leader_id.0.to_string(), replicas, in_sync, first, end]
         });
         output.table(&["partition", "leader", "replicas", "in sync", "first offset", "end offset"], rows);
+        transactions::note(&open, output);
         Ok(())
     })
 }
