@@ -32,6 +32,13 @@ export const SECTIONS = [
 	},
 	{
 		heading: "Data",
+		title: "Transactions",
+		path: "transactions",
+		icon: "clock",
+		load: () => import("./pages/transactions/index.js"),
+	},
+	{
+		heading: "Data",
 		title: "Schemas",
 		path: "schemas",
 		icon: "schema",

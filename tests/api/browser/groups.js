@@ -59,6 +59,7 @@ await run({
 	async "a reset shows its effect on each partition, and changes nothing before it is confirmed"(tab) {
 		await tab.open("/groups/billing");
 		await tab.page.getByRole("img", { name: /Lag in records: 4 now/ }).waitFor();
+		await tab.see("Records wait, and no consumer is running.");
 		await tab.audit("group");
 		await tab.click("Reset the offsets");
 		await tab.see("repeats 10 records and skips 0 records", "6 → 0", "4 → 0");
@@ -86,6 +87,12 @@ await run({
 		await available("0");
 		await tab.click("Settings");
 		await tab.page.locator("tr", { hasText: /share\.delivery\.count\.limit.*Set here/s }).waitFor();
+	},
+
+	async "the list of transactions says when none is open"(tab) {
+		await tab.open("/transactions");
+		await tab.see("No transaction is open");
+		await tab.audit("transactions");
 	},
 
 	async "a group is deleted"(tab) {

@@ -15,6 +15,7 @@ const GRAVE =
 
 /** Returns the text and the target of the link for a problem. @param {Problem} problem @returns {[string, string] | undefined} */
 function placeOf({ code, subject }) {
+	if (code === "transaction-open") return ["Open the transactions", link`/transactions`];
 	const [, topic, plugin] = /^topic ([\w.-]+)(, plugin )?/.exec(subject) ?? [];
 	if (topic && (plugin || /^(plugin-halted|right-missing|field-not-found)$/.test(code)))
 		return ["Open the plugins", link`/plugins/~topic/${topic}`];

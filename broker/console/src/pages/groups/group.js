@@ -31,6 +31,7 @@ import {
 } from "../../ui.js";
 import { Configs } from "../topics/configs.js";
 import { sum, topicLink } from "../topics/shared.js";
+import { BACKLOG_COLUMN, HOLDS_COLUMN, Holds } from "./backlog.js";
 import { isQueue, kindOf, stateOf } from "./list.js";
 import { Reset } from "./reset.js";
 
@@ -73,9 +74,9 @@ function Positions({ group }) {
 					([key, title]) =>
 						/** @type {Column<Position>} */ ({ title, kind: "number", cell: (it) => format.count(it.queue?.[key]) }),
 				),
-				{ title: "Oldest", kind: "number", cell: (it) => format.duration(it.queue?.oldest_ms) },
+				BACKLOG_COLUMN,
 			]
-		: [{ title: "Member", cell: (it) => it.client ?? "–" }];
+		: [BACKLOG_COLUMN, HOLDS_COLUMN, { title: "Member", cell: (it) => it.client ?? "–" }];
 	const queues = rows.flatMap((it) => it.queue ?? []);
 	const figures = COUNTS.map(([key, label, note]) => ({
 		label,
@@ -138,6 +139,7 @@ function Details({ detail }) {
 	];
 	return html`
 		<${Unanswered} nodes=${detail.unanswered} />
+		<${Holds} backlog=${summary.backlog} />
 		<${Card}><${Chart} label="Lag" series=${["Lag in records"]} samples=${samples} height=${120} /><//>
 		<${Tabs} tabs=${tabs} />`;
 }

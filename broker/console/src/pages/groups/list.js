@@ -2,6 +2,7 @@
 
 import { Badge, format, html, List, link, NameLink } from "../../ui.js";
 import { topicLink } from "../topics/shared.js";
+import { BACKLOG_COLUMN, HOLDS_COLUMN } from "./backlog.js";
 
 /** @import { Column } from "../../types.js" */
 /** @import { GroupSummary } from "./types.js" */
@@ -55,6 +56,8 @@ const COLUMNS = [
 		cell: (it) => (it.owner ? "–" : format.count(it.members)),
 	},
 	{ title: "Lag", by: (it) => it.lag, kind: "number", cell: (it) => format.count(it.lag) },
+	BACKLOG_COLUMN,
+	HOLDS_COLUMN,
 ];
 
 /** @param {{list: unknown, empty: unknown}} props */

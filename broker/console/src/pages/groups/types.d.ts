@@ -1,5 +1,21 @@
 import type { Int64 } from "../../types.js";
 import type { Config } from "../topics/types.js";
+import type { OpenTransaction } from "../transactions/types.js";
+
+export type Hold =
+	| { reason: "no-consumers" }
+	| { reason: "paused" }
+	| { reason: "open-transaction"; transaction: OpenTransaction }
+	| { reason: "queue-full" }
+	| { reason: "halted"; problem: string }
+	| { reason: "quota"; client: string };
+
+export interface Backlog {
+	records: Int64;
+	exact: boolean;
+	oldest_ms: number | null;
+	holds: Hold[];
+}
 
 export type Owner =
 	| { kind: "plugin"; topic: string; name: string }
@@ -15,6 +31,7 @@ export interface GroupSummary {
 	lag: Int64 | null;
 	topic_count: number;
 	topics: { topic: string; lag: Int64 | null }[];
+	backlog?: Backlog;
 }
 
 export interface Member {
@@ -38,6 +55,7 @@ export interface Position {
 	end_offset: Int64 | null;
 	lag: Int64 | null;
 	client: string | null;
+	backlog?: Backlog;
 	queue?: { available: Int64; in_flight: Int64; waiting: Int64; dead: Int64; oldest_ms: number | null };
 }
 

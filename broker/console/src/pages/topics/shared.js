@@ -9,6 +9,7 @@ import { Badge, Card, format, html, link, NameLink, Notice, Table, TextField } f
 const HEALTH = {
 	healthy: ["good", "Healthy"],
 	"under-replicated": ["warn", "Under-replicated"],
+	"plugin-halted": ["bad", "Plugin halted"],
 	"under-min-isr": ["bad", "Too few in sync"],
 	offline: ["bad", "Offline"],
 };

@@ -31,6 +31,7 @@ import {
 	withQuery,
 } from "../../ui.js";
 import { GroupList } from "../groups/list.js";
+import { OpenTransactions } from "../transactions/open.js";
 import { AddPartitions, deleteTopic, EditConfig, TrimTopic } from "./changes.js";
 import { Configs } from "./configs.js";
 import { Keys } from "./keys.js";
@@ -155,7 +156,7 @@ function Details({ detail, may }) {
 		seesConfigs &&
 			summary.kind !== "internal" && { id: "file", title: "File", view: () => html`<${Files} name=${name} />` },
 	];
-	return html`<${Unanswered} nodes=${detail.unanswered} /><${Tabs} tabs=${tabs} />`;
+	return html`<${Unanswered} nodes=${detail.unanswered} /><${OpenTransactions} topic=${name} /><${Tabs} tabs=${tabs} />`;
 }
 
 /** @param {TopicDetail} detail */

@@ -1,7 +1,7 @@
 import type { Int64 } from "../../types.js";
 import type { GroupSummary } from "../groups/types.js";
 
-export type Health = "healthy" | "under-replicated" | "under-min-isr" | "offline";
+export type Health = "healthy" | "under-replicated" | "plugin-halted" | "under-min-isr" | "offline";
 
 export interface TopicSummary {
 	name: string;
