@@ -55,7 +55,11 @@ await post(
 );
 for (const topic of ["avro", "proto"]) await post(topic, 0, [`{"id":${BIG}}`, '{"id":9007199254740992}']);
 await post("people", 0, ['{"name": "Anna M\\u00fcller"}', '{"name": "a > b"}']);
-await produce("people", { key: { text: "=1+1" }, value: { text: "-5" }, headers: [{ name: "by", value: { text: "ANNA MÜLLER" } }] });
+await produce("people", {
+	key: { text: "=1+1" },
+	value: { text: "-5" },
+	headers: [{ name: "by", value: { text: "ANNA MÜLLER" } }],
+});
 const LARGE = JSON.stringify({ digits: "0123 56789".repeat(5000) });
 await produce("odd", {
 	key: { text: HOSTILE },

@@ -39,7 +39,9 @@ export function stringifyJson(value) {
 
 /** Spells out the escapes of JSON that stand for letters, such as `\u00fc`. The meaning stays. @param {string} json */
 export const readableJson = (json) =>
-	json.replace(/(?:\\u[\da-fA-F]{4})+|\\./g, (it) => (it.length > 2 ? JSON.stringify(JSON.parse(`"${it}"`)).slice(1, -1) : it));
+	json.replace(/(?:\\u[\da-fA-F]{4})+|\\./g, (it) =>
+		it.length > 2 ? JSON.stringify(JSON.parse(`"${it}"`)).slice(1, -1) : it,
+	);
 
 /** @typedef {{kind: "key" | "string" | "number" | "word" | "mark", text: string}} Token */
 

@@ -84,7 +84,10 @@ export function useLocalList(source, textOf) {
 	const { search, sort, offset } = usePaging();
 	const query = Array.isArray(source) ? { data: source, error: undefined, loading: false, reload() {} } : source;
 	const found = query.data?.filter((row) => textOf(row).toLowerCase().includes(search.toLowerCase()));
-	return { ...query, data: found && { rows: sort ? found : found.slice(offset, offset + PAGE_SIZE), total: found.length } };
+	return {
+		...query,
+		data: found && { rows: sort ? found : found.slice(offset, offset + PAGE_SIZE), total: found.length },
+	};
 }
 
 /** Rows without a value come last. @template T @param {T[]} rows @param {(Column<T> | false)[]} columns @param {string} sort */

@@ -15,7 +15,8 @@ function jsonOf({ encoding, text, truncated }) {
 }
 
 /** @param {StoredRecord} record */
-const headersOf = ({ headers }) => `[${headers.map((it) => `{"key":${JSON.stringify(it.name)},"value":${jsonOf(it.value)}}`)}]`;
+const headersOf = ({ headers }) =>
+	`[${headers.map((it) => `{"key":${JSON.stringify(it.name)},"value":${jsonOf(it.value)}}`)}]`;
 
 /** @param {StoredRecord} record */
 const isCut = ({ key, value, headers, header_count }) =>
@@ -28,7 +29,8 @@ function cell(text) {
 }
 
 /** @param {Payload} payload */
-const textOf = (payload) => (/^(null|text)$/.test(payload.encoding) || payload.truncated ? payload.text : jsonOf(payload));
+const textOf = (payload) =>
+	/^(null|text)$/.test(payload.encoding) || payload.truncated ? payload.text : jsonOf(payload);
 
 /** @param {StoredRecord[]} records */
 function asJson(records) {
@@ -62,7 +64,8 @@ async function collect(url, signal) {
 		cursor = page.next;
 		if (!page.complete && records.length < MOST_RECORDS && size < MOST_TEXT) continue;
 		if (skipped > 0) toast(`${format.plural(skipped, "record")} could not be read or checked.`, "warn");
-		if (!page.complete) toast(`The file ends after ${format.count(records.length)} records. Use millrace consume for more.`, "warn");
+		if (!page.complete)
+			toast(`The file ends after ${format.count(records.length)} records. Use millrace consume for more.`, "warn");
 		return records;
 	}
 }

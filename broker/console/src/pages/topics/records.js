@@ -61,9 +61,11 @@ const DECODERS = Object.entries({
 });
 const FIRST_PAGE = { cursor: null, order: null };
 /** A condition begins with a path and a comparison. Everything else is a text. */
-const CONDITION = /^(\(\s*|not\b\s*)*([\w$.-]|\\.|[^\s -~])+(\s*(==|!=|[<>])|\s+(=|in\s*[[$]|exists\b|(contains|\w+s-with)\s*['"]))/;
+const CONDITION =
+	/^(\(\s*|not\b\s*)*([\w$.-]|\\.|[^\s -~])+(\s*(==|!=|[<>])|\s+(=|in\s*[[$]|exists\b|(contains|\w+s-with)\s*['"]))/;
 const EXAMPLES = {
-	"Anna Müller": "Text in the key, the value or a header, in any letter case. Put it in quotes if it looks like a condition",
+	"Anna Müller":
+		"Text in the key, the value or a header, in any letter case. Put it in quotes if it looks like a condition",
 	"amount > 100 and city == 'Oslo'": "Fields of JSON, Avro or Protobuf, with == != < <= > >= and, or, not",
 	"customer.tier in ['gold', 'silver']": "A path into objects and arrays; one of several values",
 	"$value contains 'timeout'": "Exactly this text in the value; also starts-with and ends-with",
