@@ -115,7 +115,8 @@ await run({
 		});
 		await tab.page
 			.getByRole("img", { name: /Out: 9 KiB\/s now/ })
-			.locator("canvas")
+			.locator("path.line")
+			.last()
 			.waitFor();
 		await tab.click("Line 2");
 		assert.equal(
