@@ -116,7 +116,7 @@ await run({
 		await tab.page
 			.getByRole("img", { name: /Out: 9 KiB\/s now/ })
 			.locator("path.line")
-			.last()
+			.first()
 			.waitFor();
 		await tab.click("Line 2");
 		assert.equal(
