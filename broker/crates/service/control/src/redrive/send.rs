@@ -97,9 +97,11 @@ impl Dispatcher<'_> {
         let by_topics = self.io.produce(&mut self.producer, batches.close()?).await?.into_iter();
         refused.extend(by_topics.filter_map(|it| Some((usize::try_from(it.index).ok()?, it.reason))));
 
-        self.reopen(&reopened, &mut refused).await?;
-        let again = Vec::from_iter(refused.keys().filter_map(|at| dead_letters.get(*at)).map(|(_, it)| it.clone()));
-        self.append_again(topic, partition, again).await?;
+        // An abort does not take back what a queue has got, so the queues come as late as possible.
+        self.append_again(topic, partition, &dead_letters, &refused).await?;
+        let by_queues = self.reopen(&reopened).await?;
+        self.append_again(topic, partition, &dead_letters, &by_queues).await?;
+        refused.extend(by_queues);
 
         if planned.chosen.is_none() {
             progress.pass(from..next);
@@ -183,9 +185,9 @@ impl Dispatcher<'_> {
     /// Makes records available in their queues, each of which takes all or none. Fails if no queue takes any.
     ///
     /// Otherwise the progress must move, or the next redrive would repeat the records that are available now. So the
-    /// records of the other queues are added to `refused`.
-    async fn reopen(&mut self, reopened: &Reopened, refused: &mut BTreeMap<usize, String>) -> Result<(), RedriveError> {
-        let (mut requests, mut failures) = (Vec::new(), Vec::new());
+    /// records of the other queues are returned as refused, each with its position and the reason.
+    async fn reopen(&mut self, reopened: &Reopened) -> Result<BTreeMap<usize, String>, RedriveError> {
+        let (mut requests, mut failures, mut refused) = (Vec::new(), Vec::new(), BTreeMap::new());
         let now = Instant::now();
         for (key, (_, offsets)) in reopened {
             // If the only queue fails, the whole redrive is tried again.
@@ -204,7 +206,7 @@ impl Dispatcher<'_> {
             self.refusing.insert(key.clone());
             refused.extend(positions.iter().map(|position| (*position, error.to_string())));
         }
-        Ok(())
+        Ok(refused)
     }
 
     /// Appends the dead letters of records that are refused again to their partition.
@@ -212,13 +214,18 @@ impl Dispatcher<'_> {
         &mut self,
         topic: &Topic,
         partition: PartitionId,
-        dead_letters: Vec<OwnedRecord>,
+        dead_letters: &[(Offset, OwnedRecord)],
+        refused: &BTreeMap<usize, String>,
     ) -> Result<(), RedriveError> {
+        if refused.is_empty() {
+            return Ok(());
+        }
         let settings = TopicSettings::of(topic, &self.io.broker_keys(&self.io.cluster.image()))?;
         let timestamps = Timestamps::of(&settings, self.io.clock.now());
         let (output, mut again) = (self.output(&topic.name)?, Batches::new(Compression::Lz4));
-        for dead_letter in dead_letters {
-            timestamps.renew(dead_letter).lend(|it| again.append(&output, (partition, RoutePartition::Same), it, 0))?;
+        for (_, dead_letter) in refused.keys().filter_map(|position| dead_letters.get(*position)) {
+            let renewed = timestamps.renew(dead_letter.clone());
+            renewed.lend(|it| again.append(&output, (partition, RoutePartition::Same), it, 0))?;
         }
         let refused = self.io.produce(&mut self.producer, again.close()?).await?.into_iter().next();
         refused.map_or(Ok(()), |refused| Err(RedriveError::DeadLetterRefused(refused.reason)))
