@@ -95,6 +95,8 @@ fn a_sink_that_has_failed_shows_its_error_and_its_lag_and_skips_the_record() {
     succeeds(&broker, &["stop", "out"]);
     has(&fails(&broker, &["offsets", "out", "--set", "words/9=1"]), "there is no partition 9 of words");
     has(&succeeds(&broker, &["offsets", "out", "--set", "words/0=1"]), "words/0 1\n");
+    let waiting = "2 records are waiting, the oldest for ";
+    until(|| succeeds(&broker, &["status", "out"]), |it| it.contains(waiting) && it.contains("the reader is paused"));
     succeeds(&broker, &["resume", "out"]);
     // The sink also wrote them in the call that failed, but its position did not advance.
     assert_eq!(target.values(4), ["a", "b", "a", "b"]);

@@ -135,7 +135,7 @@ pub(super) fn of_topic(connection: &KafkaConnection, topic: &str) -> Option<Vec<
 }
 
 /// Returns true for the short transactions in which plugins and connectors write all the time.
-fn is_routine(open: &OpenTransaction) -> bool {
+pub(super) fn is_routine(open: &OpenTransaction) -> bool {
     let is_young = open.age_ms.is_some_and(|ms| Duration::from_millis(ms.unsigned_abs()) < STANDSTILL);
     is_young && open.id.as_deref().is_some_and(is_plugin_transaction)
 }

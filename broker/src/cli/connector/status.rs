@@ -6,7 +6,8 @@ use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint, cell, joined, printable};
 use crate::cli::remote::{DIFFERS, or_dash};
 use millrace_api::connect::ConnectorInfo;
-use millrace_api::{StatusAnswer, TopicInfo};
+use millrace_api::{Backlog, GroupPosition, StatusAnswer, TopicInfo};
+use millrace_config::client::path_segment;
 use millrace_config::suggest::did_you_mean;
 use millrace_connector_config::{CLASS, ConnectorSettings, Topics};
 use millrace_metadata::{ConnectorKind, RunState, THROTTLED};
@@ -58,6 +59,8 @@ struct Description {
     plugin: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     positions: Option<Vec<PartitionLag>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backlog: Option<Backlog>,
 }
 
 impl RunStatus {
@@ -98,7 +101,7 @@ impl Description {
         for run in status.tasks.iter_mut().chain([&mut status.connector]) {
             run.node = cluster.brokers.iter().find(|it| Some(&it.address) == run.worker_id.as_ref()).map(|it| it.id);
         }
-        Self { status, plugin: info.config.get(CLASS).cloned().unwrap_or_default(), positions: None }
+        Self { status, plugin: info.config.get(CLASS).cloned().unwrap_or_default(), positions: None, backlog: None }
     }
 }
 
@@ -154,6 +157,7 @@ pub(super) fn show(name: &str, connection: &KafkaConnection, output: &mut Output
         let lags = lags(&connector, &info, connection, output);
         description.positions =
             lags.map_err(|error| output.note(format!("note: the lag is unknown: {}", error.error))).ok();
+        description.backlog = backlog(&connector);
     }
     if connection.http.json {
         output.json(&description)?;
@@ -174,7 +178,7 @@ pub(super) fn advice(connector: &RemoteConnector<'_>) -> String {
     format!("apply a corrected config, or remove the cause and run {}", connector.command("restart NAME --failed"))
 }
 
-fn print(Description { status, plugin, positions }: &Description, output: &mut Output) {
+fn print(Description { status, plugin, positions, backlog }: &Description, output: &mut Output) {
     let (name, state) = (output.paint(Paint::Bold, printable(&status.name)), painted(status.state(), output));
     let owner = status.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
     output.line(format!("{name}  {state}, {} {}{owner}\n", word(status.kind), printable(plugin)));
@@ -191,6 +195,9 @@ fn print(Description { status, plugin, positions }: &Description, output: &mut O
         output.line("");
         output.table(&["topic", "partition", "committed", "end", "lag"], positions.iter().map(row));
     }
+    if let Some(backlog) = backlog.as_ref().filter(|it| it.records > 0) {
+        output.line(format!("\n{}", printable(&backlog.to_string())));
+    }
     for (run, trace) in status.runs().filter_map(|run| Some((run, run.trace.as_ref()?))) {
         let (paint, what, trace) = match trace.strip_prefix(THROTTLED) {
             _ if run.state == RunState::Failed => (Paint::Red, "has failed", trace.as_str()),
@@ -200,6 +207,14 @@ fn print(Description { status, plugin, positions }: &Description, output: &mut O
         output.line(output.paint(paint, format!("\n{} {what}:", run.subject())));
         trace.lines().for_each(|line| output.line(format!("  {}", printable(line))));
     }
+}
+
+/// Returns what waits for a sink, unless it has no offsets, the caller may not describe its group, or a broker has not answered.
+fn backlog(connector: &RemoteConnector<'_>) -> Option<Backlog> {
+    let path = format!("/v1/groups/connect-{}/positions", path_segment(connector.name));
+    let positions: Vec<GroupPosition> = connector.client.get(&path).ok()?;
+    let all: Vec<Backlog> = positions.into_iter().map(|it| it.backlog).collect::<Option<_>>()?;
+    (!all.is_empty()).then(|| Backlog::sum(&all))
 }
 
 /// Returns the progress in each partition that a sink reads, and notes the topics that it waits for.

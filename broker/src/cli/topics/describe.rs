@@ -31,7 +31,7 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
         let (first, ends) = (first.unwrap_or_default(), ends.unwrap_or_default());
         let offset = |of: &BTreeMap<i32, Offset>, index: i32| of.get(&index).map(|offset| offset.get());
         let ids = |nodes: &[BrokerId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-        let open = transactions::of_topic(&options.connection, name).unwrap_or_default();
+        let mut open = transactions::of_topic(&options.connection, name).unwrap_or_default();
         if http.json {
             let partition = |one: &MetadataResponsePartition| {
                 json!({
@@ -56,6 +56,7 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
             vec![index.to_string(), one.leader_id.0.to_string(), replicas, in_sync, first, end]
         });
         output.table(&["partition", "leader", "replicas", "in sync", "first offset", "end offset"], rows);
+        open.retain(|it| !transactions::is_routine(it));
         transactions::note(&open, output);
         Ok(())
     })
