@@ -116,6 +116,18 @@ fn queues_and_plugins_have_the_same_account_and_a_halted_plugin_makes_its_topic_
 }
 
 #[test]
+fn the_rate_of_a_plugin_is_named() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    apply(&broker, &[("in", &format!("{HALTING}rate = 1\n")), ("out", "")]);
+    done(&broker, &["produce", "in"], &"{\"id\":1}\n".repeat(500));
+    let rate = json!([{"reason": "rate", "per_second": 1}]);
+    await_backlog(&broker, "millrace-follow%2Fin%2Fvalidate-json", |it| it["holds"] == rate);
+}
+
+#[test]
 fn a_caller_that_may_not_describe_a_transaction_learns_only_that_there_is_one() {
     if skipped_on_kafka("it has no HTTP port") {
         return;

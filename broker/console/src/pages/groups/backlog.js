@@ -14,6 +14,7 @@ const REASONS = {
 	"queue-full": "Queue is full",
 	halted: "Halted",
 	quota: "Quota",
+	rate: "Rate limit",
 };
 
 /** @param {Backlog} [backlog] */
@@ -49,6 +50,7 @@ export const HOLDS_COLUMN = {
 /** @param {Hold} hold */
 function explain(hold) {
 	if (hold.reason === "quota") return `A quota slows down the client ${hold.client}.`;
+	if (hold.reason === "rate") return `The plugin's rate limits it to ${hold.per_second} per second in each partition.`;
 	if (hold.reason === "halted") return `A step has stopped. The overview lists the cause as ${hold.problem}.`;
 	if (hold.reason === "queue-full") return "The queue is full of records that are not acknowledged or not due.";
 	if (hold.reason === "paused") return "Records wait, and the reader is paused.";

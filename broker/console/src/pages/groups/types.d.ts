@@ -8,7 +8,8 @@ export type Hold =
 	| { reason: "open-transaction"; transaction: OpenTransaction }
 	| { reason: "queue-full" }
 	| { reason: "halted"; problem: string }
-	| { reason: "quota"; client: string };
+	| { reason: "quota"; client: string }
+	| { reason: "rate"; per_second: number };
 
 export interface Backlog {
 	records: Int64;

@@ -84,6 +84,11 @@ pub enum Hold {
         /// Its client id.
         client: String,
     },
+    /// The `rate` of the plugin slows it down.
+    Rate {
+        /// The most offsets that it reads in a second from each partition.
+        per_second: u32,
+    },
 }
 
 impl Hold {
@@ -96,6 +101,7 @@ impl Hold {
             Self::QueueFull => "queue-full",
             Self::Halted { .. } => "halted",
             Self::Quota { .. } => "quota",
+            Self::Rate { .. } => "rate",
         }
     }
 }
@@ -109,6 +115,9 @@ impl fmt::Display for Hold {
             Self::QueueFull => f.write_str("the queue is full of records that are not acknowledged or not due"),
             Self::Halted { problem } => write!(f, "a step has stopped, and is listed as the problem {problem}"),
             Self::Quota { client } => write!(f, "a quota slows down the client {client:?}"),
+            Self::Rate { per_second } => {
+                write!(f, "the plugin's `rate` limits it to {per_second} per second in each partition")
+            }
         }
     }
 }

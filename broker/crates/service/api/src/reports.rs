@@ -32,6 +32,8 @@ pub struct ReportRequest {
     pub group: Option<String>,
     /// Whether groups have [`GroupReport::consumers`], and the report has [`Report::throttled`].
     pub consumers: bool,
+    /// Whether the node may take seconds to count its queues, because no client waits for the report.
+    pub is_patient: bool,
     /// Whether it has [`Report::problems`].
     pub problems: bool,
     /// The queries of [`Report::backlogs`].
@@ -176,7 +178,7 @@ pub struct TopicOffsetsReport {
     pub lag: Option<u64>,
     /// The number of records that a share group has given up.
     pub dead: u64,
-    /// The partitions that a share group has begun to read, in their order.
+    /// The partitions that a share group has begun to read, in the order of `offsets`.
     #[serde(default)]
     pub queues: Vec<QueueReport>,
 }

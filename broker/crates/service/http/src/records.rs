@@ -60,9 +60,10 @@ async fn list(call: Call) -> Answer {
         let (pages, slot) = control.records.stream_records(&call.caller, call.name(), &query).await?;
         return Ok(events::response(pages, slot, call.lasting(), KeptCredentials::of(&call)?));
     }
-    let page = control.records.read_records(&call.caller, call.name(), &query);
-    let (page, open) = futures::future::join(page, control.transactions.of_topic(&call.caller, call.name())).await;
-    held_json(&call, &RecordsAnswer { open_transactions: open.unwrap_or_default(), ..page? })
+    let page = control.records.read_records(&call.caller, call.name(), &query).await?;
+    // This comes second, so that a refused read is audited once, and asks no other node.
+    let open = control.transactions.of_topic(&call.caller, call.name()).await;
+    held_json(&call, &RecordsAnswer { open_transactions: open.unwrap_or_default(), ..page })
 }
 
 async fn record(call: Call) -> Answer {

@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - A request has a limit on its time and its bytes. Its searches take turns, so a long one does not starve the others.
+//! - Readers that stand still have their turns first. Those that move need a new search each time, and can use up any limit.
 //! - A search continues where an earlier one for the same offset has ended, so a reader that stands still costs nothing after the first time.
 
 use bytes::Bytes;
@@ -68,6 +69,8 @@ struct Search {
     readable_end: Offset,
     high_watermark: Offset,
     progress: SearchProgress,
+    /// True if no earlier request has had this query.
+    is_new: bool,
     /// True if the next batch cannot be read, or the view halts at it.
     is_blocked: bool,
 }
@@ -81,10 +84,14 @@ impl Search {
         let SearchProgress { end, records, oldest, .. } = self.progress;
         let unread = self.high_watermark.since(end).max(0).unsigned_abs();
         let is_held = records == 0 && end >= self.readable_end && self.readable_end < self.high_watermark;
+        // Without a turn, the lag in a topic counts as waiting. Otherwise slow readers would be missed on a busy node.
+        let is_doubtful = self.view.is_some() || end.get() > self.key.0.offset;
+        // The first record can be a hidden one, whose time nobody may learn through the view.
+        let oldest = oldest.filter(|_| !self.lacks_caller);
         BacklogReport {
             records: records.saturating_add(unread),
             exact: unread == 0 && !(self.lacks_caller && records > 0),
-            is_undecided: records == 0 && !self.is_done(),
+            is_undecided: records == 0 && !self.is_done() && is_doubtful,
             oldest_ms: oldest.filter(|it| it.get() >= 0).map(|it| now.since(it).max(0)),
             transaction_at: is_held.then_some(self.readable_end.get()),
         }
@@ -100,9 +107,10 @@ impl BacklogCounter {
     pub(super) async fn count(&self, image: &Image, queries: &[BacklogQuery]) -> Vec<Option<BacklogReport>> {
         let mut searches: Vec<_> = queries.iter().map(|query| self.begin(image, query)).collect();
         let (until, mut bytes, mut read_bytes) = (Instant::now() + BUDGET.0, 0, READ_BYTES.0);
-        'turns: while searches.iter().flatten().any(|search| !search.is_done()) {
-            for search in &mut searches {
-                let Some(search) = search.as_mut().filter(|search| !search.is_done()) else { continue };
+        let mut open: Vec<&mut Search> = searches.iter_mut().flatten().filter(|search| !search.is_done()).collect();
+        open.sort_by_key(|search| search.is_new);
+        'turns: while !open.is_empty() {
+            for search in &mut open {
                 if bytes >= BUDGET.1 || Instant::now() >= until {
                     break 'turns;
                 }
@@ -111,6 +119,7 @@ impl BacklogCounter {
                 bytes += timeout_at(until, self.read_on(search, most, until)).await.unwrap_or(0).max(1 << 10);
                 tokio::task::yield_now().await;
             }
+            open.retain(|search| !search.is_done());
             read_bytes = READ_BYTES.1;
         }
         Vec::from_iter(searches.into_iter().map(|search| self.end(search?)))
@@ -131,9 +140,20 @@ impl BacklogCounter {
         let query = BacklogQuery { offset: start.get(), ..query.clone() };
         let key = (query, source.leader_epoch(), view.as_ref().map(|view| view.generation));
         let first = SearchProgress { end: start, records: 0, oldest: None, counted_reads: 0 };
-        let progress = lock(&self.remembered).get(&key).copied().unwrap_or(first);
-        let is_blocked = false;
-        Some(Search { key, source, view, lacks_caller, caller, readable_end, high_watermark, progress, is_blocked })
+        let known = lock(&self.remembered).get(&key).copied();
+        let (progress, is_new, is_blocked) = (known.unwrap_or(first), known.is_none(), false);
+        Some(Search {
+            key,
+            source,
+            view,
+            lacks_caller,
+            caller,
+            readable_end,
+            high_watermark,
+            progress,
+            is_new,
+            is_blocked,
+        })
     }
 
     fn end(&self, search: Search) -> Option<BacklogReport> {

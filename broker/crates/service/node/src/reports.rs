@@ -31,6 +31,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The time for which a report waits for disks, and for the leaders that count the records of share groups.
 const WAITING: Duration = Duration::from_millis(400);
+/// The same for the watch of the readers, which must also reach the last of thousands of queues.
+const PATIENT_WAITING: Duration = Duration::from_secs(4);
 /// The number of topics after which other tasks get their turn.
 const TOPICS_AT_ONCE: usize = 100;
 /// The most open transactions of a partition that are reported. They are the oldest ones.
@@ -178,7 +180,7 @@ impl NodeReporter {
         let listed = self.node.groups.list(Vec::new(), Vec::new()).await;
         let mut listed = listed.map_err(|error| format!("it cannot list its groups: {error}"))?;
         listed.retain(|it| request.group.as_deref().is_none_or(|name| name == &*it.group));
-        let until = Instant::now() + WAITING;
+        let until = Instant::now() + if request.is_patient { PATIENT_WAITING } else { WAITING };
         let mut groups = a_few_at_a_time(listed.into_iter().map(|listed| self.group(listed, until))).await;
         if request.consumers {
             for group in &mut groups {

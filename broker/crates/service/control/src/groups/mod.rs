@@ -125,7 +125,9 @@ impl GroupService {
         let ends = read::add_ends(&client, &mut page.entries, &partitions, REPORT_LIMIT);
         let (_, accounts) = join(ends, required(&self.stats)?.take_accounts(AccountScope::Group(name))).await;
         for position in &mut page.entries {
-            let account = accounts.of(name, &position.topic).iter().find(|it| it.partition == position.partition);
+            let all = accounts.of(name, &position.topic);
+            let account =
+                all.binary_search_by_key(&position.partition, |it| it.partition).ok().and_then(|at| all.get(at));
             position.backlog = account.map(|it| self.guard.visible_backlog(caller, it.backlog.clone()));
         }
         Ok(page)

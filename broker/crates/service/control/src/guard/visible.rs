@@ -111,7 +111,8 @@ impl Guard {
                 WITHHELD.clone_into(&mut problem.cause);
             }
             // These causes can name a transaction and its client, and their subject can be a topic. The details follow a colon.
-            if !sees_all && [Code::TransactionOpen, Code::LagGrowing].iter().any(|it| it.name() == problem.code) {
+            let naming = [Code::TransactionOpen, Code::ReaderStalled, Code::LagGrowing].map(Code::name);
+            if !sees_all && naming.contains(&problem.code.as_str()) {
                 let general = problem.cause.split(':').next().unwrap_or_default().len();
                 problem.cause.truncate(general);
             }

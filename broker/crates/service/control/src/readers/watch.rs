@@ -4,7 +4,7 @@
 use super::ReaderService;
 use super::progress::{ReaderProgress, ReaderTrouble};
 use crate::groups::read;
-use crate::stats::{AccountScope, ClusterStats, brokers, is_sink_of, kind_of, owner_of_group};
+use crate::stats::{AccountScope, ClusterStats, brokers, is_sink_of, kind_of, owner_of_group, step_of_group};
 use millrace_api::reports::GroupReport;
 use millrace_api::{Backlog, GroupOwner, Hold, ReaderKind};
 use millrace_metadata::Image;
@@ -134,10 +134,11 @@ async fn expected_to_read(
 fn describe(image: &Image, group: &GroupReport, topic: &str, backlog: &Backlog) -> Option<(String, String)> {
     let (name, is_paused) = (&group.group.name, backlog.holds.contains(&Hold::Paused));
     let (subject, next_step) = match owner_of_group(image, name) {
-        Some(GroupOwner::Plugin { topic, name }) => {
-            let chain = image.topic(&topic)?.chain_of(&name);
+        Some(GroupOwner::Plugin { .. }) => {
+            let (owner, name) = step_of_group(image, name)?;
+            let (topic, chain) = (&owner.name, owner.chain_of(name));
             let with_state = chain.iter().find(|step| step.follow.as_ref().is_some_and(|it| it.state_bytes.is_some()));
-            if !with_state.or(chain.last())?.is_step(&name) {
+            if !with_state.or(chain.last())?.is_step(name) {
                 return None;
             }
             let next_step = match is_paused {

@@ -8,7 +8,7 @@
 //! is not asked in the later ones.
 
 use super::groups::GroupStats;
-use super::{ClusterStats, answering, brokers, count, merged, owner_of_group};
+use super::{ClusterStats, answering, brokers, count, merged, owner_of_group, step_of_group};
 use crate::groups::read::lag_in;
 use futures::future::join_all;
 use millrace_api::reports::{
@@ -60,7 +60,7 @@ pub(crate) struct Accounts {
 }
 
 impl Accounts {
-    /// Returns the accounts of a group in the partitions of a topic.
+    /// Returns the accounts of a group in the partitions of a topic, in their order.
     pub fn of(&self, group: &str, topic: &str) -> &[PartitionAccount] {
         self.partitions.get(group).and_then(|topics| topics.get(topic)).map_or(&[], Vec::as_slice)
     }
@@ -118,7 +118,8 @@ impl ClusterStats {
             AccountScope::Group(name) => (brokers(&image), Some(name.to_owned())),
             AccountScope::Coordinated => (BTreeSet::from([self.cluster.node_id()]), None),
         };
-        let request = ReportRequest { groups: true, consumers: true, group, ..ReportRequest::default() };
+        let is_patient = matches!(scope, AccountScope::Coordinated);
+        let request = ReportRequest { groups: true, consumers: true, group, is_patient, ..ReportRequest::default() };
         let mut groups = self.take_groups(&image, coordinators, request).await;
         let positions = positions(&image, &groups);
         let (facts, silent) = self.ask_leaders(&positions).await;
@@ -127,11 +128,15 @@ impl ClusterStats {
         if facts.values().any(|leader| leader.backlogs.values().any(|it| it.transaction_at.is_some())) {
             open = self.transactions(answering(&image, &unanswered)).await.by_partition();
         }
-        let (none, mut partitions) = (LeaderFacts::default(), BTreeMap::<String, BTreeMap<String, Vec<_>>>::new());
+        let (none, mut partitions) =
+            (LeaderFacts::default(), BTreeMap::<String, BTreeMap<String, Vec<PartitionAccount>>>::new());
         for position in positions {
             let account = position.account(&image, facts.get(&position.leader).unwrap_or(&none), &open);
             let topics = partitions.entry(position.group.group.name.clone()).or_default();
             topics.entry(position.topic.name.clone()).or_default().push(account);
+        }
+        for accounts in partitions.values_mut().flat_map(BTreeMap::values_mut) {
+            accounts.sort_by_key(|it| it.partition);
         }
         groups.unanswered = unanswered;
         Accounts { groups, partitions }
@@ -169,7 +174,9 @@ fn positions<'a>(image: &'a Image, groups: &'a GroupStats) -> Vec<ReaderPosition
     let mut all = Vec::new();
     for group in groups.by_name.values() {
         for committed in &group.topics {
-            all.extend(committed.offsets.iter().filter_map(|at| position(image, groups, (group, committed), *at)));
+            for (index, at) in committed.offsets.iter().enumerate() {
+                all.extend(position(image, groups, (group, committed), *at, committed.queues.get(index).copied()));
+            }
         }
     }
     all
@@ -180,11 +187,11 @@ fn position<'a>(
     groups: &GroupStats,
     (group, committed): (&'a GroupReport, &TopicOffsetsReport),
     (partition, offset): (i32, i64),
+    queue: Option<QueueReport>,
 ) -> Option<ReaderPosition<'a>> {
     let topic: &Topic = image.topic(&committed.topic)?;
     let source = image.source(topic);
     let offsets = groups.ends.get(&source.id)?.get(&partition)?;
-    let queue = committed.queues.iter().find(|it| it.partition == partition).copied();
     let consumer = group.consumers.last().filter(|_| topic.view_of.is_some()).and_then(|it| it.identity.clone());
     let query = BacklogQuery {
         topic: topic.id,
@@ -233,12 +240,15 @@ impl ReaderPosition<'_> {
     fn holds(&self, image: &Image, facts: &LeaderFacts) -> Vec<Hold> {
         let (name, topic, mut holds) = (&self.group.group.name, &self.topic.name, Vec::new());
         let mut subjects = Vec::from_iter(self.topic.view_of.map(|_| format!("topic {topic}")));
+        let mut rate = None;
         match owner_of_group(image, name) {
-            Some(GroupOwner::Plugin { topic, name }) => {
-                if let Some(owner) = image.topic(&topic) {
-                    holds.extend(owner.control(&name).paused.then_some(Hold::Paused));
-                    let steps = owner.chain_of(&name).into_iter().filter_map(|step| step.follow.as_ref());
-                    subjects.extend(steps.map(|step| format!("topic {topic}, plugin {}", step.name)));
+            Some(GroupOwner::Plugin { .. }) => {
+                if let Some((owner, step)) = step_of_group(image, name) {
+                    holds.extend(owner.control(step).paused.then_some(Hold::Paused));
+                    let steps = Vec::from_iter(owner.chain_of(step).into_iter().filter_map(|it| it.follow.as_ref()));
+                    subjects.extend(steps.iter().map(|it| format!("topic {}, plugin {}", owner.name, it.name)));
+                    // A rate holds a plugin back if it needs more than a second for its lag.
+                    rate = steps.iter().filter_map(|it| it.rate).min().filter(|it| self.lag > i64::from(*it));
                 }
             }
             Some(GroupOwner::Connector { name }) => {
@@ -256,6 +266,9 @@ impl ReaderPosition<'_> {
         }
         let problem = subjects.iter().find_map(|subject| facts.problems.get(subject));
         holds.extend(problem.map(|code| Hold::Halted { problem: code.clone() }));
+        if holds.is_empty() {
+            holds.extend(rate.map(|per_second| Hold::Rate { per_second }));
+        }
         let is_throttled =
             |own: &&ConsumerReport| facts.throttled.iter().any(|it| it.id == own.id && it.principal == own.principal);
         holds.extend(self.group.consumers.iter().find(is_throttled).map(|it| Hold::Quota { client: it.id.clone() }));

@@ -5,7 +5,7 @@ use super::{ClusterStats, Reports, answering, brokers, count, merged};
 use crate::groups::read::lag_in;
 use millrace_api::reports::{GroupReport, ReportRequest, TopicOffsetsReport};
 use millrace_api::{GroupOwner, UnansweredBroker};
-use millrace_metadata::{Image, redrive_group};
+use millrace_metadata::{Image, Topic, redrive_group};
 use millrace_model::{NodeId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -87,13 +87,25 @@ fn lag(image: &Image, committed: &TopicOffsetsReport, ends: &Ends) -> Option<u64
     })
 }
 
+/// The groups of plugins and of redrives have a topic after their first slash.
+fn topic_of_group<'a>(image: &'a Image, group: &str) -> Option<&'a Arc<Topic>> {
+    image.topic(group.split('/').nth(1)?)
+}
+
+/// Returns the topic and the name of the step that keeps its offsets in a group. Unlike [`owner_of_group`], it returns a feed itself and not
+/// its aggregate, because the problems of a feed have its own name.
+pub(crate) fn step_of_group<'a>(image: &'a Image, group: &str) -> Option<(&'a Topic, &'a str)> {
+    let topic: &Topic = topic_of_group(image, group)?;
+    let (_, follow) = topic.followers().find(|(_, follow)| follow.group(&topic.name) == group)?;
+    Some((topic, follow.name.as_str()))
+}
+
 /// Returns the part of the brokers that keeps its offsets in a group, if there is one.
 pub(crate) fn owner_of_group(image: &Image, group: &str) -> Option<GroupOwner> {
     if let Some(sink) = image.sink_of_group(group) {
         return Some(GroupOwner::Connector { name: sink.name.clone() });
     }
-    // The names of the other two kinds have a topic after their first slash.
-    let topic = image.topic(group.split('/').nth(1)?)?;
+    let topic = topic_of_group(image, group)?;
     if redrive_group(&topic.name) == group {
         return Some(GroupOwner::Redrive { topic: topic.name.clone() });
     }

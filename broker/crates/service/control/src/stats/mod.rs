@@ -13,7 +13,7 @@ mod transactions;
 
 pub(crate) use accounts::{AccountScope, Accounts, PartitionAccount};
 pub(crate) use cache::Cache;
-pub(crate) use groups::{GroupStats, owner_of_group};
+pub(crate) use groups::{GroupStats, owner_of_group, step_of_group};
 pub(crate) use readers::{is_sink_of, kind_of};
 pub(crate) use transactions::{HANGING, Transactions};
 
