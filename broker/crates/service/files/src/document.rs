@@ -306,8 +306,17 @@ impl<'s, 'a> Section<'s, 'a> {
         })
     }
 
+    /// Does the same as [`Self::scalars`] for a table of configs. A duration for a key such as `retention.ms` becomes its number.
+    pub fn configs(&self) -> Vec<(String, Located<String>)> {
+        let mut all = self.scalars();
+        for (name, text) in &mut all {
+            text.value = as_number(name, &text.value);
+        }
+        all
+    }
+
     /// Returns all strings, numbers, booleans and lists of strings in the table, as strings. Values of other types are
-    /// problems. A duration for a key such as `retention.ms` becomes its number.
+    /// problems.
     pub fn scalars(&self) -> Vec<(String, Located<String>)> {
         let mut all = Vec::new();
         for (key, value) in self.table {
@@ -315,7 +324,7 @@ impl<'s, 'a> Section<'s, 'a> {
             let name = key.get_ref().to_string();
             let place = self.document.place(line, self.join(&name));
             match scalar(value.get_ref()) {
-                Some(text) => all.push((name.clone(), Located { value: as_number(&name, &text), place })),
+                Some(text) => all.push((name, Located { value: text, place })),
                 None if value.get_ref().is_table() => {
                     let reason = "expected a value, found a table: a key with dots in it needs quotes around it, as in \
                                   \"retention.ms\" = 1000";

@@ -60,4 +60,12 @@ mod tests {
         let files = parse_all(&[SourceFile { file: "a.toml".to_owned(), text }]).unwrap();
         assert_eq!(files[0].configs()["segment.ms"], "7200000");
     }
+
+    #[test]
+    fn a_variable_of_a_plugin_keeps_its_text() {
+        let text =
+            "[topic]\nname = 'a'\n[[plugin]]\nuse = 'p'\nstage = 'follow'\noutputs = ['b']\nenv.'wait.ms' = '5s'";
+        let files = parse_all(&[SourceFile { file: "a.toml".to_owned(), text: text.to_owned() }]).unwrap();
+        assert_eq!(files[0].plugins[0].grants.env["wait.ms"], "5s");
+    }
 }

@@ -426,7 +426,7 @@ fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
 fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Located<String>>, Vec<Problem>) {
     let mut keys = BTreeMap::new();
     let mut problems = Vec::new();
-    for (name, mut text) in section.scalars() {
+    for (name, mut text) in section.configs() {
         let of_files = ["store.location", "ssl.key.location", "ssl.crl.location", "token.location", "metadata.log.dir"];
         if of_files.iter().any(|end| name.ends_with(end)) && !text.value.trim().is_empty() {
             text.value = base.join(text.value.trim()).display().to_string();

@@ -339,7 +339,7 @@ fn view_of(
 
 fn configs(section: &Section<'_, '_>) -> BTreeMap<String, Located<String>> {
     let mut configs = BTreeMap::new();
-    for (name, text) in section.scalars() {
+    for (name, text) in section.configs() {
         let single = BTreeMap::from([(name.clone(), text.value.clone())]);
         let reason = match (kafka_keys::validate_topic(&single), kafka_keys::topic_key(&name)) {
             (Err(error), _) => Some(hint(&name, &error)),
