@@ -125,7 +125,7 @@ fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>)
         Ok((if host.can_close_windows { stream_time } else { state.record_time() },))
     })?;
     define_function(instance, "undo-record", |host, ()| state(host).map(|mut state| state.undo_record()))?;
-    // These two are called for each record, so they read their arguments in the guest's memory.
+    // Those that are called for each record read their arguments in the guest's memory.
     instance.func_wrap("get", |mut store: StoreContextMut<'_, T>, (key,): (WasmList<u8>,)| {
         let state = shared_state(store.data_mut().as_mut())?;
         let value = state.lock().get(key.as_le_slice(&store))?;
@@ -140,8 +140,12 @@ fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>)
         Ok(state.put(key.as_le_slice(&store), value.as_le_slice(&store), expires)?)
     })?;
     define_function(instance, "delete", |host, (key,): (Vec<u8>,)| Ok(state(host)?.delete(&key)?))?;
-    define_function(instance, "scan", |host, (start, end, limit): (Vec<u8>, Option<Vec<u8>>, u32)| {
-        Ok((state(host)?.scan(&start, end.as_deref(), limit)?,))
+    type Scan = (WasmList<u8>, Option<WasmList<u8>>, u32);
+    instance.func_wrap("scan", |mut store: StoreContextMut<'_, T>, (start, end, limit): Scan| {
+        let state = shared_state(store.data_mut().as_mut())?;
+        let end = end.as_ref().map(|end| end.as_le_slice(&store));
+        let found = state.lock().scan(start.as_le_slice(&store), end, limit)?;
+        Ok((found,))
     })
 }
 

@@ -22,14 +22,15 @@ pub trait Values: Send {
     fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>>;
     /// Calls `visit` with the entries from `start` on, until it returns false.
     fn scan(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()>;
-    /// Returns the key that expires first, with that time.
+    /// Returns a key that expires first, with that time.
     fn first_to_expire(&self) -> io::Result<Option<(i64, Arc<[u8]>)>>;
 }
 
 #[derive(Default)]
 pub(crate) struct InMemory {
     values: OrderedMap<StoredValue>,
-    expiry: BTreeSet<(i64, Arc<[u8]>)>,
+    /// The times at which values expire, with their positions.
+    expiry: BTreeSet<(i64, usize)>,
 }
 
 impl Values for InMemory {
@@ -40,17 +41,23 @@ impl Values for InMemory {
     fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>> {
         let expires = value.as_ref().and_then(|value| value.expires);
         let mut before = None;
-        match value {
-            Some(value) => self.values.update(key, |former| {
+        let position = if let Some(value) = value {
+            self.values.update(key, |former| {
                 before = former;
                 value
-            }),
-            None => before = self.values.remove(key),
+            })
+        } else {
+            let Some((position, former)) = self.values.remove(key) else { return Ok(None) };
+            before = Some(former);
+            position
+        };
+        let expired = before.as_ref().and_then(|before| before.expires);
+        if expired != expires {
+            if let Some(expired) = expired {
+                self.expiry.remove(&(expired, position));
+            }
+            self.expiry.extend(expires.map(|expires| (expires, position)));
         }
-        if let Some(expires) = before.as_ref().and_then(|before| before.expires) {
-            self.expiry.remove(&(expires, Arc::clone(key)));
-        }
-        self.expiry.extend(expires.map(|expires| (expires, Arc::clone(key))));
         Ok(before)
     }
 
@@ -60,6 +67,6 @@ impl Values for InMemory {
     }
 
     fn first_to_expire(&self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
-        Ok(self.expiry.first().cloned())
+        Ok(self.expiry.first().and_then(|&(time, position)| Some((time, Arc::clone(&self.values.at(position)?.0)))))
     }
 }
