@@ -258,11 +258,13 @@ fn encode(
         let record = NewRecord { timestamp: now, key: Some(key), value, headers };
         batches.append(&output, (partition, RoutePartition::Same), record, 0)
     };
+    let (mut name, mut digits) = (ENTRY_PREFIX.to_vec(), itoa::Buffer::new());
     for (key, value) in changes {
-        let expires = value.as_ref().and_then(|value| value.expires).map(|expires| expires.to_string());
-        let header = expires.as_ref().map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));
-        let (key, value) = ([ENTRY_PREFIX, &key].concat(), value.as_ref().map(|value| &*value.bytes));
-        append(&key, value, HeaderSource::Pairs(header.as_slice()))?;
+        let expires = value.as_ref().and_then(|value| value.expires).map(|expires| digits.format(expires));
+        let header = expires.map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));
+        name.truncate(ENTRY_PREFIX.len());
+        name.extend_from_slice(&key);
+        append(&name, value.as_ref().map(|value| &*value.bytes), HeaderSource::Pairs(header.as_slice()))?;
     }
     if let Some(checkpoint) = checkpoint {
         append(CHECKPOINT, Some(&serde_json::to_vec(&checkpoint)?), HeaderSource::None)?;

@@ -254,8 +254,11 @@ impl Merge {
         let Some(batch) = &chunk.records else { return Ok(()) };
         let (header, section, mut open) = (batch.header(), batch.records_section(), None::<Run>);
         self.codec = chunk.codec;
+        // The bytes of the open run in the section, and the end of the current record.
+        let (mut span, mut end) = (0..0, 0);
         for (record, &offset) in Records::new(&section, header.records_count).zip(&chunk.offsets) {
-            let record = record?;
+            let (record, start) = (record?, end);
+            end += record.bytes().len();
             let stamp = Stamp::of(&record).ok_or(FollowError::NoStamp(offset))?;
             let (Stamp { time, partition, topic, .. }, parts) = (stamp, NewRecord::of(header, &record));
             self.latest = self.latest.max(time);
@@ -266,30 +269,34 @@ impl Merge {
                 continue;
             }
             if let Some(run) = open.take_if(|run| (&*run.next.topic, run.next.partition) != (topic, partition)) {
-                self.close(run);
+                self.close(run, section.get(span.clone()).unwrap_or_default());
             }
+            span = if open.is_some() { span.start..end } else { start..end };
             let run = open.get_or_insert_with(|| Run {
                 next: Turn { time, topic: topic.into(), partition, offset },
                 offsets: offset..offset,
                 entries: Vec::new(),
                 bytes: Vec::new(),
             });
-            let bytes = run.bytes.len()..run.bytes.len() + record.bytes().len();
-            run.bytes.extend_from_slice(record.bytes());
+            let bytes = start - span.start..span.len();
             run.entries.push(Entry { time, offset, origin: stamp.offset, timestamp: parts.timestamp, bytes });
             run.offsets.end = offset.next();
         }
-        open.into_iter().for_each(|run| self.close(run));
+        if let Some(run) = open {
+            self.close(run, section.get(span).unwrap_or_default());
+        }
         Ok(())
     }
 
-    fn close(&mut self, mut run: Run) {
+    fn close(&mut self, mut run: Run, bytes: &[u8]) {
         run.entries.sort_unstable_by_key(|entry| Reverse((entry.time, entry.offset)));
         if let Some(first) = run.entries.last() {
             (run.next.time, run.next.offset) = (first.time, first.offset);
         }
         if self.kept > KEPT && self.runs.peek().is_some_and(|first| first.0 < run) {
-            (run.entries, run.bytes) = (Vec::new(), Vec::new());
+            run.entries = Vec::new();
+        } else {
+            run.bytes = bytes.to_vec();
         }
         self.kept += run.bytes.len();
         self.runs.push(Reverse(run));

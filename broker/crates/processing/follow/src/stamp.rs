@@ -16,7 +16,6 @@ use millrace_model::record::{NewRecord, RecordView, Records};
 use millrace_model::{Batch, Offset, PartitionId};
 use millrace_plugins::{ResultOrdering, RoutePartition};
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
-use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
 const HEADER: &[u8] = b"millrace.origin";
@@ -38,7 +37,7 @@ impl<'a> Stamp<'a> {
     }
 
     fn parse(name: &[u8], value: &'a [u8]) -> Option<Self> {
-        let mut words = str::from_utf8(value).ok().filter(|_| name == HEADER)?.split(' ');
+        let mut words = str::from_utf8(value).ok().filter(|_| name == HEADER)?.split_ascii_whitespace();
         let (time, partition) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
         Some(Self { time, partition, offset: words.next()?.parse().ok()?, topic: words.next()? })
     }
@@ -46,20 +45,16 @@ impl<'a> Stamp<'a> {
     /// Calls `write` with a record that has this stamp, too. `text` is a buffer.
     pub fn lend<T>(self, record: NewRecord<'_>, text: &mut String, write: impl FnOnce(NewRecord<'_>) -> T) -> T {
         text.clear();
-        // Writing to a string cannot fail.
-        _ = write!(text, "{self}");
+        for number in [self.time, self.partition.into(), self.offset] {
+            text.extend([itoa::Buffer::new().format(number), " "]);
+        }
+        text.push_str(self.topic);
         let (own, mut all) = ([(HEADER, Some(text.as_bytes()))], record.headers.to_pairs());
         if all.is_empty() {
             return write(NewRecord { headers: HeaderSource::Pairs(&own), ..record });
         }
         all.extend(own);
         write(NewRecord { headers: HeaderSource::Pairs(&all), ..record })
-    }
-}
-
-impl fmt::Display for Stamp<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {} {}", self.time, self.partition, self.offset, self.topic)
     }
 }
 
