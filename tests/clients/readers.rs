@@ -162,7 +162,7 @@ fn a_quota_that_slows_down_a_consumer_is_named() {
     let consumer: Closing<BaseConsumer> = config.create().map(Closing::new).unwrap();
     let mut start = TopicPartitionList::new();
     start.add_partition_offset("large", 0, Offset::Offset(0)).unwrap();
-    until(|| consumer.commit(&start, CommitMode::Sync), Result::is_ok);
+    until(|| consumer.commit(&start, CommitMode::Sync), Result::is_ok).unwrap();
     consumer.assign(&start).unwrap();
     let quota = json!({"reason": "quota", "client": "slow"});
     await_backlog(&broker, "reports", |it| it["holds"].as_array().is_some_and(|holds| holds.contains(&quota)));
