@@ -14,6 +14,7 @@ use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
 use serde_json::{Value, json};
 
+use crate::runtime;
 use crate::support::{command, committed, deploy, produce, refusal, rest, task_in_state};
 
 fn append(path: &Path, text: &str) {
@@ -311,4 +312,15 @@ fn a_missing_grant_is_found_by_the_validation_and_by_the_plan() {
     fs::write(&file, format!("{text}\nfile = '{dir}/app.log'")).unwrap();
     let (is_planned, printed) = command(http, &["plan", file.to_str().unwrap()]);
     assert!(!is_planned && printed.contains("lines.toml:6") && printed.contains(&advice), "{printed}");
+}
+
+#[test]
+fn a_duration_becomes_a_number_only_for_a_first_party_connector() {
+    let (broker, directory) = (runtime::broker(), tempfile::tempdir().unwrap());
+    let stored = |name: &str, config| {
+        deploy(broker.http(), name, runtime::with(config, json!({"last.line.wait.ms": "5s"})));
+        rest(broker.http(), "GET", &format!("/connectors/{name}/config"), None).1["last.line.wait.ms"].take()
+    };
+    assert_eq!(stored("ours", source(directory.path())), "5000");
+    assert_eq!(stored("theirs", runtime::source(json!({}))), "5s");
 }

@@ -95,7 +95,7 @@ impl ConnectorFile {
         let mut file = Self {
             name: name.unwrap_or(Located { value: String::new(), place: section.place() }),
             components: plugin.map(|plugin| (CLASS.to_owned(), plugin)).into_iter().collect(),
-            settings: config.iter().flat_map(Section::configs).collect(),
+            settings: config.iter().flat_map(Section::scalars).collect(),
             owner: NamedOwner::read(&section),
             config: config.as_ref().unwrap_or(&section).place(),
             step_configs: BTreeMap::new(),

@@ -12,13 +12,20 @@ use millrace_connect::{Checked, ConnectError, Connectors, Described, only_waits_
 use millrace_connector_config::{CLASS, ConnectorSettings, find_plugin, shown, shown_of};
 use millrace_files::durations::as_numbers;
 use millrace_metadata::{
-    Connector, ConnectorChange, ConnectorKind, Image, PluginReference, Run, RunState, Settings, TargetState,
+    Connector, ConnectorChange, ConnectorKind, Image, MIRROR, PluginReference, Run, RunState, Settings, TargetState,
 };
 use millrace_plugin_types::{ConnectorOffset, FieldProblem};
 use millrace_plugins::connector_subject;
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// Returns the settings of a first-party connector with numbers for its durations. Another plugin may read `5s` itself.
+pub(crate) fn with_durations(image: &Image, settings: Settings) -> Settings {
+    let is_first_party = |name: &str| name == MIRROR || millrace_builtins::builtins().iter().any(|it| it.name == name);
+    let plugin = settings.get(CLASS).and_then(|class| find_plugin(image, class).ok());
+    if plugin.is_some_and(|plugin| is_first_party(&plugin.name)) { as_numbers(settings) } else { settings }
+}
 
 /// What is restarted beside the connector itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +97,7 @@ impl ConnectorService {
             return Err(invalid(format!("Included connector type {included} does not match request type {class}")));
         }
         let Checked { spec, fields, mut problems, missing_grants, .. } =
-            self.runtime()?.check(caller, &image, as_numbers(settings)).await?;
+            self.runtime()?.check(caller, &image, with_durations(&image, settings)).await?;
         problems.extend(missing_grants.into_iter().map(|it| it.problem));
         let values = shown(&spec);
         Ok(Validation { described: Described { plugin: spec.plugin, kind: spec.kind, fields }, values, problems })
@@ -173,7 +180,7 @@ impl ConnectorService {
             return Err(invalid(format!("Connector config contains no connector type: {CLASS} is missing")));
         }
         let tasks_before = self.connector(name).ok().map(|before| before.tasks.len());
-        self.runtime()?.put(caller, name, as_numbers(settings), initial).await?;
+        self.runtime()?.put(caller, name, with_durations(&self.metadata.image(), settings), initial).await?;
         let span = self.guard.changed(caller, "put-connector", name);
         tracing::info!(parent: &span, connector = name, "config of a connector stored");
         // The new tasks are not known yet, so the answer has the earlier ones, as that of Kafka does.

@@ -2,6 +2,7 @@
 
 use super::FileService;
 use crate::ControlError;
+use crate::connectors::with_durations;
 use crate::guard::{Guard, WITHHELD};
 use crate::plan::{self, Differences, Plan};
 use millrace_access::{Caller, Operation, Resource};
@@ -83,6 +84,7 @@ async fn plan_file(
         register.iter().try_for_each(|it| guard.authorize(caller, Operation::Write, Resource::plugin(&it.name)))?;
         commands.extend(register.map(Command::RegisterPlugin));
     }
+    let mut settings = with_durations(image, settings);
     let before = image.connector(name).map(|connector| &*connector.spec);
     let withheld = restore_secrets(&mut settings, before);
     Problems::check(withheld.iter().map(|it| file.problem(&it.field, &it.reason)).collect())?;
