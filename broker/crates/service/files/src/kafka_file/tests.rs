@@ -164,7 +164,9 @@ fn variables_and_options_take_precedence_and_add_what_kafka_has_no_key_for() {
     let variables = [("MILLRACE_CLUSTER_SEEDS", "127.0.0.1:9192"), ("MILLRACE_CONFIG_NUM_PARTITIONS", "6")];
     let environment = Environment::new(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let overrides = Overrides { environment, data_dir: Some("other".into()), ..Overrides::default() };
-    let text = format!("{COMBINED}num.partitions=3\nbroker.rack=a\ncontroller.quorum.voters=1@a:1,2@b:1");
+    let text = format!(
+        "{COMBINED}num.partitions=3\nbroker.rack=a\ncontroller.quorum.voters=1@a:1,2@b:1\ncontroller.listener.names=CONTROLLER"
+    );
     let options = read_with(text.as_bytes(), &overrides).unwrap();
     assert_eq!((options.data_dir.as_path(), options.keys.get("num.partitions")), (Path::new("other"), Some("6")));
     assert_eq!(options.cluster.as_ref().unwrap().rack.as_deref(), Some("a"));
