@@ -26,7 +26,8 @@ impl NewRecord {
     /// Panics if the output has a partition, because the key chooses that of a result.
     #[must_use]
     pub fn to(mut self, output: Output) -> Self {
-        CHOOSE.set(Some(choose_in_broker));
+        // The optimizer would otherwise see that no other function is ever stored, and call this one directly.
+        CHOOSE.set(std::hint::black_box(Some(choose_in_broker)));
         self.output = Some(output.by_key().expect("an aggregate cannot choose a partition; put a router after it"));
         self
     }
