@@ -21,6 +21,7 @@ mod export;
 mod flow;
 mod groups;
 mod keys;
+mod losses;
 mod oci;
 mod port;
 mod records;

@@ -48,7 +48,7 @@ fn records_that_are_deleted_before_a_sink_gets_them_stop_it_or_are_counted() {
     assert_fails(http, "strict", "the gap from offset 2 to 4 of in-0");
     assert_eq!(targets[1].values(2), ["a", "b"]);
     assert_eq!(metric(http, r#"millrace_connector_skipped_records_total{connector="tolerant"}"#), Some(2));
-    assert!(command(http, &["status"]).1.contains("records-skipped: connector tolerant, task 0"));
+    until(|| command(http, &["status"]).1, |status| status.contains("records-skipped: connector tolerant, task 0"));
     // The position in the target is still 2, as it also is before transaction markers.
     assert_eq!(set_offset(http, "strict", 4), 200);
     order(http, "strict", "resume");

@@ -54,6 +54,7 @@ impl Image {
                 Ok(Response::Done)
             }
             Command::Queue { group, change } => Ok(self.change_queue(group, change)),
+            Command::RecordLosses { now, losses } => Ok(self.record_losses(*now, losses)),
             Command::SetSubscription { name, configs } => {
                 self.subscriptions.set(name.clone(), configs.clone());
                 Ok(Response::Done)

@@ -119,6 +119,13 @@ pub enum Command {
         /// What happens to it.
         change: crate::QueueChange,
     },
+    /// Adds losses to those with the same code and subject, and forgets those that have ended. Needs metadata version 12.
+    RecordLosses {
+        /// The time in milliseconds since 1970.
+        now: i64,
+        /// The losses. New ones for which the image has no room are left out.
+        losses: Vec<crate::Loss>,
+    },
     /// Replaces the configs of a subscription to the metrics of clients. Without configs it is removed. Needs metadata version 11.
     SetSubscription {
         /// Its name.

@@ -62,6 +62,7 @@ pub struct Image {
     pub(crate) queue_owners: Arc<BTreeMap<String, crate::security::Owner>>,
     /// The links that the topics, the connectors and the configs of groups do not show.
     pub(crate) lineage: Sorted<Arc<Link>, ByRelation>,
+    pub(crate) losses: Arc<Vec<crate::Loss>>,
     pub(crate) subscriptions: GroupConfigs,
     /// The levels that an administrator has set.
     pub(crate) features: Arc<BTreeMap<crate::Feature, i16>>,

@@ -69,6 +69,7 @@ mod internal;
 mod leadership;
 mod lineage;
 mod links;
+mod losses;
 mod mirror;
 mod names;
 mod queues;
@@ -114,6 +115,7 @@ pub use internal::{ConfigLimit, InternalTopic, NAME_IN_INBOX, inbox_name};
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use lineage::{DEAD_LETTER_TOPIC, Relation, topic_of_file};
 pub use links::Precondition;
+pub use losses::{Loss, MOST_LOSSES};
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use mirror::{MIRROR, MirrorSource, THROTTLED};
 pub use names::{

@@ -9,7 +9,7 @@
 //! Version 6 adds `connectors` and `retired`, which are omitted if they are empty.
 //! Version 10 adds `security`, which is omitted if it is empty.
 //! Version 11 adds `subscriptions`, `features` and `schemas`, which are omitted if they are empty.
-//! Version 12 adds `queue-owners` and `lineage`, which are omitted if they are empty.
+//! Version 12 adds `queue-owners`, `lineage` and `losses`, which are omitted if they are empty.
 //!
 //! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
@@ -48,6 +48,8 @@ struct Stored<'a> {
     queue_owners: Cow<'a, BTreeMap<String, crate::security::Owner>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     lineage: Vec<Cow<'a, Link>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    losses: Vec<crate::Loss>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     subscriptions: BTreeMap<String, Cow<'a, Configs>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -89,6 +91,7 @@ impl Serialize for Image {
             subscriptions: self.subscriptions().map(|(name, it)| (name.clone(), Cow::Borrowed(it))).collect(),
             queue_owners: Cow::Borrowed(&self.queue_owners),
             lineage: self.lineage.iter().map(|link| Cow::Borrowed(&**link)).collect(),
+            losses: Vec::clone(&self.losses),
             features: Cow::Borrowed(&self.features),
             next_producer_id: self.next_producer_id,
             deleted: Cow::Borrowed(&self.deleted),
@@ -116,6 +119,7 @@ impl<'de> Deserialize<'de> for Image {
             config: Arc::new(read.config.into_owned()),
             broker_configs: Arc::new(read.broker_configs.into_owned()),
             queue_owners: Arc::new(read.queue_owners.into_owned()),
+            losses: Arc::new(read.losses),
             features: Arc::new(read.features.into_owned()),
             next_producer_id: read.next_producer_id,
             deleted: Arc::new(read.deleted.into_owned()),

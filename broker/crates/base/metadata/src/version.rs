@@ -52,6 +52,7 @@ pub enum MetadataVersion {
     /// topics that are in use cannot be deleted. Schemas can have Protobuf's editions. Plugins at the follow stage form chains, and
     /// aggregates can have several inputs.
     /// Tables can have a history, and plugins at every stage can have one. Sources report when they have caught up.
+    /// The image keeps the recent losses of readers.
     V12 = 12,
 }
 
@@ -112,7 +113,7 @@ impl Command {
             Self::SetReplicasOffline { .. } => MetadataVersion::V4,
             Self::RetireNode { .. } => MetadataVersion::V6,
             Self::YieldReplicas { .. } | Self::Expect(_) => MetadataVersion::V9,
-            Self::Queue { .. } => MetadataVersion::V12,
+            Self::Queue { .. } | Self::RecordLosses { .. } => MetadataVersion::V12,
             Self::Security(_) => MetadataVersion::V10,
             Self::Schemas(_) | Self::SetFeature { .. } | Self::SetSubscription { .. } | Self::SetCordoned { .. } => {
                 MetadataVersion::V11

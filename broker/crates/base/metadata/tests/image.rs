@@ -368,6 +368,7 @@ fn the_formats_of_commands_and_images_match_the_fixtures() {
         (include_str!("../fixtures/commands-19.json"), include_str!("../fixtures/image-19.json")),
         (include_str!("../fixtures/commands-20.json"), include_str!("../fixtures/image-20.json")),
         (include_str!("../fixtures/commands-21.json"), include_str!("../fixtures/image-21.json")),
+        (include_str!("../fixtures/commands-22.json"), include_str!("../fixtures/image-22.json")),
     ];
     for (commands, expected) in fixtures {
         let frozen: serde_json::Value = serde_json::from_str(commands).unwrap();

@@ -1,7 +1,7 @@
 //! The list of problems that need an operator on this node: a halted plugin, an unreachable node, a full disk.
 //!
 //! The module that notices a problem holds a [`Slot`] for it. A problem is listed from the first report until its slot is cleared or dropped, so
-//! none outlives the task that has reported it.
+//! none outlives the task that has reported it. Only [losses of records](Problems::report_loss) do.
 //!
 //! Probes run every second for conditions that no event announces. For example, the offset of a plugin is watched from
 //! outside of its task, so that a task that hangs is noticed (`follow/lag.rs`). `node/problems/` adds the problems that
@@ -9,9 +9,11 @@
 //! the others (`cluster/problems.rs`).
 
 mod code;
+mod losses;
 mod trend;
 
 pub use code::Code;
+pub use losses::{UnstoredLoss, cause_of_loss};
 pub use trend::LagTrend;
 
 use millrace_model::{NodeId, Timestamp};
@@ -44,6 +46,7 @@ pub struct Problem {
 #[derive(Clone, Debug, Default)]
 pub struct Problems {
     board: Arc<Mutex<Board>>,
+    losses: Arc<losses::Losses>,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +102,7 @@ impl Problems {
         probes.iter().filter_map(Weak::upgrade).for_each(|probe| probe.check());
     }
 
-    /// Returns the problems, sorted by code and subject. Of several with the same code and subject, it has the oldest, and counts the others.
+    /// Returns the problems, sorted by code and subject, and then the losses that are not stored. Of several with the same code and subject, it has the oldest, and counts the others.
     pub fn list(&self, now: Timestamp) -> Vec<Problem> {
         let board = self.board();
         let mut reports: Vec<&Report> = board.reports.values().filter(|report| report.is_current()).collect();
@@ -116,7 +119,8 @@ impl Problems {
                 nodes: Vec::new(),
             })
         };
-        reports.chunk_by(|a, b| (a.code, &a.subject) == (b.code, &b.subject)).filter_map(problem).collect()
+        let listed = reports.chunk_by(|a, b| (a.code, &a.subject) == (b.code, &b.subject)).filter_map(problem);
+        listed.chain(self.losses.list(now)).collect()
     }
 
     fn board(&self) -> MutexGuard<'_, Board> {

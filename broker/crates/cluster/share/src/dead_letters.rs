@@ -4,7 +4,7 @@
 
 use crate::QueueContext;
 use crate::read::Collected;
-use crate::task::{LISTED_FOR, Task};
+use crate::task::Task;
 use millrace_access::queues::{self, of_dead_letters};
 use millrace_access::{Caller, rights};
 use millrace_client::{Acks, Client, PartitionRef};
@@ -14,7 +14,7 @@ use millrace_dead_letter_format::times::Timestamps;
 use millrace_dead_letter_format::topic::missing_configs;
 use millrace_metadata::{Command, MetadataVersion, NewTopic, Placement, QueueChange, Relation, Topic};
 use millrace_model::{Batch, Offset, PartitionId, Random, TopicId, lock};
-use millrace_problems::{Code, Slot};
+use millrace_problems::Code;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -52,32 +52,6 @@ fn passing(cause: impl ToString) -> Obstacle {
         cause.to_string(),
         "if this continues, fix the other listed problems of the group's topic and of its dead-letter topic",
     )
-}
-
-/// Lists the records that a queue has given up while it has no dead-letter topic.
-pub(crate) struct GivenUp {
-    problem: Slot,
-    /// The dead records at the last check. It begins at 0, so a new leader lists those of the former one.
-    dead: i64,
-}
-
-impl GivenUp {
-    pub fn new(task: &Task) -> Self {
-        Self { problem: task.slot(Code::JobsGivenUp), dead: 0 }
-    }
-
-    pub fn check(&mut self, task: &Task) {
-        let found = task.queue.look(|it| (it.counts().dead, it.settings.dead_letters.is_some()));
-        let Some((dead, has_topic)) = found else { return };
-        if std::mem::replace(&mut self.dead, dead) < dead && !has_topic {
-            self.problem.report_for(
-                LISTED_FOR,
-                format!("the share group has given up {dead} records so far, and has no dead-letter topic for them"),
-                "set `dead-letter-topic` in the queue's [[queue]] table, so that a redrive can deliver such records \
-                 again; `millrace group seek` delivers all records again from an earlier offset",
-            );
-        }
-    }
 }
 
 /// Writes dead letters whenever there are some.

@@ -36,6 +36,7 @@ mod deliveries;
 mod error;
 mod fetch;
 mod inspect;
+mod losses;
 mod min_bytes;
 mod queue;
 mod read;

@@ -5,7 +5,7 @@ use crate::queue::{Queue, QueueState, Ticket};
 use crate::{QueueError, Queues, dead_letters, scan};
 use millrace_config::kafka_keys::{QueueSettings, QueueStart};
 use millrace_coordinator::share_state::{FROM_BEGINNING, Operation, ShareState, StateError};
-use millrace_metadata::Image;
+use millrace_metadata::{Image, MetadataVersion};
 use millrace_model::{Offset, lock};
 use millrace_partition::{OffsetQuery, Waiter};
 use millrace_problems::{Code, Slot};
@@ -33,7 +33,6 @@ pub(crate) struct Task {
     pub queue: Arc<Queue>,
     /// The name of the topic or of the view.
     pub topic: String,
-    skipped: Slot,
 }
 
 impl Drop for Task {
@@ -43,15 +42,10 @@ impl Drop for Task {
     }
 }
 
-fn subject(queue: &Queue, topic: &str) -> String {
-    format!("share group {:.250}, {topic}-{}", queue.key.group, queue.key.at.partition)
-}
-
 pub(crate) async fn run(queues: Queues, queue: Arc<Queue>) {
     let cluster = queues.context().node.cluster.clone();
     let topic = cluster.image().topic_by_id(queue.key.at.topic).map(|topic| topic.name.clone()).unwrap_or_default();
-    let skipped = cluster.problems().slot(Code::RecordsSkipped, subject(&queue, &topic));
-    let task = Task { queues, queue, topic, skipped };
+    let task = Task { queues, queue, topic };
     let work = async {
         let stored = task.load().await?;
         tokio::select! {
@@ -87,8 +81,13 @@ const fn remedy(error: &QueueError, is_retriable: bool) -> &'static str {
 }
 
 impl Task {
+    /// Returns the name of the queue in the list of problems.
+    pub fn subject(&self) -> String {
+        format!("share group {:.250}, {}-{}", self.queue.key.group, self.topic, self.queue.key.at.partition)
+    }
+
     pub fn slot(&self, code: Code) -> Slot {
-        self.queues.context().node.cluster.problems().slot(code, subject(&self.queue, &self.topic))
+        self.queues.context().node.cluster.problems().slot(code, self.subject())
     }
 
     fn settings(&self, image: &Image) -> QueueSettings {
@@ -138,6 +137,10 @@ impl Task {
         }
         let deliveries = Deliveries::restore(&stored, settings, log_end, context.node.random.u64());
         queue.update_state(|state, _| (state.deliveries, state.obstacle) = (Some(deliveries), None));
+        if context.node.cluster.image().version() < MetadataVersion::V12 {
+            // The metadata cannot have the report of the former leader.
+            self.report_given_up(stored.progress.dead);
+        }
         stored.batches = Vec::new();
         Ok(stored)
     }
@@ -160,7 +163,7 @@ impl Task {
         Ok(found.map_err(|error| QueueError::Unreadable(error.to_string()))?.map_or(end, |found| found.offset))
     }
 
-    /// Makes one exchange with the share coordinator after the other. `last` has the epochs and the last sequence number.
+    /// Makes one exchange with the share coordinator after the other. `last` has the epochs, the last sequence number and the dead records.
     async fn store(&self, mut last: ShareState) -> Result<Infallible, QueueError> {
         let (queue, stalled) = (&self.queue, self.slot(Code::QueueStalled));
         let (mut succeeded, mut pause) = (Instant::now(), Duration::ZERO);
@@ -213,6 +216,7 @@ impl Task {
                 _ => Err(StateError::FencedStateEpoch),
             }));
         };
+        self.report_given_up(change.progress.dead - std::mem::replace(&mut last.progress.dead, change.progress.dead));
         last.progress.sequence += 1;
         (change.state_epoch, change.leader_epoch) = (last.state_epoch, last.leader_epoch);
         change.progress.sequence = last.progress.sequence;
@@ -249,13 +253,11 @@ impl Task {
     /// Ends locks and waits at their time, and returns when nobody has used the queue for a while.
     async fn tick(&self) -> Result<Infallible, QueueError> {
         let (queue, full, mut trimmed) = (&self.queue, self.slot(Code::QueueStalled), Instant::now());
-        let mut given_up = dead_letters::GivenUp::new(self);
         loop {
             if trimmed.elapsed() >= TICK {
                 trimmed = Instant::now();
                 self.trim();
                 queue.update(Deliveries::shorten_backoffs);
-                given_up.check(self);
                 match queue.look(|it| it.is_stalled(queue.readable_end(it), queue.now())) {
                     Some(true) => full.report(
                         "the share group gets no new records from this partition, because too many earlier records are \
@@ -286,20 +288,5 @@ impl Task {
     pub fn trim(&self) {
         let log_start = self.queue.source.log_start();
         self.report_lost(self.queue.update(|deliveries, _| deliveries.trim(log_start)).unwrap_or(0));
-    }
-
-    pub fn report_lost(&self, records: i64) {
-        if records > 0 {
-            tracing::warn!(group = ?self.queue.key.group, topic = self.topic, records, "records were deleted before a share group acknowledged them");
-            let cause = format!(
-                "up to {records} records were deleted from the log, for example by \
-                 retention, before the share group acknowledged them"
-            );
-            self.skipped.report_for(
-                LISTED_FOR,
-                cause,
-                "raise retention.ms or retention.bytes of the topic, or add consumers to the group",
-            );
-        }
     }
 }

@@ -31,7 +31,7 @@ impl Worker {
         })
         .await;
         let (io, id, mut latest) = (Arc::clone(&self.io), self.id, self.latest.clone());
-        let _problems = self.into_problems();
+        let _problem = self.into_problem();
         let replaced = latest.wait_for(|connector| is_replaced(connector, id)).await.map(|it| it.name.clone());
         if let Ok(name) = replaced {
             drop(Box::pin(propose(&io, name, ConnectorChange::Ended(id))).await);

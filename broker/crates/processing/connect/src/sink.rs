@@ -11,7 +11,7 @@ use crate::retry::retries;
 use crate::routing::Routing;
 use crate::rows::{Effects, Refused, Rows};
 use crate::transforms::Transforms;
-use crate::worker::{FIRST_PAUSE, Worker};
+use crate::worker::{FIRST_PAUSE, Worker, task_subject};
 use crate::{tolerance, typed};
 use millrace_client::{GroupOffset, Producer};
 use millrace_connector_config::ConnectorSettings;
@@ -20,9 +20,10 @@ use millrace_metadata::{ConnectorChange, RunState};
 use millrace_model::{Offset, PartitionId, TopicPartition};
 use millrace_plugin_host::Records;
 use millrace_plugin_host::connector::{ConnectorInstance, Failure, Outcome, Position, TaskSetup, Unconfirmed};
+use millrace_problems::Code;
+use millrace_topic_io::TopicError;
 use millrace_topic_io::chunk::Chunk;
 use millrace_topic_io::output::OutputBatch;
-use millrace_topic_io::{SKIPPED_FOR, TopicError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -269,15 +270,17 @@ impl SinkTask<'_> {
         };
         tolerance::skip(self.worker, &self.settings, &subject, &reason)?;
         if is_deleted {
-            self.worker.missed.report_for(
-                SKIPPED_FOR,
+            self.worker.io.cluster.problems().report_loss(
+                (Code::RecordsSkipped, task_subject(&self.worker.connector, self.worker.id)),
+                next.since(from).unsigned_abs(),
                 format!(
                     "up to {} records, starting at offset {from}, were deleted from \
                      {partition} before the sink read them",
                     next.since(from)
                 ),
                 "produce these records again if the target system needs them. To prevent this, raise \
-                 the retention of the topic, or keep the sink from falling behind",
+                 the retention of the topic, or keep the sink from falling behind"
+                    .to_owned(),
             );
         }
         self.worker.metrics.skipped.inc_by(next.since(from).unsigned_abs());

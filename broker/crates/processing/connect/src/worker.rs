@@ -80,8 +80,6 @@ pub(crate) struct Worker {
     pub ledger: Ledger,
     /// Limits the log lines about skipped records.
     pub skipped: LogLimiter,
-    /// The problem of records that were deleted before a sink got them.
-    pub missed: Slot,
     /// The problem of keys without effect.
     ignored: Slot,
     /// The connector as it is now.
@@ -111,7 +109,6 @@ impl Worker {
         let (io, connector) = (Arc::clone(&connectors.io), Arc::clone(&latest.borrow()));
         let metrics = connectors.metrics.connectors.of(&connector, connector_subject(&connector.name), id.task);
         Self {
-            missed: io.cluster.problems().slot(Code::RecordsSkipped, task_subject(&connector, id)),
             ignored: io.cluster.problems().slot(Code::KeyIgnored, format!("connector {}", connector.name)),
             owner: Arc::new(Owner::new(&io, &connector.spec)),
             io,
@@ -132,9 +129,9 @@ impl Worker {
         }
     }
 
-    /// Returns the entries in the list of problems, which last as long as the run.
-    pub fn into_problems(self: Box<Self>) -> [Slot; 2] {
-        [self.missed, self.ignored]
+    /// Returns the entry in the list of problems that lasts as long as the run.
+    pub fn into_problem(self: Box<Self>) -> Slot {
+        self.ignored
     }
 
     /// Returns true if the run must end.

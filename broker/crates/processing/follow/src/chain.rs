@@ -7,11 +7,10 @@ use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, StartAt, is_mer
 use millrace_model::{LogLimiter, lock};
 use millrace_partition::BatchStage as _;
 use millrace_plugins::{Table, TopicStage};
-use millrace_problems::Slot;
 use millrace_topic_io::TopicIo;
 use millrace_topic_io::output::Output;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -72,8 +71,6 @@ pub(crate) struct Chain {
     pub last: Arc<Step>,
     pub turns: Semaphore,
     pub reported: LogLimiter,
-    /// The problem of records that were deleted before it had read them.
-    pub skipped: OnceLock<Slot>,
     pub time: SharedTime,
     /// Held by the task that creates the changelog.
     pub creating: tokio::sync::Mutex<()>,
@@ -96,7 +93,6 @@ impl Chain {
             steps,
             turns: Semaphore::new(AT_ONCE),
             reported: LogLimiter::default(),
-            skipped: OnceLock::new(),
             time: SharedTime::default(),
             creating: tokio::sync::Mutex::default(),
             outputs: Mutex::default(),

@@ -8,7 +8,6 @@ use crate::task::Task;
 use millrace_metrics::PartitionLag;
 use millrace_model::{Offset, Timestamp, lock};
 use millrace_problems::{Code, Probe, Slot};
-use millrace_topic_io::SKIPPED_FOR;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -47,9 +46,9 @@ pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<LagWatch>) {
 pub(crate) fn report_skipped(task: &Task, topic: &str, Range { start, end }: Range<Offset>) {
     let partition = task.keys.main.partition;
     tracing::warn!(topic, partition, offset = %start, from = %end, "the next records of a plugin at the follow stage were deleted");
-    let slot = || task.io.cluster.problems().slot(Code::RecordsSkipped, task.subject());
-    task.chain.skipped.get_or_init(slot).report_for(
-        SKIPPED_FOR,
+    task.io.cluster.problems().report_loss(
+        (Code::RecordsSkipped, task.subject()),
+        end.since(start).unsigned_abs(),
         format!(
             "up to {} records, starting at offset {start}, were deleted from partition \
              {partition} of {topic} before the plugin read them",

@@ -21,10 +21,6 @@ use millrace_metadata::Image;
 use millrace_model::{Clock, Random};
 use millrace_partition::Partitions;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The time for which records that were deleted before their reader got them stay in the list of problems.
-pub const SKIPPED_FOR: Duration = Duration::from_secs(3600);
 
 /// Reads, writes and creates the topics of this node's cluster.
 #[derive(Debug)]

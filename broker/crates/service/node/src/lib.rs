@@ -427,6 +427,7 @@ impl Node {
 
     fn watch_for_problems(&mut self) {
         self.tasks.push(keep_running("problems", Arc::clone(&self.monitor), Monitor::run));
+        self.tasks.push(keep_running("losses", Arc::clone(&self.monitor), Monitor::store_losses));
         if !self.control.guard.authorizer().is_on() {
             self.tasks.push(keep_running("ACLs without an authorizer", self.cluster.clone(), unenforced::watch));
         }

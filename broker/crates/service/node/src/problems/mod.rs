@@ -1,6 +1,7 @@
 //! Puts the list of problems together: what the modules of this node report, what the metadata shows, and what the other nodes have.
 
 mod exposure;
+mod losses;
 mod of_image;
 mod writes;
 
@@ -50,11 +51,21 @@ impl Monitor {
         }
     }
 
+    /// Stores the losses that this node notices, until it is dropped.
+    pub(super) async fn store_losses(self: Arc<Self>) {
+        losses::store_all(&self.cluster, &*self.clock).await;
+    }
+
     /// Returns the problems that this node knows.
     pub(super) fn of_node(&self) -> Vec<Problem> {
         self.read_image();
         let now = self.clock.now();
-        merge([(None, self.of_image.list(now)), (Some(self.cluster.node_id()), self.cluster.problems().list(now))])
+        let own = (Some(self.cluster.node_id()), self.cluster.problems().list(now));
+        merge([
+            (None, self.of_image.list(now)),
+            own,
+            (None, losses::stored(&self.cluster.image(), self.clock.earliest())),
+        ])
     }
 
     /// Returns the problems of all nodes. A node that does not answer is one of them.

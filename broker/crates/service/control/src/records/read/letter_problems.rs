@@ -7,7 +7,6 @@ use millrace_access::Caller;
 use millrace_cluster::ClusterHandle;
 use millrace_model::{Offset, PartitionId, TopicPartition, lock};
 use millrace_problems::{Code, Problems, Slot};
-use millrace_topic_io::SKIPPED_FOR;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,22 +18,19 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// The problems of one dead-letter topic.
 struct WatchedTopic {
     pending: Slot,
-    deleted: Slot,
     /// The start of each partition at the last count.
     starts: BTreeMap<TopicPartition, Offset>,
-    /// How many dead letters were waiting then, and how many have been deleted unseen since the watch began.
+    /// How many dead letters were waiting then.
     waiting: u64,
-    lost: u64,
 }
 
 impl WatchedTopic {
     fn new(problems: &Problems, name: &str) -> Self {
-        let [pending, deleted] =
-            [Code::RedrivePending, Code::RecordsSkipped].map(|code| problems.slot(code, format!("topic {name}")));
-        Self { pending, deleted, starts: BTreeMap::new(), waiting: 0, lost: 0 }
+        let pending = problems.slot(Code::RedrivePending, format!("topic {name}"));
+        Self { pending, starts: BTreeMap::new(), waiting: 0 }
     }
 
-    fn update(&mut self, name: &str, Waiting { count, is_exact, partitions }: Waiting) {
+    fn update(&mut self, problems: &Problems, name: &str, Waiting { count, is_exact, partitions }: Waiting) {
         let mut deleted = 0_u64;
         for (at, (start, progress)) in partitions {
             let before = self.starts.insert(at, start).unwrap_or(start);
@@ -43,11 +39,12 @@ impl WatchedTopic {
         // An offset can have a transaction marker instead of a dead letter.
         let deleted = deleted.min(std::mem::replace(&mut self.waiting, count));
         if deleted > 0 {
-            self.lost += deleted;
-            self.deleted.report_for(
-                SKIPPED_FOR,
-                format!("up to {} dead letters were deleted, for example by retention, before a redrive", self.lost),
-                "raise retention.ms or retention.bytes of the dead-letter topic, or send dead letters back sooner",
+            problems.report_loss(
+                (Code::RecordsSkipped, format!("topic {name}")),
+                deleted,
+                format!("up to {deleted} dead letters were deleted, for example by retention, before a redrive"),
+                "raise retention.ms or retention.bytes of the dead-letter topic, or send dead letters back sooner"
+                    .to_owned(),
             );
         }
         let cause = match (count, is_exact) {
@@ -81,7 +78,7 @@ impl RecordService {
                 let mut topic = before.remove(&name).unwrap_or_else(|| WatchedTopic::new(cluster.problems(), &name));
                 // While a leader or the coordinator does not answer, the last count stays listed.
                 if let Ok(waiting) = self.count_waiting(&caller, &name, Instant::now() + COUNTING).await {
-                    topic.update(&name, waiting);
+                    topic.update(cluster.problems(), &name, waiting);
                 }
                 watched.insert(name, topic);
             }

@@ -1,0 +1,87 @@
+//! Puts the losses of readers into the metadata, and lists those that it has.
+//!
+//! A node proposes at most one command a second. Below metadata version 12, without a controller, and while the
+//! metadata is full of losses, the node lists its own from memory.
+
+use millrace_cluster::ClusterHandle;
+use millrace_metadata::{Command, Image, Loss, MOST_LOSSES, MetadataVersion};
+use millrace_model::{Clock, Timestamp};
+use millrace_problems::{Problem, UnstoredLoss, cause_of_loss};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The least time between two commands.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The same if the command would only update entries, because a reader can lose records all day.
+const UPDATE_PAUSE: Duration = Duration::from_secs(10);
+
+/// Returns the losses in an image as problems.
+pub(super) fn stored(image: &Image, now: Timestamp) -> Vec<Problem> {
+    let problem = |loss: &Loss| Problem {
+        code: loss.code.clone(),
+        subject: loss.subject.clone(),
+        since: loss.since,
+        cause: cause_of_loss(&loss.cause, loss.earlier),
+        next_step: loss.next_step.clone(),
+        nodes: Vec::new(),
+    };
+    image.losses(now.get()).map(problem).collect()
+}
+
+/// Stores the losses that this node notices, until it is dropped.
+pub(super) async fn store_all(cluster: &ClusterHandle, clock: &dyn Clock) {
+    let (problems, mut next_update) = (cluster.problems(), Instant::now());
+    loop {
+        let unstored = problems.unstored_losses().await;
+        let (image, now) = (cluster.image(), clock.earliest());
+        let known = keys(&image, now);
+        let (mut batch, mut new): (Vec<_>, Vec<_>) = unstored.iter().partition(|loss| is_among(&known, loss));
+        let room = if image.version() < MetadataVersion::V12 { 0 } else { MOST_LOSSES.saturating_sub(known.len()) };
+        new.split_off(room.min(new.len())).into_iter().for_each(|loss| problems.loss_not_stored(loss));
+        let is_due = !new.is_empty() || (!batch.is_empty() && next_update <= Instant::now());
+        if is_due {
+            batch.append(&mut new);
+            store(cluster, &batch, now).await;
+            next_update = Instant::now() + UPDATE_PAUSE;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn store(cluster: &ClusterHandle, batch: &[&UnstoredLoss], now: Timestamp) {
+    let losses = batch.iter().map(|loss| entry(loss, now)).collect();
+    let is_applied = cluster.propose(Command::RecordLosses { now: now.get(), losses }).await.is_ok();
+    // Another node can have used up the room.
+    let image = cluster.image();
+    let known = keys(&image, now);
+    for loss in batch {
+        match is_applied && is_among(&known, loss) {
+            true => cluster.problems().loss_stored(loss),
+            false => cluster.problems().loss_not_stored(loss),
+        }
+    }
+}
+
+/// Returns the codes and the subjects of the losses in an image.
+fn keys(image: &Image, now: Timestamp) -> BTreeSet<(&str, &str)> {
+    image.losses(now.get()).map(|loss| (loss.code.as_str(), loss.subject.as_str())).collect()
+}
+
+fn is_among(keys: &BTreeSet<(&str, &str)>, loss: &UnstoredLoss) -> bool {
+    keys.contains(&(loss.code.name(), loss.subject.as_str()))
+}
+
+fn entry(loss: &UnstoredLoss, now: Timestamp) -> Loss {
+    let (since, until) = loss.period(now);
+    Loss {
+        code: loss.code.name().to_owned(),
+        subject: loss.subject.clone(),
+        since,
+        until,
+        records: loss.records,
+        earlier: loss.earlier,
+        cause: loss.cause.clone(),
+        next_step: loss.next_step.clone(),
+    }
+}
