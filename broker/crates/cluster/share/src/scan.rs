@@ -175,7 +175,7 @@ pub(crate) async fn search_delayed(task: &Task) -> Infallible {
         };
         let scanned = match queue.source.high_watermark() {
             _ if offsets.is_empty() => Ok((Scanned::default(), offsets.end)),
-            // These records were admitted, so they still wait if the retention has become shorter since.
+            // Admitted records still wait if the retention has become shorter since. The queue knows the refused ones.
             upto if upto > offsets.start => scan(task, offsets.start, upto, reads_committed, None).await,
             _ => Err(QueueError::Unreadable("the waiting records are not committed yet".to_owned())),
         };
@@ -185,7 +185,7 @@ pub(crate) async fn search_delayed(task: &Task) -> Infallible {
                     .found
                     .iter()
                     .filter_map(|(it, when)| if let When::At(time) = when { Some((*time, it.start)) } else { None });
-                task.report_lost(queue.update(|it, _| it.timetable.found(timed, next)).unwrap_or(0));
+                task.report_lost(queue.update(|it, _| it.found_delayed(timed, next)).unwrap_or(0));
                 unreadable.clear();
                 pause = Duration::ZERO;
                 tokio::task::yield_now().await;

@@ -10,6 +10,7 @@
 //! state share an entry. A record that is done with takes no memory, so one that stays open holds up no others.
 
 mod acknowledge;
+mod refused;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -111,6 +112,8 @@ pub(crate) struct Deliveries {
     unstored: stored::Unstored,
     /// The records that wait or have waited for a time that the view has given them, and were not sent since.
     postponed: RangeSet<Offset>,
+    /// The records that a search of the log must not add to the timetable.
+    refused: RangeSet<Offset>,
     /// The state of a generator of random numbers.
     jitter: u64,
 }
@@ -220,7 +223,10 @@ impl Deliveries {
                 // The clock was set back.
                 When::At(due) if due > now.earliest => self.set(range, Some(State::Waiting { count: 0, due })),
                 When::At(_) | When::AtOnce => self.set(range, Some(State::Available { count: 0 })),
-                When::Never => self.give_up(range, 0, Cause::InvalidTime),
+                When::Never => {
+                    self.note_refused(range.clone());
+                    self.give_up(range, 0, Cause::InvalidTime);
+                }
             }
         }
         if next > from {

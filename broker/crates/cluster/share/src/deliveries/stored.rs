@@ -44,12 +44,14 @@ impl Deliveries {
             batch_ends: <_>::default(),
             unstored: Unstored::default(),
             postponed: RangeSet::new(),
+            refused: RangeSet::new(),
             jitter: seed,
         };
         deliveries.set(known.clone(), Some(State::Available { count: 0 }));
         for batch in &stored.batches {
             let offsets = Offset::new(batch.first_offset)..Offset::new(batch.last_offset.saturating_add(1));
             deliveries.set(common(&offsets, &known), deliveries.state_of(batch));
+            deliveries.restore_refused(batch, common(&offsets, &known));
         }
         deliveries.unstored = Unstored { offsets: RangeSet::new(), is_urgent: known.end.get() != end };
         deliveries
@@ -80,12 +82,17 @@ impl Deliveries {
     /// Returns the change since the last call, without epochs and sequence number. If it cannot be stored, the caller must hand the
     /// second value to [`Self::not_stored`].
     pub fn take_change(&mut self) -> (ShareState, Unstored) {
+        self.trim_refused();
         let (unstored, known) = (std::mem::take(&mut self.unstored), self.start()..self.end);
         let mut batches = Vec::new();
         for range in unstored.offsets.iter().map(|range| common(range, &known)).filter(|range| !range.is_empty()) {
             batches
                 .extend(self.open.overlapping(&range).map(|(piece, state)| batch(&common(piece, &range), Some(state))));
-            batches.extend(self.open.gaps(&range).map(|gap| batch(&gap, None)));
+            let done = self.open.gaps(&range).flat_map(|gap| self.split_refused(&gap));
+            batches.extend(done.map(|(offsets, is_refused)| match is_refused {
+                true => StateBatch { delivery_state: ARCHIVED, delivery_count: 0, ..batch(&offsets, None) },
+                false => batch(&offsets, None),
+            }));
         }
         let (Counts { available, held, waiting, dying, dead }, deferred) = (self.counts, self.timetable.len());
         let complete = super::length(&known) - available - held - waiting - dying - deferred;

@@ -93,7 +93,7 @@ impl World {
             let timed = found
                 .into_iter()
                 .filter_map(|(it, when)| if let When::At(time) = when { Some((time, it.start)) } else { None });
-            self.queue.timetable.found(timed, next);
+            self.queue.found_delayed(timed, next);
         }
     }
 
@@ -300,6 +300,28 @@ fn a_renewal_restarts_only_the_locks_of_its_member() {
     world.tick += 1_500;
     world.queue.advance(world.now());
     assert_eq!(["a", "b"].map(|member| world.queue.has_locks(member)), [true, false]);
+}
+
+#[test]
+fn a_record_that_was_given_up_for_its_time_does_not_wait_after_a_failover() {
+    for has_letter in [false, true] {
+        let mut world = World::new(1);
+        let (time, one) = (When::At(Timestamp::new(WALL + 5_000)), |at| Offset::new(at)..Offset::new(at + 1));
+        world.log = vec![Some(time); 3];
+        world.queue.admit(&[(one(0), time), (one(1), When::Never), (one(2), time)], &[], Offset::new(3), world.now());
+        if has_letter {
+            world.queue.mark_dead_lettered(&one(1));
+        }
+        for _ in 0..2 {
+            world.store(true, false);
+            world.fail_over();
+            world.queue.mark_dead_lettered(&one(1));
+        }
+        (0..3).for_each(|_| world.scan());
+        world.tick = 6_000;
+        world.queue.advance(world.now());
+        assert_eq!(Vec::from_iter(world.queue.available.iter().cloned()), [one(0), one(2)]);
+    }
 }
 
 /// Releases every second record and accepts the others, until the queue delivers no more.
