@@ -28,8 +28,13 @@ impl Image {
     /// Returns the reason if a command must not be proposed yet. The state machine cannot refuse it, because that of an earlier release stores any
     /// config. Its node would then ignore all configs of the topic.
     pub fn too_early_for(&self, command: &Command) -> Option<String> {
-        let (needed, version) = (MetadataVersion::V11, self.version);
-        let key = (version < needed).then(|| command.schema_config())??;
+        let version = self.version;
+        let (key, needed) = match version {
+            _ if version >= MetadataVersion::V12 => return None,
+            _ if command.holds_retention() => (crate::HOLD_RETENTION, MetadataVersion::V12),
+            MetadataVersion::V11 => return None,
+            _ => (command.schema_config()?.as_str(), MetadataVersion::V11),
+        };
         Some(format!(
             "the config {key} needs metadata version {needed}, and the cluster has {version}; upgrade it first"
         ))

@@ -30,6 +30,12 @@ impl GroupConfigs {
         self.0.iter().map(|entry| (&entry.0, &entry.1))
     }
 
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let mut is_same = true;
+        self.0.differences(&other.0, |one, other| is_same &= one == other);
+        is_same
+    }
+
     pub(crate) fn set(&mut self, group: String, configs: BTreeMap<String, String>) {
         match configs.is_empty() {
             true => self.0.remove(&group),

@@ -1,10 +1,13 @@
 //! What the metadata has of a share group beside its configs: on whose behalf it writes dead letters, and of which topics.
 
 use crate::security::Owner;
-use crate::{DEAD_LETTER_TOPIC, Image, Relation, Response};
+use crate::{Command, DEAD_LETTER_TOPIC, Image, Relation, Response};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The group config with the size up to which a queue holds back the retention of its topics.
+pub const HOLD_RETENTION: &str = "millrace.hold.retention.bytes";
 
 /// A change of one share group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,10 +19,26 @@ pub enum QueueChange {
     GiveUp(String),
 }
 
+impl Command {
+    /// Returns true if it sets [`HOLD_RETENTION`], which nodes before metadata version 12 would ignore.
+    pub(crate) fn holds_retention(&self) -> bool {
+        match self {
+            Self::SetGroupConfig { set, .. } => set.get(HOLD_RETENTION).is_some_and(Option::is_some),
+            Self::All(commands) => commands.iter().any(Self::holds_retention),
+            _ => false,
+        }
+    }
+}
+
 impl Image {
     /// Returns the client that has last changed where the dead letters of a share group go, or what they have.
     pub fn queue_owner(&self, group: &str) -> Option<&Owner> {
         self.queue_owners.get(group)
+    }
+
+    /// Returns true if all groups have the same configs in another image. Parts that both share are not compared.
+    pub fn has_group_configs_of(&self, other: &Self) -> bool {
+        self.group_configs.is_same(&other.group_configs)
     }
 
     pub(crate) fn change_queue(&mut self, group: &str, change: &QueueChange) -> Response {

@@ -52,7 +52,7 @@ pub enum MetadataVersion {
     /// topics that are in use cannot be deleted. Schemas can have Protobuf's editions. Plugins at the follow stage form chains, and
     /// aggregates can have several inputs.
     /// Tables can have a history, and plugins at every stage can have one. Sources report when they have caught up.
-    /// The image keeps the recent losses of readers.
+    /// The image keeps the recent losses of readers. Queues can hold back retention.
     V12 = 12,
 }
 

@@ -12,7 +12,8 @@ impl Task {
                 "up to {records} records were deleted from the log, for example by \
                  retention, before the share group acknowledged them"
             );
-            let next_step = "raise retention.ms or retention.bytes of the topic, or add consumers to the group";
+            let next_step = "set or raise `hold-retention` in the queue's [[queue]] table, raise retention.ms or \
+                retention.bytes of the topic, or add consumers to the group";
             self.report_loss(Code::RecordsSkipped, records, cause, next_step);
         }
     }

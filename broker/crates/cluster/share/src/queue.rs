@@ -11,7 +11,7 @@ use millrace_access::Caller;
 use millrace_coordinator::runtime::machine::{Now, Tick};
 use millrace_coordinator::share_state::StateKey;
 use millrace_model::{Clock, LeaderEpoch, Offset, lock};
-use millrace_partition::PartitionHandle;
+use millrace_partition::{PartitionHandle, QueueProgress};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -72,6 +72,8 @@ pub(crate) struct Queue {
     /// The partition that has the records. For a view it is that of its source.
     pub source: PartitionHandle,
     pub epoch: LeaderEpoch,
+    /// Tells the partition which records retention can delete.
+    pub progress: Arc<QueueProgress>,
     pub state: Mutex<QueueState>,
     pub confirmation: watch::Sender<Confirmation>,
     pub signals: Signals,
@@ -86,7 +88,19 @@ impl Queue {
         let (epoch, clock) = (source.leader_epoch(), Arc::clone(&context.node.clock));
         let state = Mutex::new(QueueState { used: clock.monotonic_ns() / 1_000_000, ..QueueState::default() });
         let (confirmation, signals, timeout) = (<_>::default(), Signals::default(), context.options.write_timeout);
-        Self { key, source, epoch, state, confirmation, signals, record_bytes: AtomicU32::new(256), clock, timeout }
+        let progress = source.queue_progress(Arc::clone(&key.group), key.at.topic);
+        Self {
+            key,
+            source,
+            epoch,
+            progress,
+            state,
+            confirmation,
+            signals,
+            record_bytes: AtomicU32::new(256),
+            clock,
+            timeout,
+        }
     }
 
     pub fn now(&self) -> Now {
@@ -100,6 +114,11 @@ impl Queue {
         } else {
             self.source.high_watermark()
         }
+    }
+
+    /// Returns the age in milliseconds at which retention deletes its unfinished records, if it does.
+    pub fn retention_ms(&self) -> Option<i64> {
+        self.source.retention_ms_for(&self.progress)
     }
 
     pub fn bytes_of(&self, records: i64) -> i64 {

@@ -208,7 +208,7 @@ impl Reader<'_> {
             _ => QueueError::Unreadable("the plugins of the view cannot run at the moment".to_owned()),
         })?;
         if shown.header() != stored.header() {
-            let retention_ms = self.queue.source.settings().deleted_after_ms();
+            let retention_ms = self.queue.retention_ms();
             let latest = latest_delivery(stored.header().max_timestamp, retention_ms, context.node.clock.now());
             let (is_plain, copy) = (stored.header().attributes.codec() == 0, shown.clone());
             let find = move || new_times(&stored, &copy, latest);

@@ -133,7 +133,7 @@ pub(crate) async fn follow_log(task: &Task) -> Infallible {
             }
             continue;
         };
-        let retention_ms = queue.source.settings().deleted_after_ms();
+        let retention_ms = queue.retention_ms();
         match scan(task, offsets.start, offsets.end, reads_committed, retention_ms).await {
             Ok((Scanned { found, batch_ends, .. }, next)) => {
                 queue.update(|deliveries, now| deliveries.admit(&found, &batch_ends, next, now));
@@ -147,7 +147,7 @@ pub(crate) async fn follow_log(task: &Task) -> Infallible {
                         cause,
                         "change the producer so that the header contains a time in \
                          milliseconds since 1970, at most 366 days ahead and within the topic's retention.ms \
-                         after the timestamp of the record",
+                         after the timestamp of the record; a queue with `hold-retention` can wait longer than the retention",
                     );
                 }
                 if !std::mem::take(&mut pause).is_zero() {

@@ -141,6 +141,7 @@ impl Task {
             // The metadata cannot have the report of the former leader.
             self.report_given_up(stored.progress.dead);
         }
+        queue.progress.set_finished(Offset::new(stored.start).min(log_end));
         stored.batches = Vec::new();
         Ok(stored)
     }
@@ -220,9 +221,12 @@ impl Task {
         last.progress.sequence += 1;
         (change.state_epoch, change.leader_epoch) = (last.state_epoch, last.leader_epoch);
         change.progress.sequence = last.progress.sequence;
+        let start = Offset::new(change.start);
         let outcome = states.run(&queue.key, Operation::Write(change)).await;
         if outcome.is_err() {
             queue.update(|deliveries, _| deliveries.not_stored(unstored));
+        } else {
+            queue.progress.set_finished(start);
         }
         Some(outcome.map(|_| ticket))
     }

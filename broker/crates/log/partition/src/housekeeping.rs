@@ -206,7 +206,7 @@ impl Partition {
         let clock = &self.options.clock;
         self.gate.expire(clock.monotonic(), log.config().producer_id_expiration_ms);
         log.expire_producers();
-        log.needs_retention(clock.earliest(), self.deletable())
+        log.needs_retention(clock.earliest(), self.before_held(self.deletable()))
     }
 
     /// Deletes segments according to `retention.ms` and `retention.bytes`, and removes expired producers. Blocks, but does not lock the log while
@@ -223,7 +223,7 @@ impl Partition {
             let Ok(log) = writer.log() else { return };
             self.gate.expire(clock.monotonic(), log.config().producer_id_expiration_ms);
             let rolled = if is_full { log.roll_if_deleted() } else { Ok(()) };
-            let retained = rolled.and_then(|()| log.retain(clock.earliest(), self.deletable()));
+            let retained = rolled.and_then(|()| log.retain(clock.earliest(), self.before_held(self.deletable())));
             self.deleted(log);
             retained
         };

@@ -17,12 +17,12 @@ use super::stage::{BatchStage, Generation, View};
 use super::state::{Start, TopicRules};
 use super::{Options, checkpoints};
 use arc_swap::ArcSwap;
-use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
+use millrace_config::kafka_keys::{BrokerKeys, RetentionHold, TopicSettings, retention_holds};
 use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
 use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{ClosedLog, StorageError};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -113,6 +113,7 @@ impl Order<Arc<TopicPartitions>> for ById {
 struct Table {
     image: Arc<Image>,
     topics: Sorted<Arc<TopicPartitions>, ById>,
+    holds: Arc<BTreeMap<TopicId, Vec<RetentionHold>>>,
 }
 
 /// All partitions of this node. Clones refer to the same partitions.
@@ -254,14 +255,26 @@ impl Partitions {
         let deleted: Vec<_> = deleted.filter_map(|topic| topics.remove(&topic.id)).collect();
         let mut gone = Vec::from_iter(deleted.iter().flat_map(|topic| topic.iter()).cloned());
         let has_new_keys = self.0.take_keys(image);
-        let changed: Vec<_> = match has_new_keys {
+        let has_same_topics = delta.topics.iter().all(|change| matches!(change, Change::Changed { .. }));
+        let holds = match has_same_topics && image.has_group_configs_of(&before.image) {
+            true => Arc::clone(&before.holds),
+            false => Arc::new(retention_holds(image)),
+        };
+        let mut changed: Vec<_> = match has_new_keys {
             true => image.topics().collect(),
             false => delta.topics.iter().filter_map(Change::after).collect(),
         };
+        let held = before.holds.keys().chain(holds.keys()).filter(|id| before.holds.get(*id) != holds.get(*id));
+        for topic in held.filter_map(|id| image.topic_by_id(*id)) {
+            if changed.iter().all(|other| other.id != topic.id) {
+                changed.push(topic);
+            }
+        }
         let mut missing = Vec::new();
         for topic in changed {
             let known = topics.get(&topic.id).cloned();
-            let entry = self.0.reconfigured((&before.image, image), has_new_keys, topic, known.as_deref());
+            let held = holds.get(&topic.id).map_or(&[][..], Vec::as_slice);
+            let entry = self.0.reconfigured((&before.image, image), has_new_keys, (topic, held), known.as_deref());
             // Replicas that other nodes have now.
             let known = known.iter().flat_map(|known| known.iter());
             gone.extend(known.filter(|handle| entry.replica(handle.index()).is_none()).cloned());
@@ -269,7 +282,7 @@ impl Partitions {
             missing.extend(closed.map(|(at, _)| (Arc::clone(&entry.name), at.partition)));
             topics.insert(Arc::new(entry));
         }
-        self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics }));
+        self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics, holds }));
         let (names, lost) = (deleted.iter().map(|topic| Arc::clone(&topic.name)).collect(), self.0.lost(&delta.topics));
         // This comes first, because a new topic of the same name needs the names of the directories.
         self.begin_removal(Removal { partitions: gone, topics: names, replicas: lost }, image.index());
@@ -376,7 +389,7 @@ impl LocalPartitions {
 
     /// Returns the rules of a topic. If its configs are not valid any more, because this version is stricter than the one that accepted
     /// them, the defaults apply, so that the topic remains available.
-    fn rules(&self, topic: &Topic, image: &Image) -> TopicRules {
+    fn rules(&self, topic: &Topic, holds: &[RetentionHold], image: &Image) -> TopicRules {
         let mut settings = TopicSettings::of(topic, &self.keys.load()).unwrap_or_else(|error| {
             tracing::error!(topic = %topic.name, %error, "the topic's configs are not valid; the broker's defaults apply, and no record is deleted");
             TopicSettings { delete: false, compact: false, ..self.options.defaults.clone() }
@@ -386,7 +399,14 @@ impl LocalPartitions {
         let least = u32::try_from(image.min_insync_replicas(topic)).unwrap_or(u32::MAX);
         settings.min_insync_replicas = settings.min_insync_replicas.max(least);
         let (version, stage) = (image.index(), self.stages.batch_stage(topic));
-        TopicRules { version, settings, stage, generation: generation(topic), is_mirror: topic.is_mirror() }
+        TopicRules {
+            version,
+            settings,
+            stage,
+            generation: generation(topic),
+            is_mirror: topic.is_mirror(),
+            holds: holds.to_vec(),
+        }
     }
 
     /// Returns the partitions of a topic that have a replica on this node.
@@ -401,7 +421,7 @@ impl LocalPartitions {
         &self,
         (before, image): (&Image, &Image),
         has_new_keys: bool,
-        topic: &Topic,
+        (topic, holds): (&Topic, &[RetentionHold]),
         known: Option<&TopicPartitions>,
     ) -> TopicPartitions {
         let name = known.map_or_else(|| Arc::from(topic.name.as_str()), |known| Arc::clone(&known.name));
@@ -419,8 +439,9 @@ impl LocalPartitions {
                     && old.generation == topic.generation
                     && old.mirror_of == topic.mirror_of
             });
-        let current = known.and_then(|known| known.rules.clone()).filter(|_| has_same_rules);
-        let rules = current.unwrap_or_else(|| Arc::new(self.rules(topic, image)));
+        let current =
+            known.and_then(|known| known.rules.clone()).filter(|rules| has_same_rules && rules.holds == holds);
+        let rules = current.unwrap_or_else(|| Arc::new(self.rules(topic, holds, image)));
         entry.partitions.resize_with(topic.partitions.len(), OnceLock::new);
         for (at, partition) in self.assigned(topic) {
             if let Some(handle) = known.and_then(|known| known.replica(at.partition)) {

@@ -7,13 +7,14 @@ use super::commits::Commits;
 use super::error::{AppendError, RefusalReason};
 use super::gate::{Gate, Guard};
 use super::heavy::HeavyWork;
+use super::holds::QueueProgress;
 use super::lanes::{AllLanes, Lanes};
 use super::leadership::CurrentLeadership;
 use super::options::Incident;
 use super::stage::{BatchStage, Generation};
 use super::waiters::Waiters;
 use arc_swap::ArcSwap;
-use millrace_config::kafka_keys::TopicSettings;
+use millrace_config::kafka_keys::{RetentionHold, TopicSettings};
 use millrace_metadata::Assignment;
 use millrace_model::{LeaderEpoch, LogLimiter, Offset, Timestamp, TopicPartition, lock};
 use millrace_storage::data_dir::DirIndex;
@@ -21,7 +22,7 @@ use millrace_storage::{Log, LogReader};
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 /// The sender of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +75,8 @@ pub(super) struct TopicRules {
     pub(super) generation: Generation,
     /// Whether it is a mirror topic.
     pub(super) is_mirror: bool,
+    /// The queues that hold back its retention.
+    pub(super) holds: Vec<RetentionHold>,
 }
 
 /// The current settings of a topic. Later changes do not affect this value.
@@ -138,6 +141,8 @@ pub(super) struct PartitionState {
     pub(super) deletion_turn: Arc<tokio::sync::Mutex<()>>,
     /// True once a share group has read it on this node.
     pub(super) has_queue: std::sync::atomic::AtomicBool,
+    /// The progress of the queues that run on it.
+    pub(super) queues: Mutex<Vec<Weak<QueueProgress>>>,
     disk_failures: LogLimiter,
     grown: LogLimiter,
     refused: LogLimiter,
@@ -204,6 +209,7 @@ impl PartitionState {
             planned_start: AtomicI64::new(0),
             deletion_turn: Arc::default(),
             has_queue: false.into(),
+            queues: Mutex::default(),
             disk_failures: LogLimiter::default(),
             grown: LogLimiter::default(),
             refused: LogLimiter::default(),

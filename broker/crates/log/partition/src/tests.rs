@@ -27,6 +27,7 @@ use std::time::Duration;
 mod disks;
 mod following;
 mod growth;
+mod holds;
 mod idle;
 mod large;
 mod refusals;

@@ -133,7 +133,7 @@ fn record_rules(partition: &PartitionState, settings: &TopicSettings, batch: &Ba
         timestamp_type: settings.timestamp_type,
         before_max_ms: settings.timestamp_before_max_ms,
         after_max_ms: settings.timestamp_after_max_ms,
-        retention_ms: settings.deleted_after_ms(),
+        retention_ms: settings.deleted_after_ms().filter(|_| partition.rules().holds.is_empty()),
         keys_required: settings.compact,
     }
 }

@@ -195,6 +195,16 @@ impl LogReader {
         self.shared.segments.load().iter().map(|segment| segment.size()).sum()
     }
 
+    /// Returns the base offset of the fewest newest segments that have this many bytes, or 0 if the log is smaller.
+    pub fn start_of_newest(&self, bytes: u64) -> Offset {
+        let (segments, mut size) = (self.segments(), 0_u64);
+        let first = segments.iter().rfind(|segment| {
+            size += segment.size();
+            size >= bytes
+        });
+        first.map_or(Offset::ZERO, |segment| segment.base)
+    }
+
     /// Reads the largest timestamp of each segment, so that [`crate::Log::retain`] finds them in memory. Blocks.
     ///
     /// # Errors

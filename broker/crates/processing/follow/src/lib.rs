@@ -105,7 +105,7 @@ use changelog::StateCopy;
 use claim::{OffsetKey, OffsetKeys};
 use futures::future::BoxFuture;
 use millrace_metadata::{Attachment, Change, Delta, Follow, FollowControl, Image, Partition, Topic};
-use millrace_model::{LeaderEpoch, PartitionId, TopicId, TopicPartition};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
@@ -180,6 +180,10 @@ impl FollowStage {
             }
         }
         let open = slowest.into_iter().filter_map(|(at, offset)| Some((self.io.partitions.get(at)?, offset)));
+        let open = open.map(|(partition, offset)| {
+            let offset = partition.before_held(Offset::new(offset)).get();
+            (partition, offset)
+        });
         let wanted: Vec<_> = open.filter(|(partition, offset)| partition.log_start().get() < *offset).collect();
         if wanted.is_empty() {
             return;

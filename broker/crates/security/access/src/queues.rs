@@ -1,7 +1,7 @@
 //! The dead letters of share groups. The node writes them, so whoever says where they go needs the rights to copy the records there.
 
 use crate::{Authorizer, Caller, Denied, Operation, Right};
-use millrace_config::kafka_keys::{COPIES_RECORD, DEAD_LETTER_TOPIC, declared_topics};
+use millrace_config::kafka_keys::{COPIES_RECORD, DEAD_LETTER_TOPIC, declared_topics, held_bytes};
 use millrace_metadata::{Command, Image, MetadataVersion, QueueChange, Settings};
 
 /// Returns the dead-letter topic in the configs of a group, and whether its dead letters have the records.
@@ -20,6 +20,18 @@ pub fn of_dead_letters<'a>(dead_letter_topic: &str, copied: impl IntoIterator<It
         .collect()
 }
 
+/// Returns the rights to hold back the retention of further topics, or up to another size. They are those to change the retention.
+fn of_holds(image: &Image, group: &str, configs: &Settings) -> Vec<Right> {
+    let bytes = held_bytes(configs);
+    let before = image.group_config(group).filter(|before| held_bytes(before) == bytes);
+    let is_new = |name: &&str| bytes > 0 && before.is_none_or(|before| declared_topics(before).all(|old| old != *name));
+    let right = |name: &str| {
+        let source = image.topic(name).map_or(name, |topic| image.source(topic).name.as_str());
+        Right::topic(Operation::AlterConfigs, source).needed_for("hold-retention")
+    };
+    declared_topics(configs).filter(is_new).map(right).collect()
+}
+
 impl Authorizer {
     /// Decides whether the caller may give a group these configs. Returns the command that makes it the owner of the group's dead
     /// letters, if it changes them. Topics that no config names are checked when a queue has a dead letter of
@@ -34,6 +46,7 @@ impl Authorizer {
         group: &str,
         configs: &Settings,
     ) -> Result<Option<Command>, Denied> {
+        self.require(image, caller, &of_holds(image, group, configs))?;
         let Some(wanted @ (topic, copies)) = dead_letter_settings(configs) else { return Ok(None) };
         let before = image.group_config(group).filter(|before| dead_letter_settings(before) == Some(wanted));
         let is_new = |name: &&str| before.is_none_or(|before| declared_topics(before).all(|old| old != *name));

@@ -167,6 +167,10 @@ fn write_queue(file: &mut ExportedFile, group: &str, configs: &BTreeMap<String, 
             ("from", text) => file.set(key, start(config, text)),
             (_, None) => {}
             ("lock" | "backoff" | "max-backoff", Some(text)) => file.set(key, text.parse().ok().map(duration)),
+            // A file cannot have a smaller size, and 0 is the default.
+            ("hold-retention", Some(text)) => {
+                file.set(key, text.parse::<u64>().ok().filter(|it| *it > 0).map(|it| exact_bytes(it.max(1 << 20))));
+            }
             ("committed-only", Some(text)) => file.set(key, text == "read_committed"),
             ("dead-letter-topic", Some(text)) => file.set(key, Some(text).filter(|it| !it.is_empty())),
             (_, Some(text)) => file.set_text(key, &text.to_lowercase()),

@@ -8,6 +8,7 @@
 //! deliveries = 5
 //! backoff = "1s"
 //! max-backoff = "5m"
+//! hold-retention = "10GiB"
 //! dead-letter-topic = "dlq.jobs"
 //! ```
 
@@ -16,13 +17,14 @@ use super::owner::NamedOwner;
 use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::units;
+use millrace_metadata::HOLD_RETENTION;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 type Reader = fn(&Section<'_, '_>, &'static str) -> Option<Located<String>>;
 
 /// The keys of a queue, each with its group config.
-const KEYS: [(&str, &str, Reader); 9] = [
+const KEYS: [(&str, &str, Reader); 10] = [
     ("from", "share.auto.offset.reset", |it, key| it.parsed(key, start)),
     ("lock", "share.record.lock.duration.ms", milliseconds),
     ("renew", "share.renew.acknowledge.enable", |it, key| Some(text(it.flag(key)?, |flag| flag.to_string()))),
@@ -32,6 +34,9 @@ const KEYS: [(&str, &str, Reader); 9] = [
     ("max-backoff", "share.delivery.backoff.max.ms", milliseconds),
     ("committed-only", "share.isolation.level", |it, key| {
         Some(text(it.flag(key)?, |flag| if flag { "read_committed" } else { "read_uncommitted" }.to_owned()))
+    }),
+    ("hold-retention", HOLD_RETENTION, |it, key| {
+        Some(text(it.quantity(key, units::bytes, ["1MiB", "1048576GiB"])?, |bytes: u64| bytes.to_string()))
     }),
     ("dead-letter-topic", DEAD_LETTER_TOPIC, |it, key| {
         it.parsed(key, |name| check_topic_name(name).map(|()| name.to_owned()))

@@ -62,6 +62,8 @@ const LONGEST_BACKOFF: i64 = 7 * 86_400_000;
 /// Millrace's own configs, and those that Kafka does not list. DescribeConfigs has them only if they are set.
 #[rustfmt::skip]
 static UNLISTED: &[Key] = &[
+    key("millrace.hold.retention.bytes", Long, "0", AtLeast(0), Acts, &[],
+        "Retention keeps the records of `millrace.topics` that the share group has not finished, up to this size in each partition."),
     key("millrace.topics", List, "", Any, Acts, &[],
         "The topics whose files describe this share group. It reads them even while it has no members."),
     key("share.delivery.backoff.max.ms", Long, "0", Between(0, LONGEST_BACKOFF), Acts, &[],

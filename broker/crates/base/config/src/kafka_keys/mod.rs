@@ -15,6 +15,7 @@ mod delegation;
 mod describe;
 mod dynamic;
 mod group;
+mod holds;
 mod internal;
 mod keys;
 mod oauth;
@@ -43,6 +44,7 @@ pub use dynamic::check_dynamic;
 pub use group::{
     GroupSettings, StreamsOptions, group_key, group_keys, own_config, unlisted_group_keys, validate_group,
 };
+pub use holds::{RetentionHold, held_bytes, retention_holds};
 pub use internal::within_limits;
 pub use keys::{BrokerKeys, Source};
 pub use oauth::{KeySource, OAuthSettings};

@@ -644,6 +644,29 @@ async fn an_idle_follower_is_in_sync_for_as_long_as_its_session_fetches() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_keeps_held_records_until_its_leader_has_deleted_them() {
+    let mut cluster = Cluster::new(2, &[("retention.ms", "1")]).await;
+    let set = [("millrace.topics", "replicated"), (millrace_metadata::HOLD_RETENTION, "1000000")];
+    let set = set.map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).into();
+    cluster.apply(Command::SetGroupConfig { group: "workers".to_owned(), set, replace: false });
+    for node in &cluster.nodes {
+        node.partitions.follow(&Arc::new(cluster.image.clone())).await;
+    }
+    let (leader, follower) = (cluster.replica(1), cluster.replica(2));
+    append(leader, "a").await;
+    cluster.fetch(2).await;
+    cluster.fetch(2).await;
+    let progress = leader.queue_progress("workers".into(), leader.id().topic);
+    progress.set_finished(Offset::new(1));
+    leader.apply_retention().await;
+    follower.apply_retention().await;
+    assert_eq!((leader.log_start(), follower.log_start()), (Offset::new(1), Offset::ZERO));
+    assert!(cluster.nodes[1].partitions.follow_deletion(follower, leader.log_start()).await);
+    follower.apply_retention().await;
+    assert_eq!(follower.log_size(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_follower_learns_that_retention_has_deleted_records() {
     let cluster = Cluster::new(2, &[("retention.ms", "1")]).await;
     let (leader, changes) = (cluster.replica(1), Arc::<Changes>::default());
