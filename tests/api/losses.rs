@@ -5,7 +5,7 @@ use millrace_tests::patience::until;
 use millrace_tests::queue::{ACCEPT, REJECT, Worker};
 use serde_json::{Value, json};
 
-use crate::admin::{done, get, post};
+use crate::admin::{broker, bundle, column, done, done_json, get, ok, post};
 use crate::sandbox::Sandbox;
 
 const HOUR: i64 = 3_600_000;
@@ -87,4 +87,40 @@ fn a_queue_holds_its_jobs_across_a_restart() {
     advance(&sandbox, 2);
     assert_eq!(Worker::join(sandbox.bootstrap(), "workers", "jobs").take(2).len(), 2);
     assert!(get(sandbox.http(), "/v1/topics/jobs/file").to_string().contains(r#"hold-retention = \"1GiB\""#));
+}
+
+#[test]
+fn whatever_deletes_records_names_the_readers_that_have_not_read_them() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    let file = |config: &str, hold: &str| {
+        format!("[topic]\nname = 'jobs'\npartitions = 1\n{config}\n[[queue]]\ngroup = 'workers'\n{hold}\n")
+    };
+    let (small, hold) = ("config.'retention.bytes' = 1", "hold-retention = '1GiB'");
+    let view = "[topic]\nname = 'shown'\nkind = 'view'\nof = 'jobs'\n[[plugin]]\nuse = 'add-headers'\nstage = 'fetch'\nconfig.texts.v = '2'";
+    ok(port, "POST /v1/apply", &bundle(&[&file("", ""), view]));
+    post(port, "jobs", 0, 10);
+    done(port, "group seek billing --to 7 -t jobs");
+    done(port, "group seek audit --to 4 -t shown");
+    done(port, "group seek finished --to end -t jobs");
+    let skipped = |answer: Value| json!([column(&answer["impacts"], "subject"), column(&answer["impacts"], "skipped")]);
+    let plan = |config, hold| ok(port, "POST /v1/plan", &bundle(&[&file(config, hold)]));
+    let [workers, audit, billing] = ["the queue workers", "the group audit on the view shown", "the group billing"];
+
+    let all = json!([[workers, audit, billing], [10, 6, 3]]);
+    assert_eq!(skipped(plan(small, "")), all);
+    assert_eq!(skipped(plan(small, hold)), json!([[audit, billing], [6, 3]]));
+    assert_eq!(plan("config.'retention.ms' = '1h'", "")["impacts"], Value::Null, "no record is that old");
+    let altered = until(
+        || done_json(port, "topic alter-config jobs -c retention.ms=1 --dry-run"),
+        |it| it["impacts"].as_array().is_some_and(|impacts| impacts.len() == 3),
+    );
+    assert_eq!(skipped(altered), all);
+    let trimmed = done(port, "topic trim jobs --before 5 --dry-run");
+    assert!(trimmed.contains("workers has not read 5") && trimmed.contains("shown has not read 1"), "{trimmed}");
+    assert!(!trimmed.contains("billing"), "{trimmed}");
+    let deleted = skipped(done_json(port, "topic delete jobs shown --dry-run"));
+    assert_eq!(deleted, json!([[workers, billing, "the group audit"], [10, 3, 6]]));
+    let said = done(port, "group delete billing --dry-run");
+    assert!(said.contains("repeats up to 7 records and skips up to 3 records"), "{said}");
 }

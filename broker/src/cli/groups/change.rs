@@ -3,9 +3,10 @@
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, cell, counted, printable};
+use crate::cli::preview::{DryRun, warn};
 use crate::cli::topics::point;
 use clap::{ArgGroup, Args};
-use millrace_api::{ChosenPartitions, GroupPosition, SeekAnswer, SeekRequest, SeekTarget, TrimPoint};
+use millrace_api::{ChosenPartitions, GroupPosition, PreviewRequest, SeekAnswer, SeekRequest, SeekTarget, TrimPoint};
 use millrace_config::client::path_segment;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -42,7 +43,7 @@ pub struct DeleteOptions {
     /// The groups' names
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Only check that they can be deleted, and count their offsets
+    /// Only check that they can be deleted, and count their offsets and unread records
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -104,9 +105,11 @@ pub(super) fn delete(
     output: &mut Output,
 ) -> Result<(), CliError> {
     let (client, names) = (Client::new(connection)?, BTreeSet::from_iter(names));
-    let mut lines = Vec::new();
+    let (mut lines, mut impacts) = (Vec::new(), Vec::new());
     for name in &names {
         client.order("DELETE", &path(name, "?dry_run=true"), None)?;
+        let request = PreviewRequest::DeleteGroup((*name).clone());
+        impacts.extend(DryRun::default().count(&request, connection, output)?.unwrap_or_default());
         if *dry_run {
             let offsets =
                 counted(client.get::<Vec<GroupPosition>>(&path(name, "/positions"))?.len(), "committed offset");
@@ -120,5 +123,6 @@ pub(super) fn delete(
         })?;
         lines.push(format!("deleted {}", printable(name)));
     }
-    output.result(connection.json, &json!({"groups": names, "applied": !dry_run}), lines.join("\n"))
+    warn(&impacts, output);
+    output.result(connection.json, &json!({"groups": names, "applied": !dry_run, "impacts": impacts}), lines.join("\n"))
 }

@@ -116,6 +116,7 @@ fn show(answer: &PlanAnswer, connection: &Connection, output: &mut Output) -> Re
         return output.json(answer);
     }
     output.differences(&answer.differences);
+    crate::cli::preview::warn(&answer.impacts, output);
     answer.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
     output.line(match answer.differences.len() {
         0 => "no differences".to_owned(),

@@ -151,7 +151,9 @@ function remove(name) {
 		title: "Delete the group",
 		effect: `${name} is deleted with all its committed offsets. A consumer with this group id then begins as if it were new.`,
 		preview: (signal) =>
-			send("DELETE", `${url}?dry_run=true`, undefined, { signal }).then(() => ({ differences: [], applied: false })),
+			send("DELETE", `${url}?dry_run=true`, undefined, { signal }).then(() =>
+				send("POST", "/v1/preview", { "delete-group": name }, { signal }),
+			),
 		name,
 		submit: "Delete",
 		async run() {

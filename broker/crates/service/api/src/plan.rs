@@ -64,6 +64,8 @@ pub enum PreviewRequest {
     DeleteConnector(String),
     /// The deletion of these topics.
     DeleteTopics(Vec<String>),
+    /// The deletion of this group with its offsets.
+    DeleteGroup(String),
     /// The promotion of these mirror topics.
     Promote(Vec<String>),
 }
@@ -87,7 +89,7 @@ pub struct PlanAnswer {
     /// Consequences that the differences do not show.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// The records that plugins and connectors would repeat or skip. Only a plan and a preview have them.
+    /// The records that readers and connectors would repeat or skip. Only a plan, a preview and a change of configs have them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub impacts: Vec<Impact>,
 }
@@ -153,10 +155,10 @@ impl Action {
     }
 }
 
-/// What a change does to the records of one plugin or connector.
+/// What a change does to the records of one reader or connector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Impact {
-    /// The plugin or the connector.
+    /// The group, the queue, the plugin or the connector.
     pub subject: String,
     /// The number of records that it would process a second time, if that is known.
     pub repeated: Option<u64>,

@@ -203,6 +203,7 @@ impl Control {
             guard.clone(),
             access.clone(),
             schemas.clone(),
+            stats.clone(),
             change_lock.clone(),
         ));
         let plugins = Arc::new(PluginService::new(options, node, guard.clone(), change_lock.clone()));
@@ -211,7 +212,7 @@ impl Control {
             cluster: ClusterService::new(options, node, guard.clone(), stats.clone()),
             connectors: ConnectorService::new(options, node, guard.clone()),
             groups: GroupService::new(options, node, guard.clone(), stats.clone()),
-            preview: PreviewService::new(options, node, guard.clone(), plugins.clone()),
+            preview: PreviewService::new(options, node, guard.clone(), plugins.clone(), stats.clone()),
             readers: Arc::new(ReaderService::new(options, node, guard.clone(), stats.clone())),
             redrive: RedriveService::new(options, node, guard.clone()),
             topics: TopicService::new(options, node, guard.clone(), stats.clone()),

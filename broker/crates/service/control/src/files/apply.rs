@@ -6,7 +6,7 @@
 
 use super::FileService;
 use super::grants::{settle_grants, unusable_grants};
-use crate::impact;
+use crate::impact::{self, Deletions};
 use crate::plan::{self, Desired, Plan};
 use crate::rollout::{in_force, share};
 use crate::{ControlError, Operation};
@@ -36,12 +36,13 @@ impl FileService {
     /// Fails with all problems of the files.
     pub async fn plan(&self, caller: &Caller, request: &ApplyRequest) -> Result<PlanAnswer, ControlError> {
         let (_, plan) = self.resolve(caller, request, &self.metadata.image()).await?;
-        Ok(PlanAnswer {
-            starts: self.starts(&plan).await,
-            impacts: impact::of_plan(self.io.as_deref().zip(self.connectors.as_ref()), &self.metadata.image(), &plan)
-                .await,
-            ..plan.into()
-        })
+        let (starts, image) = (self.starts(&plan).await, self.metadata.image());
+        let mut impacts = impact::of_plan(self.io.as_deref().zip(self.connectors.as_ref()), &image, &plan).await;
+        if let Some((io, stats)) = self.io.as_deref().zip(self.stats.as_deref()) {
+            let deletions = Deletions { guard: &self.guard, caller, io, stats, image: &image };
+            impacts.extend(deletions.of_commands(&plan.commands).await);
+        }
+        Ok(PlanAnswer { starts, impacts, ..plan.into() })
     }
 
     /// Returns where the new plugins at the follow stage would begin now.

@@ -15,6 +15,7 @@ pub use start::AtStart;
 
 use crate::guard::Guard;
 use crate::plan::Defaults;
+use crate::stats::ClusterStats;
 use crate::{AccessService, ChangeLock, ClusterMetadata, ControlOptions, NodeHandles, PluginStore, SchemaService};
 use millrace_connect::Connectors;
 use millrace_files::follow::StateLimits;
@@ -36,6 +37,7 @@ pub struct FileService {
     access: Arc<AccessService>,
     schemas: Arc<SchemaService>,
     io: Option<Arc<TopicIo>>,
+    stats: Option<Arc<ClusterStats>>,
     connectors: Option<Connectors>,
     queues: Option<Queues>,
     change_lock: ChangeLock,
@@ -50,6 +52,7 @@ impl FileService {
         guard: Arc<Guard>,
         access: Arc<AccessService>,
         schemas: Arc<SchemaService>,
+        stats: Option<Arc<ClusterStats>>,
         change_lock: ChangeLock,
     ) -> Self {
         Self {
@@ -62,6 +65,7 @@ impl FileService {
             access,
             schemas,
             io: node.map(|node| Arc::clone(&node.io)),
+            stats,
             connectors: node.map(|node| node.connectors.clone()),
             queues: node.map(|node| node.queues.clone()),
             change_lock,

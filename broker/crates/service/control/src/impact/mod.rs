@@ -2,7 +2,10 @@
 //! offsets of plugins and sinks, and changes nothing.
 
 mod connectors;
+mod deletions;
 mod plugins;
+
+pub(crate) use deletions::Deletions;
 
 use crate::plan::Plan;
 use millrace_api::Impact;

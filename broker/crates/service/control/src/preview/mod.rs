@@ -1,10 +1,11 @@
 //! Says how many records a command would repeat or skip. Nothing changes.
 
 use crate::guard::Guard;
-use crate::impact::{self, Counter};
+use crate::impact::{self, Counter, Deletions};
 use crate::plan::Plan;
+use crate::stats::ClusterStats;
 use crate::topics::promotion;
-use crate::{ClusterMetadata, ControlError, ControlOptions, NodeHandles, Operation, PluginService, Resource};
+use crate::{ClusterMetadata, ControlError, ControlOptions, NodeHandles, Operation, PluginService, Resource, required};
 use millrace_access::Caller;
 use millrace_api::{PlanAnswer, PreviewRequest};
 use millrace_cluster::ProposeError;
@@ -21,6 +22,7 @@ pub struct PreviewService {
     plugins: Arc<PluginService>,
     io: Option<Arc<TopicIo>>,
     connectors: Option<Connectors>,
+    stats: Option<Arc<ClusterStats>>,
 }
 
 impl PreviewService {
@@ -29,6 +31,7 @@ impl PreviewService {
         node: Option<&NodeHandles>,
         guard: Arc<Guard>,
         plugins: Arc<PluginService>,
+        stats: Option<Arc<ClusterStats>>,
     ) -> Self {
         Self {
             guard,
@@ -36,6 +39,7 @@ impl PreviewService {
             plugins,
             io: node.map(|node| Arc::clone(&node.io)),
             connectors: node.map(|node| node.connectors.clone()),
+            stats,
         }
     }
 
@@ -74,6 +78,11 @@ impl PreviewService {
                 let warnings = names.iter().filter_map(|name| Some(topic(name).err()?.to_string())).collect();
                 Plan { warnings, ..only(Command::DeleteTopics { topics }) }
             }
+            PreviewRequest::DeleteGroup(name) => {
+                let (io, stats) = (required(&self.io)?, required(&self.stats)?);
+                let impacts = Deletions { guard: &self.guard, caller, io, stats, image: &image }.of_group(&name).await;
+                return Ok(PlanAnswer { impacts, ..PlanAnswer::default() });
+            }
             PreviewRequest::Promote(names) => {
                 let commands = names.iter().map(|name| promotion(topic(name)?)).collect::<Result<_, _>>()?;
                 Plan { commands, ..Plan::default() }
@@ -87,11 +96,13 @@ impl PreviewService {
             }
         };
         image.apply(image.index() + 1, &Command::All(plan.commands.clone())).1.map_err(ProposeError::Refused)?;
-        Ok(PlanAnswer {
-            impacts: impact::of_plan(self.io.as_deref().zip(self.connectors.as_ref()), &self.metadata.image(), &plan)
-                .await,
-            ..plan.into()
-        })
+        let image = self.metadata.image();
+        let mut impacts = impact::of_plan(self.io.as_deref().zip(self.connectors.as_ref()), &image, &plan).await;
+        if let Some((io, stats)) = self.io.as_deref().zip(self.stats.as_deref()) {
+            let deletions = Deletions { guard: &self.guard, caller, io, stats, image: &image };
+            impacts.extend(deletions.of_commands(&plan.commands).await);
+        }
+        Ok(PlanAnswer { impacts, ..plan.into() })
     }
 
     /// A preview needs the rights of its command.
@@ -108,6 +119,7 @@ impl PreviewService {
             }
             PreviewRequest::DeleteTopics(_) if self.guard.may(caller, Operation::Delete, Resource::CLUSTER) => Ok(()),
             PreviewRequest::DeleteTopics(names) => each(Operation::Delete, names),
+            PreviewRequest::DeleteGroup(name) => self.guard.authorize(caller, Operation::Delete, Resource::group(name)),
             PreviewRequest::Promote(names) => each(Operation::Alter, names),
             PreviewRequest::Offsets { connector, .. } => {
                 self.guard.authorize(caller, Operation::Alter, Resource::connector(connector))

@@ -11,10 +11,35 @@ impl ClusterStats {
     /// Returns all readers of a topic and of its views, by group, with the offsets that their coordinators have now. Plugins, sinks and
     /// declared queues are included before they have an offset. The other groups of an unanswered broker are missing.
     pub(crate) async fn readers_of(&self, image: &Image, topic: &Topic) -> (Vec<TopicReader>, Vec<UnansweredBroker>) {
+        let all = self.all_readers(image).await;
+        (all.of(image, topic), all.unanswered)
+    }
+
+    /// Asks the coordinators once, for the readers of any number of topics.
+    pub(crate) async fn all_readers(&self, image: &Image) -> AllReaders {
         let request = ReportRequest { groups: true, ..ReportRequest::default() };
         let Reports { of_nodes, unanswered, .. } = self.reports(brokers(image), request).await;
-        let groups = Vec::from_iter(of_nodes.into_values().flat_map(|report| report.groups));
-        (readers(image, topic, &groups), unanswered)
+        AllReaders { groups: of_nodes.into_values().flat_map(|report| report.groups).collect(), unanswered }
+    }
+}
+
+/// The groups of the cluster with their offsets.
+#[derive(Debug)]
+pub(crate) struct AllReaders {
+    groups: Vec<GroupReport>,
+    pub unanswered: Vec<UnansweredBroker>,
+}
+
+impl AllReaders {
+    /// See [`ClusterStats::readers_of`].
+    pub(crate) fn of(&self, image: &Image, topic: &Topic) -> Vec<TopicReader> {
+        readers(image, topic, &self.groups)
+    }
+
+    /// Returns the topics and views in which a group has offsets.
+    pub(crate) fn topics_of(&self, group: &str) -> Vec<&str> {
+        let found = self.groups.iter().find(|it| it.group.name == group);
+        found.into_iter().flat_map(|it| &it.topics).map(|it| it.topic.as_str()).collect()
     }
 }
 

@@ -1,16 +1,17 @@
 //! Creates, changes and deletes a topic without a file. The handlers of Kafka's requests check and audit each change.
 
 use super::{TopicService, existing};
+use crate::impact::Deletions;
 use crate::plan::Differences;
 use crate::requests::{client_for, failure, refusal};
-use crate::{ControlError, Operation, Resource};
+use crate::{ControlError, Operation, Resource, required};
 use millrace_access::Caller;
 use millrace_api::{
     AddPartitionsRequest, AlterConfigsRequest, CreateTopicRequest, CreatedTopic, ErrorKind, PlanAnswer,
 };
 use millrace_config::kafka_keys::declared_topics;
 use millrace_files::durations::as_numbers;
-use millrace_metadata::{Image, REPARTITION_PREFIX, Topic};
+use millrace_metadata::{Command, Image, REPARTITION_PREFIX, Topic};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -57,7 +58,7 @@ impl TopicService {
         Ok(())
     }
 
-    /// Sets and deletes configs of a topic. Returns the differences.
+    /// Sets and deletes configs of a topic. Returns the differences, and the unread records that the topic no longer keeps.
     ///
     /// # Errors
     /// Fails as Kafka's IncrementalAlterConfigs does.
@@ -76,12 +77,16 @@ impl TopicService {
         if changes.is_empty() {
             return Err(refusal(ErrorKind::InvalidRequest, "the request names no config to set or to delete"));
         }
+        let (io, stats) = (required(&self.io)?, required(&self.stats)?);
+        let owned = changes.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned))).collect();
+        let commands = [Command::SetTopicConfig { topic: topic.id, set: owned, replace: false }];
+        let impacts = Deletions { guard: &self.guard, caller, io, stats, image: &image }.of_commands(&commands).await;
         let altered = client_for(&self.io, caller)?.alter_topic_configs(name, &changes, *dry_run).await;
         altered.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
         // ALTER_CONFIGS implies this right, unless an ACL denies it.
         if !self.guard.may(caller, Operation::DescribeConfigs, Resource::topic(name)) {
             let warning = format!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}");
-            return Ok(self.answer(Differences::of(name), vec![warning], *dry_run).await);
+            return Ok(PlanAnswer { impacts, ..self.answer(Differences::of(name), vec![warning], *dry_run).await });
         }
         let (mut after, mut differences) = (topic.config.clone(), Differences::of(name));
         after.retain(|key, _| !delete.contains(key));
@@ -93,7 +98,7 @@ impl TopicService {
         if has_file(&image, topic) && !differences.all.is_empty() {
             warnings.push(format!("{name} has a topic file; make this change there too, or the next apply undoes it"));
         }
-        Ok(self.answer(differences, warnings, *dry_run).await)
+        Ok(PlanAnswer { impacts, ..self.answer(differences, warnings, *dry_run).await })
     }
 
     /// Adds partitions to a topic. Returns the difference.

@@ -1,19 +1,14 @@
 //! Deletes the first records of partitions, and counts them before.
 
 use super::{TopicService, existing};
-use crate::impact::Counter;
+use crate::impact::{Counter, Deletions};
 use crate::requests::{chosen, client_for, failure, offsets, refusal};
-use crate::stats::count;
 use crate::{ControlError, Operation, Resource, required};
 use millrace_access::Caller;
 use millrace_api::{ErrorKind, TrimAnswer, TrimPoint, TrimRequest, TrimmedPartition, is_topic_of_brokers};
 use millrace_client::{Client, ClientError, Isolation, OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_metadata::Topic;
-use std::collections::BTreeMap;
-
-/// The most groups that the warnings name.
-const MOST_WARNINGS: usize = 20;
 
 impl TopicService {
     /// Deletes the records before a place, or only counts them.
@@ -32,33 +27,14 @@ impl TopicService {
             let counted = counter.in_partition(topic, it.partition, it.before..it.after).await;
             (it.records, exact) = (counted.records, exact && !counted.is_bound);
         }
-        let warnings = self.unread(caller, name, &partitions).await?;
+        let deletions = Deletions { guard: &self.guard, caller, io, stats: required(&self.stats)?, image: &image };
+        let deleted = partitions.iter().map(|it| (it.partition, it.before..it.after)).collect();
+        let warnings = deletions.of_trim(topic, &deleted).await;
         if !request.dry_run {
             let subject = format!("the trim of {name} is incomplete, and some partitions may be trimmed");
             delete(&client, name, chosen, &partitions).await.map_err(|error| failure(&subject, &error))?;
         }
         Ok(TrimAnswer { partitions, exact, applied: !request.dry_run, warnings })
-    }
-
-    /// Returns a warning for each group that has not read all records of a trim.
-    async fn unread(
-        &self,
-        caller: &Caller,
-        topic: &str,
-        trimmed: &[TrimmedPartition],
-    ) -> Result<Vec<String>, ControlError> {
-        required(&self.stats)?.expire_groups().await;
-        let groups = required(&self.stats)?.groups().await;
-        let trimmed: BTreeMap<_, _> = trimmed.iter().map(|it| (it.partition, it)).collect();
-        let unread = |(partition, offset): &(i32, i64)| {
-            trimmed.get(partition).map_or(0, |it| count(it.after - it.before.max(*offset)))
-        };
-        let warnings = groups.by_name.iter().filter_map(|(name, group)| {
-            let unread: u64 = group.topics.iter().find(|it| it.topic == topic)?.offsets.iter().map(unread).sum();
-            (unread > 0 && self.guard.may(caller, Operation::Describe, Resource::group(name)))
-                .then(|| format!("the group {name:.250} has not read {unread} of these offsets"))
-        });
-        Ok(warnings.take(MOST_WARNINGS).collect())
     }
 }
 
