@@ -345,8 +345,16 @@ pub(crate) fn share_records(data: &[u8]) {
 pub(crate) fn share_seeds() -> Vec<Vec<u8>> {
     use millrace_protocol::queues::{Progress, StateBatch};
     use millrace_protocol::stored::{ShareSnapshotValue, ShareUpdateValue};
-    let batches =
-        || vec![StateBatch { first_offset: 3, last_offset: 9, delivery_state: 0, delivery_count: 2, due: 77 }];
+    let batches = || {
+        vec![StateBatch {
+            first_offset: 3,
+            last_offset: 9,
+            delivery_state: 0,
+            delivery_count: 2,
+            due: 77,
+            is_delay: false,
+        }]
+    };
     let update = || ShareUpdateValue::default().with_start_offset(4).with_state_batches(batches());
     let records = [
         StateRecord::Snapshot(Some(ShareSnapshotValue::default().with_state_batches(batches()))),

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::Decodable;
+use millrace_protocol::jobs::JobsRequest;
 use millrace_protocol::messages::*;
 use millrace_protocol::queues::QueueRequest;
 use millrace_protocol::shape::decoded_limit;
@@ -115,6 +116,7 @@ served!(
     DeleteShareGroupOffsetsRequest,
     StreamsGroupTopologyDescriptionUpdateRequest,
     QueueRequest,
+    JobsRequest,
 );
 
 /// Decodes a frame without its size.

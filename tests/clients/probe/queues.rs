@@ -332,8 +332,13 @@ fn states(script: &mut Script<'_>) {
         read_share_group_state_request as read, read_share_group_state_summary_request as summary,
         write_share_group_state_request as write,
     };
-    let acknowledged =
-        vec![StateBatch { first_offset: 7, last_offset: 9, delivery_state: 2, delivery_count: 1, due: 0 }];
+    let acknowledged = vec![StateBatch {
+        first_offset: 7,
+        last_offset: 9,
+        delivery_state: 2,
+        delivery_count: 1,
+        ..StateBatch::default()
+    }];
     for (round, partition) in [("new", 0), ("again", 0), ("unknown", 7), ("negative", -1)] {
         for (state_epoch, leader_epoch) in [(5, 2), (4, 1)] {
             let at = format!("{round} at the epochs {state_epoch} and {leader_epoch}");

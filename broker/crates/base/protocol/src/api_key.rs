@@ -3,8 +3,9 @@
 //! The version ranges are those in the ApiVersions response of Kafka 4.4.0. The server's table of handlers determines which
 //! keys are served here; it always serves the whole range of a key.
 //!
-//! [`ApiKey::Node`] and [`ApiKey::Queue`] are not Kafka's: nodes use them among themselves, and no client gets them served or announced. The same holds
-//! for [`ApiKey::UpdateRaftVoter`], which Kafka serves only on the listeners of its controllers.
+//! [`ApiKey::Node`], [`ApiKey::Queue`] and [`ApiKey::Jobs`] are not Kafka's: nodes use them among themselves, and no
+//! client gets them served or announced. The same holds for [`ApiKey::UpdateRaftVoter`], which Kafka serves only on the
+//! listeners of its controllers.
 
 use std::fmt;
 
@@ -137,6 +138,7 @@ api_keys! {
     UnregisterController = 94, 0..=0, flexible from 0;
     Node = 31_000, 0..=0, flexible from i16::MAX;
     Queue = 31_001, 0..=0, flexible from 0;
+    Jobs = 31_002, 0..=0, flexible from 0;
 }
 
 /// A range of versions, both ends included.
@@ -163,7 +165,7 @@ impl ApiKey {
 
     /// Returns false for the keys that only Millrace has.
     pub const fn is_kafkas(self) -> bool {
-        !matches!(self, Self::Node | Self::Queue)
+        !matches!(self, Self::Node | Self::Queue | Self::Jobs)
     }
 
     /// Returns true if this version has compact lengths and tagged fields.

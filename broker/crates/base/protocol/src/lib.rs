@@ -17,6 +17,7 @@ pub mod error;
 pub mod error_code;
 pub mod fetch_response;
 pub mod header;
+pub mod jobs;
 pub mod message;
 pub mod messages;
 pub mod node;

@@ -17,6 +17,8 @@ structs! {
         delivery_count, with_delivery_count: i16 = 0, since(0);
         // The time before which they are not delivered.
         #10000 due, with_due: i64 = 0, since(0);
+        // True if a worker has chosen that time, so that a shorter backoff does not change it.
+        #10010 is_delay, with_is_delay: bool = false, since(0);
     }
     // The part of the state of a share-partition that Kafka does not have.
     Progress {

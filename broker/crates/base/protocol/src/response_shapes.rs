@@ -23,6 +23,7 @@ pub fn response_shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::ReadShareGroupState => messages::ReadShareGroupStateResponse::FIELDS,
         ApiKey::DescribeShareGroupOffsets => messages::DescribeShareGroupOffsetsResponse::FIELDS,
         ApiKey::StreamsGroupDescribe => messages::StreamsGroupDescribeResponse::FIELDS,
+        ApiKey::Jobs => crate::jobs::JobsResponse::FIELDS,
         ApiKey::DescribeQuorum => DESCRIBE_QUORUM,
         ApiKey::ApiVersions => messages::ApiVersionsResponse::FIELDS,
         ApiKey::Metadata => METADATA,

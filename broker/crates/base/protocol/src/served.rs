@@ -145,6 +145,7 @@ served! {
     DeleteShareGroupOffsetsRequest = DeleteShareGroupOffsets,
     StreamsGroupTopologyDescriptionUpdateRequest = StreamsGroupTopologyDescriptionUpdate,
     crate::queues::QueueRequest = Queue,
+    crate::jobs::JobsRequest = Jobs,
 }
 
 /// Kafka closes the connection if the resource type, the pattern type, the operation or the permission of an ACL has the number

@@ -100,6 +100,7 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::DeleteShareGroupOffsets => messages::DeleteShareGroupOffsetsRequest::FIELDS,
         ApiKey::StreamsGroupTopologyDescriptionUpdate => messages::StreamsGroupTopologyDescriptionUpdateRequest::FIELDS,
         ApiKey::Queue => crate::queues::QueueRequest::FIELDS,
+        ApiKey::Jobs => crate::jobs::JobsRequest::FIELDS,
         ApiKey::Node => return None,
     };
     Some(Shape { flexible_from: key.flexible_from(), body })

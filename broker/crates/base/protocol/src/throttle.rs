@@ -24,7 +24,7 @@ fn position(key: ApiKey, version: i16, body: &[u8]) -> Option<usize> {
     match key {
         Produce => response_shape_of(key)?.end_of_fields(1, version, body),
         ApiVersions if version >= 1 => response_shape_of(key)?.end_of_fields(2, version, body),
-        ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers | DescribeQuorum | Node | Queue => None,
+        ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers | DescribeQuorum | Node | Queue | Jobs => None,
         InitializeShareGroupState
         | ReadShareGroupState
         | WriteShareGroupState

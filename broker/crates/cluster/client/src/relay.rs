@@ -5,14 +5,16 @@
 //! - The broker learns the client's identity and its client id, which its ACLs and quotas need.
 
 use crate::node::NodeTransport;
-use crate::{Client, Transport};
-use bytes::{BufMut, Bytes, BytesMut};
+use crate::{Client, ClientError, Destination, Transport, TransportError};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use millrace_access::Identity;
 use millrace_model::NodeId;
 use millrace_peer::{AnyRequest, PeerError};
-use millrace_protocol::header::end_response;
+use millrace_protocol::header::{SIZE_LEN, end_response};
 use millrace_protocol::messages::{FetchRequest, ProduceRequest};
-use millrace_protocol::{ApiKey, DecodeError, EncodeError, RequestHeader, Versions, decode, messages};
+use millrace_protocol::{
+    ApiKey, DecodeError, EncodeError, Request, RequestHeader, Versions, decode, decode_response, messages,
+};
 use serde_json::Value;
 use std::time::Duration;
 use thiserror::Error;
@@ -190,6 +192,24 @@ impl Client {
         }
         let (correlation, mut response) = (request.header.correlation_id.to_be_bytes(), outcome?);
         Ok([Bytes::copy_from_slice(&correlation), response.split_off(correlation.len().min(response.len()))])
+    }
+
+    /// Like [`Self::ask`], but the broker treats the request as one that the caller has sent itself, with this client id.
+    pub async fn ask_relayed<R: Request + Sync>(
+        &self,
+        to: Destination,
+        client_id: &str,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let Destination::Broker(node) = to else { return Err(ClientError::NoDestination("broker for the request")) };
+        let failed = |source: TransportError| ClientError::NoResponse { broker: format!("broker {node}"), source };
+        let version = AnyRequest::versions(request).map_or(0, |versions| versions.max);
+        let mut frame = request.frame(version, 0, client_id).map_err(|error| failed(PeerError::from(error).into()))?;
+        frame.advance(SIZE_LEN);
+        let relayed = self.relay(Some(node), frame.freeze()).await;
+        let [correlation, rest] = relayed.map_err(|error| failed(TransportError::NotRelayed(error.to_string())))?;
+        let response = Bytes::from([&correlation[..], &rest[..]].concat());
+        decode_response::<R>(response, version, 0).map_err(|error| failed(error.into()))
     }
 }
 

@@ -29,6 +29,8 @@
 //! 3. Fetches wait in line, and the first takes its share of the available records (`share/fetch.rs`,
 //!    `share/deliveries/`).
 //! 4. Acknowledgements change the state in memory at once. One write then stores all that have arrived.
+//!
+//! Workers of the HTTP port use the same queues without a session (`share/jobs.rs`).
 
 pub mod dead_letters;
 mod declared;
@@ -36,6 +38,7 @@ mod deliveries;
 mod error;
 mod fetch;
 mod inspect;
+mod jobs;
 mod losses;
 mod min_bytes;
 mod queue;
@@ -47,10 +50,11 @@ mod task;
 mod timetable;
 mod unsent;
 
-pub use deliveries::{Acknowledgement, Acquired};
+pub use deliveries::{Acknowledgement, Acquired, JobVerdict};
 pub use error::QueueError;
 pub use fetch::{Delivered, FetchLimits};
 pub use inspect::REOPENED_AT_ONCE;
+pub use jobs::Judged;
 pub use millrace_coordinator::share_state::StateKey;
 pub use session::{Session, SessionGuard};
 

@@ -45,6 +45,8 @@ pub(crate) struct QueueState {
     pub wanted: Ticket,
     /// When the task looks at the clock again.
     pub next_tick: Tick,
+    /// From when on a worker without a session has the stored state checked again.
+    pub next_check: Tick,
 }
 
 /// What the share coordinator has confirmed.
@@ -250,6 +252,14 @@ impl Queue {
     pub fn admit(&self, caller: &Caller, session: &Session, is_personal: bool) -> Result<(), QueueError> {
         let presence = session.presence();
         lock(&self.state).reader.admit(caller, presence, is_personal)
+    }
+
+    /// Gives a request a place in the line without locking records. It must leave the line when it is woken.
+    pub fn get_in_line(&self, waiting: &WaitingFetch) {
+        self.update_state(|state, _| state.line.push_back(Arc::clone(waiting)));
+        if self.is_closed() {
+            waiting.notify_one();
+        }
     }
 
     /// Takes a fetch out of the line. The next one gets what it has left.

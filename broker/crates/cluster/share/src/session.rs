@@ -59,6 +59,21 @@ impl FetchSize {
 }
 
 impl Session {
+    /// Returns a session that is in no table, and whose fetch gets as many records as it asks for. Its member keeps the
+    /// records when it is dropped.
+    pub(crate) fn of_one_fetch(group: &Arc<str>, member: &str, partitions: &[TopicPartition]) -> Self {
+        let state = SessionState {
+            epoch: 1,
+            partitions: partitions.iter().map(|at| (*at, None)).collect(),
+            fetch_size: FetchSize { ceiling: i64::MAX, quick: i32::MAX.into() },
+            last: None,
+            // The fetch then begins with the first partition.
+            fetches: usize::MAX,
+            presence: Some(Arc::default()),
+        };
+        Self { group: Arc::clone(group), member: member.into(), state: Mutex::new(state) }
+    }
+
     /// Returns its partitions.
     pub fn partitions(&self) -> Vec<TopicPartition> {
         lock(&self.state).partitions.keys().copied().collect()

@@ -2,7 +2,7 @@
 
 use super::api::KafkaApi;
 use super::relayed::ReadLimit;
-use super::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply, Service};
+use super::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::{BoxFuture, OptionFuture};
 use millrace_access::Caller;
@@ -39,7 +39,7 @@ impl LocalBroker for KafkaApi {
     }
 
     fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        self.answer_with(caller, request, None, Self::call)
+        self.answer_with(caller, request, None, Self::call_of_node)
     }
 
     fn answer_relayed(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {

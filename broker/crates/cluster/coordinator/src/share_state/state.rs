@@ -64,6 +64,7 @@ struct Delivery {
     count: i16,
     state: i8,
     due: i64,
+    is_delay: bool,
 }
 
 /// Returns the offsets of a batch, unless they are invalid.
@@ -109,7 +110,12 @@ impl Stored {
 
     fn merge(&mut self, batches: &[StateBatch], replaces: bool) {
         for (range, batch) in batches.iter().filter_map(|batch| Some((offsets(batch)?, batch))) {
-            let new = Delivery { count: batch.delivery_count, state: batch.delivery_state, due: batch.due };
+            let new = Delivery {
+                count: batch.delivery_count,
+                state: batch.delivery_state,
+                due: batch.due,
+                is_delay: batch.is_delay,
+            };
             let later = self.deliveries.overlapping(&range).filter(|(_, present)| !replaces && **present > new);
             let later: Vec<_> = later.map(|(range, present)| (range.clone(), *present)).collect();
             self.deliveries.insert(range, new);
@@ -127,6 +133,7 @@ impl Stored {
             delivery_state: it.state,
             delivery_count: it.count,
             due: it.due,
+            is_delay: it.is_delay,
         };
         self.deliveries.iter().map(batch).collect()
     }

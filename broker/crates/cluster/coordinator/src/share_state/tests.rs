@@ -24,7 +24,7 @@ fn key(group: &str) -> StateKey {
 }
 
 fn batch(first_offset: i64, last_offset: i64, delivery_state: i8, delivery_count: i16) -> StateBatch {
-    StateBatch { first_offset, last_offset, delivery_state, delivery_count, due: 0 }
+    StateBatch { first_offset, last_offset, delivery_state, delivery_count, ..StateBatch::default() }
 }
 
 /// A coordinator with its log.

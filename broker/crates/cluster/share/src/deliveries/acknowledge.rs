@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 const GAP: i8 = 0;
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
-const RENEW: i8 = 4;
+pub(super) const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
+pub(super) const REJECT: i8 = 3;
+pub(super) const RENEW: i8 = 4;
 
 /// What a member says about consecutive records.
 #[derive(Clone, Debug)]
@@ -141,6 +141,7 @@ impl Deliveries {
     pub fn shorten_backoffs(&mut self, now: Now) {
         let due = now.wall.plus_ms(self.settings.backoff_ms.max(self.settings.longest_backoff_ms) + 1);
         let late = self.open.iter().filter_map(|(range, state)| match *state {
+            _ if self.delayed.contains(&range.start) => None,
             State::Waiting { count: count @ 1.., due: present } if present > due => Some((range.clone(), count)),
             _ => None,
         });

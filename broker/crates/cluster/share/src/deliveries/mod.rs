@@ -10,6 +10,7 @@
 //! state share an entry. A record that is done with takes no memory, so one that stays open holds up no others.
 
 mod acknowledge;
+mod receipts;
 mod refused;
 mod stored;
 #[cfg(test)]
@@ -17,6 +18,8 @@ mod tests;
 mod viewed;
 
 pub use acknowledge::Acknowledgement;
+pub use receipts::JobVerdict;
+pub(crate) use receipts::STALE;
 
 use crate::timetable::Timetable;
 use millrace_config::kafka_keys::QueueSettings;
@@ -110,6 +113,8 @@ pub(crate) struct Deliveries {
     /// The ends of the batches whose records are available for the first time.
     batch_ends: VecDeque<Offset>,
     unstored: stored::Unstored,
+    /// The waiting records whose time a worker has chosen.
+    delayed: RangeSet<Offset>,
     /// The records that wait or have waited for a time that the view has given them, and were not sent since.
     postponed: RangeSet<Offset>,
     /// The records that a search of the log must not add to the timetable.
@@ -162,6 +167,7 @@ impl Deliveries {
             match before {
                 State::Available { .. } => self.available.remove(piece),
                 State::Dying { .. } => self.dying.remove(piece),
+                State::Waiting { .. } => self.delayed.remove(piece),
                 _ => {}
             }
         }

@@ -43,6 +43,7 @@ impl Deliveries {
             next_expiry: Tick::MAX,
             batch_ends: <_>::default(),
             unstored: Unstored::default(),
+            delayed: RangeSet::new(),
             postponed: RangeSet::new(),
             refused: RangeSet::new(),
             jitter: seed,
@@ -50,8 +51,12 @@ impl Deliveries {
         deliveries.set(known.clone(), Some(State::Available { count: 0 }));
         for batch in &stored.batches {
             let offsets = Offset::new(batch.first_offset)..Offset::new(batch.last_offset.saturating_add(1));
-            deliveries.set(common(&offsets, &known), deliveries.state_of(batch));
-            deliveries.restore_refused(batch, common(&offsets, &known));
+            let offsets = common(&offsets, &known);
+            deliveries.set(offsets.clone(), deliveries.state_of(batch));
+            deliveries.restore_refused(batch, offsets.clone());
+            if batch.is_delay && !offsets.is_empty() {
+                deliveries.delayed.insert(offsets);
+            }
         }
         deliveries.unstored = Unstored { offsets: RangeSet::new(), is_urgent: known.end.get() != end };
         deliveries
@@ -84,7 +89,7 @@ impl Deliveries {
     pub fn take_change(&mut self) -> (ShareState, Unstored) {
         self.trim_refused();
         let (unstored, known) = (std::mem::take(&mut self.unstored), self.start()..self.end);
-        let mut batches = Vec::new();
+        let mut batches = Vec::<StateBatch>::new();
         for range in unstored.offsets.iter().map(|range| common(range, &known)).filter(|range| !range.is_empty()) {
             batches
                 .extend(self.open.overlapping(&range).map(|(piece, state)| batch(&common(piece, &range), Some(state))));
@@ -94,6 +99,7 @@ impl Deliveries {
                 false => batch(&offsets, None),
             }));
         }
+        batches.iter_mut().for_each(|it| it.is_delay = self.delayed.contains(&Offset::new(it.first_offset)));
         let (Counts { available, held, waiting, dying, dead }, deferred) = (self.counts, self.timetable.len());
         let complete = super::length(&known) - available - held - waiting - dying - deferred;
         let (time, offset) = self.timetable.released();
@@ -131,5 +137,6 @@ fn batch(offsets: &Range<Offset>, state: Option<&State>) -> StateBatch {
         delivery_state,
         delivery_count,
         due,
+        is_delay: false,
     }
 }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! and stands in the table as `typed!(heartbeat)`. Only Produce and Fetch encode their responses themselves.
-//! UpdateRaftVoter and Queue are not in the table, because clients do not get them served.
+//! UpdateRaftVoter, Queue and Jobs are not in the table, because clients do not get them served.
 //! Both [`RequestContext`] and [`Call`] name the [`Caller`]. A row states the rights that its handler asks for (`rights`).
 
 mod acl_wire;
@@ -114,7 +114,7 @@ impl KafkaApi {
             Ok(Some(caller)) => {
                 return match millrace_client::relayed_client_id(forwarding_id) {
                     Some(client_id) => self.call_relayed(Call { caller, ..call }, Some(client_id.into())),
-                    None => self.call(Call { caller, ..call }),
+                    None => self.call_of_node(Call { caller, ..call }),
                 };
             }
             Ok(None) => {}
@@ -125,6 +125,14 @@ impl KafkaApi {
                 answer(&self.0, call, update_raft_voter::handle)
             }
             ApiKey::Queue if call.header.version == 0 => answer(&self.0, call, share::queue::handle),
+            _ => self.call_of_node(call),
+        }
+    }
+
+    /// Answers a request that this node or another has made, for itself or for a client.
+    pub(super) fn call_of_node(&self, call: Call) -> Answer {
+        match call.header.key {
+            ApiKey::Jobs if call.header.version == 0 => answer(&self.0, call, share::jobs::handle),
             _ => self.call(call),
         }
     }

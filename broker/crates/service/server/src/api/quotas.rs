@@ -169,6 +169,19 @@ impl Context {
         Some(self.quotas.fetch_bytes(&limit, call.connection.mute.take_waited(), self.monotonic())?.min(most))
     }
 
+    /// Counts the bytes of jobs towards the quota of a worker that has no connection to mute. Returns the time for
+    /// which it gets no further ones.
+    pub(super) fn charge_jobs(&self, caller: &Caller, client_id: &str, bytes: usize) -> Duration {
+        let image = self.cluster.image();
+        let client = caller.client().filter(|_| !image.security().quotas.is_empty());
+        let limit = client.and_then(|it| self.quotas.of_client(image.security(), QuotaKey::Fetch, it, client_id));
+        let pause = limit.map_or(Duration::ZERO, |limit| self.quotas.charge(&limit, bytes as f64, self.monotonic()));
+        if !pause.is_zero() {
+            self.clients.note_throttled(caller, client_id, pause);
+        }
+        pause
+    }
+
     /// See [`Service::admit`](crate::Service::admit).
     pub(super) fn admit_connection(&self, connection: &ConnectionInfo) -> Option<Duration> {
         let (image, peer) = (self.cluster.image(), connection.peer);

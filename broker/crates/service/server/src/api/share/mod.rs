@@ -7,6 +7,7 @@ pub(super) mod describe;
 pub(super) mod describe_offsets;
 pub(super) mod fetch;
 pub(super) mod heartbeat;
+pub(super) mod jobs;
 pub(super) mod queue;
 pub(super) mod state;
 mod wire;
