@@ -36,6 +36,7 @@ mod guesses;
 mod http;
 mod init;
 mod internal_topics;
+mod jobs;
 mod kafka_file;
 mod key_stores;
 mod listeners;

@@ -6,9 +6,12 @@ use millrace_tests::broker::Kind;
 use millrace_tests::cluster::Usage;
 use millrace_tests::patience::until;
 use millrace_tests::{ports, tools};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 const CONSUMERS: [usize; 3] = [1, 8, 64];
 
@@ -64,7 +67,7 @@ fn rabbit(dir: &Path) -> (Subject, [Application; 2]) {
         ["MNESIA_BASE", "LOG_BASE", "ENABLED_PLUGINS_FILE"].map(|name| (format!("RABBITMQ_{name}"), dir.join(name))),
     );
     let (mut server, address) = (Application::start("RabbitMQ", dir, command), format!("127.0.0.1:{port}"));
-    server.wait("its port is open", Duration::from_secs(120), || std::net::TcpStream::connect(&address).ok());
+    server.wait("its port is open", Duration::from_secs(120), || TcpStream::connect(&address).ok());
     (Subject { name: "RabbitMQ", address, pid: server.pid().unwrap(), records: 400_000 }, [server, epmd])
 }
 
@@ -128,5 +131,59 @@ fn the_cost_of_a_million_records_that_wait() {
         eprintln!(
             "round {round}, {waiting} wait: {megabytes:+.1} MB and {seconds:.2} CPU-s to find them; the others {rate:.0} records/s, {cpu:.3} CPU-s per million"
         );
+    }
+}
+
+/// Posts JSON on a connection that stays open, and returns the body of the response.
+fn post(connection: &mut BufReader<TcpStream>, path: &str, body: &str) -> Vec<u8> {
+    let head = format!("Host: localhost\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+    connection.get_mut().write_all(format!("POST {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes()).unwrap();
+    let head = Vec::from_iter(connection.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()));
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+    let mut body = vec![0; length.parse().unwrap()];
+    connection.read_exact(&mut body).unwrap();
+    assert!(head[0].contains(" 200 "), "{}: {}", head[0], String::from_utf8_lossy(&body));
+    body
+}
+
+/// Receives and accepts ten jobs at a time, until all workers together have accepted `total`.
+fn work(port: u16, queue: &str, accepted: &AtomicUsize, total: usize) {
+    let mut connection = BufReader::new(TcpStream::connect(("127.0.0.1", port)).unwrap());
+    connection.get_ref().set_nodelay(true).unwrap();
+    let [receive, accept] = ["receive", "accept"].map(|action| format!("/v1/topics/{queue}/queues/{queue}/{action}"));
+    while accepted.load(Ordering::Relaxed) < total {
+        let answer = post(&mut connection, &receive, r#"{"max_jobs":10,"wait_ms":100}"#);
+        let answer: Value = serde_json::from_slice(&answer).unwrap();
+        let receipts = Vec::from_iter(answer["jobs"].as_array().unwrap().iter().map(|job| &job["receipt"]));
+        if !receipts.is_empty() {
+            post(&mut connection, &accept, &serde_json::json!({"receipts": receipts}).to_string());
+            accepted.fetch_add(receipts.len(), Ordering::Relaxed);
+        }
+    }
+}
+
+#[test]
+#[ignore = "run by .ci/campaign measure queues"]
+fn the_cost_of_jobs_over_http_in_batches_of_ten() {
+    const JOBS: usize = 200_000;
+    let mut broker = Broker::start();
+    let (pid, port) = (broker.pid().unwrap(), broker.http());
+    for (round, workers) in (0..rounds()).flat_map(|round| CONSUMERS.map(|workers| (round, workers))) {
+        let queue = format!("queue-{round}-{workers}");
+        create(&broker.bootstrap(), (&queue, 1), &queue, &[]);
+        for first in (0..JOBS).step_by(100) {
+            let values = (first..first + 100).map(|number| (format!("job {number:096}"), None));
+            assert_eq!(produce_batch(broker.port(), &queue, 0, batch(values)).error, 0);
+        }
+        let (accepted, before, began) = (AtomicUsize::new(0), Usage::of(pid), Instant::now());
+        std::thread::scope(|scope| {
+            for _ in 0..workers {
+                scope.spawn(|| work(port, &queue, &accepted, JOBS));
+            }
+        });
+        let (rate, after) = (JOBS as f64 / began.elapsed().as_secs_f64(), Usage::of(pid));
+        assert_eq!(accepted.into_inner(), JOBS);
+        let (cpu, mib) = ((after.cpu - before.cpu).as_secs_f64() * 1e6 / JOBS as f64, after.resident_kb >> 10);
+        eprintln!("round {round}, {workers} HTTP workers: {rate:.0} jobs/s, {cpu:.1} CPU-s per million, {mib} MiB");
     }
 }

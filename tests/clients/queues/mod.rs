@@ -5,6 +5,7 @@ mod delays;
 mod deliveries;
 mod fetches;
 mod files;
+mod http;
 mod interruptions;
 mod jobs;
 mod letters;

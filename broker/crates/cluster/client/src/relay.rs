@@ -194,7 +194,7 @@ impl Client {
         Ok([Bytes::copy_from_slice(&correlation), response.split_off(correlation.len().min(response.len()))])
     }
 
-    /// Like [`Self::ask`], but the broker treats the request as one that the caller has sent itself, with this client id.
+    /// Like [`Self::ask`], but the broker treats the request as one that the caller has sent with this client id.
     pub async fn ask_relayed<R: Request + Sync>(
         &self,
         to: Destination,

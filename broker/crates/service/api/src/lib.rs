@@ -13,6 +13,7 @@ mod error;
 mod export;
 mod flow;
 mod groups;
+mod jobs;
 mod operations;
 mod overview;
 mod page;
@@ -46,6 +47,10 @@ pub use flow::{EdgeKind, Flow, FlowEdge, FlowPart, FlowQuery, PartKind, PartStat
 pub use groups::{
     ChosenPartitions, DeleteGroupQuery, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary,
     QueueInfo, SeekAnswer, SeekRequest, SeekTarget, SoughtPartition, TopicLag,
+};
+pub use jobs::{
+    FailedReceipt, Job, ReceiptFault, ReceiptsAnswer, ReceiptsFailure, ReceiptsRequest, ReceiveAnswer, ReceiveRequest,
+    ReleaseRequest,
 };
 pub use operations::{FollowerAction, FollowerAnswer, IngestFailure, PromoteAnswer, RefusedLine};
 pub use overview::{

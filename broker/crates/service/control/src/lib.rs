@@ -84,12 +84,13 @@ pub use files::{AtStart, FileService};
 pub use guard::Guard;
 pub use millrace_access::{Operation, Resource};
 pub use millrace_connect::{ConnectError, Described};
+pub use millrace_protocol::jobs::JobAction;
 pub use node::{ClusterMetadata, PluginStore};
 pub use plugins::PluginService;
 pub use preview::PreviewService;
 pub use readers::ReaderService;
 pub use records::read::{RecordStream, StreamSlot};
-pub use records::{IngestError, RecordService};
+pub use records::{IngestError, ReceivedJobs, RecordService};
 pub use redrive::RedriveService;
 pub use schemas::SchemaService;
 pub use topics::{PartialPage, TopicService};
@@ -174,7 +175,7 @@ pub struct Control {
     pub preview: PreviewService,
     /// Lists the readers of a topic, and reports the problems of readers.
     pub readers: Arc<ReaderService>,
-    /// Reads, searches and appends records for the clients of the HTTP port.
+    /// Reads, searches and appends records for the clients of the HTTP port, and hands out jobs to its workers.
     pub records: Arc<RecordService>,
     /// Sends dead letters back.
     pub redrive: RedriveService,

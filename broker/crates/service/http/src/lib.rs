@@ -32,6 +32,7 @@ mod error;
 mod groups;
 mod guard;
 mod ingest;
+mod jobs;
 mod json_lines;
 mod kafka;
 mod log_targets;

@@ -104,7 +104,7 @@ async fn dead_letters(call: Call) -> Answer {
 }
 
 /// Returns a response with records, whose memory counts until its client has read it.
-fn held_json(call: &Call, body: &impl Serialize) -> Answer {
+pub(crate) fn held_json(call: &Call, body: &impl Serialize) -> Answer {
     let body = call.control().records.hold_response(serde_json::to_vec(body).map_err(ControlError::Encoding)?)?;
     Ok(([(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")], body).into_response())
 }

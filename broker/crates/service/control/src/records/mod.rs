@@ -2,11 +2,13 @@
 
 mod append;
 mod ingest;
+mod jobs;
 pub(crate) mod read;
 mod single;
 mod typed;
 
 pub use append::IngestError;
+pub use jobs::ReceivedJobs;
 
 use crate::guard::Guard;
 use crate::{ClusterMetadata, ControlOptions, NodeHandles, SchemaService};
@@ -18,7 +20,7 @@ use read::budget::ReadBudget;
 use read::dead_letters::DeadLetterCounts;
 use std::sync::Arc;
 
-/// Reads, searches and appends records for the clients of the HTTP port.
+/// Reads, searches and appends records for the clients of the HTTP port, and hands out jobs to its workers.
 #[derive(Debug)]
 pub struct RecordService {
     guard: Arc<Guard>,
@@ -31,6 +33,7 @@ pub struct RecordService {
     sandboxes: Option<Plugins>,
     readers: ReadBudget,
     dead_letter_counts: DeadLetterCounts,
+    members: jobs::Members,
 }
 
 impl RecordService {
@@ -50,6 +53,7 @@ impl RecordService {
             sandboxes: node.map(|node| node.plugins.clone()),
             readers: ReadBudget::default(),
             dead_letter_counts: DeadLetterCounts::default(),
+            members: jobs::Members::default(),
         }
     }
 

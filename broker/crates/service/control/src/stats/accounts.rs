@@ -257,6 +257,8 @@ impl ReaderPosition<'_> {
                 subjects.push(format!("connector {name}"));
             }
             Some(GroupOwner::Redrive { .. }) => {}
+            // A worker of the HTTP port can hold a lock for longer than it stays a member.
+            None if self.queue.is_some_and(|it| it.in_flight > 0) => {}
             None => holds.extend((self.group.members == 0).then_some(Hold::NoConsumers)),
         }
         match self.queue {

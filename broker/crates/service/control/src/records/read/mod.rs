@@ -16,6 +16,7 @@ mod cursor;
 pub(crate) mod dead_letters;
 mod decode;
 mod internal;
+mod jobs;
 mod keys;
 mod leaders;
 mod letter_problems;
