@@ -187,3 +187,23 @@ fn the_cost_of_jobs_over_http_in_batches_of_ten() {
         eprintln!("round {round}, {workers} HTTP workers: {rate:.0} jobs/s, {cpu:.1} CPU-s per million, {mib} MiB");
     }
 }
+
+#[test]
+#[ignore = "run by .ci/campaign measure queues"]
+fn the_cost_of_order_for_each_key() {
+    let mut broker = Broker::start();
+    let subject =
+        Subject { name: "Millrace", address: broker.bootstrap(), pid: broker.pid().unwrap(), records: 2_000_000 };
+    for (round, keys) in (0..rounds()).flat_map(|round| [1_000, 100_000].map(|keys| (round, keys))) {
+        let [unordered, ordered] = ["none", "key"].map(|order| {
+            let queue = format!("queue-{round}-{keys}-{order}");
+            create(&subject.address, (&queue, 1), &queue, &[("share.delivery.order", order)]);
+            subject.drain(&format!("{queue} fill {} {keys}", subject.records));
+            subject.take(&queue, 64)[0]
+        });
+        eprintln!(
+            "round {round}, {keys} keys, 64 consumers: {ordered:.0} records/s with order, {unordered:.0} without, a ratio of {:.2}",
+            ordered / unordered
+        );
+    }
+}

@@ -25,6 +25,8 @@ fn a_plan_shows_the_changes_of_a_queue_and_names_the_line_of_a_mistake() {
         ("backoff = '1m'\nmax-backoff = '1s'", &["jobs.toml:6", "a shorter time"]),
         ("dead-letter-topic = 'dlq.new'", &["dlq.new (new topic)"]),
         ("from = 'earliest'", &["jobs.toml:5", "write beginning"]),
+        ("order = 'value'", &["jobs.toml:5", "write key or none"]),
+        ("expire-after = '2000d'", &["jobs.toml:5", "366d"]),
         ("lokc = '20s'", &["jobs.toml:5", "lock"]),
         ("dead-letter-topic = 'failed'", &["jobs.toml:5", "name the topic dlq.failed"]),
         ("dead-letter-topic = 'dlq.closed'", &["jobs.toml:5", "errors.deadletterqueue.group.enable=true"]),

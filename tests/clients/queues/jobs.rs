@@ -183,7 +183,7 @@ fn feed(bootstrap: &str, mut seed: Seed, is_over: &AtomicBool) -> BTreeMap<Strin
 }
 
 /// Tells the threads of a test to end, also if it fails.
-struct Ending<'a>(&'a AtomicBool);
+pub(super) struct Ending<'a>(pub &'a AtomicBool);
 
 impl Drop for Ending<'_> {
     fn drop(&mut self) {

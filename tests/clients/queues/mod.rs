@@ -3,12 +3,14 @@
 mod cost;
 mod delays;
 mod deliveries;
+mod expiry;
 mod fetches;
 mod files;
 mod http;
 mod interruptions;
 mod jobs;
 mod letters;
+mod order;
 mod redrives;
 mod stalls;
 mod tools;

@@ -1,4 +1,4 @@
-//! `millrace group seek` and `delete`.
+//! `millrace group seek`, `cancel` and `delete`.
 
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
@@ -6,7 +6,9 @@ use crate::cli::output::{Output, cell, counted, printable};
 use crate::cli::preview::{DryRun, warn};
 use crate::cli::topics::point;
 use clap::{ArgGroup, Args};
-use millrace_api::{ChosenPartitions, GroupPosition, PreviewRequest, SeekAnswer, SeekRequest, SeekTarget, TrimPoint};
+use millrace_api::{
+    ChosenPartitions, GroupPosition, JobPosition, PreviewRequest, SeekAnswer, SeekRequest, SeekTarget, TrimPoint,
+};
 use millrace_config::client::path_segment;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -33,6 +35,20 @@ pub struct SeekOptions {
     /// Only show the offsets, and the records that would be repeated or skipped
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// `millrace group cancel`
+#[derive(Clone, Debug, Args)]
+pub struct CancelOptions {
+    /// The group's name
+    name: String,
+    /// The topic or the view that the group reads
+    topic: String,
+    /// The partition and the offset of the job, as `millrace consume` prints them
+    #[arg(value_name = "PARTITION:OFFSET", value_parser = position)]
+    job: (i32, i64),
     #[command(flatten)]
     connection: Connection,
 }
@@ -67,6 +83,11 @@ fn chosen(text: &str) -> Result<ChosenPartitions, String> {
     Ok(ChosenPartitions { topic: topic.to_owned(), partitions })
 }
 
+fn position(text: &str) -> Result<(i32, i64), String> {
+    let parsed = text.split_once(':').and_then(|(partition, offset)| partition.parse().ok().zip(offset.parse().ok()));
+    parsed.ok_or_else(|| "write the partition and the offset, such as 0:42".to_owned())
+}
+
 fn path(group: &str, rest: &str) -> String {
     format!("/v1/groups/{}{rest}", path_segment(group))
 }
@@ -97,6 +118,14 @@ pub(super) fn seek(options: &SeekOptions, output: &mut Output) -> Result<(), Cli
         }
     });
     Ok(())
+}
+
+pub(super) fn cancel(options: &CancelOptions, output: &mut Output) -> Result<(), CliError> {
+    let CancelOptions { name, topic, job: (partition, offset), connection } = options.clone();
+    let request = JobPosition { topic, partition, offset };
+    let job: JobPosition = Client::new(&connection)?.post(&path(&name, "/cancel"), &request)?;
+    let line = format!("cancelled the job at {partition}:{offset} of {} for {name}", job.topic);
+    output.result(connection.json, &json!(job), printable(&line))
 }
 
 /// Deletes the groups after all of them have passed a dry run.

@@ -38,6 +38,11 @@ Examples:
   millrace group seek billing --by 1 -t orders:3       skip one offset of partition 3
   millrace group seek billing-v2 --to-group billing    begin where another group is")]
     Seek(change::SeekOptions),
+    /// Cancel a job of a queue that waits for its delivery time or for the end of a backoff.
+    #[command(after_help = "\
+Example:
+  millrace group cancel workers jobs 0:42    cancel the job at offset 42 of partition 0")]
+    Cancel(change::CancelOptions),
     /// Delete groups without members, with their offsets.
     Delete(change::DeleteOptions),
 }
@@ -103,6 +108,7 @@ pub fn run(command: &GroupCommand, output: &mut Output) -> Result<(), CliError> 
         GroupCommand::List(connection) => list(connection, output),
         GroupCommand::Describe(options) => describe(options, output),
         GroupCommand::Seek(options) => change::seek(options, output),
+        GroupCommand::Cancel(options) => change::cancel(options, output),
         GroupCommand::Delete(options) => change::delete(options, output),
     }
 }

@@ -1,6 +1,6 @@
 // The load of ../../queues/cost.rs: fills a queue with records of 100 bytes, or lets consumers accept them all.
 //
-//	drain kafka|amqp ADDRESS QUEUE fill RECORDS
+//	drain kafka|amqp ADDRESS QUEUE fill RECORDS [KEYS]
 //	drain kafka|amqp ADDRESS QUEUE take RECORDS CONSUMERS PID
 //
 // `take` prints the seconds and the clock ticks of the process PID for the records after the first tenth, in which the consumers
@@ -11,6 +11,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"math/big"
 	"os"
 	"slices"
 	"strconv"
@@ -44,11 +45,19 @@ func value() []byte {
 	return bytes
 }
 
+// Returns one of KEYS keys at random, or no key without that argument.
+func key() []byte {
+	if len(os.Args) <= 6 {
+		return nil
+	}
+	return must(rand.Int(rand.Reader, big.NewInt(int64(must(strconv.Atoi(os.Args[6])))))).Append(nil, 10)
+}
+
 func fillTopic(address, topic string, records int) {
 	client := must(kgo.NewClient(kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic),
 		kgo.ProducerBatchMaxBytes(16<<10), kgo.ProducerBatchCompression(kgo.NoCompression())))
 	for range records {
-		client.Produce(background, &kgo.Record{Value: value()}, func(_ *kgo.Record, err error) { check(err) })
+		client.Produce(background, &kgo.Record{Key: key(), Value: value()}, func(_ *kgo.Record, err error) { check(err) })
 	}
 	check(client.Flush(background))
 }

@@ -2,7 +2,7 @@
 
 use crate::headers::{OMITTED_HEADER, QUEUE_HEADERS, TIMESTAMP_HEADER, TOPIC_ID_HEADER};
 use crate::times::{Timestamps, undelayed};
-use millrace_model::delivery::DELIVER_AT;
+use millrace_model::delivery::{DELIVER_AT, EXPIRES_AT};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{RecordView, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
@@ -22,6 +22,8 @@ pub enum Cause {
     InvalidTime,
     /// A plugin of the queue's view has refused it or failed on it.
     ViewFault,
+    /// It was not accepted in time, or its header [`EXPIRES_AT`] has no valid time.
+    Expired,
 }
 
 /// Makes the dead letters of one queue.
@@ -117,6 +119,7 @@ impl Encoder {
                     "The header {DELIVER_AT} is not a time in milliseconds within the next 366 days and the retention."
                 )
             }
+            Cause::Expired => format!("The job has expired, or its header {EXPIRES_AT} is not a time in milliseconds."),
             // The reason of the plugin can quote what the view hides.
             Cause::ViewFault => "A plugin of the view has failed on the record.".to_owned(),
         };

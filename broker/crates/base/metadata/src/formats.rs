@@ -29,11 +29,13 @@ impl Image {
     /// config. Its node would then ignore all configs of the topic.
     pub fn too_early_for(&self, command: &Command) -> Option<String> {
         let version = self.version;
-        let (key, needed) = match version {
-            _ if version >= MetadataVersion::V12 => return None,
-            _ if command.holds_retention() => (crate::HOLD_RETENTION, MetadataVersion::V12),
-            MetadataVersion::V11 => return None,
-            _ => (command.schema_config()?.as_str(), MetadataVersion::V11),
+        if version >= MetadataVersion::V12 {
+            return None;
+        }
+        let (key, needed) = match command.queue_config_of_v12() {
+            Some(key) => (key, MetadataVersion::V12),
+            None if version == MetadataVersion::V11 => return None,
+            None => (command.schema_config()?.as_str(), MetadataVersion::V11),
         };
         Some(format!(
             "the config {key} needs metadata version {needed}, and the cluster has {version}; upgrade it first"

@@ -123,7 +123,7 @@ pub use names::{
     REPARTITION_PREFIX, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name, is_changelog, is_internal_topic,
     is_plugin_topic, is_plugin_transaction, is_redrive_group, redrive_group, topic_of_changelog,
 };
-pub use queues::{HOLD_RETENTION, QueueChange};
+pub use queues::{HOLD_RETENTION, QUEUE_CONFIGS_OF_V12, QueueChange};
 pub use recover::RecoveryCost;
 pub use sorted::{Order, Sorted};
 pub use topic::{NO_LEADER, Partition, Topic};

@@ -19,13 +19,18 @@ pub enum QueueChange {
     GiveUp(String),
 }
 
+/// The group configs that nodes before metadata version 12 would ignore.
+pub const QUEUE_CONFIGS_OF_V12: [&str; 3] = [HOLD_RETENTION, "share.delivery.order", "share.record.expiry.ms"];
+
 impl Command {
-    /// Returns true if it sets [`HOLD_RETENTION`], which nodes before metadata version 12 would ignore.
-    pub(crate) fn holds_retention(&self) -> bool {
+    /// Returns one of [`QUEUE_CONFIGS_OF_V12`] that it sets.
+    pub(crate) fn queue_config_of_v12(&self) -> Option<&'static str> {
         match self {
-            Self::SetGroupConfig { set, .. } => set.get(HOLD_RETENTION).is_some_and(Option::is_some),
-            Self::All(commands) => commands.iter().any(Self::holds_retention),
-            _ => false,
+            Self::SetGroupConfig { set, .. } => {
+                QUEUE_CONFIGS_OF_V12.into_iter().find(|name| set.get(*name).is_some_and(Option::is_some))
+            }
+            Self::All(commands) => commands.iter().find_map(Self::queue_config_of_v12),
+            _ => None,
         }
     }
 }
@@ -63,5 +68,23 @@ impl Image {
         let before = self.links_of_group(group);
         self.group_configs.set(group.to_owned(), configs);
         self.keep_links(before, &self.links_of_group(group));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MetadataVersion;
+
+    #[test]
+    fn the_newer_configs_of_a_queue_need_metadata_version_12() {
+        let [old, new] =
+            [MetadataVersion::V11, MetadataVersion::V12].map(|it| Image::default().apply(1, &Command::Upgrade(it)).0);
+        for name in [HOLD_RETENTION, "share.delivery.order", "share.record.expiry.ms"] {
+            let set = BTreeMap::from([(name.to_owned(), Some("1".to_owned()))]);
+            let command = Command::All(vec![Command::SetGroupConfig { group: "g".to_owned(), set, replace: false }]);
+            assert!(old.too_early_for(&command).is_some_and(|reason| reason.contains(name)), "{name}");
+            assert_eq!(new.too_early_for(&command), None);
+        }
     }
 }

@@ -53,6 +53,7 @@ pub enum MetadataVersion {
     /// aggregates can have several inputs.
     /// Tables can have a history, and plugins at every stage can have one. Sources report when they have caught up.
     /// The image keeps the recent losses of readers. Queues can hold back retention.
+    /// Queues can keep the order of each key, and their jobs can expire and be cancelled.
     V12 = 12,
 }
 

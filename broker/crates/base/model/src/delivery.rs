@@ -1,10 +1,13 @@
-//! The header with which a producer delays the delivery of a record to share groups.
+//! The headers with which a producer limits when a record is delivered to share groups.
 
 use crate::Timestamp;
 use crate::record::Headers;
 
-/// The name of the header. Its value is a time in milliseconds since 1970, in decimal digits.
+/// The header with the time before which a record is not delivered. Its value is a time in milliseconds since 1970, in decimal digits.
 pub const DELIVER_AT: &str = "millrace.deliver-at";
+
+/// The header with the time from which a record is no longer delivered. Its value is like that of [`DELIVER_AT`].
+pub const EXPIRES_AT: &str = "millrace.expires-at";
 
 /// The longest delay: 366 days.
 pub const LONGEST_DELAY_MS: i64 = 366 * 86_400_000;
@@ -16,10 +19,21 @@ const EARLIEST: i64 = 100_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotATime;
 
-/// Returns the time in the last such header, if there is one.
+/// Returns the time in the last header [`DELIVER_AT`], if there is one.
 #[inline]
 pub fn deliver_at(headers: Headers<'_>) -> Option<Result<Timestamp, NotATime>> {
-    let value = headers.last(DELIVER_AT.as_bytes())?.value.unwrap_or_default();
+    time_in(headers, DELIVER_AT)
+}
+
+/// Returns the time in the last header [`EXPIRES_AT`], if there is one.
+#[inline]
+pub fn expires_at(headers: Headers<'_>) -> Option<Result<Timestamp, NotATime>> {
+    time_in(headers, EXPIRES_AT)
+}
+
+#[inline]
+fn time_in(headers: Headers<'_>, name: &str) -> Option<Result<Timestamp, NotATime>> {
+    let value = headers.last(name.as_bytes())?.value.unwrap_or_default();
     let time = str::from_utf8(value).ok().and_then(|text| text.trim().parse().ok());
     Some(time.filter(|time| *time >= EARLIEST).map(Timestamp::new).ok_or(NotATime))
 }

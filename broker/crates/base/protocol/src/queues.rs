@@ -35,6 +35,8 @@ structs! {
         // Time and offset of the last record that has stopped waiting. They do so in this order.
         released_time, with_released_time: i64 = 0, since(0);
         released_offset, with_released_offset: i64 = 0, since(0);
+        // No record from this offset on is among `deferred`, or -1. Only a queue that has had an order sets it.
+        #10200 deferred_until, with_deferred_until: i64 = -1, since(0);
     }
     // The records of a share-partition, by what happens to them.
     QueueCounts {
@@ -61,11 +63,15 @@ structs! {
         topic_id, with_topic_id: Uuid = <_>::default(), since(0);
         partition, with_partition: i32 = 0, since(0);
         reopen, with_reopen: Vec<i64> = <_>::default(), since(0);
+        // With an offset, the leader only cancels the record there. It needs metadata version 12.
+        #10200 cancel, with_cancel: i64 = -1, since(0);
     }
     QueueResponse {
         // Why the leader could not do it.
         error, with_error: Option<StrBytes> = None, since(0).nullable(0);
         counts, with_counts: QueueCounts = <_>::default(), since(0);
+        // True if the record cannot be cancelled, so that nothing has changed.
+        #10200 is_refused, with_is_refused: bool = false, since(0);
     }
 }
 

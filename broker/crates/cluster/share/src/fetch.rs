@@ -187,6 +187,10 @@ impl Fetch<'_> {
             );
             source.is_in_line = true;
             let count: i64 = acquired.iter().map(|it| length(&it.offsets)).sum();
+            // After a failover, the record before these must not be delivered again.
+            if count > 0 && source.queue.look(|it| it.settings.is_ordered) == Some(true) {
+                source.ticket = source.queue.ticket();
+            }
             (fair, asked, bytes) = (fair - count, asked - count, bytes - source.queue.bytes_of(count));
             if acquired
                 .first()

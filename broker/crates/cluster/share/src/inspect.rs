@@ -6,7 +6,7 @@ use crate::{QueueError, Queues};
 use millrace_coordinator::share_state::StateKey;
 use millrace_model::{Offset, lock};
 use millrace_protocol::StrBytes;
-use millrace_protocol::queues::{QueueCounts, QueueRequest};
+use millrace_protocol::queues::{QueueCounts, QueueRequest, QueueResponse};
 use rangemap::RangeSet;
 use std::sync::Arc;
 
@@ -39,24 +39,36 @@ impl Queues {
     }
 
     async fn ask_leader(&self, key: &StateKey, reopen: &[Offset]) -> Result<QueueCounts, String> {
+        let request = QueueRequest::default().with_reopen(reopen.iter().map(|offset| offset.get()).collect());
+        match self.forward_to_leader(key, request).await? {
+            Some(response) => response.error.map_or(Ok(response.counts), |error| Err(error.to_string())),
+            None => self.inspect_here(key, reopen).await.map_err(|error| error.to_string()),
+        }
+    }
+
+    /// Sends a request about a queue to its leader. Returns `None` if this node is the leader.
+    pub(crate) async fn forward_to_leader(
+        &self,
+        key: &StateKey,
+        request: QueueRequest,
+    ) -> Result<Option<QueueResponse>, String> {
         let (context, node) = (self.context(), &self.context().node);
         let image = node.cluster.image();
         let partition =
             image.topic_by_id(key.at.topic).and_then(|topic| image.source(topic).partition(key.at.partition));
         let leader = partition.ok_or_else(|| QueueError::UnknownPartition.to_string())?.leader;
         if leader == node.node {
-            return self.inspect_here(key, reopen).await.map_err(|error| error.to_string());
+            return Ok(None);
         }
         let request = QueueRequest {
             group_id: StrBytes::from_string(key.group.to_string()),
             topic_id: key.at.topic.get(),
             partition: key.at.partition.get(),
-            reopen: reopen.iter().map(|offset| offset.get()).collect(),
+            ..request
         };
         let address = node.cluster.address_of(leader).ok_or("the partition has no leader")?;
         let response = node.cluster.peers().ask((leader, &address), &request, 3 * context.options.write_timeout).await;
-        let response = response.map_err(|error| format!("broker {leader} has not answered: {error}"))?;
-        response.error.map_or(Ok(response.counts), |error| Err(error.to_string()))
+        response.map(Some).map_err(|error| format!("broker {leader} has not answered: {error}"))
     }
 
     /// Reopens records of a queue that this node leads, and counts them all.
@@ -80,7 +92,7 @@ impl Queues {
     }
 
     /// Returns a queue that has the present state.
-    async fn present(&self, key: &StateKey) -> Result<Arc<Queue>, QueueError> {
+    pub(crate) async fn present(&self, key: &StateKey) -> Result<Arc<Queue>, QueueError> {
         let queue = self.open(key)?;
         queue.update_state(|state, now| state.used = now.tick);
         let outcome = queue.confirmed(queue.ticket()).await;
@@ -93,11 +105,12 @@ async fn count(queue: &Queue) -> Result<QueueCounts, QueueError> {
     let counted = queue.update(|deliveries, now| {
         let (counts, end, due) =
             (deliveries.counts(), queue.readable_end(deliveries), deliveries.timetable.due(now.earliest));
+        let scheduled = (deliveries.timetable.len() - due - counts.cancelled).max(0);
         let counts = QueueCounts {
             start_offset: deliveries.start().get(),
             available: counts.available + due + end.since(deliveries.end()).max(0),
             in_flight: counts.held,
-            waiting: counts.waiting + counts.dying + deliveries.timetable.len() - due,
+            waiting: counts.waiting + counts.dying + scheduled,
             dead: counts.dead,
             oldest_ms: -1,
             oldest_offset: if due > 0 { deliveries.start() } else { deliveries.oldest() }.get(),

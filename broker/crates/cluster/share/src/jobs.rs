@@ -67,8 +67,9 @@ impl Queue {
             }
             match &state.deliveries {
                 None => Supply::Starting,
-                Some(it) if it.has_records() => Supply::Records(it.counts().available),
+                Some(it) if it.has_records() => Supply::Records(it.deliverable()),
                 Some(it) if it.needs_records() && it.end() < self.readable_end(it) => Supply::Records(0),
+                Some(it) if it.unknown_keys().is_some() => Supply::Records(0),
                 Some(_) => Supply::Nothing,
             }
         })

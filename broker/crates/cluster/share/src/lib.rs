@@ -16,6 +16,8 @@
 //!   state. So a former leader cannot deliver what its successor has had acknowledged.
 //! - A record that is given up is done with only after its dead letter is committed.
 //! - A delivery counts only if the member releases the record, lets its lock expire, or goes away.
+//! - With an order for each key, a record is sent only after the end of the one before it is stored
+//!   (`share/deliveries/order.rs`).
 //! - The memory of a queue is bounded, however many records wait.
 //!
 //! This crate knows no request of a client.
@@ -32,13 +34,16 @@
 //!
 //! Workers of the HTTP port use the same queues without a session (`share/jobs.rs`).
 
+mod cancel;
 pub mod dead_letters;
 mod declared;
 mod deliveries;
 mod error;
+mod expiry;
 mod fetch;
 mod inspect;
 mod jobs;
+mod keys;
 mod losses;
 mod min_bytes;
 mod queue;
@@ -50,6 +55,7 @@ mod task;
 mod timetable;
 mod unsent;
 
+pub use cancel::CancelError;
 pub use deliveries::{Acknowledgement, Acquired, JobVerdict};
 pub use error::QueueError;
 pub use fetch::{Delivered, FetchLimits};

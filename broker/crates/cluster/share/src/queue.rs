@@ -66,6 +66,8 @@ pub(crate) struct Signals {
     pub search: Notify,
     pub tick: Notify,
     pub dead_letters: Notify,
+    pub keys: Notify,
+    pub expiry: Notify,
 }
 
 #[derive(Debug)]
@@ -167,6 +169,8 @@ impl Queue {
             (Some(&signals.search), deliveries.timetable.needs_search(now.earliest)),
             (Some(&signals.tick), now.tick.saturating_add(deliveries.next_event_ms(now)) < *next_tick),
             (Some(&signals.dead_letters), deliveries.counts().dying > 0),
+            (Some(&signals.keys), deliveries.unknown_keys().is_some()),
+            (Some(&signals.expiry), deliveries.due_expiry(now).is_some()),
         ];
         due.into_iter().filter_map(|(signal, is_due)| signal.filter(|_| is_due)).for_each(Notify::notify_one);
         result
@@ -210,15 +214,15 @@ impl Queue {
     pub fn share(&self) -> i64 {
         let state = lock(&self.state);
         let Some(deliveries) = &state.deliveries else { return 0 };
-        let counts = deliveries.counts();
-        let all = (counts.available + counts.held).min(deliveries.settings.max_locks);
+        let all = (deliveries.deliverable() + deliveries.counts().held).min(deliveries.settings.max_locks);
         1000 * all / state.members.max(1) as i64
     }
 
-    /// Returns the amount of available records. It is enough for any fetch if the queue opens no more of them.
+    /// Returns the amount of available records. It is enough for any fetch if the queue opens no more of them, or
+    /// if others wait for them.
     pub fn available(&self, deliveries: &Deliveries) -> Amount {
-        match deliveries.counts().available {
-            1.. if !deliveries.needs_records() => Amount::ENOUGH,
+        match deliveries.deliverable() {
+            records @ 1.. if !deliveries.needs_records() || records < deliveries.counts().available => Amount::ENOUGH,
             records => Amount { records, bytes: self.bytes_of(records) },
         }
     }

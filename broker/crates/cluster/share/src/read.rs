@@ -1,6 +1,7 @@
 //! Reads the records of a queue as its group sees them: without markers and aborted transactions, and through the plugins of a view.
 
 use crate::deliveries::{When, common, length};
+use crate::expiry::ExpiryRule;
 use crate::queue::Queue;
 use crate::{QueueContext, QueueError};
 use millrace_access::Caller;
@@ -79,6 +80,8 @@ pub(crate) struct Collected {
     pub faulty: RangeSet<Offset>,
     /// The records to which the view has given a delivery time.
     pub timed: Vec<(Offset, When)>,
+    /// The wanted records that have expired.
+    pub expired: RangeSet<Offset>,
     /// If they come from a view: whether its plugins ask who calls.
     pub is_personal: Option<bool>,
     /// Why the read has ended early.
@@ -94,15 +97,17 @@ impl Collected {
         wanted: RangeSet<Offset>,
         most_bytes: usize,
     ) -> Self {
-        let mut reader = Reader { context, queue, caller, wanted, most_bytes, collected: Self::default() };
+        let mut reader =
+            Reader { context, queue, caller, wanted, most_bytes, expiry: None, collected: Self::default() };
         reader.collected.error = reader.read().await.err();
         reader.collected
     }
 
-    /// Takes the records from a member on which the view has failed, and those that it delays.
+    /// Takes the records from a member that have expired or on which the view has failed, and those that it delays.
     pub fn apply_view(&self, queue: &Queue, member: &str) {
-        if !self.faulty.is_empty() || !self.timed.is_empty() {
+        if !self.faulty.is_empty() || !self.timed.is_empty() || !self.expired.is_empty() {
             queue.update(|deliveries, now| {
+                self.expired.iter().for_each(|offsets| deliveries.expire_unsent(member, offsets));
                 self.faulty.iter().for_each(|offsets| deliveries.give_up_unsent(member, offsets, Cause::ViewFault));
                 self.timed.iter().for_each(|(offset, when)| deliveries.postpone(member, *offset, *when, now));
             });
@@ -117,6 +122,8 @@ struct Reader<'a> {
     /// The offsets that are still to be read.
     wanted: RangeSet<Offset>,
     most_bytes: usize,
+    /// `None` if no record can have expired.
+    expiry: Option<ExpiryRule>,
     collected: Collected,
 }
 
@@ -143,7 +150,9 @@ impl Reader<'_> {
 
     async fn read_through(&mut self, reading: Option<&Reading<'_>>) -> Result<(), QueueError> {
         let queue = self.queue;
-        let reads_committed = queue.look(|it| it.settings.reads_committed).ok_or(QueueError::NotLeader)?;
+        let rules = queue.look(|it| (it.settings.reads_committed, it.due_expiry(queue.now())));
+        let (reads_committed, expiry) = rules.ok_or(QueueError::NotLeader)?;
+        self.expiry = expiry;
         while let Some(range) = self.next() {
             let (log_start, upto) = (queue.source.log_start(), queue.source.high_watermark());
             if range.start < log_start {
@@ -177,6 +186,10 @@ impl Reader<'_> {
         from: Offset,
         reading: Option<&Reading<'_>>,
     ) -> Result<(), QueueError> {
+        if let Some(rule) = self.expiry {
+            let expired = rule.find(self.context, batch.clone(), self.wanted.clone()).await?;
+            self.collected.expired.extend(expired);
+        }
         if let Some(reading) = reading {
             batch = self.show(batch, from, reading).await?;
         }
@@ -249,7 +262,7 @@ fn new_times(stored: &Batch, shown: &Batch, latest: Timestamp) -> Vec<(Offset, W
     new.map(|(offset, time)| (offset, time.ok().filter(|it| *it <= latest).map_or(When::Never, When::At))).collect()
 }
 
-fn times_of(batch: &Batch) -> BTreeMap<Offset, Result<Timestamp, NotATime>> {
+pub(crate) fn times_of(batch: &Batch) -> BTreeMap<Offset, Result<Timestamp, NotATime>> {
     let header = batch.header();
     let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).unwrap_or_default();
     let records = Records::new(&plain, header.records_count).map_while(Result::ok);

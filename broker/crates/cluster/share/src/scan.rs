@@ -2,6 +2,7 @@
 
 use crate::QueueError;
 use crate::deliveries::When;
+use crate::expiry::{Expiries, ExpiryRule};
 use crate::read::LogChunk;
 use crate::task::{LISTED_FOR, Task, longer};
 use millrace_model::delivery::{DELIVER_AT, deliver_at, latest_delivery};
@@ -16,25 +17,27 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The most bytes that one scan reads, unless a batch is larger.
-const BYTES: i64 = 256 << 10;
+pub(crate) const BYTES: i64 = 256 << 10;
 /// The most entries in the result of one scan.
 const MOST_FOUND: usize = 1 << 16;
 
 /// What a part of the log has for a queue.
 #[derive(Debug, Default)]
-struct Scanned {
+pub(crate) struct Scanned {
     /// The offsets of records. One that has a time stands alone.
     found: Vec<(Range<Offset>, When)>,
     batch_ends: Vec<Offset>,
+    pub expiries: Expiries,
     /// The offset at which the next scan begins.
     next: Option<Offset>,
 }
 
 impl Scanned {
-    fn of(chunk: &LogChunk, from: Offset, retention_ms: Option<i64>, now: Timestamp) -> Self {
-        let mut scanned = Self::default();
+    fn of(chunk: &LogChunk, from: Offset, retention_ms: Option<i64>, now: Timestamp, expiry: ExpiryRule) -> Self {
+        let mut scanned =
+            Self { expiries: Expiries { age_ms: expiry.age_ms, ..Expiries::default() }, ..Self::default() };
         for batch in chunk.batches.iter().filter(|(_, is_visible)| *is_visible).map(|(batch, _)| batch) {
-            scanned.add(batch, from, latest_delivery(batch.header().max_timestamp, retention_ms, now));
+            scanned.add(batch, from, latest_delivery(batch.header().max_timestamp, retention_ms, now), expiry);
             if scanned.next.is_some() {
                 break;
             }
@@ -44,13 +47,15 @@ impl Scanned {
     }
 
     /// Adds the records of a batch. Consumers get those of a damaged one, and decide about them.
-    fn add(&mut self, batch: &Batch, from: Offset, latest: Timestamp) {
+    fn add(&mut self, batch: &Batch, from: Offset, latest: Timestamp, expiry: ExpiryRule) {
         let header = batch.header();
         let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).unwrap_or_default();
         let records = Records::new(&plain, header.records_count).map_while(Result::ok);
         let mut start = header.base_offset.max(from);
-        for (delta, time) in records.filter_map(|record| Some((record.offset_delta(), deliver_at(record.headers())?))) {
-            let offset = header.base_offset.plus(delta.into());
+        for record in records {
+            self.expiries.note(expiry, header, &record);
+            let Some(time) = deliver_at(record.headers()) else { continue };
+            let offset = header.base_offset.plus(record.offset_delta().into());
             if !(start..header.next_offset()).contains(&offset) {
                 continue;
             } else if self.found.len() >= MOST_FOUND {
@@ -76,7 +81,7 @@ impl Scanned {
 
 /// Scans the next records from an offset on. Returns them with the offset after them. Those that `retention_ms` would
 /// delete before their time are never delivered.
-async fn scan(
+pub(crate) async fn scan(
     task: &Task,
     from: Offset,
     upto: Offset,
@@ -91,22 +96,23 @@ async fn scan(
     if let Some(average) = bytes.checked_div(records) {
         queue.record_bytes.store(u32::try_from(average + 1).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
+    let expiry = ExpiryRule { age_ms: queue.look(|it| it.settings.expiry_ms).unwrap_or(0), now: node.clock.earliest() };
     let end = chunk.end;
     let scanned = match headers().any(|header| header.attributes.codec() != 0) {
         true => node
             .partitions
             .heavy()
-            .call(move || Scanned::of(&chunk, from, retention_ms, now))
+            .call(move || Scanned::of(&chunk, from, retention_ms, now, expiry))
             .await
             .ok_or(QueueError::NotLeader)?,
-        false => Scanned::of(&chunk, from, retention_ms, now),
+        false => Scanned::of(&chunk, from, retention_ms, now, expiry),
     };
     let next = scanned.next.unwrap_or(end);
     Ok((scanned, next))
 }
 
 /// Waits after a scan that has failed.
-async fn recover(task: &Task, error: &QueueError, problem: &Slot, pause: &mut Duration) {
+pub(crate) async fn recover(task: &Task, error: &QueueError, problem: &Slot, pause: &mut Duration) {
     task.trim();
     *pause = longer(*pause);
     if *pause == longer(*pause) {
@@ -135,8 +141,11 @@ pub(crate) async fn follow_log(task: &Task) -> Infallible {
         };
         let retention_ms = queue.retention_ms();
         match scan(task, offsets.start, offsets.end, reads_committed, retention_ms).await {
-            Ok((Scanned { found, batch_ends, .. }, next)) => {
-                queue.update(|deliveries, now| deliveries.admit(&found, &batch_ends, next, now));
+            Ok((Scanned { found, batch_ends, expiries, .. }, next)) => {
+                queue.update(|deliveries, now| {
+                    deliveries.admit(&found, &batch_ends, next, now);
+                    deliveries.expire(&expiries, now);
+                });
                 if let Some((offsets, _)) = found.iter().find(|(_, when)| *when == When::Never) {
                     let cause = format!(
                         "the record at offset {} will not be delivered, because its header {DELIVER_AT} is invalid",
@@ -185,6 +194,7 @@ pub(crate) async fn search_delayed(task: &Task) -> Infallible {
                     .found
                     .iter()
                     .filter_map(|(it, when)| if let When::At(time) = when { Some((*time, it.start)) } else { None });
+                queue.update(|deliveries, now| deliveries.expire(&scanned.expiries, now));
                 task.report_lost(queue.update(|it, _| it.found_delayed(timed, next)).unwrap_or(0));
                 unreadable.clear();
                 pause = Duration::ZERO;

@@ -2,7 +2,7 @@
 
 use crate::deliveries::Deliveries;
 use crate::queue::{Queue, QueueState, Ticket};
-use crate::{QueueError, Queues, dead_letters, scan};
+use crate::{QueueError, Queues, dead_letters, expiry, keys, scan};
 use millrace_config::kafka_keys::{QueueSettings, QueueStart};
 use millrace_coordinator::share_state::{FROM_BEGINNING, Operation, ShareState, StateError};
 use millrace_metadata::{Image, MetadataVersion};
@@ -54,6 +54,8 @@ pub(crate) async fn run(queues: Queues, queue: Arc<Queue>) {
             never = scan::follow_log(&task) => match never {},
             never = scan::search_delayed(&task) => match never {},
             never = dead_letters::write(&task) => match never {},
+            never = keys::read_keys(&task) => match never {},
+            never = expiry::sweep(&task) => match never {},
         }
     };
     let Err(end): Result<Infallible, _> = tokio::select! {
@@ -248,7 +250,7 @@ impl Task {
                 || image.broker_config(node.node) != known.broker_config(node.node)
             {
                 let settings = self.settings(&image);
-                queue.update(|deliveries, _| deliveries.settings = settings);
+                queue.update(|deliveries, _| deliveries.configure(settings));
             }
             known = image;
         }
@@ -263,6 +265,9 @@ impl Task {
                 self.trim();
                 queue.update(Deliveries::shorten_backoffs);
                 match queue.look(|it| it.is_stalled(queue.readable_end(it), queue.now())) {
+                    Some(true) if queue.look(|it| it.settings.is_ordered) == Some(true) => {
+                        keys::report_full(self, &full)
+                    }
                     Some(true) => full.report(
                         "the share group gets no new records from this partition, because too many earlier records are \
                          waiting for their backoff to end or to be written to the dead-letter topic",

@@ -39,6 +39,8 @@ pub(crate) struct Timetable {
     rest: Option<Rest>,
     /// The records that are being looked for, and the offset at which the search ends.
     search: Option<(Rest, Offset)>,
+    /// The records from this offset on are not in the timetable, even if they have a time.
+    until: Offset,
 }
 
 const NOWHERE: Offset = Offset::new(i64::MAX);
@@ -47,7 +49,40 @@ impl Timetable {
     /// Creates a timetable whose `count` records are in the log from an offset on.
     pub fn new(released: Entry, from: Offset, count: i64) -> Self {
         let rest = (count > 0).then_some(Rest { after: released, from, count });
-        Self { released, heap: BinaryHeap::new(), heap_from: NOWHERE, rest, search: None }
+        Self { released, heap: BinaryHeap::new(), heap_from: NOWHERE, rest, search: None, until: NOWHERE }
+    }
+
+    /// Restores the result of [`Self::stored_end`].
+    pub fn with_end(self, stored: i64) -> Self {
+        Self { until: if stored < 0 { NOWHERE } else { Offset::new(stored) }, ..self }
+    }
+
+    /// Returns the offset from which records are not in the timetable, or -1 if there is no such limit.
+    pub fn stored_end(&self) -> i64 {
+        if self.until == NOWHERE || self.is_empty() { -1 } else { self.until.get() }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.heap.is_empty() && self.rest.is_none() && self.search.is_none()
+    }
+
+    /// Returns true if the next record of the log that has a time belongs in the timetable.
+    ///
+    /// In an ordered queue none does: its key could wait for a record that a full queue cannot release. A search cannot
+    /// tell those records from the others, so the timetable then takes no more until it is empty.
+    pub fn takes(&mut self, offset: Offset, is_ordered: bool) -> bool {
+        if self.is_empty() {
+            self.until = NOWHERE;
+        }
+        if is_ordered {
+            self.until = self.until.min(offset);
+        }
+        offset < self.until
+    }
+
+    /// Returns true if a record that a scan has passed is in the timetable.
+    pub fn has(&self, entry: Entry) -> bool {
+        entry > self.released && (self.first()..self.until).contains(&entry.1)
     }
 
     /// Returns the last record that has stopped waiting.
@@ -134,7 +169,7 @@ impl Timetable {
     /// Returns the offsets in which to look for records, if that is needed. All records are before `end`.
     pub fn search(&mut self, now: Timestamp, end: Offset) -> Option<Range<Offset>> {
         if self.search.is_none() && self.needs_search(now) {
-            self.search = self.rest.take().map(|rest| (rest, end));
+            self.search = self.rest.take().map(|rest| (rest, end.min(self.until)));
         }
         self.search.map(|(rest, end)| rest.from..end)
     }

@@ -172,6 +172,18 @@ pub struct ChosenPartitions {
     pub partitions: Option<Vec<i32>>,
 }
 
+/// A job of a queue. It is the body of `POST /v1/groups/NAME/cancel`, and the response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct JobPosition {
+    /// The topic or the view that the group reads.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset of the job's record.
+    pub offset: i64,
+}
+
 /// The body of `POST /v1/groups/NAME/seek`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

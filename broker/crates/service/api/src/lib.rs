@@ -46,7 +46,7 @@ pub use export::{Export, ExportNote};
 pub use flow::{EdgeKind, Flow, FlowEdge, FlowPart, FlowQuery, PartKind, PartState};
 pub use groups::{
     ChosenPartitions, DeleteGroupQuery, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary,
-    QueueInfo, SeekAnswer, SeekRequest, SeekTarget, SoughtPartition, TopicLag,
+    JobPosition, QueueInfo, SeekAnswer, SeekRequest, SeekTarget, SoughtPartition, TopicLag,
 };
 pub use jobs::{
     FailedReceipt, Job, ReceiptFault, ReceiptsAnswer, ReceiptsFailure, ReceiptsRequest, ReceiveAnswer, ReceiveRequest,

@@ -165,8 +165,10 @@ fn write_queue(file: &mut ExportedFile, group: &str, configs: &BTreeMap<String, 
     for (key, config) in queue::keys() {
         match (key, configs.get(config).map(|text| text.trim())) {
             ("from", text) => file.set(key, start(config, text)),
-            (_, None) => {}
-            ("lock" | "backoff" | "max-backoff", Some(text)) => file.set(key, text.parse().ok().map(duration)),
+            (_, None) | ("expire-after", Some("0")) => {}
+            ("lock" | "backoff" | "max-backoff" | "expire-after", Some(text)) => {
+                file.set(key, text.parse().ok().map(duration))
+            }
             // A file cannot have a smaller size, and 0 is the default.
             ("hold-retention", Some(text)) => {
                 file.set(key, text.parse::<u64>().ok().filter(|it| *it > 0).map(|it| exact_bytes(it.max(1 << 20))));

@@ -9,6 +9,8 @@
 //! backoff = "1s"
 //! max-backoff = "5m"
 //! hold-retention = "10GiB"
+//! order = "key"
+//! expire-after = "1d"
 //! dead-letter-topic = "dlq.jobs"
 //! ```
 
@@ -24,7 +26,7 @@ use std::time::Duration;
 type Reader = fn(&Section<'_, '_>, &'static str) -> Option<Located<String>>;
 
 /// The keys of a queue, each with its group config.
-const KEYS: [(&str, &str, Reader); 10] = [
+const KEYS: [(&str, &str, Reader); 12] = [
     ("from", "share.auto.offset.reset", |it, key| it.parsed(key, start)),
     ("lock", "share.record.lock.duration.ms", milliseconds),
     ("renew", "share.renew.acknowledge.enable", |it, key| Some(text(it.flag(key)?, |flag| flag.to_string()))),
@@ -32,6 +34,10 @@ const KEYS: [(&str, &str, Reader); 10] = [
     ("in-flight", "share.partition.max.record.locks", count),
     ("backoff", "share.delivery.backoff.ms", milliseconds),
     ("max-backoff", "share.delivery.backoff.max.ms", milliseconds),
+    ("order", "share.delivery.order", |it, key| it.parsed(key, order)),
+    ("expire-after", "share.record.expiry.ms", |it, key| {
+        Some(text(it.quantity(key, units::duration, ["1ms", "366d"])?, |time: Duration| time.as_millis().to_string()))
+    }),
     ("committed-only", "share.isolation.level", |it, key| {
         Some(text(it.flag(key)?, |flag| if flag { "read_committed" } else { "read_uncommitted" }.to_owned()))
     }),
@@ -105,6 +111,13 @@ fn count(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>
 
 fn milliseconds(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>> {
     Some(text(section.quantity(key, units::duration, ["1ms", "7d"])?, |time: Duration| time.as_millis().to_string()))
+}
+
+fn order(text: &str) -> Result<String, String> {
+    match text {
+        "key" | "none" => Ok(text.to_owned()),
+        _ => Err(format!("{text:?} is not an order: write key or none")),
+    }
 }
 
 fn start(text: &str) -> Result<String, String> {

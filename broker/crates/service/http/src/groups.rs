@@ -9,7 +9,8 @@ use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
 use millrace_access::Operation::{Delete, Describe, Read};
 use millrace_api::{
-    DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, PageQuery, SeekAnswer, SeekRequest, TopicReader,
+    DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, JobPosition, PageQuery, SeekAnswer, SeekRequest,
+    TopicReader,
 };
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -38,6 +39,14 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .takes(Content::json::<SeekRequest>())
         .returns(Content::json::<SeekAnswer>()),
+        Route::new(
+            Method::POST,
+            "/v1/groups/{name}/cancel",
+            to(Group(Read), cancel),
+            "Cancels a delayed job of a queue",
+        )
+        .takes(Content::json::<JobPosition>())
+        .returns(Content::json::<JobPosition>()),
         Route::new(
             Method::GET,
             "/v1/topics/{name}/readers",
@@ -73,6 +82,12 @@ async fn positions(call: Call) -> Answer {
 async fn seek(call: Call) -> Answer {
     let request = call.json().await?;
     Ok(json(&call.control().groups.seek(&call.caller, call.name(), &request).await?))
+}
+
+async fn cancel(call: Call) -> Answer {
+    let job: JobPosition = call.json().await?;
+    call.control().groups.cancel(&call.caller, call.name(), &job).await?;
+    Ok(json(&job))
 }
 
 async fn readers(call: Call) -> Answer {

@@ -10,6 +10,7 @@ use super::Rule::{Any, AtLeast, Between, OffsetReset, OneOf};
 use super::keys::{BrokerKeys, Values, topic_value};
 use super::topic::key;
 use super::{Key, KeyError, Value, broker_key, find, parse};
+use millrace_model::delivery::LONGEST_DELAY_MS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,6 +71,10 @@ static UNLISTED: &[Key] = &[
         "If it is longer than `share.delivery.backoff.ms`, the backoff doubles with each delivery up to this, and varies by a fifth."),
     key("share.delivery.backoff.ms", Long, "0", Between(0, LONGEST_BACKOFF), Acts, &[],
         "The time before a record that was released, or whose lock has expired, is delivered again."),
+    key("share.delivery.order", Str, "none", OneOf(&["none", "key"]), Acts, &[],
+        "With `key`, a record is delivered only when the earlier records of its key are done with."),
+    key("share.record.expiry.ms", Long, "0", Between(0, LONGEST_DELAY_MS), Acts, &[],
+        "The time after its timestamp, or after its delivery time, at which a record is given up. With 0, there is none."),
     key("streams.acceptable.recovery.lag", Long, "10000", AtLeast(0), Acts, &[],
         "The maximum changelog lag, in offsets, with which a warm-up task can become active."),
     key("streams.num.warmup.replicas", Int, "2", AtLeast(0), Acts, &[],

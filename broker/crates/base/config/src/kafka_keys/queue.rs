@@ -54,6 +54,10 @@ pub struct QueueSettings {
     pub backoff_ms: i64,
     /// `share.delivery.backoff.max.ms`.
     pub longest_backoff_ms: i64,
+    /// True if `share.delivery.order` is `key`.
+    pub is_ordered: bool,
+    /// `share.record.expiry.ms`.
+    pub expiry_ms: i64,
     /// The settings of its dead letters, if it has a topic for them.
     pub dead_letters: Option<DeadLetterSettings>,
 }
@@ -99,6 +103,8 @@ impl QueueSettings {
             may_renew: values.flag("share.renew.acknowledge.enable")?,
             backoff_ms: values.integer("share.delivery.backoff.ms")?,
             longest_backoff_ms: values.integer("share.delivery.backoff.max.ms")?,
+            is_ordered: values.text("share.delivery.order")? == "key",
+            expiry_ms: values.integer("share.record.expiry.ms")?,
             dead_letters: Some(dead_letters).filter(|it| !it.topic.is_empty()),
         })
     }

@@ -10,6 +10,11 @@
 //! state share an entry. A record that is done with takes no memory, so one that stays open holds up no others.
 
 mod acknowledge;
+mod cancel;
+mod expiry;
+mod order;
+#[cfg(test)]
+mod order_tests;
 mod receipts;
 mod refused;
 mod stored;
@@ -18,6 +23,7 @@ mod tests;
 mod viewed;
 
 pub use acknowledge::Acknowledgement;
+pub(crate) use order::{FULL_RUNS, KeyHash, Run};
 pub use receipts::JobVerdict;
 pub(crate) use receipts::STALE;
 
@@ -44,6 +50,8 @@ enum State {
     Held { count: i16, member: Arc<str>, until: Tick },
     Waiting { count: i16, due: Timestamp },
     Dying { count: i16, cause: Cause },
+    // It is done with, but still in the timetable.
+    Cancelled,
 }
 
 /// The numbers of open records in each state, and of those that were given up.
@@ -54,6 +62,8 @@ pub(crate) struct Counts {
     pub waiting: i64,
     pub dying: i64,
     pub dead: i64,
+    /// The timetable counts these, too.
+    pub cancelled: i64,
 }
 
 impl Counts {
@@ -63,6 +73,7 @@ impl Counts {
             State::Held { .. } => &mut self.held,
             State::Waiting { .. } => &mut self.waiting,
             State::Dying { .. } => &mut self.dying,
+            State::Cancelled => &mut self.cancelled,
         }
     }
 }
@@ -119,6 +130,11 @@ pub(crate) struct Deliveries {
     postponed: RangeSet<Offset>,
     /// The records that a search of the log must not add to the timetable.
     refused: RangeSet<Offset>,
+    /// `None` unless the queue keeps the order of each key.
+    order: Option<order::Order>,
+    expiry: expiry::Expiry,
+    /// The log is scanned up to this offset even if enough records are available.
+    wanted_end: Offset,
     /// The state of a generator of random numbers.
     jitter: u64,
 }
@@ -156,10 +172,18 @@ impl Deliveries {
         self.open.overlapping(range).map(|(piece, state)| (common(piece, range), state.clone())).collect()
     }
 
+    /// Returns true if these records are a whole entry, so that another state for them adds none.
+    fn is_entry(&self, range: &Range<Offset>) -> bool {
+        self.open.get_key_value(&range.start).is_some_and(|(entry, _)| entry == range)
+    }
+
     /// Gives records a state, or none if they are done with. This is the only code that changes `open`.
     fn set(&mut self, range: Range<Offset>, state: Option<State>) {
         if range.is_empty() {
             return;
+        }
+        if let Some(order) = &mut self.order {
+            order.before_change(&range, state.as_ref(), &self.open);
         }
         for (piece, before) in self.open.overlapping(&range) {
             let piece = common(piece, &range);
@@ -176,7 +200,7 @@ impl Deliveries {
             Some(State::Dying { .. }) => self.dying.insert(range.clone()),
             Some(State::Waiting { due, .. }) => self.dues.push(Reverse((*due, range.start, range.end))),
             Some(State::Held { until, .. }) => self.next_expiry = self.next_expiry.min(*until),
-            None => {}
+            Some(State::Cancelled) | None => {}
         }
         // Records are stored as available while they are held.
         if !matches!(state, Some(State::Held { .. })) {
@@ -185,9 +209,12 @@ impl Deliveries {
         match state {
             Some(state) => {
                 *self.counts.of(&state) += length(&range);
-                self.open.insert(range, state);
+                self.open.insert(range.clone(), state);
             }
-            None => self.open.remove(range),
+            None => self.open.remove(range.clone()),
+        }
+        if let Some(order) = &mut self.order {
+            order.after_change(&range, &self.open);
         }
     }
 
@@ -199,18 +226,26 @@ impl Deliveries {
     /// Returns true if records before `upto` could be delivered, but the queue is too full to deliver any.
     pub fn is_stalled(&self, upto: Offset, now: Now) -> bool {
         let is_due = self.timetable.next_time().is_some_and(|time| time <= now.earliest);
-        let has_backlog = self.counts.available > 0 || self.end < upto || is_due;
-        self.is_full() && has_backlog && self.next_available(self.spare_entries() > 0).is_none()
+        let (has_unknown, has_most_keys) =
+            self.order.as_ref().map_or((false, false), |it| (it.has_unknown(), it.is_full()));
+        let has_backlog = self.deliverable() > 0 || has_unknown || self.end < upto || is_due;
+        (self.is_full() || has_most_keys) && has_backlog && self.next_available(self.spare_entries() > 0).is_none()
     }
 
-    /// Returns the number of entries that deliveries may add. Each held record can become an entry of its own.
+    /// Returns the number of entries that deliveries may add. Each held record can become an entry of its own. With
+    /// an order, each can also split the entry that it is taken from.
     fn spare_entries(&self) -> i64 {
-        MOST_RANGES - self.open.len() as i64 - self.counts.held
+        let spare = MOST_RANGES - self.open.len() as i64 - self.counts.held;
+        if self.order.is_some() { spare / 3 } else { spare }
     }
 
     /// Returns true if the next records of the log should be looked at.
     pub fn needs_records(&self) -> bool {
-        self.counts.available < self.settings.max_locks && !self.is_full()
+        let has_too_few = match &self.order {
+            None => self.counts.available < self.settings.max_locks,
+            Some(order) => order.needs_records(self.end, self.settings.max_locks),
+        };
+        (has_too_few || self.end < self.wanted_end) && !self.is_full()
     }
 
     /// Takes the records that a scan has found before `next`, as far as there is room. Nothing is delivered for other offsets.
@@ -223,10 +258,13 @@ impl Deliveries {
                 break;
             }
             match *when {
-                When::At(time) if (time, range.start) > self.timetable.released() => {
+                When::At(time)
+                    if (time, range.start) > self.timetable.released()
+                        && self.timetable.takes(range.start, self.order.is_some()) =>
+                {
                     self.timetable.add((time, range.start))
                 }
-                // The clock was set back.
+                // The record must hold back its key, or the clock was set back.
                 When::At(due) if due > now.earliest => self.set(range, Some(State::Waiting { count: 0, due })),
                 When::At(_) | When::AtOnce => self.set(range, Some(State::Available { count: 0 })),
                 When::Never => {
@@ -238,7 +276,9 @@ impl Deliveries {
         if next > from {
             let is_used =
                 |end: &&Offset| (from..next).contains(&end.plus(-1)) && self.available.contains(&end.plus(-1));
-            self.batch_ends.extend(batch_ends.iter().filter(is_used));
+            if self.order.is_none() && next >= self.wanted_end {
+                self.batch_ends.extend(batch_ends.iter().filter(is_used));
+            }
             self.unstored.offsets.insert(from..next);
             self.end = next;
         }
@@ -246,7 +286,7 @@ impl Deliveries {
 
     /// Returns true if [`Self::acquire`] may have records.
     pub fn has_records(&self) -> bool {
-        self.counts.available > 0 && self.counts.held < self.settings.max_locks
+        self.deliverable() > 0 && self.counts.held < self.settings.max_locks
     }
 
     /// Locks the first available records before `upto` for a member.
@@ -282,9 +322,13 @@ impl Deliveries {
 
     /// Returns the first available records. Without room for entries, only those whose delivery adds at most one for good.
     fn next_available(&self, has_room: bool) -> Option<(Range<Offset>, i16)> {
-        let first = self.open.first_range_value()?.0.start;
+        let first = if has_room { None } else { self.open.iter().find(|(_, it)| **it != State::Cancelled) };
+        let is_first = |range: &Range<Offset>| first.is_some_and(|(first, _)| first.start == range.start);
+        if let Some(order) = &self.order {
+            return order.next(&self.open, |range, entry| has_room || length(entry) == 1 || is_first(range));
+        }
         let mut pieces = self.available.iter().flat_map(|range| self.open.overlapping(range));
-        match pieces.find(|(range, _)| has_room || length(range) == 1 || range.start == first)? {
+        match pieces.find(|(range, _)| has_room || length(range) == 1 || is_first(range))? {
             (range, State::Available { count }) => Some((range.clone(), *count)),
             _ => None,
         }
@@ -321,13 +365,15 @@ impl Deliveries {
         while self.takes_delayed()
             && let Some(offset) = self.timetable.release(now.earliest)
         {
-            self.set(offset..offset.next(), Some(State::Available { count: 0 }));
+            let is_cancelled = self.counts.cancelled > 0 && self.open.get(&offset) == Some(&State::Cancelled);
+            self.set(offset..offset.next(), (!is_cancelled).then_some(State::Available { count: 0 }));
+            self.expiry.note_release();
         }
     }
 
     /// Records whose time has come have room even if there is a backlog.
     fn takes_delayed(&self) -> bool {
-        let (delayed, next) = (self.available.len() as i64, self.counts.available);
+        let (delayed, next) = (self.available.len() as i64, self.deliverable());
         !self.is_full() && (delayed < self.settings.max_locks || next < self.settings.max_locks)
     }
 
@@ -353,7 +399,8 @@ impl Deliveries {
             self.unstored.offsets.insert(self.end..log_start);
             self.end = log_start;
         }
-        lost
+        self.tidy_expired();
+        (lost - self.tidy_cancelled(log_start)).max(0)
     }
 
     /// Returns the first records from an offset on that wait for their dead letter, with the number of their
@@ -389,6 +436,7 @@ impl Deliveries {
             self.mark_dead_lettered(&range);
             for gap in self.open.gaps(&range).collect::<Vec<_>>() {
                 self.counts.dead = (self.counts.dead - length(&gap)).max(0);
+                self.expiry.redriven.insert(gap.clone());
                 self.set(gap, Some(State::Available { count: 0 }));
             }
         }

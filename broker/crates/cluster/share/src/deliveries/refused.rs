@@ -4,7 +4,7 @@
 //! the retention and the clock may have changed. So the queue remembers what it has refused, and stores such a record
 //! as archived without a delivery.
 
-use super::{Deliveries, common};
+use super::{Deliveries, State, common};
 use crate::timetable::Entry;
 use millrace_coordinator::share_state::delivery::{ARCHIVED, ARCHIVING};
 use millrace_model::Offset;
@@ -24,7 +24,7 @@ impl Deliveries {
 
     /// Remembers the offsets of a stored batch if its records were given up without a delivery.
     pub(super) fn restore_refused(&mut self, batch: &StateBatch, offsets: Range<Offset>) {
-        if matches!(batch.delivery_state, ARCHIVING | ARCHIVED) && batch.delivery_count == 0 {
+        if matches!(batch.delivery_state, ARCHIVING | ARCHIVED) && batch.delivery_count == 0 && batch.due == 0 {
             self.note_refused(offsets);
         }
     }
@@ -46,7 +46,7 @@ impl Deliveries {
     /// Like [`Timetable::found`](crate::timetable::Timetable::found), without the records that have never waited there.
     pub fn found_delayed(&mut self, entries: impl Iterator<Item = Entry>, next: Offset) -> i64 {
         let (refused, open) = (&self.refused, &self.open);
-        self.timetable
-            .found(entries.filter(|(_, offset)| !refused.contains(offset) && !open.contains_key(offset)), next)
+        let waits = |offset: &Offset| open.get(offset).is_none_or(|state| *state == State::Cancelled);
+        self.timetable.found(entries.filter(|(_, offset)| !refused.contains(offset) && waits(offset)), next)
     }
 }

@@ -3,6 +3,7 @@
 //! The stored batches cover all offsets from the start to the end. Locks are not stored, so a delivery that a failover interrupts does
 //! not count. A gap between batches, which Kafka leaves for such records, is available.
 
+use super::expiry::Expiry;
 use super::{Cause, Counts, Deliveries, State, common};
 use crate::timetable::Timetable;
 use millrace_config::kafka_keys::QueueSettings;
@@ -13,6 +14,10 @@ use millrace_model::{Offset, Timestamp};
 use millrace_protocol::queues::{Progress, StateBatch};
 use rangemap::{RangeMap, RangeSet};
 use std::ops::Range;
+
+/// As the `due` of a batch that is being archived, it says that the records have expired. As that of an archived one, it
+/// says that they were cancelled. Kafka and earlier releases write 0 there.
+const ENDED_EARLY: i64 = 1;
 
 /// What the share coordinator does not have yet.
 #[derive(Debug, Default)]
@@ -32,7 +37,8 @@ impl Deliveries {
         let released = (Timestamp::new(released_time), Offset::new(released_offset));
         let mut deliveries = Self {
             settings,
-            timetable: Timetable::new(released, Offset::new(deferred_from).min(log_end), deferred),
+            timetable: Timetable::new(released, Offset::new(deferred_from).min(log_end), deferred)
+                .with_end(stored.progress.deferred_until),
             open: RangeMap::new(),
             end: known.end,
             delivered_end: known.end,
@@ -46,6 +52,9 @@ impl Deliveries {
             delayed: RangeSet::new(),
             postponed: RangeSet::new(),
             refused: RangeSet::new(),
+            order: None,
+            expiry: Expiry::new(true),
+            wanted_end: Offset::ZERO,
             jitter: seed,
         };
         deliveries.set(known.clone(), Some(State::Available { count: 0 }));
@@ -59,12 +68,16 @@ impl Deliveries {
             }
         }
         deliveries.unstored = Unstored { offsets: RangeSet::new(), is_urgent: known.end.get() != end };
+        deliveries.expiry = Expiry::new(deliveries.open.is_empty());
+        deliveries.apply_order();
         deliveries
     }
 
     fn state_of(&self, batch: &StateBatch) -> Option<State> {
         let count = batch.delivery_count.max(0);
         Some(match batch.delivery_state {
+            ARCHIVED if batch.due == ENDED_EARLY => State::Cancelled,
+            ARCHIVING if batch.due == ENDED_EARLY => State::Dying { count, cause: Cause::Expired },
             ACKNOWLEDGED | ARCHIVED => return None,
             ARCHIVING if count == 0 => State::Dying { count, cause: Cause::InvalidTime },
             ARCHIVING if count >= self.settings.delivery_limit => State::Dying { count, cause: Cause::Exhausted },
@@ -100,8 +113,9 @@ impl Deliveries {
             }));
         }
         batches.iter_mut().for_each(|it| it.is_delay = self.delayed.contains(&Offset::new(it.first_offset)));
-        let (Counts { available, held, waiting, dying, dead }, deferred) = (self.counts, self.timetable.len());
-        let complete = super::length(&known) - available - held - waiting - dying - deferred;
+        let (Counts { available, held, waiting, dying, dead, cancelled }, deferred) =
+            (self.counts, self.timetable.len());
+        let complete = super::length(&known) - available - held - waiting - dying - deferred + cancelled;
         let (time, offset) = self.timetable.released();
         let progress = Progress {
             sequence: 0,
@@ -111,6 +125,7 @@ impl Deliveries {
             deferred_from: self.timetable.first().min(self.end).get(),
             released_time: time.get(),
             released_offset: offset.get(),
+            deferred_until: self.timetable.stored_end(),
         };
         let (start, complete) = (known.start.get(), i32::try_from(complete.max(0)).unwrap_or(i32::MAX));
         (ShareState { start, complete, batches, progress, ..ShareState::default() }, unstored)
@@ -129,7 +144,9 @@ fn batch(offsets: &Range<Offset>, state: Option<&State>) -> StateBatch {
         Some(State::Available { count }) => (AVAILABLE, *count, 0),
         Some(State::Held { count, .. }) => (AVAILABLE, count - 1, 0),
         Some(State::Waiting { count, due }) => (AVAILABLE, *count, due.get()),
+        Some(State::Dying { count, cause: Cause::Expired }) => (ARCHIVING, *count, ENDED_EARLY),
         Some(State::Dying { count, .. }) => (ARCHIVING, *count, 0),
+        Some(State::Cancelled) => (ARCHIVED, 0, ENDED_EARLY),
     };
     StateBatch {
         first_offset: offsets.start.get(),

@@ -15,7 +15,7 @@ use millrace_config::{Problem, Problems};
 use millrace_dead_letter_format::topic::missing_configs;
 use millrace_files::queue::Queue;
 use millrace_files::topic::{TopicFile, parse_all};
-use millrace_metadata::{Command, Feature, HOLD_RETENTION, Image, MetadataVersion, QueueChange, Topic};
+use millrace_metadata::{Command, Feature, Image, MetadataVersion, QUEUE_CONFIGS_OF_V12, QueueChange, Topic};
 use millrace_model::Random;
 use millrace_share::{StateKey, dead_letters};
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,8 +169,10 @@ impl Planner<'_> {
                           and share.version";
             return Err(problem("", reason.to_owned()));
         }
-        if queue.configs.contains_key(HOLD_RETENTION) && self.image.version() < MetadataVersion::V12 {
-            return Err(problem(HOLD_RETENTION, "it needs metadata version 12; upgrade the cluster first".to_owned()));
+        if let Some(config) = QUEUE_CONFIGS_OF_V12.into_iter().find(|it| queue.configs.contains_key(it))
+            && self.image.version() < MetadataVersion::V12
+        {
+            return Err(problem(config, "it needs metadata version 12; upgrade the cluster first".to_owned()));
         }
         let mut topics = self.topics_of(group);
         topics.insert(topic.clone());

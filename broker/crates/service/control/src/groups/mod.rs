@@ -3,6 +3,7 @@
 //! The list and the sums of lag and backlog come from the [statistics](crate::stats), and can be some seconds old.
 //! Members, offsets and the backlogs of partitions are read for each request.
 
+mod cancel;
 pub mod read;
 mod seek;
 
@@ -20,6 +21,7 @@ use millrace_api::{
 };
 use millrace_client::{Client, ClientError, ConfigOwner, CoordinatorKind, Retry};
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
+use millrace_share::Queues;
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +47,7 @@ pub struct GroupService {
     guard: Arc<Guard>,
     metadata: Arc<dyn ClusterMetadata>,
     io: Option<Arc<TopicIo>>,
+    queues: Option<Queues>,
     stats: Option<Arc<ClusterStats>>,
 }
 
@@ -55,7 +58,8 @@ impl GroupService {
         guard: Arc<Guard>,
         stats: Option<Arc<ClusterStats>>,
     ) -> Self {
-        Self { guard, metadata: Arc::clone(&options.metadata), io: node.map(|node| Arc::clone(&node.io)), stats }
+        let (io, queues) = node.map(|node| (Arc::clone(&node.io), node.queues.clone())).unzip();
+        Self { guard, metadata: Arc::clone(&options.metadata), io, queues, stats }
     }
 
     /// Returns a part of the groups that the caller may describe, by name.
