@@ -8,6 +8,7 @@ use millrace_access::Operation;
 use millrace_model::{Offset, TopicId, TopicPartition};
 use millrace_protocol::jobs::{JobAction, JobRecords, JobsRequest, JobsResponse, ReceiptError};
 use millrace_protocol::messages::share_fetch_response::AcquiredRecords;
+use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_share::{Acquired, Delivered, JobVerdict, QueueError, StateKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ async fn serve(cx: &RequestContext, request: &JobsRequest) -> Result<JobsRespons
     let partitions = Vec::from_iter(request.partitions.iter().map(|index| wire::partition(request.topic_id, *index)));
     // Jobs that were not sent must also return if the worker has lost its rights meanwhile.
     if action != JobAction::Withdraw {
+        confirm_acls(cx).await?;
         cx.admit_to_share_group(Operation::Read, &group)?;
         let image = cx.server.cluster.image();
         let of_receipts = request.receipts.iter().map(|it| wire::partition(request.topic_id, it.partition));
@@ -44,6 +46,18 @@ async fn serve(cx: &RequestContext, request: &JobsRequest) -> Result<JobsRespons
         JobAction::Withdraw => JobVerdict::Withdraw,
     };
     Ok(JobsResponse::default().with_errors(judge(cx, request, &group, verdict).await))
+}
+
+/// Fails if this node may have missed a change of the ACLs. The worker's node cannot know that.
+async fn confirm_acls(cx: &RequestContext) -> Result<(), Refusal> {
+    if cx.server.doubts_acls(&cx.caller) {
+        let brokers = Vec::from_iter(cx.server.cluster.image().brokers().map(|broker| broker.id()));
+        if !cx.server.cluster.confirm_unreplaced(&brokers).await {
+            let reason = "the leader hears from no controller, so its ACLs may be outdated";
+            return Err((ErrorCode::NotLeaderOrFollower, Some(StrBytes::from_static_str(reason))));
+        }
+    }
+    Ok(())
 }
 
 async fn take(
