@@ -56,3 +56,5 @@ pub(crate) const TOPIC_ID_HEADER: &str = "millrace.topic-id";
 /// The name that the record's header `millrace.deliver-at` gets, so that the dead letter is neither delayed nor
 /// refused.
 pub const WAS_DUE_HEADER: &str = "millrace.was-due-at";
+/// The name that the record's header `millrace.expires-at` gets, so that the dead letter does not expire with it.
+pub const WAS_EXPIRING_HEADER: &str = "millrace.was-expiring-at";

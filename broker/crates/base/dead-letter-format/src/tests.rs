@@ -141,3 +141,12 @@ fn the_times_of_a_record_are_not_those_of_its_dead_letter_and_come_back_in_a_red
         assert_eq!((record.timestamp.get(), shown(&record).as_str()), (5, "millrace.deliver-at=soon"));
     }
 }
+
+#[test]
+fn a_dead_letter_does_not_expire_with_its_record() {
+    let (name, _) = crate::times::undelayed((b"millrace.expires-at", None));
+    assert_eq!(name, b"millrace.was-expiring-at");
+    let mut headers = [(name.to_vec(), ())];
+    crate::times::restore_delivery_time(&mut headers, Vec::from);
+    assert_eq!(headers[0].0, b"millrace.expires-at");
+}

@@ -1,12 +1,15 @@
 //! Keeps the times of a record from harming its dead letter. The dead-letter topic could refuse the record's timestamp
 //! or its delivery time, and its retention would delete the dead letter of an old record before anybody has seen it.
 
-use crate::headers::{FIRST_HEADERS, TIMESTAMP_HEADER, WAS_DUE_HEADER};
+use crate::headers::{FIRST_HEADERS, TIMESTAMP_HEADER, WAS_DUE_HEADER, WAS_EXPIRING_HEADER};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::Timestamp;
-use millrace_model::delivery::DELIVER_AT;
+use millrace_model::delivery::{DELIVER_AT, EXPIRES_AT};
 use millrace_model::record::OwnedRecord;
 use std::ops::Range;
+
+/// The headers of a record that a queue obeys, each with its name in a dead letter.
+const RENAMED: [(&str, &str); 2] = [(DELIVER_AT, WAS_DUE_HEADER), (EXPIRES_AT, WAS_EXPIRING_HEADER)];
 
 /// A name and a value.
 pub(crate) type Header<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -36,8 +39,8 @@ impl Timestamps {
         let (before, headers) = (dead_letter.timestamp, &mut dead_letter.headers);
         let (added, timestamp) = (last_first_header(headers).unwrap_or(headers.len()), self.for_record(Some(before)));
         // Earlier releases have left the delivery time in the dead letters of plugins and connectors.
-        for (name, _) in headers.iter_mut().filter(|(name, _)| name == DELIVER_AT.as_bytes()) {
-            *name = WAS_DUE_HEADER.into();
+        for (name, _) in headers.iter_mut() {
+            *name = name_in_dead_letter(name).to_vec();
         }
         if timestamp != before && headers.iter().skip(added).all(|(name, _)| name != TIMESTAMP_HEADER.as_bytes()) {
             let header = (TIMESTAMP_HEADER.into(), Some(before.to_string().into_bytes()));
@@ -47,17 +50,24 @@ impl Timestamps {
     }
 }
 
-/// Returns a header of a record as its dead letter has it.
-pub(crate) fn undelayed((name, value): Header<'_>) -> Header<'_> {
-    (if name == DELIVER_AT.as_bytes() { WAS_DUE_HEADER.as_bytes() } else { name }, value)
+/// Returns the name that a header of a record has in its dead letter.
+pub fn name_in_dead_letter(name: &[u8]) -> &[u8] {
+    RENAMED.iter().find(|(own, _)| own.as_bytes() == name).map_or(name, |(_, renamed)| renamed.as_bytes())
 }
 
-/// Gives the delivery time its name again among the headers of a record that was taken out of its dead letter. If that
-/// record is a dead letter itself, it keeps the renamed header of its own record.
+/// Returns a header of a record as its dead letter has it.
+pub(crate) fn undelayed((name, value): Header<'_>) -> Header<'_> {
+    (name_in_dead_letter(name), value)
+}
+
+/// Gives the times of delivery and expiry their names again among the headers of a record that was taken out of its
+/// dead letter. If that record is a dead letter itself, it keeps the renamed headers of its own record.
 pub fn restore_delivery_time<N: AsRef<[u8]>, V>(headers: &mut [(N, V)], name_of: impl Fn(&'static str) -> N) {
     let own = last_first_header(headers).unwrap_or(0);
-    for (name, _) in headers.iter_mut().skip(own).filter(|(name, _)| name.as_ref() == WAS_DUE_HEADER.as_bytes()) {
-        *name = name_of(DELIVER_AT);
+    for (name, _) in headers.iter_mut().skip(own) {
+        if let Some((original, _)) = RENAMED.into_iter().find(|(_, renamed)| name.as_ref() == renamed.as_bytes()) {
+            *name = name_of(original);
+        }
     }
 }
 

@@ -13,10 +13,9 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::RedriveRequest;
 use millrace_config::kafka_keys::declared_topics;
 use millrace_connect::{is_sink_of, is_source_of};
-use millrace_dead_letter_format::headers::WAS_DUE_HEADER;
+use millrace_dead_letter_format::times::name_in_dead_letter;
 use millrace_dead_letter_format::{DeadLetter, Sender};
 use millrace_metadata::{Attachment, Connector, DEAD_LETTER_TOPIC, Image, Relation};
-use millrace_model::delivery::DELIVER_AT;
 use millrace_model::record::OwnedRecord;
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,11 +136,10 @@ impl<'a> Provenance<'a> {
     }
 }
 
-/// Returns true if a dead letter has the key, the value and the headers of a stored record. The delivery time can have
-/// another name.
+/// Returns true if a dead letter has the key, the value and the headers of a stored record. The times of delivery and
+/// expiry can have other names.
 pub(super) fn is_copy_of(DeadLetter { record, .. }: &DeadLetter, stored: &OwnedRecord) -> bool {
-    let is_time = |name: &[u8]| name == DELIVER_AT.as_bytes() || name == WAS_DUE_HEADER.as_bytes();
     let mut headers = record.headers.iter().zip(&stored.headers);
     (&record.key, &record.value, record.headers.len()) == (&stored.key, &stored.value, stored.headers.len())
-        && headers.all(|(copy, own)| copy.1 == own.1 && (copy.0 == own.0 || is_time(&copy.0) && is_time(&own.0)))
+        && headers.all(|(copy, own)| copy.1 == own.1 && name_in_dead_letter(&copy.0) == name_in_dead_letter(&own.0))
 }
