@@ -62,7 +62,7 @@ impl Timetable {
         if self.until == NOWHERE || self.is_empty() { -1 } else { self.until.get() }
     }
 
-    fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.heap.is_empty() && self.rest.is_none() && self.search.is_none()
     }
 

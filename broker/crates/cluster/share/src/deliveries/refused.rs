@@ -17,7 +17,7 @@ const MOST_REFUSED: usize = 1_000;
 impl Deliveries {
     /// Remembers refused records. A search begins at a waiting record, so it cannot find them if none waits.
     pub(super) fn note_refused(&mut self, offsets: Range<Offset>) {
-        if !offsets.is_empty() && self.timetable.len() > 0 && self.refused.len() < MOST_REFUSED {
+        if !offsets.is_empty() && !self.timetable.is_empty() && self.refused.len() < MOST_REFUSED {
             self.refused.insert(offsets);
         }
     }
