@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - A caller gets the copy only when it has all records that were committed before the call.
+//!   If compaction has replaced one of them, the copy has the later record.
 //! - No record is applied twice, because a plugin that runs meanwhile would see a deleted key return.
 //! - A copy that may lack a tombstone is discarded. Compaction removes a value `delete.retention.ms` before its tombstone.
 //!   So a copy is in doubt if it finds a gap in the log that late, and it is kept only if all records that it has read
@@ -30,6 +31,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// The time for which a producer or the consumer of a view waits for a table. A fetch gives its plugins a second.
 const CLIENT_WAIT: Duration = Duration::from_millis(750);
+/// How often one update reads on in a partition, because compaction has removed records before it could read them.
+const EXTRA_PASSES: usize = 8;
 
 type Report<'a> = &'a (dyn Fn(String) + Sync);
 /// Gets the reason why a record of a table, or the whole table, cannot be used.
@@ -66,6 +69,11 @@ pub enum TableError {
          its delete.retention.ms above the time that reading it takes"
     )]
     Overtaken(String),
+    #[error(
+        "the table {0} is compacted faster than it is read, so a row may be missing; if this recurs, raise its \
+         min.compaction.lag.ms"
+    )]
+    CompactedTooFast(String),
 }
 
 /// The table of an attachment on this node. It is read when a batch first needs it.
@@ -236,6 +244,10 @@ impl TableSource {
 }
 
 impl TableCopy {
+    fn records_of(&self, partition: PartitionId) -> usize {
+        self.records.get(&partition).copied().unwrap_or_default()
+    }
+
     /// Returns false if a log was truncated.
     fn can_reach(&self, ends: &BTreeMap<PartitionId, Offset>) -> bool {
         self.next_offsets.iter().all(|(partition, offset)| Some(offset) <= ends.get(partition))
@@ -251,13 +263,44 @@ impl TableCopy {
 }
 
 impl Update<'_> {
-    /// Reads a partition up to an offset. Returns false if the copy may lack a tombstone.
-    async fn read(&mut self, copy: &mut TableCopy, partition: PartitionId, end: Offset) -> Result<bool, TableError> {
+    /// Reads a partition at least up to an offset. Returns false if the copy may lack a tombstone.
+    async fn read(
+        &mut self,
+        copy: &mut TableCopy,
+        partition: PartitionId,
+        mut end: Offset,
+    ) -> Result<bool, TableError> {
         let (io, topic) = (self.io, self.topic);
         let mut next = match copy.next_offsets.get(&partition) {
             Some(offset) => *offset,
             None => log_start(io, topic, partition).await?,
         };
+        for _ in 0..=EXTRA_PASSES {
+            let before = copy.records_of(partition);
+            if !self.read_range(copy, partition, next..end).await? {
+                return Ok(false);
+            }
+            if usize::try_from(end.since(next)).ok() == Some(copy.records_of(partition) - before) {
+                return Ok(true);
+            }
+            // Compaction may have removed a record in favor of one after `end`. That one is stable by now.
+            let stable = io.client.offset(topic, partition, OffsetSpec::LastStable).await.map_err(TopicError::from)?;
+            if stable <= end || !has_gaps(io, topic, partition, next..end).await? {
+                return Ok(true);
+            }
+            (next, end) = (end, stable);
+        }
+        Err(TableError::CompactedTooFast(topic.name.clone()))
+    }
+
+    /// Applies the records with offsets in a range. Returns false if the copy may lack a tombstone.
+    async fn read_range(
+        &mut self,
+        copy: &mut TableCopy,
+        partition: PartitionId,
+        Range { start: mut next, end }: Range<Offset>,
+    ) -> Result<bool, TableError> {
+        let (io, topic) = (self.io, self.topic);
         while next < end {
             let chunk = io.read(topic, partition, next..end).await;
             if chunk.is_err() && log_start(io, topic, partition).await? > next {
@@ -280,7 +323,7 @@ impl Update<'_> {
         copy.next_offsets.insert(partition, next);
         if copy.in_doubt.contains(&partition) {
             let remaining = count_records(io, topic, partition, next).await?;
-            if remaining != copy.records.get(&partition).copied().unwrap_or_default() {
+            if remaining != copy.records_of(partition) {
                 return Ok(false);
             }
             copy.in_doubt.remove(&partition);
