@@ -1,6 +1,6 @@
 //! Replicas that have missed or lost records must not spread that loss to the others.
 
-use super::aggregates::read;
+use super::aggregates::{files, read};
 use super::cluster_admin::run;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -254,6 +254,29 @@ fn after_an_unclean_election_the_former_leader_follows_although_it_has_deleted_t
     cluster.kill(2);
     leads(&mut cluster, 1);
     assert_eq!(keys(&cluster, 1), "wxyz");
+}
+
+#[test]
+fn a_table_forgets_a_row_that_an_unclean_election_has_lost_although_the_log_has_grown_back() {
+    let configs = "'cleanup.policy' = 'compact'\n'min.insync.replicas' = 1\n'unclean.leader.election.enable' = true";
+    let Some(mut cluster) = start(&[1, 2], configs) else { return };
+    let view = "kind = 'view'\nof = 'orders'\n[[plugin]]\nuse = 'enrich'\nstage = 'fetch'\ntable.topic = 't'\n\
+                config = { field = 'id', into = 'row', missing = 'keep' }\nlimits.time = '10s'\n";
+    let dir = files(&[("orders", "replica-assignment = [[3]]\n"), ("shown", view)]);
+    run(&cluster, 3, &["apply", dir.path().to_str().unwrap()]);
+    run(&cluster, 3, &["produce", "orders", r#"{"id":1}"#]);
+    write(&cluster, 1, "a");
+    cluster.kill(2);
+    produce(&cluster, 1, Record::new(Some(b"1"), Some(b"{}"), 1));
+    assert_eq!(read(cluster.address(3), "shown")[0].1, r#"{"id":1,"row":{}}"#);
+    cluster.kill(1);
+    cluster.spawn(2);
+    let name = Some(TopicName(StrBytes::from_static_str("t")));
+    cluster.wait(2, "itself as the leader", |it| {
+        it.topics.iter().any(|topic| topic.name == name && topic.partitions[0].leader_id.0 == 2)
+    });
+    write(&cluster, 2, "xyz");
+    assert_eq!(read(cluster.address(3), "shown")[0].1, r#"{"id":1}"#);
 }
 
 #[test]

@@ -306,7 +306,7 @@ impl Task {
     ) -> Result<(Offset, Option<FollowError>), FollowError> {
         let (mut offset, began) = (start, Instant::now());
         while offset < end && (offset == start || began.elapsed() < time) {
-            let Chunk { records, offsets, codec, mut next, unreadable } =
+            let Chunk { records, offsets, codec, mut next, unreadable, .. } =
                 self.read_in_time(partition, offset..end, work).await?;
             work.codec = codec;
             if next == offset {

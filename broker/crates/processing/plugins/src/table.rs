@@ -7,10 +7,11 @@
 //! - A copy that may lack a tombstone is discarded. Compaction removes a value `delete.retention.ms` before its tombstone.
 //!   So a copy is in doubt if it finds a gap in the log that late, and it is kept only if all records that it has read
 //!   are still in the log.
+//! - A copy with a batch that a new leader lacks is discarded. The leader tells that by the epoch of the batch (KIP-320).
 //! - The topic is the only durable copy. After a restart, a node reads all of it again.
 
 use crate::Plugins;
-use millrace_client::{OffsetSpec, PartitionRef};
+use millrace_client::{FetchOptions, FetchPosition, OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{LookupTable, Topic};
 use millrace_model::record::{RecordView, Records};
@@ -96,6 +97,8 @@ struct TableCopy {
     version: u64,
     /// The next offset of each partition.
     next_offsets: BTreeMap<PartitionId, Offset>,
+    /// The leader epoch of the last batch that it has read from each partition.
+    last_epochs: BTreeMap<PartitionId, i32>,
     /// The number of records that it has read from each partition.
     records: BTreeMap<PartitionId, usize>,
     /// The partitions in which it has found a gap that may have had a tombstone for one of its rows.
@@ -190,7 +193,7 @@ impl Table {
         Err(TableError::Overtaken(self.options.topic.clone()))
     }
 
-    /// Reads all partitions up to their last stable offsets. Returns `None` if the copy may lack a tombstone.
+    /// Reads all partitions up to their last stable offsets. Returns `None` if the copy must be discarded.
     async fn read_to_ends(
         &self,
         known: &mut Option<TableCopy>,
@@ -219,6 +222,7 @@ impl Table {
             entries: KeyedStore::table(self.options.history_ms),
             version: source.next_version(),
             next_offsets: BTreeMap::new(),
+            last_epochs: BTreeMap::new(),
             records: BTreeMap::new(),
             in_doubt: BTreeSet::new(),
             read_since: began,
@@ -263,7 +267,7 @@ impl TableCopy {
 }
 
 impl Update<'_> {
-    /// Reads a partition at least up to an offset. Returns false if the copy may lack a tombstone.
+    /// Reads a partition at least up to an offset. Returns false if the copy must be discarded.
     async fn read(
         &mut self,
         copy: &mut TableCopy,
@@ -275,6 +279,11 @@ impl Update<'_> {
             Some(offset) => *offset,
             None => log_start(io, topic, partition).await?,
         };
+        let has_new_leader = leader_epoch(&copy.topic, partition) != leader_epoch(topic, partition);
+        let last_epoch = copy.last_epochs.get(&partition).copied();
+        if has_new_leader && has_diverged(io, topic, partition, next, last_epoch).await? {
+            return Ok(false);
+        }
         for _ in 0..=EXTRA_PASSES {
             let before = copy.records_of(partition);
             if !self.read_range(copy, partition, next..end).await? {
@@ -293,7 +302,7 @@ impl Update<'_> {
         Err(TableError::CompactedTooFast(topic.name.clone()))
     }
 
-    /// Applies the records with offsets in a range. Returns false if the copy may lack a tombstone.
+    /// Applies the records with offsets in a range. Returns false if the copy must be discarded.
     async fn read_range(
         &mut self,
         copy: &mut TableCopy,
@@ -306,7 +315,13 @@ impl Update<'_> {
             if chunk.is_err() && log_start(io, topic, partition).await? > next {
                 return Ok(false);
             }
-            let chunk = chunk?;
+            let (chunk, last_epoch) = (chunk?, copy.last_epochs.get(&partition).copied());
+            // The leader that this update knows has no other epochs after the last batch.
+            let is_of_known_leader = chunk.last_epoch == last_epoch
+                || (last_epoch..=leader_epoch(topic, partition)).contains(&chunk.last_epoch);
+            if !is_of_known_leader && has_diverged(io, topic, partition, next, last_epoch).await? {
+                return Ok(false);
+            }
             if usize::try_from(chunk.next.since(next)).ok() != Some(chunk.offsets.len()) {
                 self.note_gaps(copy, partition, next..chunk.next).await?;
             }
@@ -318,6 +333,7 @@ impl Update<'_> {
             }
             next = chunk.next;
             copy.next_offsets.insert(partition, next);
+            copy.last_epochs.extend(chunk.last_epoch.map(|epoch| (partition, epoch)));
             *copy.records.entry(partition).or_default() += chunk.offsets.len();
         }
         copy.next_offsets.insert(partition, next);
@@ -443,6 +459,32 @@ async fn has_gaps(
         }
     }
     Ok(false)
+}
+
+/// Returns true if the leader lacks the batch before an offset, which was read with this epoch.
+async fn has_diverged(
+    io: &TopicIo,
+    topic: &Topic,
+    partition: PartitionId,
+    offset: Offset,
+    last_epoch: Option<i32>,
+) -> Result<bool, TopicError> {
+    if last_epoch.is_none() {
+        return Ok(false);
+    }
+    let position = FetchPosition { partition: PartitionRef::of(topic, partition), offset, last_epoch };
+    let leader = io.client.leader(&position.partition).await?;
+    let options = FetchOptions { partition_max_bytes: 1, ..FetchOptions::COMMITTED };
+    match io.client.fetch(leader, &[position], options).await?.pop() {
+        Some(Ok(fetched)) => Ok(fetched.diverges_at.is_some()),
+        Some(Err(error)) if error.is_of_failover() => Err(error.into()),
+        // A leader that does not know the epoch at all answers with an error.
+        Some(Err(_)) | None => Ok(true),
+    }
+}
+
+fn leader_epoch(topic: &Topic, partition: PartitionId) -> Option<i32> {
+    topic.partition(partition).map(|it| it.leader_epoch.get())
 }
 
 /// Returns the number of committed records that a partition has before an offset.

@@ -28,6 +28,8 @@ pub struct Chunk {
     pub codec: Compression,
     /// The offset at which the next records begin.
     pub next: Offset,
+    /// The leader epoch of the last batch that was read, if there was one.
+    pub last_epoch: Option<i32>,
     /// Why the records at `next` cannot be read, and the offset after their batch. The broker stores compressed batches without reading their records.
     pub unreadable: Option<(TopicError, Offset)>,
 }
@@ -35,7 +37,7 @@ pub struct Chunk {
 impl Chunk {
     /// Returns no records, after which the next ones begin at an offset.
     pub const fn empty(next: Offset) -> Self {
-        Self { records: None, offsets: Vec::new(), codec: Compression::None, next, unreadable: None }
+        Self { records: None, offsets: Vec::new(), codec: Compression::None, next, last_epoch: None, unreadable: None }
     }
 
     /// Calls `visit` with each record.
@@ -80,12 +82,13 @@ pub fn merge(
     most: usize,
 ) -> Result<Chunk, TopicError> {
     let (mut records, mut offsets) = (BatchBuilder::new(), Vec::new());
-    let (mut codec, mut next, mut unreadable) = (Compression::None, range.start, None);
+    let (mut codec, mut next, mut last_epoch, mut unreadable) = (Compression::None, range.start, None, None);
     for batch in batches {
         let header = batch.header();
         if records.len() >= ENOUGH || next >= range.end {
             break;
         }
+        last_epoch = Some(header.leader_epoch.get());
         if aborted.admits(&batch) && !header.attributes.is_control() && header.records_count > 0 {
             codec = Compression::of(header.attributes).unwrap_or(codec);
             let appended = append(&mut records, &mut offsets, &batch, &range, most.min(MOST_RECORDS));
@@ -101,7 +104,7 @@ pub fn merge(
         next = header.next_offset().min(range.end);
     }
     let records = if records.is_empty() { None } else { Some(records.build()?) };
-    Ok(Chunk { records, offsets, codec, next, unreadable })
+    Ok(Chunk { records, offsets, codec, next, last_epoch, unreadable })
 }
 
 /// Appends the records of a batch with offsets in `range` until there are `most`. Returns the offset of the first one that is left.
