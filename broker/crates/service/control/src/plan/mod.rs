@@ -32,7 +32,7 @@ use millrace_metadata::{
     StartAt, Topic, chains, is_merged, topic_of_file,
 };
 use millrace_model::{NodeId, PartitionId, Random, TopicId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The values for topic files that do not set them.
@@ -117,9 +117,7 @@ impl Plan {
             problems.extend(state_budget::check_files(state_limits, desired, image, &tried).err());
         }
         Problems::check(problems)?;
-        let is_named = |topic: &Topic| desired.iter().any(|it| it.file.name.value == topic.name);
-        let unnamed = image.topics().filter(|topic| !topic.attachments.is_empty() && !is_named(topic));
-        plan.unnamed = unnamed.map(|topic| topic.name.clone()).collect();
+        plan.unnamed = without_files(desired, image);
         plan.warnings.extend(warnings::of_shared_outputs(desired, image));
         plan.warnings.extend(state_loss::of_files(desired, image, &tried));
         plan.warnings.extend(unsorted::of_aggregates(image, &tried));
@@ -336,4 +334,17 @@ fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
         }
         _ => file.name.place.problem(error.to_string()),
     }
+}
+
+/// Returns the topics that have plugins but no file. The plugins of an internal topic count as those of its file's
+/// topic, unless that is gone or its file no longer leads to them.
+fn without_files(desired: &[Desired], image: &Image) -> Vec<String> {
+    let is_named = |name: &str| desired.iter().any(|it| it.file.name.value == name);
+    let mut names = BTreeSet::new();
+    for topic in image.topics().filter(|topic| !topic.attachments.is_empty() && !is_named(&topic.name)) {
+        let file = topic_of_file(&topic.name);
+        let is_left_behind = is_named(file) || image.topic(file).is_none();
+        names.insert(if is_left_behind { topic.name.clone() } else { file.to_owned() });
+    }
+    Vec::from_iter(names)
 }

@@ -55,6 +55,13 @@ fn a_plan_after_an_apply_and_that_of_an_export_are_empty() {
 }
 
 #[test]
+fn a_join_without_a_file_is_listed_under_the_topic_of_its_file() {
+    let image = cluster_with(&[&join("outputs = ['out']")]);
+    assert_eq!(plan_of(&image, &[("out", &topic("out", &[]))]).unwrap().unnamed, ["in"]);
+    assert_eq!(plan_of_plugins(&image, "").unnamed, [MERGED]);
+}
+
+#[test]
 fn a_first_step_before_a_join_and_its_removal_continue_at_the_offsets() {
     let alone = join("outputs = ['out']");
     let (mut image, _) = applied(&cluster_with(&[]), &alone);
