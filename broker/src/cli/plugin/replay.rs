@@ -27,7 +27,7 @@ use crate::cli::output::{Output, Paint, counted, printable};
 use crate::cli::runtime::start_log;
 use crate::cli::typed::Reader;
 use clap::Args;
-use millrace_api::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
+use millrace_api::{AttachmentInfo, ErrorKind, GenerationInfo, JoinInfo, StatusAnswer, TopicInfo};
 use millrace_dead_letter_format::AttachmentMark;
 use millrace_dead_letter_format::headers::{ATTACHMENT_HEADER, PLUGIN_HEADERS};
 use millrace_follow::{VersionHistory, origin_in_header};
@@ -169,6 +169,14 @@ fn with_origin(topic: &str, record: &mut Record, is_result: bool) -> JsonRecord 
     JsonRecord { topic: input, partition, offset: Some(offset), ..JsonRecord::from(record.clone()) }
 }
 
+/// Returns a note for each aggregate of another file that reads a topic, because a replay does not run those.
+fn joins_left_out(topic: &str, joins: &[JoinInfo]) -> Vec<String> {
+    let others = joins.iter().filter(|join| join.topic != topic_of_file(topic));
+    Vec::from_iter(others.map(|JoinInfo { topic: file, name, .. }| {
+        format!("the plugin {name} of {file} reads {topic}, but a replay runs it only on records of {file}")
+    }))
+}
+
 impl Selection {
     /// Selects the plugins for a record of a topic or a view.
     async fn of_stored(
@@ -217,6 +225,7 @@ impl Selection {
             let note = "the stored record is already the output of the produce stage, whose input is not kept";
             selection.notes.push(note.to_owned());
         }
+        selection.notes.extend(joins_left_out(&topic.name, &topic.joins));
         if selection.plugins.is_empty() {
             let error = CliError::new(format!("{} has no plugin to run: {}", topic.name, selection.notes.join("; ")));
             return Err(
@@ -430,5 +439,25 @@ impl Selection {
         }
         self.notes.iter().for_each(|note| output.note(printable(&format!("note: {note}"))));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{JoinInfo, joins_left_out};
+
+    #[test]
+    fn a_replay_of_an_input_names_the_join_that_it_does_not_run() {
+        let joins = [JoinInfo {
+            topic: "orders".to_owned(),
+            name: "join".to_owned(),
+            internal_topic: "__repartition.orders.to_join".to_owned(),
+            inputs: vec!["payments".to_owned()],
+            broadcast: Vec::new(),
+        }];
+        let note = "the plugin join of orders reads payments, but a replay runs it only on records of orders";
+        assert_eq!(joins_left_out("payments", &joins), [note]);
+        assert!(joins_left_out("orders", &joins).is_empty());
+        assert!(joins_left_out("__repartition.orders.to_join", &joins).is_empty());
     }
 }
