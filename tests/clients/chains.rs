@@ -261,3 +261,21 @@ fn a_join_with_two_outputs_is_refused_at_their_line() {
         assert!(code == 1 && error.contains("in.toml:7:") && error.contains("move `outputs` to a router"), "{error}");
     }
 }
+
+/// Starts a broker on which the topic `a` is joined with `b`, and the pairs are counted.
+fn start_with_counted_join() -> Option<Broker> {
+    let broker = start()?;
+    let join = step("join", "inputs = ['b']\nstate = '1MiB'\nupstream-idle = '100ms'\nconfig.within = '10s'");
+    let count = step("count-by-window", "state = '1MiB'\nconfig.window.tumbling = '1h'");
+    apply(&broker, &[("a", &(join + &count + &to("out"))), ("b", ""), ("out", "")]);
+    Some(broker)
+}
+
+#[test]
+fn a_join_that_halts_names_the_input_of_its_record() {
+    let Some(broker) = start_with_counted_join() else { return };
+    done(&broker, &["produce", "b", "--raw", "-k", "k"], "garbage\n");
+    await_halt(&broker, "topic __repartition.a.to_join, plugin join", "it comes from b/0@0: ");
+    let refusals = done(&broker, &["plugin", "refusals", "a"], "");
+    assert!(refusals.contains("it comes from b/0@0: "), "{refusals}");
+}

@@ -11,13 +11,13 @@
 mod typed;
 
 use super::known_faults::{KnownFaults, Snapshot};
-use super::refusals::KEPT;
+use super::refusals::{KEPT, stored_origin};
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
 use super::tally::Tally;
 use super::typed::{Describer, Hiding, Session, Turn, Typing, TypingProblems, YieldPoint};
 use super::{AttachmentError, Halt, PluginsInner, Table};
 use bytes::Bytes;
-use millrace_metadata::{Attachment, FaultPolicy, Grants, Stage};
+use millrace_metadata::{Attachment, FaultPolicy, Grants, Stage, is_merged};
 use millrace_metrics::{Metrics, PluginMetrics, RecordBalance};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
@@ -26,7 +26,9 @@ use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, LogLimiter, Offset, lock, record, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::inline::{self, Attempt, InlinePolicy, RunMode};
-use millrace_plugin_host::{Applied, Attachment as Attached, CallerIdentity, CancelToken, Records, Route, Stores};
+use millrace_plugin_host::{
+    Applied, Attachment as Attached, CallerIdentity, CancelToken, RecordOrigins, Records, Route, Stores,
+};
 use millrace_plugin_types::{Effect, RefusalInfo};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -139,7 +141,7 @@ impl AttachmentState {
             effect => effect,
         };
         self.metrics.refused.inc_by(refused.len() as u64);
-        self.report(plugins, context, &refused, refused.len() as u64, effect);
+        self.report(plugins, (context, None), &refused, refused.len() as u64, effect);
         match effect {
             Effect::DeadLettered => Ok(refused),
             Effect::Dropped | Effect::StoredUnchanged => Ok(Vec::new()),
@@ -153,18 +155,25 @@ impl AttachmentState {
     pub(super) fn report(
         &self,
         plugins: &PluginsInner,
-        context: &StageContext,
+        (context, origins): (&StageContext, Option<&RecordOrigins>),
         refused: &[RecordRejection],
         count: u64,
         effect: Effect,
     ) {
+        // The steps after the aggregate get its results, not the records of its inputs.
+        let origins = origins.filter(|_| self.has_state && is_merged(&context.topic));
+        let image = origins.and_then(|_| plugins.authority.get().map(|(_, cluster)| cluster.image()));
+        let origin_of = |index: i32| stored_origin(image.as_ref()?, &context.topic, origins?, index);
         let refusal = |record: &RecordRejection| RefusalInfo {
             time_ms: context.now.get(),
             plugin: self.plugin.clone(),
             partition: context.partition.get(),
             record: Some(record.index),
             offset: context.offsets.of(record.index).map(Offset::get),
-            reason: record.reason.clone(),
+            reason: match origin_of(record.index) {
+                Some(origin) => format!("it comes from {origin}: {}", record.reason),
+                None => record.reason.clone(),
+            },
             effect,
         };
         plugins.refusals.keep(&context.topic, self.step.as_deref(), refused.iter().take(KEPT).map(refusal).collect());

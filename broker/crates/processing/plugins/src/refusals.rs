@@ -1,7 +1,9 @@
 //! The last records of each topic that its plugins refused or failed on, and batches that plugins cannot read. The reasons are kept for
 //! operators, because many producers show only an error code.
 
+use millrace_metadata::Image;
 use millrace_model::lock;
+use millrace_plugin_host::RecordOrigins;
 use millrace_plugin_types::{Effect, RefusalInfo};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -62,6 +64,15 @@ impl RecentRefusals {
             Some((*step, it.info.clone()))
         })
     }
+}
+
+/// Returns the place from which the record with this index has come to a merged topic, as `TOPIC/PARTITION@OFFSET`.
+/// There is none if it has come through another internal topic, because its offset is then one of that topic.
+pub(super) fn stored_origin(image: &Image, merged: &str, origins: &RecordOrigins, index: i32) -> Option<String> {
+    let origin = origins.records.get(usize::try_from(index).ok()?)?;
+    let name: &str = origins.topics.get(usize::try_from(origin.topic).ok()?)?;
+    let is_direct = image.topic(name)?.followers().any(|(writer, _)| writer.outputs.iter().any(|it| it == merged));
+    is_direct.then(|| format!("{name}/{}@{}", origin.partition, origin.offset))
 }
 
 #[cfg(test)]

@@ -456,7 +456,8 @@ impl<'a> AttachmentRun<'a> {
 
     fn report(&self, refused: &[RecordRejection], count: u64, effect: Effect) {
         if !self.pipeline.is_shadow {
-            self.state.report(&self.pipeline.plugins, self.context, refused, count, effect);
+            let origins = self.stores.origins.as_deref();
+            self.state.report(&self.pipeline.plugins, (self.context, origins), refused, count, effect);
         }
     }
 

@@ -35,7 +35,7 @@ impl Tally {
         metrics.returned_bytes.inc_by(self.returned_bytes);
         metrics.dropped.inc_by(self.dropped);
         for (first, count, effect) in self.reports.iter().filter(|_| !run.pipeline.is_shadow) {
-            state.report(&run.pipeline.plugins, run.context, first, *count, *effect);
+            state.report(&run.pipeline.plugins, (run.context, run.stores.origins.as_deref()), first, *count, *effect);
         }
     }
 }
