@@ -279,3 +279,17 @@ fn a_join_that_halts_names_the_input_of_its_record() {
     let refusals = done(&broker, &["plugin", "refusals", "a"], "");
     assert!(refusals.contains("it comes from b/0@0: "), "{refusals}");
 }
+
+#[test]
+fn a_description_shows_two_joins_in_their_order_and_what_each_reads() {
+    let Some(broker) = start() else { return };
+    let join = |name: &str, input: &str| {
+        step("join", &format!("name = '{name}'\ninputs = ['{input}']\nstate = '1MiB'\nconfig.within = '10s'"))
+    };
+    let joins = join("pay", "b") + &join("deliver", "c") + &to("out");
+    apply(&broker, &[("a", &joins), ("b", ""), ("c", ""), ("out", "")]);
+    let text = done(&broker, &["topic", "describe", "a"], "");
+    let lines = ["a.to_pay:", "a.to_deliver:", "pay of a reads a, b", "deliver of a reads c and the results of pay"];
+    let positions = lines.map(|line| text.find(line));
+    assert!(positions[0].is_some() && positions.is_sorted(), "{text}");
+}

@@ -1,6 +1,7 @@
 //! `millrace topic describe`.
 
 use super::TopicOptions;
+use crate::cli::attached::steps::{FileStep, pipelines};
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{self, EARLIEST, LATEST};
@@ -76,16 +77,33 @@ fn head(topic: &TopicInfo, all: &[TopicInfo], output: &mut Output) {
         output.line(format!("  {key} = {value}"));
     }
     plugins(topic, "  ", output);
-    for internal in all.iter().filter(|it| it.name != topic.name && topic_of_file(&it.name) == topic.name) {
+    let steps = FileStep::all(all);
+    let order = pipelines(&steps, &topic.name).concat();
+    let position = |internal: &str| order.iter().position(|step| step.topic == internal).unwrap_or(usize::MAX);
+    let mut own =
+        Vec::from_iter(all.iter().filter(|it| it.name != topic.name && topic_of_file(&it.name) == topic.name));
+    own.sort_by_key(|internal| position(&internal.name));
+    for internal in own {
         output.line(format!("  on the internal topic {}:", internal.name));
         plugins(internal, "    ", output);
     }
-    for JoinInfo { topic: file, name, inputs, broadcast, .. } in &topic.joins {
-        let broadcast = broadcast.iter().map(|input| format!("{input} (broadcast)"));
-        let read = Vec::from_iter(std::iter::once(file).chain(inputs).cloned().chain(broadcast)).join(", ");
-        output.line(format!("  the plugin {name} of {file} reads {read}"));
+    let mut joins = Vec::from_iter(&topic.joins);
+    joins.sort_by_key(|join| position(&join.internal_topic));
+    for join in joins {
+        output.line(format!("  the plugin {} of {} reads {}", join.name, join.topic, inputs_of(join, &steps)));
     }
     output.line("");
+}
+
+/// Returns what a join reads: its other inputs, and the topic of its file or the results of the step before it.
+fn inputs_of(join: &JoinInfo, steps: &[FileStep]) -> String {
+    let broadcast = join.broadcast.iter().map(|input| format!("{input} (broadcast)"));
+    let others = Vec::from_iter(join.inputs.iter().cloned().chain(broadcast)).join(", ");
+    let of_file = pipelines(steps, &join.topic).concat();
+    match of_file.iter().find(|step| step.plugin.outputs.contains(&join.internal_topic)).and_then(FileStep::name) {
+        Some(before) => format!("{others} and the results of {before}"),
+        None => format!("{}, {others}", join.topic),
+    }
 }
 
 fn plugins(topic: &TopicInfo, indent: &str, output: &mut Output) {
