@@ -293,3 +293,20 @@ fn a_description_shows_two_joins_in_their_order_and_what_each_reads() {
     let positions = lines.map(|line| text.find(line));
     assert!(positions[0].is_some() && positions.is_sorted(), "{text}");
 }
+
+#[test]
+fn a_reset_of_a_join_says_that_its_steps_repeat_records_and_that_waiting_ones_are_skipped() {
+    let Some(broker) = start_with_counted_join() else { return };
+    let reset = |place: &str| done(&broker, &["plugin", "reset", "a", "--to", place, "--dry-run"], "");
+    let text = reset("beginning");
+    for expected in [
+        "the plugin join of a repeats an unknown number of records",
+        "the plugin count-by-window of a repeats an unknown number of records",
+        "the records that wait in __repartition.a.to_join are skipped",
+        "out keeps its records",
+    ] {
+        assert!(text.contains(expected), "{text}");
+    }
+    let text = reset("now");
+    assert!(!text.contains("writes those results again"), "{text}");
+}

@@ -5,8 +5,8 @@ use crate::redrive::retried;
 use millrace_api::Impact;
 use millrace_follow::VersionHistory;
 use millrace_metadata::{
-    Attachment, Command, Follow, FollowAction, Image, MetadataVersion, StartAt, Topic, chain_of, is_merged,
-    topic_of_file,
+    Attachment, Command, Follow, FollowAction, Image, MetadataVersion, REPARTITION_PREFIX, StartAt, Topic, chain_of,
+    is_merged, topic_of_file,
 };
 use millrace_model::{Offset, PartitionId};
 use millrace_topic_io::TopicError;
@@ -60,6 +60,10 @@ impl<'a> Attached<'a> {
         self.chain().last().map_or(&[], |last| &last.attachment.outputs)
     }
 
+    fn reads_internal_topic(self) -> bool {
+        self.topic.name.starts_with(REPARTITION_PREFIX)
+    }
+
     fn since(self) -> Option<u64> {
         self.topic.followed_since.get(&self.follow.name).copied()
     }
@@ -106,6 +110,8 @@ impl Counter<'_> {
         };
         // The last step stands for a chain.
         removed.retain(|old| !old.attachment.passes_on() && !old.has_chain_in(after) && !is_continued(old));
+        let mut restarted = Attached::all(after);
+        restarted.retain(|new| new.within(self.image).is_some_and(|old| old.since() != new.since()));
         let (mut impacts, mut replaced) = (Vec::new(), Vec::new());
         for new in Attached::all(after) {
             let old = new.within(self.image);
@@ -122,7 +128,7 @@ impl Counter<'_> {
                     let name = fed.map_or(old.name.as_str(), |(_, step)| step);
                     Some(harmless(new.subject(), format!("it continues at the offsets of {name}")))
                 }
-                (Some(old), ..) if old.since() != new.since() => Some(self.reset(old, new).await),
+                (Some(old), ..) if old.since() != new.since() => Some(self.reset(old, new, &restarted).await),
                 (Some(old), ..) => self.changed(old, new).await,
                 (None, Some(old), _) => {
                     replaced.push(old.group());
@@ -176,10 +182,26 @@ impl Counter<'_> {
         Ok([self.between(topic, &again, &next).await?, self.between(topic, &next_offsets, &starts).await?])
     }
 
-    async fn reset(&self, old: Attached<'_>, new: Attached<'_>) -> Impact {
+    /// `restarted` has all plugins and feeds that start over in the same change.
+    async fn reset(&self, old: Attached<'_>, new: Attached<'_>, restarted: &[Attached<'_>]) -> Impact {
         let state = if new.follow.state_bytes.is_some() { " without its state" } else { "" };
-        let reason = format!("it starts over{state}, and {} keeps its records", new.attachment.outputs.join(", "));
-        self.impact(new.subject(), reason, self.taken_over(old, new)).await
+        let outputs = new.attachment.outputs.join(", ");
+        let is_skipped =
+            restarted.iter().any(|it| it.reads_internal_topic() && new.attachment.outputs.contains(&it.topic.name));
+        let mut reason = match is_skipped {
+            true => format!("it starts over{state}, and the records that wait in {outputs} are skipped"),
+            false => format!("it starts over{state}, and {outputs} keeps its records"),
+        };
+        // It moves to the end of its topic, and the steps before it decide how many records arrive there again.
+        let is_refilled = new.reads_internal_topic()
+            && restarted.iter().any(|it| !it.reads_internal_topic() && it.start() != StartAt::Now);
+        if is_refilled {
+            reason.push_str(
+                "; it processes again what the inputs of its pipeline repeat, and writes those results again",
+            );
+        }
+        let impact = self.impact(new.subject(), reason, self.taken_over(old, new)).await;
+        Impact { repeated: impact.repeated.filter(|_| !is_refilled), ..impact }
     }
 
     async fn renamed(&self, old: Attached<'_>, new: Attached<'_>) -> Impact {
