@@ -310,3 +310,16 @@ fn a_reset_of_a_join_says_that_its_steps_repeat_records_and_that_waiting_ones_ar
     let text = reset("now");
     assert!(!text.contains("writes those results again"), "{text}");
 }
+
+#[test]
+fn the_deletion_of_a_topic_names_the_internal_topic_that_remains() {
+    let Some(broker) = start() else { return };
+    let join = step("join", "inputs = ['b']\nstate = '1MiB'\nconfig.within = '10s'") + &to("out");
+    apply(&broker, &[("x", &join), ("b", ""), ("out", "")]);
+    apply(&broker, &[("x", "")]);
+    for command in [&["topic", "delete", "x", "--dry-run"][..], &["topic", "delete", "x"]] {
+        let (code, _, error) = run(&broker, command, "");
+        assert!(code == 0 && error.contains("`millrace topic delete __repartition.x.to_join`"), "{error}");
+    }
+    done(&broker, &["topic", "delete", "__repartition.x.to_join"], "");
+}

@@ -13,10 +13,11 @@ use super::preview::{DryRun, warn, warn_if_changed};
 use super::produce::pair;
 use super::remote;
 use clap::{Args, Subcommand};
-use millrace_api::PreviewRequest;
+use millrace_api::{PreviewRequest, TopicInfo};
 use millrace_client::{ClientError, text, topic_name};
 use millrace_config::client::path_segment;
 use millrace_files::durations::as_number;
+use millrace_metadata::topic_of_file;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
@@ -195,6 +196,7 @@ fn promote(names: &[String], preview: DryRun, connection: &Connection, output: &
 fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode, CliError> {
     let request = PreviewRequest::DeleteTopics(options.names.clone());
     let Some(impacts) = options.preview.count(&request, &options.connection.http, output)? else {
+        warn_of_internal_topics(&options.names, &options.connection.http, output);
         return Ok(ExitCode::SUCCESS);
     };
     let names = options.names.iter().map(|topic| topic_name(topic)).collect();
@@ -213,6 +215,9 @@ fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode,
     if !deleted.is_empty() || failed.iter().any(|(_, error)| error.class == "timed-out") {
         warn(&impacts, output);
     }
+    if !deleted.is_empty() {
+        warn_of_internal_topics(&deleted, &options.connection.http, output);
+    }
     let code = if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if options.connection.http.json {
         output.json(&deletion_as_json(&deleted, &failed))?;
@@ -225,6 +230,23 @@ fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode,
         }
     }
     Ok(code)
+}
+
+/// Names the internal topics that outlast the deletion of these topics, because `millrace topics` hides them. The
+/// deletion needs only the Kafka port, so it does not fail if the topics cannot be listed.
+fn warn_of_internal_topics(deleted: &[String], connection: &Connection, output: &mut Output) {
+    let topics = Client::new(connection).and_then(|client| client.get::<Vec<TopicInfo>>("/v1/topics"));
+    let names = Vec::from_iter(topics.unwrap_or_default().into_iter().map(|topic| topic.name));
+    for file in deleted {
+        let left = names.iter().filter(|name| topic_of_file(name) == file.as_str() && !deleted.contains(name));
+        let left = Vec::from_iter(left.map(String::as_str)).join(" ");
+        if !left.is_empty() {
+            output.note(format!(
+                "warning: the internal topics of {file} remain, with their plugins; remove them with \
+                 `millrace topic delete {left}`"
+            ));
+        }
+    }
 }
 
 fn not_deleted(error: ClientError) -> CliError {
