@@ -323,3 +323,10 @@ fn the_deletion_of_a_topic_names_the_internal_topic_that_remains() {
     }
     done(&broker, &["topic", "delete", "__repartition.x.to_join"], "");
 }
+
+#[test]
+fn an_unknown_name_of_a_step_is_refused_with_the_known_ones() {
+    let Some(broker) = start_with_counted_join() else { return };
+    let (code, _, error) = run(&broker, &["state", "scan", "a", "--name", "nope"], "");
+    assert!(code != 0 && error.contains("a has no plugin nope with state") && error.contains("join"), "{error}");
+}

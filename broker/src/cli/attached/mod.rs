@@ -38,7 +38,11 @@ impl FollowerName {
         };
         found.cloned().ok_or_else(|| {
             let names = all.iter().map(|follow| follow.name.as_str()).collect::<Vec<_>>().join(", ");
-            CliError::new(format!("{topic} has these plugins {kind}: {names}")).next("choose one with --name NAME")
+            let error = match &self.name {
+                Some(name) => format!("{topic} has no plugin {name} {kind}, only these: {names}"),
+                None => format!("{topic} has these plugins {kind}: {names}"),
+            };
+            CliError::new(error).next("choose one with --name NAME")
         })
     }
 
