@@ -166,6 +166,10 @@ fn read_inputs(section: &Section<'_, '_>, from: StartAt) -> Located<Vec<Input>> 
             inputs.push(Input { broadcast, ..Input::new(topic, from) });
         }
     }
+    if !inputs.is_empty() && matches!(from, StartAt::Offset(_)) {
+        let reason = "the plugin reads several topics, and an offset is a place in one; write beginning, now or a time";
+        section.complain("from", reason);
+    }
     Located { value: inputs, place: section.place_of(if section.has("inputs") { "inputs" } else { "broadcast" }) }
 }
 

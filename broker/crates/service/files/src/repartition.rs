@@ -286,6 +286,10 @@ mod tests {
     fn a_step_that_cannot_get_its_topic_is_refused_at_its_line() {
         for (steps, expected) in [
             (&["join; inputs = ['a']; state = '1MiB'"][..], "a.toml:6: plugin[0].inputs: the plugin already reads a"),
+            (
+                &["join; from = '5'; inputs = ['b']; state = '1MiB'"],
+                "a.toml:6: plugin[0].from: the plugin reads several",
+            ),
             (&["set-key; repartition = 2", JOIN], "a.toml:10: plugin[1].inputs: the broker divides the records"),
             (&["set-key", COUNT, COUNT], "a.toml:12: plugin[2].use: two aggregates are called count-by-window"),
         ] {

@@ -45,7 +45,7 @@ fn a_plan_after_an_apply_and_that_of_an_export_are_empty() {
         format!("{key}{filter}{}", dedupe("from = 'now'\npartitions = 3")),
         format!("{}{filter}{hourly}", follower("set-key", "repartition = 2")),
         format!("{}{hourly}", follower("dedupe", "state = '1MiB'")),
-        format!("{}{mask}", join("from = '7'\nkeep = true")),
+        format!("{}{mask}", join("from = 'now'\nkeep = true")),
         format!("{}{mask}", join("").replace("inputs", "broadcast")),
         format!("{}{filter}{mask}", join("outputs = ['out']")),
         format!("{filter}{}{key}{hourly}", join("")),
