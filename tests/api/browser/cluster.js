@@ -28,6 +28,7 @@ await run({
 	async "the configs are those of the chosen broker"(tab) {
 		await tab.click("Broker configs");
 		await tab.fill({ Node: "3", "Search configs": "node.id" });
+		await tab.see(/^1 found$/);
 		await tab.page.locator("tr:has-text('node.id') [data-title=Value]").getByText("3", { exact: true }).waitFor();
 	},
 

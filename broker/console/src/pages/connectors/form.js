@@ -8,6 +8,7 @@ import {
 	Button,
 	Card,
 	CheckField,
+	clearToasts,
 	Disclosure,
 	done,
 	Form,
@@ -159,6 +160,8 @@ function ConfigForm({ settings, stored, isNew }) {
 		[errors],
 	);
 	async function check() {
+		// Earlier refusals are out of date, and would pile up over the buttons.
+		clearToasts();
 		const config = configOf(values, entries, stored);
 		const isRefused = isNew && config.name && !(await rightsOn("connector", config.name.trim())).includes("create");
 		const found = isRefused ? { name: "you lack CREATE on a connector with this name" } : await validate(config);
