@@ -116,6 +116,7 @@ fn a_build_in_javascript_is_a_change_only_if_its_inputs_have_changed() {
 
 #[needs(python)]
 #[test]
+#[ignore = "it builds a component in Python several times: .ci/campaign plugins"]
 fn a_build_in_python_is_a_change_only_if_its_inputs_have_changed() {
     let Some(author) = Author::new() else { return };
     let project = author.creates("same", "python", "transform");
