@@ -12,6 +12,11 @@ use millrace_topic_io::chunk::{self, Chunk};
 use std::ops::Range;
 use tokio::time::Instant;
 
+/// On a backlog, every transaction changes most of a state up to this size. Longer ones then write far less to the changelog.
+const SMALL_STATE: u64 = 32 << 20;
+/// The factor by which they are longer.
+const STRETCH: u32 = 4;
+
 impl Task {
     /// Finds the records that wait for their turns, from the committed offset on.
     pub(super) async fn restore_merge(
@@ -91,6 +96,7 @@ impl Task {
             }
             let offset = work.timekeeper.merge_mut()?.offset();
             self.close_windows(offset, work).await?;
+            let time = if changelog.is_some_and(|it| it.state.bytes() <= SMALL_STATE) { STRETCH * time } else { time };
             // The records before one at which the chain has stopped are committed without it.
             if is_idle || began.elapsed() >= time || has_records && stopped_at.is_some() {
                 break offset;
