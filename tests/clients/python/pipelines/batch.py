@@ -121,7 +121,8 @@ class Batch:
                 moved = time.monotonic()
             if not (cases := [case for case in cases if not is_done(case)]):
                 return
-            if (quiet := time.monotonic() - moved) > min(2, self.patience):
+            # After a kill, a plugin is listed as halted for some seconds while its coordinators move.
+            if (quiet := time.monotonic() - moved) > min(30, self.patience):
                 halted = [it for it in self.cluster.problems() if it["code"] == "plugin-halted"]
                 for case in cases:
                     if quiet > self.patience or any(is_about(case, it["subject"]) for it in halted):
