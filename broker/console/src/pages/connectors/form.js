@@ -159,9 +159,9 @@ function ConfigForm({ settings, stored, isNew }) {
 		() => /** @type {HTMLElement | null} */ (document.querySelector("[aria-invalid=true]"))?.focus(),
 		[errors],
 	);
+	// A refusal is out of date when a setting changes, and its message can cover the buttons.
+	useLayoutEffect(clearToasts, [values, entries]);
 	async function check() {
-		// Earlier refusals are out of date, and would pile up over the buttons.
-		clearToasts();
 		const config = configOf(values, entries, stored);
 		const isRefused = isNew && config.name && !(await rightsOn("connector", config.name.trim())).includes("create");
 		const found = isRefused ? { name: "you lack CREATE on a connector with this name" } : await validate(config);
