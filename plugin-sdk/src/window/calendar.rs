@@ -1,7 +1,7 @@
 //! Days, weeks, months and years in a time zone.
 //!
-//! The broker compiles this file too, so its windows and those of the Rust SDK have the same bounds. It therefore uses
-//! nothing else of the SDK.
+//! The broker and SQL's functions compile this file too, so their days and those of the Rust SDK have the same bounds.
+//! It therefore uses nothing else of the SDK.
 //!
 //! A date begins at the first instant at which the zone's clocks show it or a later one. So windows have no gaps and do
 //! not overlap, even where the clocks skip midnight or a whole day, or go back to the day before.
@@ -99,7 +99,7 @@ impl Calendar {
 
 /// A time zone in the format TZif (RFC 8536). The default is UTC.
 #[derive(Clone, Copy, Debug, Default)]
-struct Zone {
+pub(super) struct Zone {
     /// The times of the listed transitions, in ascending order.
     times: &'static [[u8; 8]],
     /// For each transition, the index of the type that begins with it.
@@ -112,7 +112,7 @@ struct Zone {
 
 impl Zone {
     /// Reads version 2 or later, whose second block has times of 64 bits and is followed by the yearly rule.
-    fn parse(file: &'static [u8]) -> Option<Self> {
+    pub(super) fn parse(file: &'static [u8]) -> Option<Self> {
         let (_, rest) = Self::parse_block(file, 4)?;
         let ([times, indexes, types], footer) = Self::parse_block(rest, 8)?;
         let footer = str::from_utf8(footer).ok()?.trim();
@@ -134,7 +134,7 @@ impl Zone {
     }
 
     /// Returns the offset from UTC at a time, and the time of the next transition.
-    fn offset_at(&self, time: i64) -> (i64, i64) {
+    pub(super) fn offset_at(&self, time: i64) -> (i64, i64) {
         let passed = self.times.partition_point(|at| i64::from_be_bytes(*at) <= time);
         let next = self.times.get(passed).map(|at| i64::from_be_bytes(*at));
         if let (None, Some(rule)) = (next, &self.rule) {
@@ -260,14 +260,14 @@ fn days_since(weekday: i64, date: i64) -> i64 {
 }
 
 /// Returns the first date of a month. The month 13 is the January of the next year.
-fn first_of(year: i64, month: i64) -> i64 {
+pub(super) fn first_of(year: i64, month: i64) -> i64 {
     // In years that begin with March, the leap day comes last, and every five months have 153 days.
     let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
     let days_before_1970 = 719_468;
     365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 - days_before_1970
 }
 
-fn year_of(date: i64) -> i64 {
+pub(super) fn year_of(date: i64) -> i64 {
     // The average length of a year gives the right year or one of its neighbours.
     let year = 1970 + (date * 400).div_euclid(DAYS_IN_400_YEARS);
     year + i64::from(date >= first_of(year + 1, 1)) - i64::from(date < first_of(year, 1))

@@ -1,0 +1,304 @@
+//! From the text of a regular expression to its instructions, in one pass.
+
+use super::class::{Class, Member};
+use super::{Anchor, Instruction, Preference, Regex};
+use crate::Error;
+
+const MAX_PATTERN_BYTES: usize = 4096;
+const MAX_INSTRUCTIONS: usize = 10_000;
+const MAX_DEPTH: usize = 32;
+
+const ANCHORS: [(&str, Anchor); 8] = [
+    ("^", Anchor::LineStart),
+    ("$", Anchor::LineEnd),
+    (r"\A", Anchor::Start),
+    (r"\Z", Anchor::End),
+    (r"\m", Anchor::WordStart),
+    (r"\M", Anchor::WordEnd),
+    (r"\y", Anchor::WordEdge),
+    (r"\Y", Anchor::NoWordEdge),
+];
+
+impl Regex {
+    /// Compiles a pattern with flags such as `i`.
+    pub fn new(pattern: &str, flags: &str) -> Result<Self, Error> {
+        if pattern.len() > MAX_PATTERN_BYTES {
+            return Err(invalid(&format!("is longer than {MAX_PATTERN_BYTES} bytes")));
+        }
+        let mut compiler = Compiler { rest: pattern, ..Compiler::default() };
+        compiler.set_flags(flags)?;
+        if let Some((flags, rest)) = pattern.strip_prefix("(?").and_then(|rest| rest.split_once(')'))
+            && !flags.is_empty()
+            && flags.bytes().all(|flag| flag.is_ascii_alphabetic())
+        {
+            compiler.rest = rest;
+            compiler.set_flags(flags)?;
+        }
+        let preference = compiler.alternatives(0)?.unwrap_or(Preference::Longest);
+        let Compiler { rest: "", mut code, classes, groups, .. } = compiler else {
+            return Err(invalid("has a `)` without a `(`"));
+        };
+        let mut forks = 0;
+        for instruction in &mut code {
+            if let Instruction::Fork { number, .. } = instruction {
+                *number = forks;
+                forks += 1;
+            }
+        }
+        Ok(Self { first_bytes: first_bytes(&code, &classes), code, classes, forks, preference, groups })
+    }
+}
+
+fn first_bytes(code: &[Instruction], classes: &[Class]) -> Box<[bool; 256]> {
+    let (mut bytes, mut seen, mut open) = (Box::new([false; 256]), vec![false; code.len() + 1], vec![0_usize]);
+    while let Some(at) = open.pop() {
+        if std::mem::replace(&mut seen[at], true) {
+            continue;
+        }
+        match code.get(at).copied() {
+            None => bytes.fill(true),
+            Some(Instruction::Byte(byte)) => bytes[usize::from(byte)] = true,
+            Some(Instruction::Class(index)) => {
+                for (code, byte) in bytes.iter_mut().enumerate() {
+                    *byte |= classes[index].ascii.get(code).unwrap_or(&true);
+                }
+            }
+            Some(Instruction::Assert(Anchor::Start)) => {}
+            Some(Instruction::Fork { first, second, .. }) => {
+                open.extend([first, second].map(|to| at.wrapping_add_signed(to)))
+            }
+            Some(Instruction::Jump(to)) => open.push(at.wrapping_add_signed(to)),
+            Some(_) => open.push(at + 1),
+        }
+    }
+    // No match begins within a character.
+    bytes[0x80..0xc0].fill(false);
+    bytes
+}
+
+fn invalid(problem: &str) -> Error {
+    Error::new(format!("the regular expression {problem}"))
+}
+
+fn unsupported(feature: &str) -> Error {
+    invalid(&format!("has {feature}, which is not supported"))
+}
+
+/// Returns a fork that prefers `more` unless it is lazy.
+fn fork(more: isize, fewer: isize, lazy: bool) -> Instruction {
+    let (first, second) = if lazy { (fewer, more) } else { (more, fewer) };
+    Instruction::Fork { first, second, number: 0 }
+}
+
+struct Quantifier {
+    fewest: usize,
+    most: Option<usize>,
+    /// `{n}` has none.
+    preference: Option<Preference>,
+}
+
+/// The methods that compile a part of the pattern return that part's preference, if it has one.
+#[derive(Default)]
+struct Compiler<'a> {
+    rest: &'a str,
+    code: Vec<Instruction>,
+    classes: Vec<Class>,
+    groups: usize,
+    ignore_case: bool,
+    /// Whether `.` and `[^a]` exclude the line break.
+    stops_at_lines: bool,
+    /// Whether `^` and `$` match at line breaks.
+    anchors_at_lines: bool,
+}
+
+impl Compiler<'_> {
+    fn set_flags(&mut self, flags: &str) -> Result<(), Error> {
+        for flag in flags.chars() {
+            match flag {
+                'c' | 'i' => self.ignore_case = flag == 'i',
+                'm' | 'n' | 'p' | 's' | 'w' => {
+                    self.stops_at_lines = matches!(flag, 'm' | 'n' | 'p');
+                    self.anchors_at_lines = matches!(flag, 'm' | 'n' | 'w');
+                }
+                _ => return Err(unsupported("a flag other than c, i, m, n, p, s and w")),
+            }
+        }
+        Ok(())
+    }
+
+    fn eat(&mut self, prefix: &str) -> bool {
+        self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn character(&mut self) -> Result<char, Error> {
+        let mut characters = self.rest.chars();
+        let next = characters.next().ok_or_else(|| invalid("ends after a backslash or within brackets"))?;
+        self.rest = characters.as_str();
+        Ok(next)
+    }
+
+    fn number(&mut self, radix: u32, fewest: usize, most: usize) -> Option<u32> {
+        let length = self.rest.chars().take(most).take_while(|it| it.is_digit(radix)).count();
+        let (digits, rest) = self.rest.split_at(length);
+        self.rest = rest;
+        (length >= fewest).then(|| u32::from_str_radix(digits, radix).unwrap_or(u32::MAX))
+    }
+
+    fn alternatives(&mut self, depth: usize) -> Result<Option<Preference>, Error> {
+        let (mut start, mut jumps, mut preference) = (self.code.len(), Vec::new(), None);
+        while !self.rest.is_empty() && !self.rest.starts_with(')') {
+            if self.eat("|") {
+                self.code.insert(start, fork(1, (self.code.len() - start + 2) as isize, false));
+                jumps.push(self.code.len());
+                self.code.push(Instruction::Jump(0));
+                (start, preference) = (self.code.len(), Some(Preference::Longest));
+            } else if !self.anchor() {
+                preference = preference.or(self.quantified(depth)?);
+            }
+        }
+        for at in jumps {
+            self.code[at] = Instruction::Jump((self.code.len() - at) as isize);
+        }
+        Ok(preference)
+    }
+
+    fn anchor(&mut self) -> bool {
+        let anchor = match ANCHORS.iter().find(|(spelling, _)| self.eat(spelling)) {
+            Some((_, Anchor::LineStart)) if !self.anchors_at_lines => Anchor::Start,
+            Some((_, Anchor::LineEnd)) if !self.anchors_at_lines => Anchor::End,
+            Some((_, anchor)) => *anchor,
+            None => return false,
+        };
+        self.code.push(Instruction::Assert(anchor));
+        true
+    }
+
+    fn quantified(&mut self, depth: usize) -> Result<Option<Preference>, Error> {
+        if self.quantifier()?.is_some() {
+            return Err(invalid("has a quantifier with nothing to repeat"));
+        }
+        let (start, groups) = (self.code.len(), self.groups);
+        let inner = if self.eat("(") { self.group(depth + 1)? } else { self.one_character().map(|()| None)? };
+        let Some(Quantifier { fewest, most, preference }) = self.quantifier()? else { return Ok(inner) };
+        let mut body = Vec::from_iter((groups + 1..=self.groups).map(|group| Instruction::Unset(2 * group + 1)));
+        body.append(&mut self.code.split_off(start));
+        let (copies, lazy) = (most.unwrap_or(fewest.max(1)), preference == Some(Preference::Shortest));
+        if start + copies * (body.len() + 1) > MAX_INSTRUCTIONS {
+            return Err(invalid("is too large; use smaller counts in its repetitions"));
+        }
+        for copy in 0..copies {
+            if copy >= fewest {
+                let to_end = (copies - copy) * (body.len() + 1) + usize::from(most.is_none());
+                self.code.push(fork(1, to_end as isize, lazy));
+            }
+            self.code.extend_from_slice(&body);
+        }
+        if most.is_none() {
+            self.code.push(fork(-(body.len() as isize), 1, lazy));
+        }
+        Ok(preference.or(inner).filter(|_| copies > 0))
+    }
+
+    fn quantifier(&mut self) -> Result<Option<Quantifier>, Error> {
+        let (fewest, most, exact) = if self.eat("*") {
+            (0, None, false)
+        } else if self.eat("+") {
+            (1, None, false)
+        } else if self.eat("?") {
+            (0, Some(1), false)
+        } else if matches!(self.rest.as_bytes(), [b'{', b'0'..=b'9', ..]) && self.eat("{") {
+            let (fewest, exact) = (self.number(10, 1, 9).unwrap_or(0), !self.eat(","));
+            let most = if exact { Some(fewest) } else { self.number(10, 1, 9) };
+            if !self.eat("}") || !(fewest..=255).contains(&most.unwrap_or(fewest)) {
+                return Err(invalid("has an invalid count; write {2}, {2,} or {2,5}, with numbers up to 255"));
+            }
+            (fewest as usize, most.map(|most| most as usize), exact)
+        } else {
+            return Ok(None);
+        };
+        let preference = if self.eat("?") { Preference::Shortest } else { Preference::Longest };
+        Ok(Some(Quantifier { fewest, most, preference: (!exact).then_some(preference) }))
+    }
+
+    fn group(&mut self, depth: usize) -> Result<Option<Preference>, Error> {
+        if depth > MAX_DEPTH {
+            return Err(invalid(&format!("has more than {MAX_DEPTH} levels of parentheses")));
+        } else if ["?=", "?!", "?<=", "?<!"].iter().any(|it| self.rest.starts_with(it)) {
+            return Err(unsupported("lookahead or lookbehind"));
+        }
+        let captures = !self.eat("?:");
+        if captures && self.rest.starts_with('?') {
+            return Err(unsupported("a named group, a comment, or flags after its start"));
+        }
+        self.groups += usize::from(captures);
+        let bound = 2 * self.groups;
+        self.code.extend(captures.then_some(Instruction::Save(bound)));
+        let preference = self.alternatives(depth)?;
+        self.code.extend(captures.then_some(Instruction::Save(bound + 1)));
+        if self.eat(")") { Ok(preference) } else { Err(invalid("has a `(` without a `)`")) }
+    }
+
+    fn one_character(&mut self) -> Result<(), Error> {
+        let (negated, mut members) = if self.eat(".") {
+            (true, Vec::new())
+        } else if self.eat("[") {
+            (self.eat("^"), self.brackets()?)
+        } else {
+            (false, vec![self.member()?])
+        };
+        members.extend((negated && self.stops_at_lines).then_some(Member::single('\n')));
+        match members[..] {
+            [Member::Range(first, last)] if first == last && !negated && !self.ignore_case => {
+                self.code.extend(first.encode_utf8(&mut [0; 4]).bytes().map(Instruction::Byte));
+            }
+            _ => {
+                self.code.push(Instruction::Class(self.classes.len()));
+                self.classes.push(Class::new(members, negated, self.ignore_case));
+            }
+        }
+        Ok(())
+    }
+
+    fn brackets(&mut self) -> Result<Vec<Member>, Error> {
+        let mut members = Vec::new();
+        while members.is_empty() || !self.eat("]") {
+            let mut member = self.member_in_brackets()?;
+            while !self.rest.starts_with("-]") && self.eat("-") {
+                member = match (member, self.member_in_brackets()?) {
+                    (Member::Range(first, end), Member::Range(last, _)) if first == end && first <= last => {
+                        Member::Range(first, last)
+                    }
+                    _ => return Err(invalid("has an invalid range; put a plain `-` last in the brackets")),
+                };
+            }
+            members.push(member);
+        }
+        Ok(members)
+    }
+
+    fn member_in_brackets(&mut self) -> Result<Member, Error> {
+        if self.eat("[.") || self.eat("[=") {
+            return Err(unsupported("a collating element or an equivalence class"));
+        } else if !self.eat("[:") {
+            return self.member();
+        }
+        let (name, rest) = self.rest.split_once(":]").unwrap_or_default();
+        self.rest = rest;
+        Member::named(name, self.ignore_case)
+            .ok_or_else(|| invalid("has an unknown class; write one such as [:alpha:]"))
+    }
+
+    /// Reads a plain character or an escape.
+    fn member(&mut self) -> Result<Member, Error> {
+        let (escaped, character) = (self.eat("\\"), self.character()?);
+        let code = match character {
+            _ if !escaped || !character.is_ascii_alphanumeric() => return Ok(Member::single(character)),
+            '0'..='9' => return Err(unsupported("a backreference or an octal escape")),
+            'x' => self.number(16, 1, 255),
+            'u' => self.number(16, 4, 4),
+            'U' => self.number(16, 8, 8),
+            letter => return Member::escaped(letter).ok_or_else(|| unsupported(&format!("the escape \\{letter}"))),
+        };
+        code.and_then(char::from_u32).map(Member::single).ok_or_else(|| invalid("has an invalid code of a character"))
+    }
+}

@@ -1,0 +1,239 @@
+//! PostgreSQL's regular expressions, without backreferences and lookaround.
+//!
+//! Of the matches that begin first, PostgreSQL takes the longest, or the shortest if the first quantifier is lazy. The
+//! `regex` crates take the first alternative that matches instead, which is why they are not used here.
+//!
+//! A pattern is compiled to instructions ([`compile`]). A search backtracks, but takes each fork at most once at each
+//! position, so its time is linear in the length of the text.
+
+mod class;
+mod compile;
+
+use crate::Error;
+use class::{Class, is_word};
+use std::ops::Range;
+
+/// The maximum of the forks of a pattern times the bytes of a text. Each takes one bit.
+const MAX_STATES: usize = 1 << 26;
+/// The maximum number of entries in the stack of a search.
+const MAX_STACK: usize = 1 << 20;
+/// The maximum number of instructions for all matches in one text.
+const MAX_STEPS: u32 = 50_000_000;
+/// The bound of a group that has not matched.
+const UNSET: usize = usize::MAX;
+
+/// Distances are relative to the instruction, so the compiler can move and repeat code.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Instruction {
+    Byte(u8),
+    /// Consumes a character of the class with this index.
+    Class(usize),
+    Assert(Anchor),
+    /// Tries `first`, and later `second`. Forks are numbered from 0.
+    Fork {
+        first: isize,
+        second: isize,
+        number: usize,
+    },
+    Jump(isize),
+    /// Sets a bound to the position. Group n has the bounds 2n and 2n + 1.
+    Save(usize),
+    /// Forgets a bound from an earlier repetition.
+    Unset(usize),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Anchor {
+    Start,
+    End,
+    LineStart,
+    LineEnd,
+    WordStart,
+    WordEnd,
+    WordEdge,
+    NoWordEdge,
+}
+
+impl Anchor {
+    fn holds(self, (before, after): (&str, &str)) -> bool {
+        let words = || (before.ends_with(is_word), after.starts_with(is_word));
+        match self {
+            Self::Start => before.is_empty(),
+            Self::End => after.is_empty(),
+            Self::LineStart => before.is_empty() || before.ends_with('\n'),
+            Self::LineEnd => after.is_empty() || after.starts_with('\n'),
+            Self::WordStart => words() == (false, true),
+            Self::WordEnd => words() == (true, false),
+            Self::WordEdge => matches!(words(), (false, true) | (true, false)),
+            Self::NoWordEdge => matches!(words(), (false, false) | (true, true)),
+        }
+    }
+}
+
+/// Which of the matches with the same start a search returns.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Preference {
+    Longest,
+    Shortest,
+    Any,
+}
+
+/// A compiled pattern.
+#[derive(Debug)]
+pub(super) struct Regex {
+    /// A path that passes the last instruction is a match.
+    code: Vec<Instruction>,
+    classes: Vec<Class>,
+    forks: usize,
+    preference: Preference,
+    /// For each byte, whether a match can begin with it elsewhere than at the start of the text.
+    first_bytes: Box<[bool; 256]>,
+    /// The number of capturing groups.
+    pub groups: usize,
+}
+
+impl Regex {
+    pub fn matches(&self, text: &str) -> Result<bool, Error> {
+        Ok(Search { preference: Preference::Any, ..self.search(text, 0)? }.next_match()?.is_some())
+    }
+
+    /// Begins a search at a byte of the text. It finds nothing if that is past the end.
+    pub fn search<'a>(&'a self, text: &'a str, start: usize) -> Result<Search<'a>, Error> {
+        let states = self.forks.checked_mul(text.len() + 1).filter(|it| *it <= MAX_STATES).ok_or_else(too_costly)?;
+        Ok(Search {
+            regex: self,
+            text,
+            start,
+            preference: self.preference,
+            taken: vec![0; states.div_ceil(32)],
+            furthest: 0,
+            stack: Vec::new(),
+            bounds: vec![UNSET; 2 * self.groups + 2],
+            best: Vec::new(),
+            steps: 0,
+        })
+    }
+}
+
+fn too_costly() -> Error {
+    Error::new("the text is too long for this pattern; simplify the pattern, or match a part of the text")
+}
+
+enum Backtrack {
+    Resume { instruction: u16, position: usize },
+    Restore { bound: u16, position: usize },
+}
+
+/// The matches in one text, which do not overlap.
+pub(super) struct Search<'a> {
+    regex: &'a Regex,
+    text: &'a str,
+    start: usize,
+    preference: Preference,
+    /// A bit for each position and fork.
+    taken: Vec<u32>,
+    /// The highest position of a fork that was taken since the last match.
+    furthest: usize,
+    stack: Vec<Backtrack>,
+    /// The bounds of the groups on the current path.
+    bounds: Vec<usize>,
+    /// The bounds of the best match, or empty.
+    best: Vec<usize>,
+    steps: u32,
+}
+
+impl Search<'_> {
+    /// Returns the bytes of the next match.
+    pub fn next_match(&mut self) -> Result<Option<Range<usize>>, Error> {
+        self.forget_match();
+        for start in self.start..=self.text.len() {
+            let byte = self.text.as_bytes().get(start);
+            if start > 0 && byte.is_some_and(|byte| !self.regex.first_bytes[usize::from(*byte)]) {
+                continue;
+            }
+            self.bounds[0] = start;
+            self.follow(0, start)?;
+            while let Some(entry) = self.stack.pop() {
+                match entry {
+                    Backtrack::Resume { instruction, position } => self.follow(instruction.into(), position)?,
+                    Backtrack::Restore { bound, position } => self.bounds[usize::from(bound)] = position,
+                }
+            }
+            if let Some(found) = self.group(0) {
+                self.start = found.end + usize::from(found.is_empty());
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the bytes of a group of the last match. The group 0 is the whole match.
+    pub fn group(&self, number: usize) -> Option<Range<usize>> {
+        let [start, end] = *self.best.as_chunks().0.get(number)?;
+        (end != UNSET).then_some(start..end)
+    }
+
+    /// Opens the forks again that can lead to another match. Those after the end of a longest match cannot.
+    fn forget_match(&mut self) {
+        let Some(found) = self.group(0) else { return };
+        let last = if self.preference == Preference::Longest { found.end } else { self.furthest.max(found.end) };
+        self.taken[found.end * self.regex.forks / 32..((last + 1) * self.regex.forks).div_ceil(32)].fill(0);
+        self.furthest = 0;
+        self.best.clear();
+    }
+
+    /// Follows one path until it fails or matches, and leaves the other ways of its forks on the stack.
+    fn follow(&mut self, mut next: usize, mut position: usize) -> Result<(), Error> {
+        let (regex, text) = (self.regex, self.text);
+        let limit = match (self.preference, self.best.get(1)) {
+            (Preference::Any, Some(_)) => return Ok(()),
+            (Preference::Shortest, Some(end)) => *end,
+            _ => usize::MAX,
+        };
+        while let Some(instruction) = regex.code.get(next) {
+            self.steps += 1;
+            if self.steps > MAX_STEPS || self.stack.len() >= MAX_STACK {
+                return Err(too_costly());
+            }
+            let mut distance = 1;
+            match *instruction {
+                Instruction::Byte(byte) if text.as_bytes().get(position) == Some(&byte) => position += 1,
+                Instruction::Class(index) => match regex.classes[index].length_at(text, position) {
+                    Some(length) => position += length,
+                    None => return Ok(()),
+                },
+                Instruction::Assert(anchor) if anchor.holds(text.split_at(position)) => {}
+                Instruction::Fork { first, second, number } if position < limit && self.take(number, position) => {
+                    self.stack
+                        .push(Backtrack::Resume { instruction: next.wrapping_add_signed(second) as u16, position });
+                    distance = first;
+                }
+                Instruction::Jump(to) => distance = to,
+                Instruction::Save(bound) => self.set(bound, position),
+                Instruction::Unset(bound) => self.set(bound, UNSET),
+                _ => return Ok(()),
+            }
+            next = next.wrapping_add_signed(distance);
+        }
+        if self.best.get(1).is_none_or(|end| if limit == usize::MAX { position > *end } else { position < *end }) {
+            self.bounds[1] = position;
+            self.best.clone_from(&self.bounds);
+        }
+        Ok(())
+    }
+
+    /// Returns false if the fork was taken at this position before.
+    fn take(&mut self, fork: usize, position: usize) -> bool {
+        let state = position * self.regex.forks + fork;
+        let (word, bit) = (&mut self.taken[state / 32], 1 << (state % 32));
+        self.furthest = self.furthest.max(position);
+        std::mem::replace(word, *word | bit) & bit == 0
+    }
+
+    fn set(&mut self, bound: usize, position: usize) {
+        if self.preference != Preference::Any {
+            let position = std::mem::replace(&mut self.bounds[bound], position);
+            self.stack.push(Backtrack::Restore { bound: bound as u16, position });
+        }
+    }
+}
