@@ -1,0 +1,123 @@
+//! Fields, subscripts and slices.
+
+use super::walk::BindError;
+use super::{Binder, Builder, Tags, Typed, derived_tags};
+use crate::SqlError;
+use crate::error::suggestion;
+use sql_expr::{Operation, Type};
+use sqlparser::ast::{AccessExpr, Expr as Ast, Ident, Subscript};
+
+impl Binder<'_> {
+    /// Binds a column and its fields, such as `o.address.city`.
+    pub fn path(&mut self, names: &[Ident]) -> Result<Typed, BindError> {
+        let (column, used) = self.scope.column(names)?;
+        names.iter().skip(used).try_fold(column, |value, name| self.field(value, name))
+    }
+
+    pub fn access(&mut self, root: &Ast, chain: &[AccessExpr]) -> Result<Typed, BindError> {
+        // The first names can be those of a topic and a column, so the scope gets them together.
+        let mut path = Vec::new();
+        if let Ast::Identifier(first) = root {
+            path.extend([first].into_iter().chain(chain.iter().map_while(field_name)).cloned());
+        }
+        let used = path.len().saturating_sub(1);
+        let start = if used == 0 { self.bind(root)? } else { self.bind(&Ast::CompoundIdentifier(path))? };
+        chain.iter().skip(used).try_fold(start, |value, step| self.step(value, step))
+    }
+
+    fn step(&mut self, value: Typed, step: &AccessExpr) -> Result<Typed, BindError> {
+        match step {
+            AccessExpr::Dot(Ast::Identifier(name)) => self.field(value, name),
+            AccessExpr::Subscript(Subscript::Index { index }) => {
+                let index = self.bind(index)?;
+                Ok(self.builder().subscript(value, index)?)
+            }
+            AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
+                let first = lower_bound.as_ref().map_or(Ok(Typed::integer(1)), |bound| self.bind(bound))?;
+                let last = upper_bound.as_ref().map_or(Ok(Typed::integer(i32::MAX)), |bound| self.bind(bound))?;
+                Ok(self.builder().slice(value, first, last)?)
+            }
+            _ => Err(BindError::unsupported(&format!("`{:.200}`", step.to_string()))),
+        }
+    }
+
+    fn field(&self, value: Typed, name: &Ident) -> Result<Typed, BindError> {
+        Ok(self.builder().field(value, name).map_err(|message| SqlError::at(name.span, message))?)
+    }
+
+    /// Binds `a -> name`, where `name` is a column. In ksqlDB it is a field, and an undeclared column would be null silently.
+    pub fn arrow(&mut self, left: &Ast, name: &Ident) -> Result<Typed, BindError> {
+        let value = self.bind(left)?;
+        match self.bind(&Ast::Identifier(name.clone())) {
+            Ok(key) if key.ty != Type::Any && !matches!(value.ty, Type::Row(_)) => {
+                Ok(self.builder().call("->", vec![value, key])?)
+            }
+            _ => {
+                let message = format!("write `.{name}` for a field, or `[{name}]` if the column `{name}` has the key");
+                Err(SqlError::at(name.span, format!("`->{name}` is not supported; {message}")).into())
+            }
+        }
+    }
+}
+
+fn field_name(step: &AccessExpr) -> Option<&Ident> {
+    if let AccessExpr::Dot(Ast::Identifier(name)) = step { Some(name) } else { None }
+}
+
+impl Builder<'_> {
+    fn field(self, value: Typed, name: &Ident) -> Result<Typed, String> {
+        let fields = match &value.ty {
+            Type::Row(fields) => fields,
+            Type::Any | Type::Json | Type::Map(_) => return self.subscript(value, Typed::text(&name.value)),
+            other => return Err(format!("a value of the type {other} has no field `{}`", name.value)),
+        };
+        let mut found = Vec::from_iter(fields.iter().enumerate().filter(|(_, it)| crate::syntax::means(name, &it.0)));
+        if found.len() > 1 {
+            found.retain(|(_, field)| field.0 == name.value);
+        }
+        let [(position, (declared, ty))] = *found.as_slice() else {
+            let nearest = suggestion(&name.value, fields.iter().map(|(name, _)| name.as_str()));
+            return Err(format!("the row has no field `{}`{nearest}", name.value));
+        };
+        let (mut tags, ty) = (Tags::new(), ty.clone());
+        for (path, names) in value.tags.iter().filter(|(path, _)| path.first().is_none_or(|first| first == declared)) {
+            tags.entry(path.iter().skip(1).cloned().collect()).or_default().extend(names.iter().cloned());
+        }
+        Ok(Typed { tags, ..self.apply(Operation::Field(position), vec![value], ty)? })
+    }
+
+    fn subscript(self, value: Typed, key: Typed) -> Result<Typed, String> {
+        let (key, ty) = match value.ty.clone() {
+            Type::Json => return self.call("->", vec![value, key]),
+            Type::Array(element) => return self.elements(Operation::Subscript, value, vec![key], *element),
+            Type::Map(ty) => (self.coerce(key, &Type::Text)?, *ty),
+            Type::Any if matches!(key.ty, Type::Unknown | Type::Text | Type::Any) => (key, Type::Any),
+            Type::Any => (self.position(key)?, Type::Any),
+            other => return Err(format!("a value of the type {other} cannot have a subscript")),
+        };
+        self.apply(Operation::Subscript, vec![value, key], ty)
+    }
+
+    fn slice(self, value: Typed, first: Typed, last: Typed) -> Result<Typed, String> {
+        let ty = match &value.ty {
+            Type::Array(_) => value.ty.clone(),
+            Type::Any => Type::array(Type::Any),
+            other => return Err(format!("a value of the type {other} cannot have a slice")),
+        };
+        self.elements(Operation::Slice, self.cast(value, &ty)?, vec![first, last], ty)
+    }
+
+    /// Selects elements of an array. They keep the paths of their tags, because those pass through arrays.
+    fn elements(self, operation: Operation, array: Typed, positions: Vec<Typed>, ty: Type) -> Result<Typed, String> {
+        let mut tags = array.tags.clone();
+        for (path, names) in derived_tags(&positions) {
+            tags.entry(path).or_default().extend(names);
+        }
+        let operands = [Ok(array)].into_iter().chain(positions.into_iter().map(|position| self.position(position)));
+        Ok(Typed { tags, ..self.apply(operation, operands.collect::<Result<_, _>>()?, ty)? })
+    }
+
+    fn position(self, value: Typed) -> Result<Typed, String> {
+        if value.ty.is_number() { self.cast(value, &Type::Integer) } else { self.coerce(value, &Type::Integer) }
+    }
+}

@@ -1,0 +1,126 @@
+//! Builds calls, and computes those that are constant.
+
+use super::{Typed, derived_tags};
+use sql_expr::{Expr, Operation, Type, Value, codec};
+
+/// Maximum [`weight`] of an expression. `BETWEEN` and others repeat an operand, so the length of the text does not bound it.
+const MAX_WEIGHT: usize = 30_000;
+
+const TOO_COMPLEX: &str = "this expression is too complex; divide it with WITH";
+
+/// Maximum number of bytes by which a computed constant exceeds its operands. A larger one is computed for each record.
+const MAX_GROWTH: usize = 1024;
+
+/// Combines typed expressions. Its errors have no place yet.
+#[derive(Clone, Copy)]
+pub(super) struct Builder<'a> {
+    pub zone: Option<&'a str>,
+    guard: &'a [Expr],
+}
+
+impl<'a> Builder<'a> {
+    pub fn new(zone: Option<&'a str>, guard: &'a [Expr]) -> Self {
+        Self { zone, guard }
+    }
+
+    /// Applies an operation to operands that have the types it needs.
+    pub fn apply(self, operation: Operation, operands: Vec<Typed>, ty: Type) -> Result<Typed, String> {
+        let tags = derived_tags(&operands);
+        let expr = simplify(operation, operands.into_iter().map(|operand| operand.expr).collect());
+        if expr.depth() > Expr::MAX_DEPTH || weight(&expr) > MAX_WEIGHT {
+            return Err(TOO_COMPLEX.to_owned());
+        }
+        if expr.as_constant().is_some() || matches!(expr, Expr::Column(_)) {
+            return Ok(Typed { expr, ty, tags });
+        }
+        let Some(constants) = expr.operands().iter().map(Expr::as_constant).collect::<Option<Vec<_>>>() else {
+            return Ok(Typed { expr, ty, tags });
+        };
+        let limit = constants.into_iter().map(stored_size).sum::<usize>() + MAX_GROWTH;
+        let expr = match expr.compile().and_then(|program| program.eval(&[])) {
+            Ok(value) if stored_size(&value) <= limit => Expr::Constant(value),
+            Ok(_) => expr,
+            Err(error) => return self.failure(error, ty),
+        };
+        Ok(Typed { expr, ty, tags })
+    }
+
+    /// Reports the error of a constant, unless no row can reach it, as in `CASE WHEN false THEN 1 / 0 END`.
+    pub fn failure(self, error: sql_expr::Error, ty: Type) -> Result<Typed, String> {
+        let is_reachable = self.guard.iter().filter_map(Expr::as_constant).all(|truth| *truth == Value::Boolean(true));
+        if is_reachable { Err(error.into()) } else { Ok(Typed::constant(Value::Null, ty)) }
+    }
+
+    /// Applies an operation whose result is a `BOOLEAN`.
+    pub fn test(self, operation: Operation, operands: Vec<Typed>) -> Result<Typed, String> {
+        self.apply(operation, operands, Type::Boolean)
+    }
+
+    pub fn negate_if(self, is_negated: bool, condition: Typed) -> Result<Typed, String> {
+        if is_negated { self.test(Operation::Not, vec![condition]) } else { Ok(condition) }
+    }
+
+    /// Returns `condition IS NOT TRUE` or `condition IS NOT FALSE`.
+    pub fn is_not(self, truth: bool, condition: Typed) -> Result<Typed, String> {
+        self.test(Operation::IsDistinct, vec![condition, Typed::constant(Value::Boolean(truth), Type::Boolean)])
+    }
+}
+
+/// Fails if so many copies of some values would be too large for one expression.
+pub(super) fn check_repeats(values: &[Typed], copies: usize) -> Result<(), String> {
+    let total = values.iter().map(|value| weight(&value.expr)).sum::<usize>() * copies;
+    if total > MAX_WEIGHT { Err(TOO_COMPLEX.to_owned()) } else { Ok(()) }
+}
+
+/// Returns the number of an expression's parts. A long constant counts as several.
+fn weight(expr: &Expr) -> usize {
+    1 + expr.as_constant().map_or(0, stored_size) / 16 + expr.operands().iter().map(weight).sum::<usize>()
+}
+
+fn stored_size(value: &Value) -> usize {
+    let mut bytes = Vec::new();
+    codec::write(value, &mut bytes);
+    bytes.len()
+}
+
+/// Returns a call without the operands that its constant ones make unnecessary.
+fn simplify(operation: Operation, mut operands: Vec<Expr>) -> Expr {
+    let null = Expr::Constant(Value::Null);
+    match operation {
+        Operation::And | Operation::Or => {
+            let decisive = Expr::Constant(Value::Boolean(operation == Operation::Or));
+            if operands.contains(&decisive) {
+                return decisive;
+            }
+            let flatten = |operand| match operand {
+                Expr::Call(inner, operands) if inner == operation => operands,
+                Expr::Constant(Value::Boolean(_)) => Vec::new(),
+                other => vec![other],
+            };
+            operands = operands.into_iter().flat_map(flatten).collect();
+        }
+        Operation::Coalesce => {
+            operands.retain(|operand| *operand != null);
+            operands.truncate(operands.iter().take_while(|operand| operand.as_constant().is_none()).count() + 1);
+        }
+        Operation::Case => operands = reachable_branches(operands),
+        Operation::Compare(_) | Operation::Arithmetic(..) if operands.contains(&null) => return null,
+        _ => return Expr::Call(operation, operands),
+    }
+    <[Expr; 1]>::try_from(operands).map_or_else(|operands| Expr::Call(operation, operands), |[only]| only)
+}
+
+fn reachable_branches(operands: Vec<Expr>) -> Vec<Expr> {
+    let (mut kept, mut rest) = (Vec::new(), operands.into_iter());
+    while let Some(condition) = rest.next() {
+        match (condition, rest.next()) {
+            (Expr::Constant(Value::Boolean(true)), Some(otherwise)) | (otherwise, None) => {
+                kept.push(otherwise);
+                break;
+            }
+            (Expr::Constant(_), _) => {}
+            (condition, Some(result)) => kept.extend([condition, result]),
+        }
+    }
+    kept
+}

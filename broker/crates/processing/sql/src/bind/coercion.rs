@@ -1,0 +1,127 @@
+//! Casts, the implicit ones among them, and the common type of several values.
+
+use super::{Builder, Typed, derived_tags};
+use sql_expr::{Cast, Operation, Type, Value, cast};
+
+/// A type is cast implicitly to the later ones of its list.
+static WIDENINGS: [&[Type]; 2] = [
+    &[Type::SmallInt, Type::Integer, Type::BigInt, Type::NUMERIC, Type::Real, Type::Double],
+    &[Type::Date, Type::Timestamp, Type::TimestampTz],
+];
+
+pub(super) fn is_implicit(from: &Type, to: &Type) -> bool {
+    match (from, to) {
+        (Type::Unknown | Type::Any, _) | (_, Type::Any) | (Type::Time, Type::Interval) => true,
+        (Type::Array(from), Type::Array(to)) | (Type::Map(from), Type::Map(to)) => is_implicit(from, to),
+        (Type::Row(a), Type::Row(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_implicit(&a.1, &b.1)),
+        _ => {
+            let (from, to) = (from.unconstrained(), to.unconstrained());
+            from == to || WIDENINGS.iter().any(|list| list.iter().skip_while(|it| **it != from).any(|it| *it == to))
+        }
+    }
+}
+
+/// Returns the type that values of these types get in one column, as in `CASE` or `UNION`.
+pub(crate) fn common_type(types: &[Type]) -> Result<Type, String> {
+    let mut common = Type::Unknown;
+    // `ANY` comes last, so that it adapts to the common type of all others.
+    for ty in types.iter().filter(|ty| **ty != Type::Any).chain(types.iter().find(|ty| **ty == Type::Any)) {
+        common = wider(&common, ty).ok_or_else(|| format!("the types {common} and {ty} do not match; add a cast"))?;
+    }
+    Ok(if common == Type::Unknown { Type::Text } else { common })
+}
+
+fn wider(a: &Type, b: &Type) -> Option<Type> {
+    Some(match (a, b) {
+        _ if a == b => a.clone(),
+        // An undeclared number can have a fraction, which a cast to an integer would round.
+        (Type::Any, other) | (other, Type::Any) if other.is_integer() => Type::NUMERIC,
+        (Type::Unknown, other) | (other, Type::Unknown) => other.clone(),
+        (Type::Any, Type::Array(_)) => wider(&Type::array(Type::Any), b)?,
+        (Type::Array(_), Type::Any) => wider(b, a)?,
+        (Type::Any, other) | (other, Type::Any) => other.unconstrained(),
+        (Type::Array(a), Type::Array(b)) => Type::array(wider(a, b)?),
+        (Type::Map(a), Type::Map(b)) => Type::Map(Box::new(wider(a, b)?)),
+        (Type::Row(a), Type::Row(b)) if a.len() == b.len() => {
+            Type::Row(a.iter().zip(b).map(|(a, b)| Some((a.0.clone(), wider(&a.1, &b.1)?))).collect::<Option<_>>()?)
+        }
+        _ if is_implicit(a, b) => b.unconstrained(),
+        _ if is_implicit(b, a) => a.unconstrained(),
+        _ => return None,
+    })
+}
+
+/// Like [`common_type`], but a string literal keeps all its digits, and makes an `ANY` a `TEXT`.
+pub(super) fn common_type_of(values: &[Typed]) -> Result<Type, String> {
+    let has_string = values.iter().any(|value| value.ty == Type::Unknown && !value.is_null());
+    Ok(match common_type(&Vec::from_iter(values.iter().map(|value| value.ty.clone())))? {
+        Type::Any if has_string => Type::Text,
+        common if has_string => common.unconstrained(),
+        common => common,
+    })
+}
+
+/// Returns the type in which an operator takes two operands.
+pub(super) fn operand_type(operands: &[Typed]) -> Option<Type> {
+    let has = |ty: Type| operands.iter().any(|operand| operand.ty == ty);
+    Some(match common_type_of(operands).ok()? {
+        Type::Real if operands.iter().any(|it| it.ty.is_number() && it.ty != Type::Real) => Type::Double,
+        // An undeclared field can have a time of day, which a cast to a date would cut off.
+        Type::Date if has(Type::Any) => Type::TimestampTz,
+        common => common.unconstrained(),
+    })
+}
+
+fn has_instant(ty: &Type) -> bool {
+    match ty {
+        Type::Array(part) | Type::Map(part) => has_instant(part),
+        Type::Row(fields) => fields.iter().any(|(_, ty)| has_instant(ty)),
+        _ => matches!(ty, Type::TimestampTz | Type::Date),
+    }
+}
+
+impl Builder<'_> {
+    pub fn coerce(self, value: Typed, to: &Type) -> Result<Typed, String> {
+        if !is_implicit(&value.ty, to) {
+            return Err(format!("this must have the type {to}, but it has the type {}", value.ty));
+        }
+        self.cast(value, to)
+    }
+
+    pub fn cast(self, value: Typed, to: &Type) -> Result<Typed, String> {
+        self.convert(value, to, false)
+    }
+
+    pub fn cast_all(self, values: Vec<Typed>, to: &Type) -> Result<Vec<Typed>, String> {
+        values.into_iter().map(|value| self.cast(value, to)).collect()
+    }
+
+    /// Casts values to their common type, and returns that too.
+    pub fn unify(self, values: Vec<Typed>) -> Result<(Vec<Typed>, Type), String> {
+        let ty = common_type_of(&values)?;
+        Ok((self.cast_all(values, &ty)?, ty))
+    }
+
+    /// Applies `CAST`, or `TRY_CAST` if `is_try` is set.
+    pub fn convert(self, value: Typed, to: &Type, is_try: bool) -> Result<Typed, String> {
+        let from = value.ty.clone();
+        if from == *to {
+            return Ok(value);
+        } else if !cast::exists(&from, to) {
+            return Err(format!("{from} cannot be cast to {to}"));
+        } else if cast::is_identity(&from, to) {
+            return Ok(Typed { tags: derived_tags([&value]), expr: value.expr, ty: to.clone() });
+        }
+        let literal = value.expr.as_constant().filter(|_| from == Type::Unknown).and_then(Value::as_text);
+        let literal: Option<String> = literal.map(|text| text.chars().take(60).collect());
+        let zone = self.zone.filter(|_| has_instant(&from) || has_instant(to)).map(str::to_owned);
+        let operation = Operation::Cast(Box::new(Cast { from, to: to.clone(), zone, is_try }));
+        match literal {
+            // A wrong literal is refused even where no row reaches it.
+            Some(text) => Builder::new(self.zone, &[])
+                .apply(operation, vec![value], to.clone())
+                .map_err(|error| format!("cannot read '{text}': {error}")),
+            None => self.apply(operation, vec![value], to.clone()),
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Predicates, and the expressions that evaluate only some of their operands.
+
+use super::builder::check_repeats;
+use super::walk::BindError;
+use super::{Binder, Typed, function, operator};
+use sql_expr::{Comparison, Operation, Type};
+use sqlparser::ast::{self, Expr as Ast, JsonPredicateType};
+
+impl Binder<'_> {
+    /// Binds a predicate that is written with keywords. Returns `None` for other expressions.
+    pub fn predicate(&mut self, whole: &Ast) -> Result<Option<Typed>, BindError> {
+        let (test, is_negated) = match whole {
+            Ast::IsNull(expr) | Ast::IsNotNull(expr) => {
+                let value = self.bind(expr)?;
+                (self.builder().test(Operation::IsNull, vec![value])?, matches!(whole, Ast::IsNotNull(_)))
+            }
+            Ast::IsUnknown(expr) | Ast::IsNotUnknown(expr) => {
+                let value = self.bind_as(expr, &Type::Boolean)?;
+                (self.builder().test(Operation::IsNull, vec![value])?, matches!(whole, Ast::IsNotUnknown(_)))
+            }
+            Ast::IsTrue(expr) | Ast::IsNotTrue(expr) | Ast::IsFalse(expr) | Ast::IsNotFalse(expr) => {
+                let value = self.bind_as(expr, &Type::Boolean)?;
+                let truth = matches!(whole, Ast::IsTrue(_) | Ast::IsNotTrue(_));
+                (self.builder().is_not(truth, value)?, matches!(whole, Ast::IsTrue(_) | Ast::IsFalse(_)))
+            }
+            Ast::IsDistinctFrom(a, b) | Ast::IsNotDistinctFrom(a, b) => {
+                let operands = [self.bind(a)?, self.bind(b)?];
+                (self.builder().relate(Operation::IsDistinct, operands)?, matches!(whole, Ast::IsNotDistinctFrom(..)))
+            }
+            Ast::IsJson { expr, kind, unique_keys: None, negated } => (self.is_json(expr, kind.as_ref())?, *negated),
+            Ast::Between { expr, negated, low, high } => (self.between(expr, low, high)?, *negated),
+            Ast::In { expr, target: ast::InTarget::List(list), negated, global: false } => {
+                (self.is_in(expr, list)?, *negated)
+            }
+            Ast::AnyOp { left, compare_op, right, .. } => (self.compare_any(left, compare_op, right, false)?, false),
+            Ast::AllOp { left, compare_op, right } => (self.compare_any(left, compare_op, right, true)?, true),
+            Ast::Like { negated, any: false, expr, pattern, escape_char } => {
+                (self.call_with("like", &[expr, pattern], escape_char.as_deref())?, *negated)
+            }
+            Ast::ILike { negated, any: false, expr, pattern, escape_char } => {
+                (self.call_with("ilike", &[expr, pattern], escape_char.as_deref())?, *negated)
+            }
+            Ast::SimilarTo { negated, expr, pattern, escape_char } => {
+                (self.call_with("similar_to", &[expr, pattern], escape_char.as_deref())?, *negated)
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(self.builder().negate_if(is_negated, test)?))
+    }
+
+    pub fn comparison(&mut self, comparison: Comparison, left: &Ast, right: &Ast) -> Result<Typed, BindError> {
+        let (left, right) = row_values(left).zip(row_values(right)).unwrap_or((vec![left], vec![right]));
+        let (left, right) = (self.bind_all(&left)?, self.bind_all(&right)?);
+        Ok(self.builder().compare_lists(comparison, left, right)?)
+    }
+
+    fn between(&mut self, value: &Ast, low: &Ast, high: &Ast) -> Result<Typed, BindError> {
+        let (value, low) = (self.bind(value)?, self.bind(low)?);
+        let is_above = self.builder().compare(Comparison::GreaterOrEqual, value.clone(), low)?;
+        self.guard.push(self.builder().is_not(false, is_above.clone())?.expr);
+        let high = self.bind(high)?;
+        let is_below = self.builder().compare(Comparison::LessOrEqual, value, high)?;
+        Ok(self.builder().test(Operation::And, vec![is_above, is_below])?)
+    }
+
+    fn is_in(&mut self, value: &Ast, list: &[Ast]) -> Result<Typed, BindError> {
+        let Some((values, rows)) = row_values(value).zip(list.iter().map(row_values).collect::<Option<Vec<_>>>())
+        else {
+            let (value, list) = (self.bind(value)?, self.bind_all(&Vec::from_iter(list))?);
+            return Ok(self.builder().is_in(&value, list)?);
+        };
+        let (values, mut tests) = (self.bind_all(&values)?, Vec::new());
+        check_repeats(&values, rows.len())?;
+        for row in rows {
+            let row = self.bind_all(&row)?;
+            tests.push(self.builder().compare_lists(Comparison::Equal, values.clone(), row)?);
+        }
+        Ok(self.builder().test(Operation::Or, tests)?)
+    }
+
+    /// Binds `ANY`. A comparison holds for `ALL` elements unless its opposite holds for any.
+    fn compare_any(
+        &mut self,
+        value: &Ast,
+        symbol: &ast::BinaryOperator,
+        array: &Ast,
+        is_opposite: bool,
+    ) -> Result<Typed, BindError> {
+        let comparison = operator::comparison(&symbol.to_string())
+            .ok_or_else(|| BindError::unsupported(&format!("the operator {symbol} with ANY or ALL")))?;
+        let (value, array) = (self.bind(value)?, self.bind(array)?);
+        Ok(self.builder().compare_any(if is_opposite { comparison.negated() } else { comparison }, value, array)?)
+    }
+
+    fn is_json(&mut self, value: &Ast, kind: Option<&JsonPredicateType>) -> Result<Typed, BindError> {
+        let kinds: &[&str] = match kind {
+            Some(JsonPredicateType::Object) => &["object"],
+            Some(JsonPredicateType::Array) => &["array"],
+            Some(JsonPredicateType::Scalar) => &["string", "number", "boolean", "null"],
+            Some(JsonPredicateType::Value) | None => &["object", "array", "string", "number", "boolean", "null"],
+        };
+        let value = self.bind(value)?;
+        Ok(self.builder().is_json(value, kinds)?)
+    }
+
+    /// Binds `AND` or `OR`.
+    pub fn junction(&mut self, operation: Operation, left: &Ast, right: &Ast) -> Result<Typed, BindError> {
+        let left = self.bind_as(left, &Type::Boolean)?;
+        self.guard.push(self.builder().is_not(operation == Operation::Or, left.clone())?.expr);
+        let right = self.bind_as(right, &Type::Boolean)?;
+        Ok(self.builder().test(operation, vec![left, right])?)
+    }
+
+    pub fn case(
+        &mut self,
+        operand: Option<&Ast>,
+        branches: &[(&Ast, &Ast)],
+        otherwise: Option<&Ast>,
+    ) -> Result<Typed, BindError> {
+        let operand = operand.map(|operand| self.bind(operand)).transpose()?.map(Typed::resolved);
+        check_repeats(operand.as_slice(), branches.len())?;
+        let (outer, mut conditions, mut results) = (self.guard.len(), Vec::new(), Vec::new());
+        for (condition, result) in branches {
+            let condition = match &operand {
+                Some(operand) => {
+                    let value = self.bind(condition)?;
+                    self.builder().compare(Comparison::Equal, operand.clone(), value)?
+                }
+                None => self.bind_as(condition, &Type::Boolean)?,
+            };
+            // A guard is never null, so that an `AND` of several stops at the first that does not hold.
+            let is_skipped = self.builder().is_not(true, condition.clone())?;
+            self.guard.push(self.builder().negate_if(true, is_skipped.clone())?.expr);
+            results.push(self.bind(result)?);
+            self.guard.pop();
+            self.guard.push(is_skipped.expr);
+            conditions.push(condition);
+        }
+        results.push(otherwise.map_or(Ok(Typed::null()), |result| self.bind(result))?);
+        self.guard.truncate(outer);
+        let (results, ty) = self.builder().unify(results)?;
+        let mut conditions = conditions.into_iter();
+        let operands = results.into_iter().flat_map(|result| conditions.next().into_iter().chain([result]));
+        Ok(self.builder().apply(Operation::Case, operands.collect(), ty)?)
+    }
+
+    /// Binds `coalesce` or `ifnull`.
+    pub fn coalesce(&mut self, name: &str, arguments: &[&Ast]) -> Result<Typed, BindError> {
+        let (outer, mut values) = (self.guard.len(), Vec::new());
+        for argument in arguments {
+            let value = self.bind(argument)?;
+            self.guard.push(self.builder().test(Operation::IsNull, vec![value.clone()])?.expr);
+            values.push(value);
+        }
+        self.guard.truncate(outer);
+        Ok(self.builder().call(name, values)?)
+    }
+}
+
+/// Returns the values of `(a, b)` or `ROW(a, b)`.
+pub(super) fn row_values(expr: &Ast) -> Option<Vec<&Ast>> {
+    match expr {
+        Ast::Nested(inner) => row_values(inner),
+        Ast::Tuple(values) => Some(values.iter().collect()),
+        Ast::Function(call) if function::name(call) == "row" => function::scalar_arguments(call).ok(),
+        _ => None,
+    }
+}

@@ -1,0 +1,120 @@
+//! Turns parsed expressions into typed ones, by the rules of PostgreSQL.
+//!
+//! The [`Binder`] walks the syntax, asks a [`Scope`] for names, and gives errors their places. The [`Builder`] knows no
+//! syntax: it chooses overloads, adds casts, passes tags on, and computes what is constant.
+
+mod access;
+mod aggregate;
+mod builder;
+mod coercion;
+mod conditional;
+mod function;
+mod literal;
+mod operator;
+mod overload;
+#[cfg(test)]
+mod tests;
+mod type_name;
+mod walk;
+
+use crate::SqlError;
+pub(crate) use aggregate::{BoundAggregate, aggregate, is_aggregate};
+use builder::Builder;
+pub(crate) use coercion::common_type;
+use sql_expr::{Expr, Type, Value};
+use sqlparser::ast;
+use std::collections::{BTreeMap, BTreeSet};
+pub(crate) use type_name::{data_type, parse_type};
+use walk::Binder;
+pub(crate) use walk::location;
+
+/// The tags of a value, as in [`crate::Column::tags`].
+pub(crate) type Tags = BTreeMap<Vec<String>, BTreeSet<String>>;
+
+/// An expression with its type and its tags.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Typed {
+    pub expr: Expr,
+    pub ty: Type,
+    pub tags: Tags,
+}
+
+impl Typed {
+    pub fn constant(value: Value, ty: Type) -> Self {
+        Self { expr: Expr::Constant(value), ty, tags: Tags::new() }
+    }
+
+    /// Returns `NULL`, whose type is still unknown.
+    fn null() -> Self {
+        Self::constant(Value::Null, Type::Unknown)
+    }
+
+    fn text(text: &str) -> Self {
+        Self::constant(Value::text(text), Type::Text)
+    }
+
+    fn integer(number: i32) -> Self {
+        Self::constant(Value::Integer(number.into()), Type::Integer)
+    }
+
+    fn is_null(&self) -> bool {
+        matches!(self.expr, Expr::Constant(Value::Null))
+    }
+
+    /// Makes a literal whose context gives it no type a `TEXT`.
+    fn resolved(self) -> Self {
+        if self.ty == Type::Unknown { Self { ty: Type::Text, ..self } } else { self }
+    }
+}
+
+/// Returns the tags of a value that is computed from others. All their tags apply to the whole of it.
+pub(crate) fn derived_tags<'a>(sources: impl IntoIterator<Item = &'a Typed>) -> Tags {
+    let all: BTreeSet<_> = sources.into_iter().flat_map(|source| source.tags.values()).flatten().cloned().collect();
+    if all.is_empty() { Tags::new() } else { Tags::from([(Vec::new(), all)]) }
+}
+
+/// What an expression can refer to.
+pub(crate) trait Scope {
+    /// Gets each subexpression before the binder does, and can bind it instead. Its value is used only for the rows for
+    /// which all conditions of `guard` are true.
+    fn intercept(&mut self, expr: &ast::Expr, guard: &[Expr]) -> Result<Option<Typed>, SqlError>;
+
+    /// Returns the column with which a path begins, and how many names mean it. The other names are fields.
+    fn column(&mut self, path: &[ast::Ident]) -> Result<(Typed, usize), SqlError>;
+
+    /// Returns the query's time zone, unless it is UTC.
+    fn zone(&self) -> Option<&str>;
+
+    /// Returns the names of the functions that it intercepts, for suggestions.
+    fn function_names(&self) -> Vec<String>;
+}
+
+/// Binds an expression. A literal without a type becomes `TEXT`.
+pub(crate) fn bind(expr: &ast::Expr, scope: &mut dyn Scope) -> Result<Typed, SqlError> {
+    bind_guarded(expr, &[], scope).map(Typed::resolved)
+}
+
+/// Binds an expression that must have a type, or an implicit cast to it.
+pub(crate) fn bind_as(expr: &ast::Expr, ty: &Type, scope: &mut dyn Scope) -> Result<Typed, SqlError> {
+    Binder::new(scope, &[]).bind_as(expr, ty)
+}
+
+/// Binds a part of an intercepted expression. A literal keeps the type [`Type::Unknown`].
+pub(crate) fn bind_guarded(expr: &ast::Expr, guard: &[Expr], scope: &mut dyn Scope) -> Result<Typed, SqlError> {
+    Binder::new(scope, guard).bind(expr)
+}
+
+/// Applies an implicit cast.
+pub(crate) fn coerce(value: Typed, to: &Type, zone: Option<&str>) -> Result<Typed, String> {
+    Builder::new(zone, &[]).coerce(value, to)
+}
+
+/// Applies `CAST`.
+pub(crate) fn cast(value: Typed, to: &Type, zone: Option<&str>) -> Result<Typed, String> {
+    Builder::new(zone, &[]).cast(value, to)
+}
+
+/// Applies a function or an operator, by its name in lower case or its symbol.
+pub(crate) fn call(name: &str, arguments: Vec<Typed>, zone: Option<&str>) -> Result<Typed, String> {
+    Builder::new(zone, &[]).call(name, arguments)
+}

@@ -1,0 +1,175 @@
+//! The operators and functions that work for whole families of types, and so are not in the registry.
+
+use super::builder::check_repeats;
+use super::coercion::{common_type_of, operand_type};
+use super::type_name::check_size;
+use super::{Builder, Typed};
+use sql_expr::{Arithmetic, Comparison, Operation, Type, Value};
+
+pub(super) fn comparison(symbol: &str) -> Option<Comparison> {
+    Some(match symbol {
+        "=" => Comparison::Equal,
+        "<>" => Comparison::NotEqual,
+        "<" => Comparison::Less,
+        "<=" => Comparison::LessOrEqual,
+        ">" => Comparison::Greater,
+        ">=" => Comparison::GreaterOrEqual,
+        _ => return None,
+    })
+}
+
+fn arithmetic(symbol: &str) -> Option<Arithmetic> {
+    Some(match symbol {
+        "+" => Arithmetic::Add,
+        "-" => Arithmetic::Subtract,
+        "*" => Arithmetic::Multiply,
+        "/" => Arithmetic::Divide,
+        "%" => Arithmetic::Remainder,
+        _ => return None,
+    })
+}
+
+/// Returns the type of arithmetic on some operands, if they are numbers.
+fn number_type(operands: &[Typed]) -> Option<Type> {
+    let is_open = operands.iter().all(|operand| matches!(operand.ty, Type::Any | Type::Unknown));
+    let has_any = operands.iter().any(|operand| operand.ty == Type::Any);
+    if is_open && has_any { Some(Type::NUMERIC) } else { operand_type(operands).filter(Type::is_number) }
+}
+
+fn compared_type(operands: &[Typed; 2]) -> Result<Type, String> {
+    let [a, b] = operands;
+    operand_type(operands).ok_or_else(|| format!("{} cannot be compared with {}; add a cast", a.ty, b.ty))
+}
+
+impl Builder<'_> {
+    /// Applies a function or an operator.
+    pub fn call(self, name: &str, arguments: Vec<Typed>) -> Result<Typed, String> {
+        if let (Some(comparison), [a, b]) = (comparison(name), arguments.as_slice()) {
+            return self.compare(comparison, a.clone(), b.clone());
+        }
+        if let Some(operator) = arithmetic(name)
+            && let Some(ty) = number_type(&arguments)
+        {
+            return self.calculate(operator, arguments, ty);
+        }
+        let operation = match (name, arguments.as_slice()) {
+            ("coalesce", [_, ..]) | ("ifnull", [_, _]) => Operation::Coalesce,
+            ("greatest", [_, ..]) => Operation::Greatest,
+            ("least", [_, ..]) => Operation::Least,
+            ("nullif", [a, b]) => return self.null_if(a.clone(), b.clone()),
+            ("row", [_, ..]) => return self.row(arguments),
+            ("coalesce" | "greatest" | "least" | "row", _) => return Err(format!("{name} needs an argument")),
+            ("nullif" | "ifnull", _) => return Err(format!("{name} needs two arguments")),
+            _ => return self.call_overload(name, arguments),
+        };
+        let (arguments, ty) = self.unify(arguments)?;
+        self.apply(operation, arguments, ty)
+    }
+
+    fn calculate(self, operator: Arithmetic, operands: Vec<Typed>, ty: Type) -> Result<Typed, String> {
+        let operation = match (operator, operands.as_slice()) {
+            (Arithmetic::Add, [only]) => return self.cast(only.clone(), &ty),
+            (Arithmetic::Subtract, [_]) => Operation::Negate(ty.clone()),
+            (Arithmetic::Remainder, _) if matches!(ty, Type::Real | Type::Double) => {
+                return Err(format!("the operator % does not take {ty}; cast to NUMERIC"));
+            }
+            _ => Operation::Arithmetic(operator, ty.clone()),
+        };
+        self.apply(operation, self.cast_all(operands, &ty)?, ty)
+    }
+
+    /// Applies an operation that compares two values.
+    pub fn relate(self, operation: Operation, operands: [Typed; 2]) -> Result<Typed, String> {
+        let ty = compared_type(&operands)?;
+        self.test(operation, self.cast_all(operands.into(), &ty)?)
+    }
+
+    pub fn compare(self, comparison: Comparison, a: Typed, b: Typed) -> Result<Typed, String> {
+        self.relate(Operation::Compare(comparison), [a, b])
+    }
+
+    /// Compares two lists of the same length, such as `(a, b) < (1, 2)`.
+    pub fn compare_lists(self, comparison: Comparison, a: Vec<Typed>, b: Vec<Typed>) -> Result<Typed, String> {
+        let is_same_length = a.len() == b.len();
+        let mut pairs = a.into_iter().zip(b).rev();
+        let (a, b) = pairs.next().filter(|_| is_same_length).ok_or("the rows have different numbers of values")?;
+        pairs.try_fold(self.compare(comparison, a, b)?, |rest, (a, b)| {
+            let first = |comparison| self.compare(comparison, a.clone(), b.clone());
+            let strict = match comparison {
+                Comparison::Equal => return self.test(Operation::And, vec![first(comparison)?, rest]),
+                Comparison::NotEqual => return self.test(Operation::Or, vec![first(comparison)?, rest]),
+                Comparison::Less | Comparison::LessOrEqual => Comparison::Less,
+                Comparison::Greater | Comparison::GreaterOrEqual => Comparison::Greater,
+            };
+            let tie = self.test(Operation::And, vec![first(Comparison::Equal)?, rest])?;
+            self.test(Operation::Or, vec![first(strict)?, tie])
+        })
+    }
+
+    /// Returns `value comparison ANY (array)`.
+    pub fn compare_any(self, comparison: Comparison, value: Typed, array: Typed) -> Result<Typed, String> {
+        let element = match &array.ty {
+            Type::Array(element) => element,
+            Type::Any | Type::Unknown => &array.ty,
+            other => return Err(format!("ANY and ALL need an array, not {other}")),
+        };
+        let ty = compared_type(&[value.clone(), Typed { ty: element.clone(), ..array.clone() }])?;
+        self.test(Operation::CompareAny(comparison), vec![self.cast(value, &ty)?, self.cast(array, &Type::array(ty))?])
+    }
+
+    /// Returns `value IN (list)`. The constants become one array, which a program can search quickly.
+    pub fn is_in(self, value: &Typed, list: Vec<Typed>) -> Result<Typed, String> {
+        let (mut constants, others): (Vec<_>, Vec<_>) =
+            list.into_iter().partition(|it| it.expr.as_constant().is_some());
+        let mut tests = Vec::new();
+        if constants.len() > 1
+            && let Ok(ty) = common_type_of(&[std::slice::from_ref(value), &constants].concat())
+        {
+            let array = self.array(self.cast_all(std::mem::take(&mut constants), &ty)?)?;
+            tests.push(self.compare_any(Comparison::Equal, value.clone(), array)?);
+        }
+        check_repeats(std::slice::from_ref(value), constants.len() + others.len())?;
+        for item in constants.into_iter().chain(others) {
+            tests.push(self.compare(Comparison::Equal, value.clone(), item)?);
+        }
+        self.test(Operation::Or, tests)
+    }
+
+    fn null_if(self, value: Typed, other: Typed) -> Result<Typed, String> {
+        // The result has the type that the comparison needs, and PostgreSQL compares some types without a cast.
+        let ty = match compared_type(&[value.clone(), other.clone()])? {
+            ty if value.ty == Type::Unknown => ty,
+            ty if ty.is_integer() || ty.is_timestamp() || matches!(value.ty, Type::Real | Type::Any) => {
+                value.ty.clone()
+            }
+            ty => ty,
+        };
+        let is_equal = self.compare(Comparison::Equal, value.clone(), other)?;
+        self.apply(Operation::Case, vec![is_equal, Typed::null(), self.cast(value, &ty)?], ty)
+    }
+
+    pub fn array(self, elements: Vec<Typed>) -> Result<Typed, String> {
+        if elements.is_empty() {
+            return Err("an empty array needs a type; write it as ARRAY[]::TEXT[]".to_owned());
+        }
+        let (elements, ty) = self.unify(elements)?;
+        self.apply(Operation::Array, elements, check_size(Type::array(ty))?)
+    }
+
+    fn row(self, fields: Vec<Typed>) -> Result<Typed, String> {
+        let fields = Vec::from_iter(fields.into_iter().map(Typed::resolved));
+        let ty =
+            Type::Row(fields.iter().zip(1..).map(|(field, number)| (format!("f{number}"), field.ty.clone())).collect());
+        self.apply(Operation::Row, fields, check_size(ty)?)
+    }
+
+    /// Returns whether a text is JSON of one of these kinds.
+    pub fn is_json(self, value: Typed, kinds: &[&str]) -> Result<Typed, String> {
+        let text = if value.ty == Type::Json { value } else { self.coerce(value, &Type::Text)? };
+        let kind = self.call("jsonb_typeof", vec![self.convert(text.clone(), &Type::Json, true)?])?;
+        let has_kind = self.is_in(&kind, kinds.iter().copied().map(Typed::text).collect())?;
+        let is_json =
+            self.test(Operation::Coalesce, vec![has_kind, Typed::constant(Value::Boolean(false), Type::Boolean)])?;
+        self.test(Operation::Case, vec![self.test(Operation::IsNull, vec![text])?, Typed::null(), is_json])
+    }
+}

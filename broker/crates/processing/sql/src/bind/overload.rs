@@ -1,0 +1,147 @@
+//! Chooses among the overloads of a function in the registry.
+
+use super::coercion::{common_type_of, is_implicit};
+use super::{Builder, Typed, derived_tags};
+use sql_expr::functions::{self, Function, Kind};
+use sql_expr::time::Zone;
+use sql_expr::{Operation, Type};
+
+/// The parameters that an `ANY` argument fits best, the best one last.
+const FOR_ANY: [Kind; 8] =
+    [Kind::Array, Kind::Json, Kind::Int, Kind::BigInt, Kind::Double, Kind::Text, Kind::Numeric, Kind::TimestampTz];
+
+/// An overload that accepts the arguments of a call.
+struct Candidate {
+    function: &'static Function,
+    parameters: Vec<Type>,
+    result: Type,
+    score: Score,
+}
+
+/// How well an overload fits. Earlier fields decide, and more is better.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    /// Whether an operator takes a literal as the type of its other operand.
+    is_symmetric: bool,
+    /// The arguments that need no cast.
+    exact: usize,
+    /// The arguments that are cast to the preferred type of their family.
+    preferred: usize,
+    /// Points for the parameters of `ANY` arguments.
+    undeclared: usize,
+    /// Points for the parameters of literals.
+    literals: usize,
+}
+
+impl Builder<'_> {
+    pub fn call_overload(self, name: &str, arguments: Vec<Typed>) -> Result<Typed, String> {
+        let candidates = functions::overloads(name).filter_map(|function| Candidate::new(function, &arguments));
+        let best = candidates.min_by_key(|candidate| std::cmp::Reverse(candidate.score));
+        let Candidate { function, parameters, result, .. } = best.ok_or_else(|| no_overload(name, &arguments))?;
+        let arguments = arguments.into_iter().zip(&parameters).map(|(argument, ty)| self.cast(argument, ty));
+        let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
+        if function.strict && arguments.iter().any(Typed::is_null) {
+            return Ok(Typed { ty: result, tags: derived_tags(&arguments), ..Typed::null() });
+        }
+        let constants = Vec::from_iter(arguments.iter().map(|argument| argument.expr.as_constant()));
+        let zone = self.zone.filter(|_| function.zoned);
+        match function.prepare(&constants, zone.map_or(Ok(Zone::UTC), Zone::named)?) {
+            Ok(_) => self.apply(Operation::Function(function.id(), zone.map(str::to_owned)), arguments, result),
+            Err(error) => self.failure(error, result),
+        }
+    }
+}
+
+impl Candidate {
+    fn new(function: &'static Function, arguments: &[Typed]) -> Option<Self> {
+        let mut kinds = function.parameters.to_vec();
+        if function.variadic && arguments.len() > kinds.len() {
+            kinds.resize(arguments.len(), *kinds.last()?);
+        }
+        let element = element_type(&kinds, arguments).filter(|_| kinds.len() == arguments.len())?;
+        let (mut parameters, mut score) = (Vec::new(), Score::default());
+        for (kind, Typed { ty, .. }) in kinds.iter().copied().zip(arguments) {
+            let parameter = match (kind, ty) {
+                (Kind::Anything, Type::Array(_)) if is_operator(function.name) => return None,
+                (Kind::Anything, Type::Unknown | Type::Any | Type::Map(_)) => Type::Text,
+                (Kind::Anything, _) | (Kind::AsJson, Type::Json) => ty.clone(),
+                (Kind::Array, Type::Map(_)) if function.name == "cardinality" => ty.clone(),
+                _ => Some(type_of(kind, &element)).filter(|parameter| is_implicit(ty, parameter))?,
+            };
+            score.add(function, kind, ty, &parameter);
+            parameters.push(parameter);
+        }
+        score.is_symmetric = is_operator(function.name)
+            && score.exact == 1
+            && matches!(kinds.as_slice(), [a, b] if a == b)
+            && arguments.iter().any(|argument| argument.ty == Type::Unknown);
+        Some(Self { function, parameters, result: type_of(function.result, &element), score })
+    }
+}
+
+impl Score {
+    fn add(&mut self, function: &Function, kind: Kind, argument: &Type, parameter: &Type) {
+        let is_preferred = matches!(kind, Kind::Double | Kind::TimestampTz | Kind::Interval);
+        match (argument, kind) {
+            (Type::Unknown, Kind::Text) => self.literals += 2,
+            (Type::Unknown, _) => self.literals += usize::from(is_preferred || kind == Kind::Array),
+            // In `substring(a, b)`, the field `b` is a position, and not a pattern.
+            (Type::Any, Kind::Int) if function.name == "substring" => self.undeclared += FOR_ANY.len(),
+            (Type::Any, _) => self.undeclared += FOR_ANY.iter().position(|it| *it == kind).map_or(0, |at| at + 1),
+            (_, Kind::Anything | Kind::AsJson | Kind::Element | Kind::Array) => {}
+            _ if argument.unconstrained() == *parameter => self.exact += 1,
+            _ => self.preferred += usize::from(is_preferred),
+        }
+    }
+}
+
+/// Returns the type `T` of the parameters `T` and `T[]`.
+fn element_type(kinds: &[Kind], arguments: &[Typed]) -> Option<Type> {
+    let elements = kinds.iter().zip(arguments).filter_map(|(kind, argument)| match (kind, &argument.ty) {
+        (Kind::Array, Type::Array(element)) => Some(Typed { ty: Type::clone(element), ..Typed::null() }),
+        (Kind::Array, Type::Any) | (Kind::Element, _) => Some(argument.clone()),
+        _ => None,
+    });
+    common_type_of(&Vec::from_iter(elements)).ok()
+}
+
+fn type_of(kind: Kind, element: &Type) -> Type {
+    match kind {
+        Kind::Boolean => Type::Boolean,
+        Kind::SmallInt => Type::SmallInt,
+        Kind::Int => Type::Integer,
+        Kind::BigInt => Type::BigInt,
+        Kind::Real => Type::Real,
+        Kind::Double => Type::Double,
+        Kind::Numeric => Type::NUMERIC,
+        Kind::Text => Type::Text,
+        Kind::Bytes => Type::Bytes,
+        Kind::Date => Type::Date,
+        Kind::Time => Type::Time,
+        Kind::Timestamp => Type::Timestamp,
+        Kind::TimestampTz => Type::TimestampTz,
+        Kind::Interval => Type::Interval,
+        Kind::Json => Type::Json,
+        // A cast to `ANY` makes JSON of each value, and does not parse a text.
+        Kind::AsJson => Type::Any,
+        Kind::TextArray => Type::array(Type::Text),
+        Kind::Anything | Kind::Element => element.clone(),
+        Kind::Array => Type::array(element.clone()),
+    }
+}
+
+pub(super) fn is_operator(name: &str) -> bool {
+    !name.starts_with(|first: char| first.is_ascii_lowercase())
+}
+
+fn no_overload(name: &str, arguments: &[Typed]) -> String {
+    let types = Vec::from_iter(arguments.iter().map(|argument| argument.clone().resolved().ty.to_string()));
+    let forms = Vec::from_iter(functions::overloads(name).map(Function::id));
+    if forms.is_empty() && name != "%" {
+        format!("the operator {name} is not supported")
+    } else if is_operator(name) {
+        format!("the operator {name} does not take {}; add a cast", types.join(" and "))
+    } else {
+        format!("there is no function {name}({}); there is {}", types.join(", "), forms.join(", or "))
+    }
+}

@@ -1,0 +1,196 @@
+//! Tests of expressions, from their text to their values. They cover what the comparison with PostgreSQL cannot.
+
+use super::*;
+use crate::syntax;
+use sql_expr::json::{self, Shape};
+use sql_expr::time::Zone;
+
+/// The name, the type and the JSON of each column.
+const COLUMNS: [(&str, &str, &str); 8] = [
+    ("zero", "INT", "0"),
+    ("none", "INT", "null"),
+    ("name", "STRING", r#""Ann""#),
+    ("price", "ANY", "2.50"),
+    ("at", "ANY", r#""2026-01-31T23:30:00Z""#),
+    ("doc", "ANY", r#"{"a": {"b": [10, "20", null, 2.5]}, "ok": true, "ms": 86400000, "i": 2}"#),
+    ("people", "ARRAY<STRUCT<id BIGINT, Mail VARCHAR>>", r#"[{"id": 1, "Mail": "a@b"}]"#),
+    ("counts", "MAP<STRING, ARRAY<ARRAY<INT>>>", r#"{"y": [[1], [2, 3]], "x": null}"#),
+];
+
+#[derive(Default)]
+struct TestScope {
+    /// The guard of the last `probe()`.
+    guard: Vec<Expr>,
+}
+
+impl Scope for TestScope {
+    fn intercept(&mut self, expr: &ast::Expr, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
+        Ok(matches!(expr, ast::Expr::Function(call) if function::name(call) == "probe").then(|| {
+            self.guard = guard.to_vec();
+            Typed::null()
+        }))
+    }
+
+    fn column(&mut self, path: &[ast::Ident]) -> Result<(Typed, usize), SqlError> {
+        let at = COLUMNS.iter().position(|(name, ..)| *name == path[0].value).unwrap();
+        let tags = match COLUMNS[at].0 {
+            "people" => Tags::from([(vec!["Mail".into()], ["PII".into()].into())]),
+            "name" => Tags::from([(vec![], ["NAME".into()].into())]),
+            _ => Tags::new(),
+        };
+        Ok((Typed { expr: Expr::Column(at), ty: syntax::parser(COLUMNS[at].1, parse_type)?, tags }, 1))
+    }
+
+    fn zone(&self) -> Option<&str> {
+        Some("Europe/Berlin")
+    }
+
+    fn function_names(&self) -> Vec<String> {
+        vec!["probe".into()]
+    }
+}
+
+fn bound(text: &str, scope: &mut TestScope) -> Result<Typed, SqlError> {
+    bind(
+        &syntax::parser(text, |parser| parser.parse_expr().map_err(|error| syntax::parser_error(parser, error)))?,
+        scope,
+    )
+}
+
+/// Evaluates an expression after it has been stored.
+fn evaluate(expr: &Expr) -> Result<Value, sql_expr::Error> {
+    let stored: Expr = serde_json::from_str(&serde_json::to_string(expr).unwrap()).unwrap();
+    assert_eq!(stored, *expr);
+    let shape = |ty| Shape::plain(&syntax::parser(ty, parse_type).unwrap());
+    let result = stored.compile()?.eval(&COLUMNS.map(|(_, ty, text)| json::read(text.as_bytes(), &shape(ty)).unwrap()));
+    assert!(result.is_ok() || expr.can_fail());
+    result
+}
+
+fn outcome(text: &str) -> String {
+    match bound(text, &mut TestScope::default()).map(|typed| (evaluate(&typed.expr), typed.ty)) {
+        Ok((Ok(Value::Null), ty)) => format!("NULL {ty}"),
+        Ok((Ok(value), ty)) => format!("{} {ty}", &*sql_expr::cast::to_text(&value, &Zone::UTC).unwrap()),
+        Ok((Err(error), _)) => format!("fault: {error}"),
+        Err(error) => format!("{}: {}", error.column, error.message),
+    }
+}
+
+/// Checks lines of an expression, `=>`, and the beginning of its outcome.
+fn check(cases: &str) {
+    let cases = cases.lines().map(|line| line.trim().split_once(" => ").unwrap());
+    let wrong =
+        Vec::from_iter(cases.map(|(text, wanted)| (text, wanted, outcome(text))).filter(|it| !it.2.starts_with(it.1)));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn an_undeclared_field_gets_the_type_that_its_context_needs() {
+    check(
+        r#"price * 2 => 5.00 NUMERIC
+        price > 2 AND price < 3 AND price NOT IN (2, 3) AND price = doc.a.b[4] AND doc.ok => t BOOLEAN
+        doc.a.b[1] + doc.a.b[doc.i] => 30 NUMERIC
+        doc.a.b[3] IS NULL AND doc.x.y IS NULL AND doc.a.b[0] IS NULL => t BOOLEAN
+        coalesce(price, 0) => 2.50 NUMERIC
+        coalesce(doc.x, 'none') => none TEXT
+        CASE WHEN doc.ok THEN price END => 2.50 ANY
+        20 = ANY (doc.a.b) AND cardinality(doc.a.b) = 4 AND doc @> '{"ok": true}' => t BOOLEAN
+        concat(doc.a.b[2], price) || price || doc.i => 202.502.502 TEXT
+        substring(at, doc.i) => 026-01
+        round(price) + abs(price) + length(price) => 9.50 NUMERIC
+        doc -> 'a' -> 'b' ->> 1 => 20 TEXT
+        at + INTERVAL (doc.i) HOUR => 2026-02-01 01:30:00+00 TIMESTAMPTZ
+        date_trunc('day', at) => 2026-01-31 23:00:00+00 TIMESTAMPTZ
+        at > DATE '2026-02-01' => t BOOLEAN
+        at::DATE => 2026-02-01 DATE
+        to_char(doc.ms, 'DD HH24') => 02 01 TEXT
+        at > 1 => fault: the text is not a valid NUMERIC
+        doc + 1 => fault: an object cannot be read as NUMERIC"#,
+    );
+}
+
+#[test]
+fn rows_maps_and_the_forms_of_other_engines_work() {
+    check(
+        r#"people[1].mail => a@b TEXT
+        people[2].id => NULL BIGINT
+        counts['y'][2][2] + cardinality(counts) => 5 INTEGER
+        to_json(counts) || to_json(people[1]) => {"x": null, "y": [[1], [2, 3]], "id": 1, "Mail": "a@b"} JSON
+        CAST(doc AS ROW<ok BOOLEAN, a ROW(b DOUBLE[])>) => (t,"(""{10,20,NULL,2.5}"")") ROW<ok BOOLEAN, a ROW<b DOUBLE
+        CAST(ROW('1', NULL) AS ROW<a INT, b DATE>) => (1,) ROW<a INTEGER, b DATE>
+        (zero, none) < (1, 0) AND (zero, name) IN ((1, 'x'), (0, 'Ann')) => t BOOLEAN
+        TRY_CAST(name AS INT) => NULL INTEGER
+        TRY_CAST(1 / zero AS TEXT) => fault: division by zero
+        CAST('2026-01-01 01:00:00.1236' AS TIMESTAMP_LTZ(3)) => 2026-01-01 00:00:00.124+00 TIMESTAMPTZ
+        INTERVAL '1 2' DAY TO HOUR + INTERVAL '3:04' MINUTE TO SECOND => 1 day 02:03:04 INTERVAL
+        if(zero = 0, ifnull(none, 7), 1 / zero) => 7 INTEGER
+        name IS NOT JSON AND '[]' IS JSON ARRAY => t BOOLEAN
+        -2 ^ 2 + 0x10 + 1_000 => 1020 DOUBLE
+        CASE WHEN false THEN 1 / 0 ELSE coalesce(1, 1 / 0) END => 1 INTEGER"#,
+    );
+}
+
+#[test]
+fn a_wrong_expression_is_refused_with_its_place() {
+    check(
+        "1 + lenght(name) => 5: there is no function `lenght`; did you mean `length`?
+        prob() => 1: there is no function `prob`; did you mean `probe`?
+        upper(zero) => 1: there is no function upper(INTEGER); there is upper(text)
+        true AND name > 1 => 10: TEXT cannot be compared with INTEGER
+        true AND zero => 10: this must have the type BOOLEAN
+        zero = 'x' => 1: cannot read 'x': the text is not a valid INTEGER
+        zero + 1 / 0 => 8: division by zero
+        true AND name ~ '(' => 10:
+        at AT TIME ZONE 'Mars' => 1:
+        people[1].mial => 11: the row has no field `mial`; did you mean `Mail`?
+        doc->price => 6: `->price` is not supported; write `.price`
+        name::INTEGR => 1: there is no type `INTEGR`; did you mean `INTEGER`?
+        upper(DISTINCT name) => 1: upper is not an aggregate function, so it cannot have DISTINCT
+        upper(name ORDER BY 1) => 1: `ORDER BY 1` in a call is not supported
+        INTERVAL '1.5' HOUR => 10: the interval is more exact than its unit
+        1e2000 => 1: the value is out of range for NUMERIC",
+    );
+}
+
+#[test]
+fn an_expression_is_bounded_in_depth_and_size() {
+    let test = || {
+        assert_eq!(outcome(&format!("zero{}", " + 1".repeat(250))), "250 INTEGER");
+        assert_eq!(outcome(&format!("{}zero = 0", "zero = 1 OR ".repeat(300))), "t BOOLEAN");
+        assert!(outcome(&format!("zero{}", " + 1".repeat(300))).contains("too complex"));
+        assert!(outcome(&format!("{}zero{}", "nullif(".repeat(40), ", 1)".repeat(40))).contains("too complex"));
+        assert!(bound("repeat('x', 100000)", &mut TestScope::default()).unwrap().expr.as_constant().is_none());
+    };
+    std::thread::Builder::new().stack_size(64 << 20).spawn(test).unwrap().join().unwrap();
+}
+
+#[test]
+fn a_value_has_the_tags_of_all_that_it_reads() {
+    for (text, tags) in [
+        ("people[1]", r#"{["Mail"]: {"PII"}}"#),
+        ("people[1].id", "{}"),
+        ("people[1].mail", r#"{[]: {"PII"}}"#),
+        ("people[length(name)].id", r#"{[]: {"NAME"}}"#),
+        ("(people[1]::ROW<a BIGINT, b TEXT>).b", r#"{[]: {"PII"}}"#),
+        ("CASE WHEN name = '' THEN to_json(people) END", r#"{[]: {"NAME", "PII"}}"#),
+    ] {
+        assert_eq!(format!("{:?}", bound(text, &mut TestScope::default()).unwrap().tags), tags, "{text}");
+    }
+}
+
+#[test]
+fn the_guard_holds_where_a_subexpression_is_evaluated() {
+    for (text, is_reached) in [
+        ("CASE WHEN zero = 1 THEN probe() END", false),
+        ("CASE WHEN none = 1 THEN 1 ELSE probe() END", true),
+        ("CASE WHEN none = 1 THEN CASE WHEN 1 / zero = 1 THEN probe() END END", false),
+        ("zero = 0 OR probe()", false),
+        ("none = 0 AND probe()", true),
+        ("coalesce(none, zero, probe())", false),
+        ("coalesce(zero, 1) + probe()", true),
+    ] {
+        let mut scope = TestScope::default();
+        bound(text, &mut scope).unwrap();
+        assert_eq!(evaluate(&Expr::and(scope.guard)), Ok(Value::Boolean(is_reached)), "{text}");
+    }
+}

@@ -1,0 +1,169 @@
+//! The walk through the syntax of an expression.
+
+use super::{Builder, Scope, Typed};
+use crate::SqlError;
+use sql_expr::{Expr, Operation, Type};
+use sqlparser::ast::{self, BinaryOperator, Expr as Ast, Spanned, UnaryOperator};
+use sqlparser::tokenizer::{Location, Span};
+
+pub(super) struct Binder<'a> {
+    pub scope: &'a mut dyn Scope,
+    /// The conditions under which the current subexpression is evaluated.
+    pub guard: Vec<Expr>,
+}
+
+pub(super) enum BindError {
+    Placed(SqlError),
+    /// An error of the expression that is being bound, which gets the place of that.
+    Unplaced(String),
+}
+
+impl BindError {
+    pub fn unsupported(feature: &str) -> Self {
+        Self::Unplaced(format!("{feature} is not supported"))
+    }
+
+    pub fn at(self, place: Location) -> SqlError {
+        match self {
+            Self::Placed(error) => error,
+            Self::Unplaced(message) => SqlError::at(Span::new(place, place), message),
+        }
+    }
+}
+
+impl From<SqlError> for BindError {
+    fn from(error: SqlError) -> Self {
+        Self::Placed(error)
+    }
+}
+
+impl From<String> for BindError {
+    fn from(message: String) -> Self {
+        Self::Unplaced(message)
+    }
+}
+
+/// Returns the place of the first name or literal of an expression.
+pub(crate) fn location(expr: &Ast) -> Location {
+    expr.span().start
+}
+
+impl<'a> Binder<'a> {
+    pub fn new(scope: &'a mut dyn Scope, guard: &[Expr]) -> Self {
+        Self { scope, guard: guard.to_vec() }
+    }
+
+    pub fn builder(&self) -> Builder<'_> {
+        Builder::new(self.scope.zone(), &self.guard)
+    }
+
+    pub fn bind(&mut self, expr: &Ast) -> Result<Typed, SqlError> {
+        if let Some(bound) = self.scope.intercept(expr, &self.guard)? {
+            return Ok(bound);
+        }
+        let outer = self.guard.len();
+        let bound = self.dispatch(expr);
+        self.guard.truncate(outer);
+        bound.map_err(|error| match error {
+            BindError::Placed(error) => error,
+            unplaced => unplaced.at(location(expr)),
+        })
+    }
+
+    pub fn bind_as(&mut self, expr: &Ast, ty: &Type) -> Result<Typed, SqlError> {
+        let value = self.bind(expr)?;
+        self.builder().coerce(value, ty).map_err(|message| SqlError::at(expr.span(), message))
+    }
+
+    pub fn bind_all(&mut self, exprs: &[&Ast]) -> Result<Vec<Typed>, SqlError> {
+        exprs.iter().map(|expr| self.bind(expr)).collect()
+    }
+
+    pub fn call(&mut self, name: &str, arguments: &[&Ast]) -> Result<Typed, BindError> {
+        let arguments = self.bind_all(arguments)?;
+        Ok(self.builder().call(name, arguments)?)
+    }
+
+    fn dispatch(&mut self, expr: &Ast) -> Result<Typed, BindError> {
+        match expr {
+            Ast::Nested(inner) => Ok(self.bind(inner)?),
+            Ast::Identifier(name) => self.path(std::slice::from_ref(name)),
+            Ast::CompoundIdentifier(names) => self.path(names),
+            Ast::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain),
+            Ast::Value(literal) => super::literal::literal(&literal.value),
+            Ast::Interval(interval) => self.interval(interval),
+            Ast::TypedString(typed) => self.cast(&Ast::Value(typed.value.clone()), &typed.data_type, false),
+            Ast::Cast { kind, expr, data_type, format: None } => {
+                self.cast(expr, data_type, matches!(kind, ast::CastKind::TryCast | ast::CastKind::SafeCast))
+            }
+            Ast::UnaryOp { op, expr } => self.unary(*op, expr),
+            Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
+            Ast::Function(function) => self.function(function),
+            Ast::Case { operand, conditions, else_result, .. } => {
+                let branches = Vec::from_iter(conditions.iter().map(|branch| (&branch.condition, &branch.result)));
+                self.case(operand.as_deref(), &branches, else_result.as_deref())
+            }
+            Ast::Tuple(fields) => self.call("row", &Vec::from_iter(fields)),
+            Ast::Array(array) => {
+                let elements = self.bind_all(&Vec::from_iter(&array.elem))?;
+                Ok(self.builder().array(elements)?)
+            }
+            Ast::Collate { expr, collation } if collation.to_string() == "\"C\"" => {
+                Ok(self.bind_as(expr, &Type::Text)?)
+            }
+            _ => match self.predicate(expr)? {
+                Some(predicate) => Ok(predicate),
+                None => self.keyword_function(expr),
+            },
+        }
+    }
+
+    fn unary(&mut self, operator: UnaryOperator, operand: &Ast) -> Result<Typed, BindError> {
+        match operator {
+            UnaryOperator::Minus if let Some(number) = super::literal::negated_number(operand) => Ok(number?),
+            UnaryOperator::Not => {
+                let operand = self.bind_as(operand, &Type::Boolean)?;
+                Ok(self.builder().test(Operation::Not, vec![operand])?)
+            }
+            UnaryOperator::PGAbs => self.call("abs", &[operand]),
+            _ => self.call(&operator.to_string(), &[operand]),
+        }
+    }
+
+    fn binary(&mut self, left: &Ast, operator: &BinaryOperator, right: &Ast) -> Result<Typed, BindError> {
+        let symbol = operator.to_string();
+        if let Some(comparison) = super::operator::comparison(&symbol) {
+            return self.comparison(comparison, left, right);
+        }
+        match symbol.as_str() {
+            "AND" => self.junction(Operation::And, left, right),
+            "OR" => self.junction(Operation::Or, left, right),
+            "~~" | "!~~" | "~~*" | "!~~*" => {
+                let matches = self.call(if symbol.ends_with('*') { "ilike" } else { "like" }, &[left, right])?;
+                Ok(self.builder().negate_if(symbol.starts_with('!'), matches)?)
+            }
+            "->" if let Ast::Identifier(name) = right => self.arrow(left, name),
+            _ => self.call(&symbol, &[left, right]),
+        }
+    }
+}
+
+/// Returns the error for syntax that the binder does not know.
+pub(super) fn unsupported(expr: &Ast) -> BindError {
+    BindError::unsupported(match expr {
+        Ast::Subquery(_) | Ast::Exists { .. } | Ast::In { target: ast::InTarget::Subquery(_), .. } => {
+            "a subquery at this place"
+        }
+        Ast::GroupingSets(_) => "GROUPING SETS",
+        Ast::Cube(_) => "CUBE",
+        Ast::Rollup(_) => "ROLLUP",
+        Ast::Collate { .. } => "COLLATE with another collation than \"C\"",
+        Ast::Cast { .. } => "FORMAT in a cast",
+        Ast::Convert { .. } => "CONVERT",
+        Ast::IsNormalized { .. } => "IS NORMALIZED",
+        Ast::IsJson { .. } => "UNIQUE KEYS",
+        Ast::Like { .. } | Ast::ILike { .. } => "LIKE ANY",
+        Ast::Wildcard(_) | Ast::QualifiedWildcard(..) => "`*` at this place",
+        _ => return BindError::unsupported(&format!("`{:.200}`", expr.to_string())),
+    })
+}

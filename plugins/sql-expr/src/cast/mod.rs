@@ -1,0 +1,199 @@
+//! Conversions between types.
+
+mod parse;
+mod print;
+
+pub use parse::parse;
+pub use print::to_text;
+
+use crate::json::{self, Shape};
+use crate::time::{self, DAY, Zone};
+use crate::{Decimal, Error, Interval, Json, Type, Value, number};
+
+/// Returns true if `CAST` converts between two types.
+pub fn exists(from: &Type, to: &Type) -> bool {
+    match (from, to) {
+        (Type::Unknown | Type::Any, _) | (_, Type::Text | Type::Any) => true,
+        (Type::Array(from), Type::Array(to)) | (Type::Map(from), Type::Map(to)) => exists(from, to),
+        (Type::Row(from), Type::Row(to)) => {
+            from.len() == to.len() && from.iter().zip(to).all(|(a, b)| exists(&a.1, &b.1))
+        }
+        (Type::Text, _) => !matches!(to, Type::Row(_) | Type::Map(_)),
+        (Type::Json, Type::Boolean | Type::Array(_) | Type::Row(_) | Type::Map(_))
+        | (Type::Array(_) | Type::Row(_) | Type::Map(_), Type::Json)
+        | (Type::Boolean, Type::Integer)
+        | (Type::Integer, Type::Boolean)
+        | (Type::Date | Type::Timestamp | Type::TimestampTz, Type::Date | Type::Timestamp | Type::TimestampTz)
+        | (Type::Timestamp | Type::TimestampTz | Type::Interval, Type::Time)
+        | (Type::Time, Type::Interval) => true,
+        _ => from == to || ((from.is_number() || *from == Type::Json) && to.is_number()),
+    }
+}
+
+/// Returns true if a conversion leaves each value as it is.
+pub fn is_identity(from: &Type, to: &Type) -> bool {
+    match (from, to) {
+        (Type::Array(from), Type::Array(to)) | (Type::Map(from), Type::Map(to)) => is_identity(from, to),
+        (Type::Row(from), Type::Row(to)) => from.iter().zip(to).all(|(a, b)| is_identity(&a.1, &b.1)),
+        (Type::SmallInt | Type::Integer, Type::Integer | Type::BigInt)
+        | (Type::Numeric(_), Type::Numeric(None))
+        | (Type::Unknown, Type::Text)
+        | (Type::Any, Type::Json) => true,
+        _ => from == to,
+    }
+}
+
+/// Returns false if a conversion has a result for every value.
+pub(crate) fn can_fail(from: &Type, to: &Type) -> bool {
+    match (from, to) {
+        (Type::Array(from), Type::Array(to)) => can_fail(from, to),
+        (Type::Array(_) | Type::Row(_) | Type::Map(_), Type::Text) => true,
+        (_, Type::Text | Type::Any)
+        | (Type::Boolean | Type::Time, _)
+        | (Type::SmallInt | Type::Integer | Type::BigInt, Type::Numeric(None) | Type::Real | Type::Double)
+        | (Type::Real, Type::Double)
+        | (Type::Date | Type::Timestamp, Type::Date | Type::Time | Type::Timestamp) => false,
+        _ => true,
+    }
+}
+
+/// Converts a value between two types for which a cast [`exists`].
+pub(crate) fn convert(value: &Value, from: &Type, to: &Type, zone: &Zone) -> Result<Value, Error> {
+    match (value, from, to) {
+        (Value::Null, ..) => Ok(Value::Null),
+        (_, _, Type::Any) => json::from_value(value, from, zone).map(Value::any),
+        (Value::Json(json), Type::Any, _) => from_any(json, to, zone),
+        (Value::Text(text), ..) => parse(text, to, zone),
+        (_, _, Type::Json) => json::from_value(value, from, zone).map(Value::Json),
+        (Value::Boolean(truth), _, Type::Text) => Ok(Value::text(if *truth { "true" } else { "false" })),
+        (_, Type::Map(_), Type::Text) => Ok(json::from_value(value, from, zone)?.to_text()),
+        (_, _, Type::Text) => to_text(value, zone).map(Value::Text),
+        (Value::Json(json), ..) => from_json(json, to, zone),
+        (Value::Array(parts), ..) => convert_parts(parts, from, to, zone).map(Value::array),
+        (Value::Row(parts), ..) => convert_parts(parts, from, to, zone).map(Value::row),
+        (&Value::Boolean(truth), _, Type::Integer) => Ok(Value::Integer(truth.into())),
+        (&Value::Integer(integer), ..) => from_integer(integer, to),
+        (Value::Numeric(decimal), ..) => from_decimal(decimal, to),
+        (&Value::Real(float), ..) => from_float(float.into(), 6, to),
+        (&Value::Double(float), ..) => from_float(float, 15, to),
+        _ if from == to => Ok(value.clone()),
+        _ => from_time(value, to, zone),
+    }
+}
+
+fn convert_parts(parts: &[Value], from: &Type, to: &Type, zone: &Zone) -> Result<Vec<Value>, Error> {
+    let convert_part = |(at, part): (usize, &Value)| match (from, to) {
+        (Type::Array(from), Type::Array(to)) => convert(part, from, to, zone),
+        (Type::Map(from), Type::Map(to)) => {
+            let (name, value) = part.as_entry()?;
+            Ok(Value::entry(name.clone(), convert(value, from, to, zone)?))
+        }
+        (Type::Row(from), Type::Row(to)) if at < from.len().min(to.len()) => {
+            convert(part, &from[at].1, &to[at].1, zone)
+        }
+        _ => Err(Error::mismatch()),
+    };
+    parts.iter().enumerate().map(convert_part).collect()
+}
+
+/// Converts an undeclared field like a declared one, except that it rounds to integers and knows the query's zone.
+fn from_any(json: &Json, to: &Type, zone: &Zone) -> Result<Value, Error> {
+    let as_declared = || json::read(&json.compact(), &Shape::plain(to));
+    match (json, to) {
+        (_, Type::Text) => Ok(json.to_text()),
+        (_, Type::Json) => Ok(Value::Json(json.clone())),
+        (Json::Number(decimal), _) if to.is_number() => from_decimal(decimal, to),
+        // The field can be an instant, whose date depends on the zone.
+        (Json::Number(_) | Json::String(_), Type::Date) => {
+            from_time(&from_any(json, &Type::TimestampTz, zone)?, to, zone)
+        }
+        (Json::Number(decimal), _) if to.is_timestamp() => json::from_decimal(decimal.clone(), &Shape::plain(to)),
+        (Json::Boolean(truth), Type::Boolean) => Ok(Value::Boolean(*truth)),
+        (Json::String(text), _) if to.is_number() || to.is_timestamp() => {
+            parse(text, to, zone).or_else(|_| as_declared())
+        }
+        (Json::Array(elements), Type::Array(to)) => {
+            let element = |json: &Json| convert(&Value::any(json.clone()), &Type::Any, to, zone);
+            elements.iter().map(element).collect::<Result<_, _>>().map(Value::array)
+        }
+        _ => as_declared(),
+    }
+}
+
+fn from_json(json: &Json, to: &Type, zone: &Zone) -> Result<Value, Error> {
+    match (json, to) {
+        (Json::Null, _) => Ok(Value::Null),
+        (Json::Number(decimal), _) if to.is_number() => from_decimal(decimal, to),
+        (Json::Boolean(_), Type::Boolean) | (_, Type::Array(_) | Type::Row(_) | Type::Map(_)) => {
+            from_any(json, to, zone)
+        }
+        _ => Err(Error::new(format!("a JSON {} cannot be cast to {to}", json.kind_name()))),
+    }
+}
+
+fn from_integer(integer: i64, to: &Type) -> Result<Value, Error> {
+    match to {
+        Type::Boolean => Ok(Value::Boolean(integer != 0)),
+        Type::Numeric(limits) => Decimal::from(integer).fit(*limits).map(Value::Numeric),
+        Type::Real => Ok(Value::Real(integer as f32)),
+        Type::Double => Ok(Value::Double(integer as f64)),
+        _ => number::integer(Some(integer), to),
+    }
+}
+
+fn from_decimal(decimal: &Decimal, to: &Type) -> Result<Value, Error> {
+    match to {
+        Type::Numeric(limits) => decimal.clone().fit(*limits).map(Value::Numeric),
+        Type::Real => number::parse_float(&decimal.to_string(), to),
+        Type::Double => match decimal.to_f64() {
+            float if float.is_finite() && (float != 0.0 || decimal.is_zero()) => Ok(Value::Double(float)),
+            _ => Err(Error::out_of_range(to)),
+        },
+        _ => number::integer(decimal.to_i64(), to),
+    }
+}
+
+/// Converts a float whose type has this many reliable digits.
+fn from_float(float: f64, digits: usize, to: &Type) -> Result<Value, Error> {
+    match to {
+        Type::Numeric(limits) => Decimal::from_float(float, digits)?.fit(*limits).map(Value::Numeric),
+        Type::Real => number::real(float),
+        Type::Double => Ok(Value::Double(float)),
+        _ => {
+            let fits = (i64::MIN as f64..-(i64::MIN as f64)).contains(&float);
+            number::integer(fits.then_some(float.round_ties_even() as i64), to)
+        }
+    }
+}
+
+fn from_time(value: &Value, to: &Type, zone: &Zone) -> Result<Value, Error> {
+    let local = match *value {
+        Value::Date(days) => i64::from(days).saturating_mul(DAY),
+        Value::Time(micros) | Value::Timestamp(micros) | Value::Interval(Interval { micros, .. }) => micros,
+        Value::TimestampTz(micros) => zone.local(micros)?,
+        _ => return Err(Error::mismatch()),
+    };
+    match to {
+        Type::Date => time::check_date(local.div_euclid(DAY)).map(Value::Date),
+        Type::Time => Ok(Value::Time(local.rem_euclid(DAY))),
+        Type::Timestamp => Ok(Value::Timestamp(local)),
+        Type::TimestampTz => zone.instant(local).map(Value::TimestampTz),
+        Type::Interval => Ok(Value::Interval(Interval { months: 0, days: 0, micros: local })),
+        _ => Err(Error::mismatch()),
+    }
+}
+
+/// Rounds a time or a timestamp to some digits of a second.
+pub(crate) fn round_time(value: &Value, digits: u8) -> Result<Value, Error> {
+    // PostgreSQL rounds a half away from the start of the year 2000.
+    const ORIGIN: i64 = 10_957 * DAY;
+    let unit = 10i64.pow(6u8.saturating_sub(digits).into());
+    let round = |micros: i64| micros.saturating_add(micros.signum() * (unit / 2)) / unit * unit;
+    let timestamp = |micros| time::check_timestamp(round(time::check_timestamp(micros)? - ORIGIN) + ORIGIN);
+    match *value {
+        Value::Time(micros) => Ok(Value::Time(round(micros))),
+        Value::Timestamp(micros) => timestamp(micros).map(Value::Timestamp),
+        Value::TimestampTz(micros) => timestamp(micros).map(Value::TimestampTz),
+        _ => Err(Error::mismatch()),
+    }
+}

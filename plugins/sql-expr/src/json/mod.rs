@@ -1,0 +1,14 @@
+//! JSON: as a value of SQL, and as the form in which records have values.
+
+mod read;
+mod shape;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod write;
+
+pub(crate) use read::from_decimal;
+pub use read::{Reader, members, read};
+pub use shape::{Field, Shape, Unit};
+pub use tree::{Json, from_value};
+pub use write::{write, write_string};

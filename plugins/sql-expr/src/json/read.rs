@@ -1,0 +1,273 @@
+//! Reads values from the JSON of records.
+//!
+//! The whole text is validated. An object that has a name twice is refused, because its readers could disagree about it.
+
+use super::{Field, Json, Shape, Unit};
+use crate::time::{self, DAY, HOUR, MINUTE, SECOND, Zone};
+use crate::{Decimal, Error, Interval, Rounding, Text, Type, Value, cast, number};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD, Engine};
+use json_scan::{Json as Raw, Kind, Scanner};
+use std::sync::Arc;
+
+/// Reads some fields of JSON objects into the columns of a row.
+#[derive(Clone, Debug)]
+pub struct Reader {
+    fields: Vec<(usize, Field)>,
+    /// The [`name_bit`] of each field. Most other names are skipped without a search.
+    name_bits: u64,
+    /// Reads the fields whose names are in `fields` already, for another column.
+    repeated: Option<Box<Reader>>,
+}
+
+impl Reader {
+    /// Creates a reader for fields, each with the position of its column.
+    pub fn new(wanted: Vec<(usize, Field)>) -> Self {
+        let (mut fields, mut repeated, mut name_bits) = (Vec::<(usize, Field)>::new(), Vec::new(), 0);
+        for (column, field) in wanted {
+            for name in field.former_names().iter().chain([&field.name]) {
+                name_bits |= name_bit(name.as_bytes());
+            }
+            let is_repeated = fields.iter().any(|(_, earlier)| earlier.name == field.name);
+            if is_repeated { &mut repeated } else { &mut fields }.push((column, field));
+        }
+        Self { fields, name_bits, repeated: (!repeated.is_empty()).then(|| Box::new(Self::new(repeated))) }
+    }
+
+    /// Sets the column of each field, to null if the object lacks it.
+    ///
+    /// # Errors
+    /// Fails if the text is not a JSON object, or if a field does not fit its shape.
+    pub fn read(&self, object: &[u8], row: &mut [Value]) -> Result<(), Error> {
+        for (column, _) in &self.fields {
+            *row.get_mut(*column).ok_or_else(Error::mismatch)? = Value::Null;
+        }
+        let mut scanner = scanner(object)?;
+        enter_object(&mut scanner)?;
+        while let Some(name) = scanner.next_field()? {
+            if self.name_bits & name_bit(&name.plain) != 0
+                && let Some((column, field)) = self.find(&name.plain, row)
+            {
+                row[*column] = scan(&mut scanner, &field.shape).map_err(|error| error.in_field(&field.name))?;
+            } else {
+                scanner.skip()?;
+            }
+        }
+        scanner.end()?;
+        self.repeated.as_ref().map_or(Ok(()), |reader| reader.read(object, row))
+    }
+
+    #[inline(always)]
+    fn find(&self, name: &[u8], row: &[Value]) -> Option<&(usize, Field)> {
+        let current = self.fields.iter().find(|(_, field)| field.name.as_bytes() == name);
+        current.or_else(|| self.fields.iter().find(|(column, field)| field.was_named(name) && row[*column].is_null()))
+    }
+}
+
+#[inline(always)]
+fn name_bit(name: &[u8]) -> u64 {
+    1 << ((name.len() + 5 * usize::from(name.first().copied().unwrap_or(0))) % 64)
+}
+
+/// Reads a whole text as one value.
+///
+/// # Errors
+/// Fails if the text is not JSON, or does not fit the shape.
+pub fn read(text: &[u8], shape: &Shape) -> Result<Value, Error> {
+    let mut scanner = scanner(text)?;
+    let value = scan(&mut scanner, shape)?;
+    scanner.end()?;
+    Ok(value)
+}
+
+/// Passes the name and the JSON of each field of an object to a function.
+///
+/// # Errors
+/// Fails if the text is not a JSON object. The function may have been called by then.
+pub fn members(object: &[u8], visit: &mut dyn FnMut(&str, &[u8])) -> Result<(), Error> {
+    let mut scanner = scanner(object)?;
+    enter_object(&mut scanner)?;
+    while let Some(name) = scanner.next_field()? {
+        visit(str::from_utf8(&name.plain).unwrap_or_default(), scanner.value()?.text);
+    }
+    Ok(scanner.end()?)
+}
+
+/// Starts to scan a text after its byte order mark.
+#[inline(always)]
+pub(super) fn scanner(text: &[u8]) -> Result<Scanner<'_>, json_scan::ValueError> {
+    Scanner::new(if let [0xef, 0xbb, 0xbf, rest @ ..] = text { rest } else { text })
+}
+
+#[inline(always)]
+fn enter_object(scanner: &mut Scanner) -> Result<(), Error> {
+    if scanner.kind()? != Kind::Object {
+        return Err(Error::new("the value is not a JSON object"));
+    }
+    Ok(scanner.enter()?)
+}
+
+#[inline]
+pub(super) fn text_of(raw: Raw) -> Text {
+    Text::from_checked(&raw.content_bytes())
+}
+
+fn scan(scanner: &mut Scanner, shape: &Shape) -> Result<Value, Error> {
+    match (scanner.kind()?, shape) {
+        (Kind::Null, _) => Ok(scanner.skip().map(|()| Value::Null)?),
+        (Kind::String, Shape::Plain(Type::Any)) => Ok(Value::Json(Json::String(text_of(scanner.value()?)))),
+        (kind @ (Kind::True | Kind::False), Shape::Plain(Type::Any)) => {
+            Ok(scanner.skip().map(|()| Value::Json(Json::Boolean(kind == Kind::True)))?)
+        }
+        (_, Shape::Plain(Type::Any | Type::Json)) => Json::scan(scanner).map(Value::Json),
+        (_, Shape::Plain(Type::Text)) => Ok(Value::Text(text_of(scanner.value()?))),
+        (_, Shape::Renamed(_, shape) | Shape::Optional(shape)) => scan(scanner, shape),
+        (Kind::Number, _) => from_number(scanner.value()?, shape),
+        (Kind::String, _) => from_string(scanner.value()?, shape),
+        (Kind::True | Kind::False, Shape::Plain(Type::Boolean)) => {
+            Ok(Value::Boolean(scanner.value()?.kind == Kind::True))
+        }
+        (Kind::Array, Shape::Array(element)) => scan_array(scanner, element),
+        (Kind::Object, Shape::Row(fields)) => scan_row(scanner, fields),
+        (Kind::Object, Shape::Map(value)) => scan_map(scanner, value),
+        (Kind::Object, Shape::DateMessage | Shape::TimeMessage) => from_message(&Json::scan(scanner)?, shape),
+        (Kind::Object, _) => Err(wrong_kind("an object", shape)),
+        (Kind::Array, _) => Err(wrong_kind("an array", shape)),
+        (Kind::True | Kind::False, _) => Err(wrong_kind("a boolean", shape)),
+    }
+}
+
+#[inline(never)]
+fn scan_array(scanner: &mut Scanner, element: &Shape) -> Result<Value, Error> {
+    let mut elements = Vec::new();
+    scanner.enter()?;
+    while scanner.next_element()? {
+        elements.push(scan(scanner, element)?);
+    }
+    Ok(Value::array(elements))
+}
+
+#[inline(never)]
+fn scan_row(scanner: &mut Scanner, fields: &[Field]) -> Result<Value, Error> {
+    let mut row: Arc<[Value]> = fields.iter().map(|_| Value::Null).collect();
+    let values = Arc::get_mut(&mut row).ok_or_else(Error::mismatch)?;
+    scanner.enter()?;
+    while let Some(name) = scanner.next_field()? {
+        let former = || (0..fields.len()).find(|at| fields[*at].was_named(&name.plain) && values[*at].is_null());
+        match fields.iter().position(|field| *field.name.as_bytes() == *name.plain).or_else(former) {
+            Some(at) => values[at] = scan(scanner, &fields[at].shape).map_err(|it| it.in_field(&fields[at].name))?,
+            None => scanner.skip()?,
+        }
+    }
+    Ok(Value::Row(row))
+}
+
+#[inline(never)]
+fn scan_map(scanner: &mut Scanner, value: &Shape) -> Result<Value, Error> {
+    let mut entries = Vec::new();
+    scanner.enter()?;
+    while let Some(name) = scanner.next_field()? {
+        entries.push(Value::entry(Text::from_checked(&name.plain), scan(scanner, value)?));
+    }
+    entries.sort_unstable_by(Value::compare);
+    Ok(Value::array(entries))
+}
+
+/// Converts a number, or the content of a string that stands for one.
+fn from_number(raw: Raw, shape: &Shape) -> Result<Value, Error> {
+    if let Shape::Plain(of @ (Type::Real | Type::Double)) = shape {
+        return number::parse_float(&raw.content(), of);
+    }
+    from_decimal(Decimal::parse_bytes(raw.text)?, shape)
+}
+
+#[inline]
+pub(crate) fn from_decimal(decimal: Decimal, shape: &Shape) -> Result<Value, Error> {
+    let timestamp = |unit| time::check_timestamp(micros(&decimal, unit));
+    match shape {
+        Shape::Plain(of @ (Type::SmallInt | Type::Integer | Type::BigInt)) => {
+            number::integer(whole(&decimal, shape)?, of)
+        }
+        Shape::Plain(Type::Numeric(limits)) | Shape::DecimalText(limits) => decimal.fit(*limits).map(Value::Numeric),
+        Shape::Plain(Type::Boolean) if matches!(whole(&decimal, shape)?, Some(0 | 1)) => {
+            Ok(Value::Boolean(!decimal.is_zero()))
+        }
+        Shape::Plain(Type::Timestamp) => timestamp(Unit::Millis).map(Value::Timestamp),
+        Shape::Plain(Type::TimestampTz) => timestamp(Unit::Millis).map(Value::TimestampTz),
+        Shape::Timestamp(unit) => timestamp(*unit).map(Value::Timestamp),
+        Shape::TimestampTz(unit) => timestamp(*unit).map(Value::TimestampTz),
+        Shape::Days | Shape::Plain(Type::Date) => {
+            time::check_date(whole(&decimal, shape)?.unwrap_or(i64::MAX)).map(Value::Date)
+        }
+        Shape::Time(unit) => time_of_day(micros(&decimal, *unit)),
+        _ => Err(wrong_kind("a number", shape)),
+    }
+}
+
+#[inline(never)]
+fn from_string(raw: Raw, shape: &Shape) -> Result<Value, Error> {
+    let text = raw.content();
+    let as_number = || from_number(Raw { kind: Kind::Number, text: text.as_bytes() }, shape);
+    match (shape, shape.sql_type()) {
+        (Shape::Array(_) | Shape::Row(_) | Shape::Map(_), _) => Err(wrong_kind("a string", shape)),
+        (Shape::Duration, of) => {
+            let seconds = Decimal::parse(text.strip_suffix('s').ok_or_else(|| Error::invalid_text(&of))?)?;
+            let micros = seconds.round(6, Rounding::Down)?.small().ok_or_else(|| Error::out_of_range(&of))?;
+            Ok(Value::Interval(Interval { months: 0, days: 0, micros }))
+        }
+        (_, Type::Bytes) => {
+            let engine = if text.contains(['-', '_']) { &BASE64_URL_SAFE_NO_PAD } else { &BASE64_STANDARD_NO_PAD };
+            let bytes = engine.decode(text.trim_end_matches('=')).map_err(|_| Error::new("the text is not Base64"))?;
+            Ok(Value::bytes(&bytes))
+        }
+        // Some producers quote all numbers of 64 bits. Other lengths could be dates, such as 20260131.
+        (_, of) if of.is_timestamp() && text.len() == 13 && text.bytes().all(|it| it.is_ascii_digit()) => as_number(),
+        (_, of) if of.is_integer() && text.contains(['.', 'e', 'E']) && Decimal::parse(&text).is_ok() => as_number(),
+        (_, of) => cast::parse(&text, &of, &Zone::UTC),
+    }
+}
+
+#[inline(never)]
+fn from_message(message: &Json, shape: &Shape) -> Result<Value, Error> {
+    let part = |name| {
+        let number = match message.get(name) {
+            None | Some(Json::Null) => Some(0),
+            Some(Json::Number(number)) => number.to_i64().filter(|number| (0..1_000_000_000).contains(number)),
+            Some(_) => None,
+        };
+        number.ok_or_else(|| Error::out_of_range(&shape.sql_type()))
+    };
+    if matches!(shape, Shape::DateMessage) {
+        return time::parse_date(&format!("{:04}-{:02}-{:02}", part("year")?, part("month")?, part("day")?))
+            .map(Value::Date);
+    }
+    time_of_day(part("hours")? * HOUR + part("minutes")? * MINUTE + part("seconds")? * SECOND + part("nanos")? / 1000)
+}
+
+/// Returns a number if it fits 64 bits, and fails if it has a fraction.
+#[inline]
+fn whole(number: &Decimal, shape: &Shape) -> Result<Option<i64>, Error> {
+    match number.scale() {
+        0 => Ok(number.small()),
+        _ if number.trimmed().scale() == 0 => Ok(number.to_i64()),
+        _ => Err(wrong_kind("a number with a fraction", shape)),
+    }
+}
+
+/// Converts units to microseconds. A result that does not fit is out of range for all times.
+fn micros(count: &Decimal, unit: Unit) -> i64 {
+    let factor = match unit {
+        Unit::Millis => Decimal::new(1000, 0),
+        Unit::Micros => Decimal::new(1, 0),
+        Unit::Nanos => Decimal::new(1, 3),
+    };
+    count.mul(&factor).and_then(|it| it.round(0, Rounding::Floor)).ok().and_then(|it| it.small()).unwrap_or(i64::MAX)
+}
+
+fn time_of_day(micros: i64) -> Result<Value, Error> {
+    if (0..=DAY).contains(&micros) { Ok(Value::Time(micros)) } else { Err(Error::out_of_range(&Type::Time)) }
+}
+
+#[cold]
+fn wrong_kind(found: &str, shape: &Shape) -> Error {
+    Error::new(format!("{found} cannot be read as {}", shape.sql_type()))
+}

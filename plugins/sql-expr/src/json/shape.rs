@@ -1,0 +1,120 @@
+//! The forms that the values of a type can have in JSON.
+
+use crate::Type;
+use serde::{Deserialize, Serialize};
+
+/// A type with its form in JSON. Reading accepts more than that form where the meaning is clear, such as `"12"` for 12.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Shape {
+    /// A type without parts, as plain JSON has it: a decimal is a number, bytes are Base64, and times are ISO 8601, which
+    /// includes Protobuf's `Timestamp`. A number that is read as a timestamp counts milliseconds since 1970.
+    Plain(Type),
+    /// `NUMERIC` with this precision and scale, as a string.
+    DecimalText(Option<(u16, u16)>),
+    /// `DATE`, as days since 1970.
+    Days,
+    /// `TIME`, as units since midnight.
+    Time(Unit),
+    /// `TIMESTAMP`, as units since 1970.
+    Timestamp(Unit),
+    /// `TIMESTAMPTZ`, as units since 1970.
+    TimestampTz(Unit),
+    /// `DATE`, as `google.type.Date`.
+    DateMessage,
+    /// `TIME`, as `google.type.TimeOfDay`.
+    TimeMessage,
+    /// `INTERVAL`, as Protobuf's `Duration`: `"1.5s"`.
+    Duration,
+    /// `JSON`, as a string with its text. It also writes `ANY`.
+    JsonText,
+    /// An array.
+    Array(Box<Shape>),
+    /// A row, as an object.
+    Row(Vec<Field>),
+    /// A map, as an object.
+    Map(Box<Shape>),
+    /// The shape of a [`Field`] that is also read under these former names, unless its own name has a value.
+    Renamed(Vec<String>, Box<Shape>),
+    /// The shape of a field that is not written if it is null.
+    Optional(Box<Shape>),
+}
+
+/// The unit of a time that is a number. What is finer than the unit or than a microsecond is cut off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unit {
+    /// Milliseconds.
+    Millis,
+    /// Microseconds.
+    Micros,
+    /// Nanoseconds.
+    Nanos,
+}
+
+/// A field of a JSON object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Field {
+    /// Its exact name.
+    pub name: String,
+    /// Its type and form.
+    pub shape: Shape,
+}
+
+impl Field {
+    pub(super) fn former_names(&self) -> &[String] {
+        if let Shape::Renamed(names, _) = &self.shape { names } else { &[] }
+    }
+
+    pub(super) fn was_named(&self, name: &[u8]) -> bool {
+        self.former_names().iter().any(|former| former.as_bytes() == name)
+    }
+}
+
+impl Shape {
+    /// Returns the form of a type in plain JSON.
+    pub fn plain(of: &Type) -> Self {
+        Self::with_parts(of, Self::plain)
+    }
+
+    /// Returns the form of a type in the JSON of an Avro record. An interval and JSON are strings there.
+    pub fn typed(of: &Type) -> Self {
+        match of {
+            Type::Numeric(limits) => Self::DecimalText(*limits),
+            Type::Date => Self::Days,
+            Type::Time => Self::Time(Unit::Micros),
+            Type::Timestamp => Self::Timestamp(Unit::Micros),
+            Type::TimestampTz => Self::TimestampTz(Unit::Micros),
+            Type::Json | Type::Any => Self::JsonText,
+            _ => Self::with_parts(of, Self::typed),
+        }
+    }
+
+    fn with_parts(of: &Type, part: fn(&Type) -> Self) -> Self {
+        match of {
+            Type::Array(element) => Self::Array(Box::new(part(element))),
+            Type::Map(value) => Self::Map(Box::new(part(value))),
+            Type::Row(fields) => {
+                Self::Row(fields.iter().map(|(name, of)| Field { name: name.clone(), shape: part(of) }).collect())
+            }
+            Type::Unknown => Self::Plain(Type::Text),
+            _ => Self::Plain(of.clone()),
+        }
+    }
+
+    /// Returns the type of its values.
+    pub fn sql_type(&self) -> Type {
+        match self {
+            Self::Plain(of) => of.clone(),
+            Self::DecimalText(limits) => Type::Numeric(*limits),
+            Self::Days | Self::DateMessage => Type::Date,
+            Self::Time(_) | Self::TimeMessage => Type::Time,
+            Self::Timestamp(_) => Type::Timestamp,
+            Self::TimestampTz(_) => Type::TimestampTz,
+            Self::Duration => Type::Interval,
+            Self::JsonText => Type::Json,
+            Self::Array(element) => Type::array(element.sql_type()),
+            Self::Row(fields) => Type::Row(fields.iter().map(|it| (it.name.clone(), it.shape.sql_type())).collect()),
+            Self::Map(value) => Type::Map(Box::new(value.sql_type())),
+            Self::Renamed(_, shape) | Self::Optional(shape) => shape.sql_type(),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+use super::*;
+use crate::{Type, Value};
+
+fn field(name: &str, shape: Shape) -> Field {
+    Field { name: name.into(), shape }
+}
+
+fn written(value: &Value, shape: &Shape) -> String {
+    let mut text = Vec::new();
+    write(value, shape, &mut text).unwrap();
+    String::from_utf8(text).unwrap()
+}
+
+#[test]
+fn plain_json_is_read_as_people_write_it() {
+    for (of, text, wanted) in [
+        (Type::array(Type::Integer), r#"[12, "12", 12.0, 1.2e1, " 12.00", null]"#, "[12,12,12,12,12,null]"),
+        (Type::Integer, "12.5", "a number with a fraction cannot be read as INTEGER"),
+        (Type::Integer, "2147483648", "the value is out of range for INTEGER"),
+        (Type::Integer, r#""secret""#, "the text is not a valid INTEGER"),
+        (Type::BigInt, "-9223372036854775808", "-9223372036854775808"),
+        (Type::Numeric(Some((4, 2))), "-1.005", "-1.01"),
+        (Type::Numeric(Some((4, 2))), "99.995", "the value is out of range for NUMERIC(4, 2)"),
+        (Type::array(Type::Real), r#"[0.1, "NaN", "-Infinity"]"#, r#"[0.1,"NaN","-Infinity"]"#),
+        (Type::array(Type::Boolean), r#"[true, "False", 1]"#, "[true,false,true]"),
+        (Type::Text, r#""12345678\ud83d\ude00\u0001\n2345678\"\\""#, r#""12345678😀\u0001\n2345678\"\\""#),
+        (Type::Text, "1.50", r#""1.50""#),
+        (Type::Bytes, r#""-_8""#, r#""+/8=""#),
+        (Type::TimestampTz, r#""2026-01-31T13:00:00+01:00""#, r#""2026-01-31T12:00:00Z""#),
+        (Type::TimestampTz, "1769860800000", r#""2026-01-31T12:00:00Z""#),
+        (Type::Timestamp, r#""1769860800000""#, r#""2026-01-31T12:00:00""#),
+        (Type::Any, r#"{"bb": 12345678901234567890.10, "c": [null]}"#, r#"{"c":[null],"bb":12345678901234567890.10}"#),
+    ] {
+        let shape = Shape::plain(&of);
+        assert_eq!(read(text.as_bytes(), &shape).map_or_else(String::from, |value| written(&value, &shape)), wanted);
+    }
+}
+
+#[test]
+fn the_forms_of_typed_records_are_read_and_written() {
+    for (shape, typed, plain) in [
+        (Shape::DecimalText(None), r#""12.30""#, "12.30"),
+        (Shape::Days, "-1", r#""1969-12-31""#),
+        (Shape::Time(Unit::Millis), "61000", r#""00:01:01""#),
+        (Shape::Timestamp(Unit::Micros), "-1", r#""1969-12-31T23:59:59.999999""#),
+        (Shape::TimestampTz(Unit::Nanos), "1769860800000001000", r#""2026-01-31T12:00:00.000001Z""#),
+        (Shape::DateMessage, r#"{"year":2020,"month":2,"day":29}"#, r#""2020-02-29""#),
+        (Shape::TimeMessage, r#"{"hours":1,"minutes":2,"seconds":3,"nanos":4000}"#, r#""01:02:03.000004""#),
+        (Shape::Duration, r#""61.5s""#, r#""PT1M1.5S""#),
+        (Shape::Map(Box::new(Shape::JsonText)), r#"{"a":"[\"x\"]"}"#, r#"{"a":["x"]}"#),
+    ] {
+        let value = read(typed.as_bytes(), &shape).unwrap();
+        assert_eq!([written(&value, &shape), written(&value, &Shape::plain(&shape.sql_type()))], [typed, plain]);
+    }
+}
+
+#[test]
+fn a_reader_fills_its_columns_and_names_the_field_that_fails() {
+    let id = field("id", Shape::Renamed(vec!["number".into()], Box::new(Shape::Plain(Type::Integer))));
+    let fields = [id.clone(), field("id", Shape::Plain(Type::Text)), field("inner", Shape::Row(vec![id]))];
+    let (reader, mut row) = (Reader::new(fields.into_iter().enumerate().collect()), vec![Value::Null; 3]);
+    let mut read = |text: &str| reader.read(text.as_bytes(), &mut row).map(|()| format!("{row:?}"));
+    assert_eq!(read("\u{feff} {\"\\u0069d\": 7, \"number\": 8}").unwrap(), r#"[Integer(7), Text("7"), Null]"#);
+    assert_eq!(read(r#"{"number": 8, "inner": {"number": 9}}"#).unwrap(), "[Integer(8), Null, Row([Integer(9)])]");
+    let error = read(r#"{"inner": {"id": []}}"#).unwrap_err();
+    assert_eq!(error.to_string(), "in the field `inner.id`, an array cannot be read as INTEGER");
+    for text in ["", "[]", r#"{"id":1,"id":2}"#, r#"{"id":1} x"#, r#"{"id":1e999999999}"#, &r#"{"a":"#.repeat(9999)] {
+        assert!(read(text).is_err(), "{text}");
+    }
+}

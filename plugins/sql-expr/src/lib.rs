@@ -1,0 +1,29 @@
+//! The values, expressions and functions of SQL, with the meaning that they have in PostgreSQL.
+//!
+//! The plugins that run queries evaluate expressions for each record, and the planner evaluates the constant ones with the
+//! same code. This crate parses no SQL, and knows no record, topic or clock.
+
+pub mod aggregate;
+pub mod cast;
+pub mod codec;
+mod decimal;
+mod error;
+mod expr;
+pub mod functions;
+pub mod json;
+mod number;
+mod program;
+mod text;
+pub mod time;
+mod types;
+mod value;
+
+pub use decimal::{Decimal, Rounding};
+pub use error::Error;
+pub use expr::{Arithmetic, Cast, Comparison, Expr, Operation};
+pub use json::Json;
+pub use program::Program;
+pub use text::Text;
+pub use time::Interval;
+pub use types::Type;
+pub use value::Value;
