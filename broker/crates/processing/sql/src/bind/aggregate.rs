@@ -8,7 +8,8 @@ use sql_expr::aggregate::{AggregateFunction, Spread};
 use sql_expr::{Type, Value};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Spanned};
 
-pub(super) const NAMES: [&str; 16] = [
+/// The names of the aggregate functions.
+pub const NAMES: [&str; 16] = [
     "approx_count_distinct",
     "approx_percentile",
     "avg",

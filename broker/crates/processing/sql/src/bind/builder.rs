@@ -2,6 +2,8 @@
 
 use super::{Typed, derived_tags};
 use sql_expr::{Expr, Operation, Type, Value, codec};
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 /// Maximum [`weight`] of an expression. `BETWEEN` and others repeat an operand, so the length of the text does not bound it.
 const MAX_WEIGHT: usize = 30_000;
@@ -10,6 +12,29 @@ const TOO_COMPLEX: &str = "this expression is too complex; divide it with WITH";
 
 /// Maximum number of bytes by which a computed constant exceeds its operands. A larger one is computed for each record.
 const MAX_GROWTH: usize = 1024;
+
+/// Maximum number of bytes in the arguments of a function that the planner calls. Nothing can interrupt such a call.
+const MAX_ARGUMENTS: usize = 1024;
+
+/// Maximum time for all constants and patterns of a query
+const MAX_TIME: Duration = Duration::from_secs(2);
+
+thread_local! {
+    /// The time that they have taken. Each query is planned on a thread of its own.
+    static TIME_SPENT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Runs code of the functions. Outside a plugin, this is the only limit on its time.
+pub(super) fn within_time_limit<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    if TIME_SPENT.get() > MAX_TIME {
+        return Err("the constants and patterns of this query take too long to compute; use fewer".to_owned());
+    }
+    let start = Instant::now();
+    let result = work();
+    // One pause of the whole process must not refuse a query.
+    TIME_SPENT.set(TIME_SPENT.get() + start.elapsed().min(MAX_TIME / 2));
+    Ok(result)
+}
 
 /// Combines typed expressions. Its errors have no place yet.
 #[derive(Clone, Copy)]
@@ -36,9 +61,12 @@ impl<'a> Builder<'a> {
         let Some(constants) = expr.operands().iter().map(Expr::as_constant).collect::<Option<Vec<_>>>() else {
             return Ok(Typed { expr, ty, tags });
         };
-        let limit = constants.into_iter().map(stored_size).sum::<usize>() + MAX_GROWTH;
-        let expr = match expr.compile().and_then(|program| program.eval(&[])) {
-            Ok(value) if stored_size(&value) <= limit => Expr::Constant(value),
+        let size = constants.into_iter().map(stored_size).sum::<usize>();
+        if size > MAX_ARGUMENTS && matches!(expr, Expr::Call(Operation::Function(..), _)) {
+            return Ok(Typed { expr, ty, tags });
+        }
+        let expr = match within_time_limit(|| expr.compile()?.eval(&[]))? {
+            Ok(value) if stored_size(&value) <= size + MAX_GROWTH => Expr::Constant(value),
             Ok(_) => expr,
             Err(error) => return self.failure(error, ty),
         };

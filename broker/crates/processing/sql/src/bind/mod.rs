@@ -18,7 +18,8 @@ mod type_name;
 mod walk;
 
 use crate::SqlError;
-pub(crate) use aggregate::{BoundAggregate, aggregate, is_aggregate};
+pub use aggregate::NAMES as AGGREGATE_NAMES;
+pub(crate) use aggregate::{aggregate, is_aggregate};
 use builder::Builder;
 pub(crate) use coercion::common_type;
 use sql_expr::{Expr, Type, Value};

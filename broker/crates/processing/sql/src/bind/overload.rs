@@ -1,5 +1,6 @@
 //! Chooses among the overloads of a function in the registry.
 
+use super::builder::within_time_limit;
 use super::coercion::{common_type_of, is_implicit};
 use super::{Builder, Typed, derived_tags};
 use sql_expr::functions::{self, Function, Kind};
@@ -45,7 +46,7 @@ impl Builder<'_> {
         }
         let constants = Vec::from_iter(arguments.iter().map(|argument| argument.expr.as_constant()));
         let zone = self.zone.filter(|_| function.zoned);
-        match function.prepare(&constants, zone.map_or(Ok(Zone::UTC), Zone::named)?) {
+        match within_time_limit(|| function.prepare(&constants, zone.map_or(Ok(Zone::UTC), Zone::named)?))? {
             Ok(_) => self.apply(Operation::Function(function.id(), zone.map(str::to_owned)), arguments, result),
             Err(error) => self.failure(error, result),
         }

@@ -165,6 +165,12 @@ fn an_expression_is_bounded_in_depth_and_size() {
 }
 
 #[test]
+fn constants_that_take_too_long_are_refused() {
+    let text = format!("ARRAY[{}]", ["exp(4000.5::NUMERIC(1000, 990))"; 1900].join(","));
+    assert!(bound(&text, &mut TestScope::default()).err().unwrap().message.contains("take too long"));
+}
+
+#[test]
 fn a_value_has_the_tags_of_all_that_it_reads() {
     for (text, tags) in [
         ("people[1]", r#"{["Mail"]: {"PII"}}"#),
