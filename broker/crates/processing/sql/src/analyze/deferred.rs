@@ -1,0 +1,272 @@
+//! Calls that need an operator of their own.
+//!
+//! An expression has a column in place of such a call. The operator is added when the expression gets its place in the
+//! tree.
+
+use super::scope::Frame;
+use crate::SqlError;
+use crate::bind::{Tags, Typed};
+use crate::columns::{Columns, Id};
+use crate::exprs::{TRUE, used};
+use crate::tree::{Call, KeyedKind, Node, Op};
+use serde_json::to_string;
+use sql_expr::json::Shape;
+use sql_expr::{Expr, Operation, Type, Value};
+use sql_plan::{AggregateCall, OverCall, SortKey};
+use sqlparser::tokenizer::Span;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone)]
+pub(super) struct Deferred {
+    pub kind: DeferredKind,
+    pub inputs: Vec<Typed>,
+    pub span: Span,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum DeferredKind {
+    /// The inputs are the condition under which it is called, and the arguments.
+    Plugin(String, Shape),
+    /// The inputs are the filter and the argument.
+    Aggregate(AggregateCall),
+    /// The inputs are the keys, the columns of the order, and those of the function.
+    Over {
+        keys: usize,
+        order: Vec<SortKey>,
+        function: OverFunction,
+    },
+    Unnest,
+    ProcessingTime,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum OverFunction {
+    RowNumber,
+    Lag(usize),
+    Aggregate(AggregateCall, Option<usize>),
+}
+
+impl Deferred {
+    fn fingerprint(&self, name: &str, columns: &Columns) -> usize {
+        let details = match &self.kind {
+            DeferredKind::Aggregate(call) => to_string(call),
+            DeferredKind::Over { keys, order, function: OverFunction::RowNumber } => to_string(&(keys, order)),
+            DeferredKind::Over { keys, order, function: OverFunction::Lag(rows) } => to_string(&(keys, order, rows)),
+            DeferredKind::Over { keys, order, function: OverFunction::Aggregate(call, rows) } => {
+                to_string(&(keys, order, call, rows))
+            }
+            DeferredKind::Plugin(..) | DeferredKind::Unnest | DeferredKind::ProcessingTime => to_string(name),
+        };
+        columns.fingerprint(&details.unwrap_or_default(), self.inputs.iter().map(|input| &input.expr))
+    }
+
+    fn exprs(&self) -> impl Iterator<Item = &Expr> {
+        self.inputs.iter().map(|input| &input.expr)
+    }
+
+    /// Returns its `PARTITION BY` and `ORDER BY`, if other calls with the same can share its operator.
+    fn shared_window(&self) -> Option<(&[SortKey], Vec<&Expr>)> {
+        let DeferredKind::Over { keys, order, function } = &self.kind else { return None };
+        (*function != OverFunction::RowNumber)
+            .then(|| (order.as_slice(), self.exprs().take(keys + order.len()).collect()))
+    }
+}
+
+/// The keys of `GROUP BY`, while expressions are rewritten to use them.
+#[derive(Default)]
+pub(super) struct Groups {
+    pub keys: Vec<(Expr, Id)>,
+    /// The calls that follow the aggregate, by the columns that they had before.
+    moved: BTreeMap<Id, Id>,
+}
+
+impl Groups {
+    pub fn ids(&self) -> Vec<Id> {
+        let mut seen = BTreeSet::new();
+        self.keys.iter().map(|(_, id)| *id).filter(|id| seen.insert(*id)).collect()
+    }
+}
+
+impl Frame<'_> {
+    /// Returns the column of a call. Equal calls have the same one.
+    pub fn defer(&mut self, name: &str, ty: Type, tags: Tags, call: Deferred, columns: &mut Columns) -> Id {
+        if let Some((id, _)) = self.deferred.iter().find(|(_, it)| it.kind == call.kind && it.exprs().eq(call.exprs()))
+        {
+            return *id;
+        }
+        let id = columns.add(name, ty, tags, call.fingerprint(name, columns));
+        columns[id].is_processing_time = call.kind == DeferredKind::ProcessingTime;
+        self.deferred.insert(id, call);
+        id
+    }
+
+    /// Returns the columns of an expression, and those of its calls.
+    pub fn inputs(&self, expr: &Expr) -> BTreeSet<Id> {
+        let (mut found, mut rest) = (BTreeSet::new(), used(expr));
+        while let Some(id) = rest.pop() {
+            if found.insert(id) {
+                rest.extend(self.deferred.get(&id).into_iter().flat_map(Deferred::exprs).flat_map(used));
+            }
+        }
+        found
+    }
+
+    /// Returns true if `node` has all that an expression and its calls need.
+    pub fn can_prepare(&self, node: &Node, expr: &Expr, columns: &Columns) -> bool {
+        self.inputs(expr).into_iter().all(|id| self.deferred.contains_key(&id) || node.has(id, columns))
+    }
+
+    /// Adds the operators for the calls in an expression, except for aggregates and `OVER`.
+    pub fn prepare(&self, node: &mut Node, expr: &Expr, columns: &mut Columns) {
+        for id in used(expr) {
+            let Some(Deferred { kind, inputs, .. }) = self.deferred.get(&id).filter(|_| !node.has(id, columns)) else {
+                continue;
+            };
+            let op = match (kind, inputs.as_slice()) {
+                (DeferredKind::Plugin(function, shape), [_, types @ ..]) => {
+                    let (guard, ids) = self.guarded(node, inputs, columns);
+                    let arguments = ids.into_iter().zip(types.iter().map(|it| Shape::plain(&it.ty))).collect();
+                    Op::Call(Call { function: function.clone(), arguments, guard, result: id, shape: shape.clone() })
+                }
+                (DeferredKind::Unnest, [array]) => {
+                    self.prepare(node, &array.expr, columns);
+                    let number = columns.add(
+                        "ordinality",
+                        Type::BigInt,
+                        Tags::new(),
+                        columns.fingerprint("ordinality", [&array.expr]),
+                    );
+                    Op::Unnest { array: array.expr.clone(), element: id, number, is_outer: false }
+                }
+                (DeferredKind::ProcessingTime, [time]) => Op::Compute(id, time.expr.clone()),
+                _ => continue,
+            };
+            node.ops.push(op);
+        }
+    }
+
+    /// Returns a column of `node` with this value.
+    pub fn compute(&self, node: &mut Node, value: &Typed, name: Option<&str>, columns: &mut Columns) -> Id {
+        self.prepare(node, &value.expr, columns);
+        node.compute(value.clone(), name, columns)
+    }
+
+    pub fn filter(&self, node: &mut Node, condition: Expr, columns: &mut Columns) {
+        self.prepare(node, &condition, columns);
+        node.filter(condition, columns);
+    }
+
+    /// Computes a condition, and arguments that must not fail unless it holds.
+    fn guarded(&self, node: &mut Node, inputs: &[Typed], columns: &mut Columns) -> (Option<Id>, Vec<Id>) {
+        let guard =
+            inputs.first().filter(|guard| guard.expr != TRUE).map(|guard| self.compute(node, guard, None, columns));
+        let arguments = inputs.iter().skip(1).cloned().map(|mut argument| {
+            if let Some(guard) = guard.filter(|_| argument.expr.can_fail()) {
+                argument.expr =
+                    Expr::Call(Operation::Case, vec![Expr::Column(guard), argument.expr, Expr::Constant(Value::Null)]);
+            }
+            self.compute(node, &argument, None, columns)
+        });
+        (guard, arguments.collect())
+    }
+
+    fn aggregate_call(
+        &self,
+        node: &mut Node,
+        call: &AggregateCall,
+        inputs: &[Typed],
+        columns: &mut Columns,
+    ) -> AggregateCall {
+        let mut compute = |input| self.compute(node, input, None, columns);
+        let filter = inputs.first().filter(|filter| filter.expr != TRUE).map(&mut compute);
+        AggregateCall { argument: inputs.get(1).map(compute), filter, ..call.clone() }
+    }
+
+    /// Computes the arguments of all aggregates, and returns their calls.
+    pub fn aggregate_calls(&self, node: &mut Node, columns: &mut Columns) -> Vec<(Id, AggregateCall)> {
+        let calls = self.deferred.iter().filter_map(|(id, Deferred { kind, inputs, .. })| match kind {
+            DeferredKind::Aggregate(call) => Some((*id, self.aggregate_call(node, call, inputs, columns))),
+            _ => None,
+        });
+        calls.collect()
+    }
+
+    /// Rewrites an expression to use only the keys and the aggregates of a group.
+    pub fn regroup(
+        &mut self,
+        expr: &mut Expr,
+        groups: &mut Groups,
+        span: Span,
+        columns: &mut Columns,
+    ) -> Result<(), SqlError> {
+        if let Some((_, id)) = groups.keys.iter().find(|(key, _)| key == expr && key.as_constant().is_none()) {
+            *expr = Expr::Column(*id);
+            return Ok(());
+        }
+        let id = match expr {
+            Expr::Constant(_) => return Ok(()),
+            Expr::Call(_, operands) => {
+                return operands.iter_mut().try_for_each(|it| self.regroup(it, groups, span, columns));
+            }
+            Expr::Column(id) => id,
+        };
+        match (groups.moved.get(id), self.deferred.get(id).cloned()) {
+            (Some(moved), _) => *id = *moved,
+            (None, Some(Deferred { kind: DeferredKind::Aggregate(_), .. })) => {}
+            (None, Some(mut call)) => {
+                call.inputs.iter_mut().try_for_each(|input| self.regroup(&mut input.expr, groups, span, columns))?;
+                let column = columns[*id].clone();
+                let moved = self.defer(&column.name, column.ty, column.tags, call, columns);
+                groups.moved.insert(std::mem::replace(id, moved), moved);
+            }
+            (None, None) if columns.determine(&groups.ids(), &[*id]) => groups.keys.push((Expr::Column(*id), *id)),
+            (None, None) => {
+                let (name, span) = self.mentions.get(id).map_or((&columns[*id].name, span), |it| (&it.value, it.span));
+                return Err(SqlError::at(
+                    span,
+                    format!("`{name}` must be in GROUP BY, or in an aggregate function such as max"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the operators for those of the columns that are calls with `OVER`.
+    pub fn add_over(&self, node: &mut Node, ids: &BTreeSet<Id>, columns: &mut Columns) {
+        let mut rest = Vec::from_iter(self.deferred.iter().filter(|(id, _)| ids.contains(id)));
+        // A row number comes last, where a filter can make it a top-N.
+        rest.sort_by_key(|(id, call)| (call.shared_window().is_some(), std::cmp::Reverse(**id)));
+        while let Some((id, first)) = rest.pop() {
+            let DeferredKind::Over { keys, order, .. } = &first.kind else { continue };
+            let skipped = keys + order.len();
+            let mut ids = first.inputs.iter().map(|input| self.compute(node, input, None, columns));
+            let keys = Vec::from_iter(ids.by_ref().take(*keys));
+            let order = order.iter().zip(ids).map(|(key, column)| SortKey { column, ..*key }).collect();
+            let Some(window) = first.shared_window() else {
+                node.add_keyed(keys, KeyedKind::Rank { order, number: *id, limit: None, can_wait: true }, first.span);
+                continue;
+            };
+            let sharing = rest.extract_if(.., |(_, other)| other.shared_window().as_ref() == Some(&window));
+            let calls = sharing
+                .chain([(id, first)])
+                .filter_map(|(id, call)| Some((*id, self.over_call(node, call, skipped, columns)?)));
+            let kind = KeyedKind::Over { order, calls: calls.collect() };
+            node.add_keyed(keys, kind, first.span);
+        }
+    }
+
+    fn over_call(&self, node: &mut Node, call: &Deferred, skipped: usize, columns: &mut Columns) -> Option<OverCall> {
+        let DeferredKind::Over { function, .. } = &call.kind else { return None };
+        let inputs = call.inputs.get(skipped..)?;
+        Some(match function {
+            OverFunction::RowNumber => OverCall::RowNumber,
+            OverFunction::Lag(offset) => {
+                let mut ids = inputs.iter().map(|input| self.compute(node, input, None, columns));
+                OverCall::Lag { column: ids.next()?, offset: *offset, default: ids.next() }
+            }
+            OverFunction::Aggregate(call, preceding) => {
+                OverCall::Aggregate { call: self.aggregate_call(node, call, inputs, columns), preceding: *preceding }
+            }
+        })
+    }
+}

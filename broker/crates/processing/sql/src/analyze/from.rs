@@ -1,0 +1,354 @@
+//! `FROM`, with its joins and `UNNEST`.
+
+use super::scope::{Clause, Frame};
+use super::{Entry, Names, Purpose, Relation, Role, refuse, span_of, start_of};
+use crate::bind::{self, Scope, Tags, Typed};
+use crate::columns::{Id, derived_tags, merged_tags};
+use crate::exprs::used;
+use crate::syntax::single;
+use crate::tree::{Clock, Core, Join, Method, Node, Op, Timing};
+use crate::{OPERATOR_COST, Place, Planner, SqlError};
+use sql_expr::{Expr, Operation, Type};
+use sql_plan::JoinKind;
+use sqlparser::ast::{self, Ident, JoinConstraint, JoinOperator, TableFactor, TableVersion};
+use sqlparser::tokenizer::Span;
+
+fn start(factor: &TableFactor, otherwise: Span) -> Span {
+    match factor {
+        TableFactor::Table { name, .. } => name.0.first().and_then(|it| it.as_ident()).map_or(otherwise, |it| it.span),
+        TableFactor::Derived { subquery, .. } => start_of(&subquery.body),
+        TableFactor::UNNEST { array_exprs, .. } => array_exprs.first().map_or(otherwise, span_of),
+        TableFactor::NestedJoin { table_with_joins, .. } => start(&table_with_joins.relation, otherwise),
+        TableFactor::MatchRecognize { table, .. } | TableFactor::Pivot { table, .. } => start(table, otherwise),
+        _ => otherwise,
+    }
+}
+
+/// Returns the kind of a join, and its constraint unless it is a cross join.
+fn join_kind(operator: &JoinOperator, span: Span) -> Result<(JoinKind, Option<&JoinConstraint>), SqlError> {
+    match operator {
+        JoinOperator::Join(on) | JoinOperator::Inner(on) => Ok((JoinKind::Inner, Some(on))),
+        JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => Ok((JoinKind::Left, Some(on))),
+        JoinOperator::Right(on) | JoinOperator::RightOuter(on) => Ok((JoinKind::Right, Some(on))),
+        JoinOperator::FullOuter(on) => Ok((JoinKind::Full, Some(on))),
+        JoinOperator::CrossJoin(JoinConstraint::None) => Ok((JoinKind::Inner, None)),
+        JoinOperator::AsOf { .. } => Err(SqlError::at(span, "ASOF JOIN is not supported; use FOR SYSTEM_TIME AS OF")),
+        _ => Err(SqlError::at(
+            span,
+            "only INNER, LEFT, RIGHT, FULL and CROSS JOIN are supported; for SEMI and ANTI, use [NOT] EXISTS",
+        )),
+    }
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn from(&mut self, from: &'a [ast::TableWithJoins], span: Span) -> Result<Relation, SqlError> {
+        let mut left = match (from.first().map(|first| &first.relation), self.request.place) {
+            (None | Some(TableFactor::UNNEST { .. }), Place::Attached { topic, .. }) => {
+                Some(self.topic(&Ident::with_span(span, topic))?)
+            }
+            _ => None,
+        };
+        for ast::TableWithJoins { relation, joins } in from {
+            let has_comma = left.is_some();
+            let mut joined = match left {
+                Some(left) => self.join(left, relation, JoinKind::Inner, None, start(relation, span))?,
+                None => self.factor(relation, false, start(relation, span))?,
+            };
+            for ast::Join { relation, global, join_operator } in joins {
+                let span = start(relation, span);
+                let (kind, constraint) = join_kind(join_operator, span)?;
+                // A comma binds less tightly than JOIN, which changes the results only of these two kinds.
+                let needs_parentheses = has_comma && matches!(kind, JoinKind::Right | JoinKind::Full);
+                refuse(
+                    span,
+                    &[
+                        (*global, "GLOBAL JOIN"),
+                        (needs_parentheses, "after a comma, RIGHT or FULL JOIN without parentheses"),
+                    ],
+                )?;
+                joined = self.join(joined, relation, kind, constraint, span)?;
+            }
+            left = Some(joined);
+        }
+        left.ok_or_else(|| SqlError::at(span, "this SELECT needs FROM and a topic"))
+    }
+
+    fn factor(&mut self, factor: &'a TableFactor, is_joined: bool, span: Span) -> Result<Relation, SqlError> {
+        let (mut relation, alias) = match factor {
+            TableFactor::Table {
+                name,
+                alias,
+                args,
+                with_hints,
+                version,
+                with_ordinality,
+                partitions,
+                json_path,
+                sample,
+                index_directives,
+                inheritance,
+            } => {
+                refuse(
+                    span,
+                    &[
+                        (version.is_some() && !is_joined, "FOR SYSTEM_TIME AS OF outside of the right side of a join"),
+                        (!with_hints.is_empty() || !index_directives.is_empty(), "a hint after a topic"),
+                        (*with_ordinality, "WITH ORDINALITY without UNNEST"),
+                        (!partitions.is_empty(), "PARTITION after a topic"),
+                        (json_path.is_some(), "a path after a topic"),
+                        (sample.is_some(), "TABLESAMPLE"),
+                        (inheritance.is_some(), "ONLY"),
+                    ],
+                )?;
+                let name = single(name)
+                    .ok_or_else(|| SqlError::at(span, "put the whole name of the topic in one pair of quotes"))?;
+                (if let Some(arguments) = args { self.windowed(name, arguments)? } else { self.named(name)? }, alias)
+            }
+            TableFactor::Derived { lateral, subquery, alias, sample } => {
+                refuse(span, &[(*lateral, "LATERAL with a subquery"), (sample.is_some(), "TABLESAMPLE")])?;
+                (self.query(subquery, Purpose::Subquery)?, alias)
+            }
+            TableFactor::NestedJoin { table_with_joins, alias } => {
+                (self.from(std::slice::from_ref(table_with_joins), span)?, alias)
+            }
+            TableFactor::UNNEST { .. } => {
+                return Err(SqlError::at(span, "UNNEST must follow a topic, as in FROM orders, UNNEST(items)"));
+            }
+            TableFactor::MatchRecognize { .. } => return Err(SqlError::unsupported(span, "MATCH_RECOGNIZE")),
+            TableFactor::Pivot { .. } | TableFactor::Unpivot { .. } => {
+                return Err(SqlError::unsupported(span, "PIVOT or UNPIVOT"));
+            }
+            _ => return Err(SqlError::unsupported(span, "a table function other than UNNEST and the windows")),
+        };
+        relation.names.rename(alias.as_ref())?;
+        Ok(relation)
+    }
+
+    fn join(
+        &mut self,
+        mut left: Relation,
+        factor: &'a TableFactor,
+        kind: JoinKind,
+        constraint: Option<&JoinConstraint>,
+        span: Span,
+    ) -> Result<Relation, SqlError> {
+        self.spend(OPERATOR_COST, 0, span)?;
+        if let TableFactor::UNNEST { alias, array_exprs, with_offset, with_ordinality, with_offset_alias: _ } = factor {
+            refuse(
+                span,
+                &[
+                    (*with_offset, "WITH OFFSET"),
+                    (matches!(kind, JoinKind::Right | JoinKind::Full), "RIGHT or FULL JOIN with UNNEST"),
+                ],
+            )?;
+            let [array] = array_exprs.as_slice() else {
+                return Err(SqlError::unsupported(span, "UNNEST of several arrays"));
+            };
+            self.unnest(&mut left, array, alias.as_ref(), *with_ordinality, kind == JoinKind::Left)?;
+            return self.filter_elements(left, kind, constraint, span);
+        }
+        self.refuse_if_attached(span, "a join")?;
+        // The right side cannot use the left one, but must not take its name for an undeclared field.
+        self.outer.push(left.names.clone());
+        let mut right = self.factor(factor, true, span)?;
+        self.outer.pop();
+        let mut tables = Vec::from_iter(right.names.entries.iter().filter_map(|entry| entry.table.as_ref()));
+        tables.dedup();
+        if let Some(table) = tables.into_iter().find(|table| left.names.has_table(&Ident::new(*table))) {
+            return Err(SqlError::at(span, format!("FROM has `{table}` twice; give one of them another name with AS")));
+        }
+        let method = self.method(&mut left, &right, factor, kind, span)?;
+        let mut join = Join::new([left.node, right.node], kind, method, span);
+        let mut frame = Frame::new(left.names.joined(&right.names));
+        let (mut later, mut merged) = (Vec::new(), Vec::new());
+        match constraint {
+            None => {}
+            Some(JoinConstraint::On(condition)) => later = self.on(&mut frame, &mut join, condition)?,
+            Some(JoinConstraint::Using(names)) => {
+                for name in names {
+                    let name = single(name).ok_or_else(|| SqlError::unsupported(span, "a name with a dot in USING"))?;
+                    merged.push(self.using(&mut join, [&mut left.names, &mut right.names], name)?);
+                }
+            }
+            Some(JoinConstraint::None) => return Err(SqlError::at(span, "this JOIN needs ON or USING")),
+            Some(JoinConstraint::Natural) => {
+                return Err(SqlError::at(span, "NATURAL JOIN is not supported; use USING"));
+            }
+            Some(JoinConstraint::UsingAlias(..)) => return Err(SqlError::unsupported(span, "an alias after USING")),
+        }
+        let [_, pads_left] = join.preserves();
+        let mut node = Node::new(Core::Join(Box::new(join)));
+        later.into_iter().for_each(|condition| frame.filter(&mut node, condition, &mut self.columns));
+        let entries = merged.into_iter().map(|(name, value)| {
+            Entry::new(&name, node.compute(value, Some(&name), &mut self.columns), Role::Plain, span)
+        });
+        let names = Names { entries: entries.collect(), record: left.names.record.filter(|_| !pads_left) };
+        Ok(Relation { node, names: names.joined(&left.names).joined(&right.names), ..Relation::default() })
+    }
+
+    fn method(
+        &mut self,
+        left: &mut Relation,
+        right: &Relation,
+        factor: &TableFactor,
+        kind: JoinKind,
+        span: Span,
+    ) -> Result<Method, SqlError> {
+        let TableFactor::Table { version: Some(version), .. } = factor else { return Ok(Method::Regular) };
+        let TableVersion::ForSystemTimeAsOf(time) = version else {
+            return Err(SqlError::unsupported(span, "a version other than FOR SYSTEM_TIME AS OF"));
+        };
+        refuse(
+            span,
+            &[(matches!(kind, JoinKind::Right | JoinKind::Full), "RIGHT or FULL JOIN with FOR SYSTEM_TIME AS OF")],
+        )?;
+        if super::windows::call_of(time, &["PROCTIME"])?.is_some_and(|call| call.arguments.is_empty()) {
+            return Ok(Method::LookUp);
+        }
+        let mut frame = Frame::new(left.names.clone());
+        let value = self.bind(&mut frame, Clause::On, time)?;
+        match value.expr {
+            Expr::Column(id) if self.columns[id].is_processing_time => return Ok(Method::LookUp),
+            Expr::Constant(_) => {
+                return Err(SqlError::at(span_of(time), "AS OF needs a time of the left side, or PROCTIME()"));
+            }
+            _ => frame.prepare(&mut left.node, &value.expr, &mut self.columns),
+        }
+        let clock = Clock { time: self.time_column(&mut left.node, value, span_of(time))?, timing: Timing::default() };
+        Ok(Method::Temporal { clock, version: right.names.first("_timestamp") })
+    }
+
+    /// Applies `ON`, and returns the conditions that must follow the join because a plugin needs both sides.
+    fn on(&mut self, frame: &mut Frame<'a>, join: &mut Join, written: &ast::Expr) -> Result<Vec<Expr>, SqlError> {
+        let mut later = Vec::new();
+        for written in crate::syntax::conjuncts(written) {
+            for condition in self.conditions(frame, Clause::On, written)? {
+                let mut calls =
+                    used(&condition).into_iter().filter(|id| frame.deferred.contains_key(id)).map(Expr::Column);
+                let is_prepared = calls.all(|call| {
+                    let side = [&mut join.left, &mut join.right]
+                        .into_iter()
+                        .find(|it| frame.can_prepare(it, &call, &self.columns));
+                    side.map(|side| frame.prepare(side, &call, &mut self.columns)).is_some()
+                });
+                let feature = "in an outer join, a function plugin with arguments from both sides";
+                refuse(span_of(written), &[(!is_prepared && join.kind != JoinKind::Inner, feature)])?;
+                if is_prepared { join.add_condition(condition, &self.columns) } else { later.push(condition) }
+            }
+        }
+        Ok(later)
+    }
+
+    /// Applies one name of `USING`, and returns the column that replaces the two.
+    fn using(&mut self, join: &mut Join, sides: [&mut Names; 2], name: &Ident) -> Result<(String, Typed), SqlError> {
+        self.spend(1, 0, name.span)?;
+        let (mut values, mut declared) = (Vec::new(), None);
+        for names in sides {
+            values
+                .push(self.resolver(&mut Frame::new(names.clone()), Clause::On).column(std::slice::from_ref(name))?.0);
+            if let Some(found) = names.find(None, name)? {
+                let replaced =
+                    names.entries.iter_mut().filter(|entry| entry.id == found.id && entry.name == found.name);
+                replaced.for_each(|entry| entry.role = Role::Replaced);
+                declared.get_or_insert(found.name);
+            }
+        }
+        join.add_condition(self.call("=", values.clone(), name.span)?.expr, &self.columns);
+        let values = self.unified(values).map_err(|message| SqlError::at(name.span, message))?;
+        let value = match (join.kind, values.as_slice()) {
+            (JoinKind::Full, [left, right]) => {
+                let expr = Expr::Call(Operation::Coalesce, vec![left.expr.clone(), right.expr.clone()]);
+                Typed { expr, ty: left.ty.clone(), tags: merged_tags([&left.tags, &right.tags]) }
+            }
+            (JoinKind::Right, [.., value]) | (_, [value, ..]) => value.clone(),
+            (_, []) => return Err(SqlError::at(name.span, "USING needs a column on each side")),
+        };
+        Ok((declared.unwrap_or(name.value.clone()), value))
+    }
+
+    /// Returns the argument of `UNNEST` as an array, and the type of its elements.
+    pub(super) fn array(&self, value: Typed, span: Span) -> Result<(Typed, Type), SqlError> {
+        self.refuse_in_view(span, "UNNEST")?;
+        let array = match value.ty.clone() {
+            Type::Array(element) => Ok((value, *element)),
+            Type::Map(of) => {
+                let entry = Type::Row(vec![("key".to_owned(), Type::Text), ("value".to_owned(), *of)]);
+                Ok((Typed { tags: derived_tags([&value.tags]), ..value }, entry))
+            }
+            Type::Any | Type::Json => {
+                bind::cast(value, &Type::array(Type::Any), self.zone()).map(|array| (array, Type::Any))
+            }
+            other => Err(format!("UNNEST needs an array or a map, not {other}")),
+        };
+        array.map_err(|message| SqlError::at(span, message))
+    }
+
+    fn unnest(
+        &mut self,
+        left: &mut Relation,
+        array: &ast::Expr,
+        alias: Option<&ast::TableAlias>,
+        is_numbered: bool,
+        is_outer: bool,
+    ) -> Result<(), SqlError> {
+        let (span, mut frame) = (span_of(array), Frame::new(left.names.clone()));
+        let value = self.bind(&mut frame, Clause::From, array)?;
+        let (Typed { expr: array, tags, .. }, ty) = self.array(value, span)?;
+        frame.prepare(&mut left.node, &array, &mut self.columns);
+        let name = alias.map_or("unnest", |alias| &alias.name.value);
+        let element = self.columns.add(name, ty, tags, self.columns.fingerprint("unnest", [&array]));
+        let number =
+            self.columns.add("ordinality", Type::BigInt, Tags::new(), self.columns.fingerprint("ordinality", [&array]));
+        left.node.ops.push(Op::Unnest { array, element, number, is_outer });
+
+        // The fields of a row become columns, unless the alias has one name for the whole of it.
+        let is_whole = alias.is_some_and(|alias| alias.columns.len() == 1 + usize::from(is_numbered));
+        let fields = if is_whole { Vec::new() } else { self.fields_of(&mut left.node, element) };
+        let mut names = Names::default();
+        names.entries.push(Entry::new(name, element, if fields.is_empty() { Role::Plain } else { Role::Pseudo }, span));
+        let further = fields.into_iter().chain(is_numbered.then_some(number));
+        names.entries.extend(further.map(|id| Entry::new(&self.columns[id].name, id, Role::Plain, span)));
+        names.rename(alias)?;
+        left.names = left.names.joined(&names);
+        Ok(())
+    }
+
+    /// Adds a column for each field, if `row` is a row.
+    pub(crate) fn fields_of(&mut self, node: &mut Node, row: Id) -> Vec<Id> {
+        let Typed { expr, ty: Type::Row(fields), tags: all } = self.columns.typed(row) else { return Vec::new() };
+        let columns = fields.into_iter().enumerate().map(|(at, (name, ty))| {
+            let mut tags = Tags::new();
+            for (path, names) in all.iter().filter(|(path, _)| path.first().is_none_or(|first| *first == name)) {
+                tags.entry(path.iter().skip(1).cloned().collect()).or_default().extend(names.iter().cloned());
+            }
+            let expr = Expr::Call(Operation::Field(at), vec![expr.clone()]);
+            node.compute(Typed { expr, ty, tags }, Some(&name), &mut self.columns)
+        });
+        columns.collect()
+    }
+
+    /// Applies the `ON` that follows `UNNEST`.
+    fn filter_elements(
+        &mut self,
+        mut rows: Relation,
+        kind: JoinKind,
+        constraint: Option<&JoinConstraint>,
+        span: Span,
+    ) -> Result<Relation, SqlError> {
+        let mut frame = Frame::new(rows.names.clone());
+        let conditions = match constraint {
+            None | Some(JoinConstraint::None) => Vec::new(),
+            Some(JoinConstraint::On(condition)) => self.conditions(&mut frame, Clause::On, condition)?,
+            Some(_) => return Err(SqlError::unsupported(span, "USING or NATURAL with UNNEST")),
+        };
+        refuse(
+            span,
+            &[(
+                kind == JoinKind::Left && !conditions.is_empty(),
+                "LEFT JOIN UNNEST with another condition than ON TRUE",
+            )],
+        )?;
+        conditions.into_iter().for_each(|condition| frame.filter(&mut rows.node, condition, &mut self.columns));
+        Ok(rows)
+    }
+}

@@ -1,0 +1,215 @@
+//! The list after `SELECT`, and the references to it in `GROUP BY` and `ORDER BY`.
+
+use super::scope::{Clause, Frame};
+use super::{Entry, Relation, Role, refuse, span_of};
+use crate::bind::Typed;
+use crate::syntax::{means, single};
+use crate::{Planner, SqlError};
+use sql_plan::SortKey;
+use sqlparser::ast::{self, ExcludeSelectItem, Ident, OrderBySort, SelectItem, SelectItemQualifiedWildcardKind};
+use sqlparser::tokenizer::Span;
+
+/// A result of `SELECT` that is not computed yet.
+pub(super) struct Item {
+    pub name: String,
+    pub value: Typed,
+    pub role: Role,
+    pub span: Span,
+    is_from_star: bool,
+}
+
+/// Returns the direction of a key, without its column. Nulls count as the largest values.
+pub(super) fn sort_key(key: &ast::OrderByExpr) -> Result<SortKey, SqlError> {
+    let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = key;
+    refuse(
+        span_of(expr),
+        &[(with_fill.is_some(), "WITH FILL"), (matches!(sort, Some(OrderBySort::Using(_))), "USING")],
+    )?;
+    let is_descending = matches!(sort, Some(OrderBySort::Desc));
+    Ok(SortKey { column: 0, is_descending, nulls_first: nulls_first.unwrap_or(is_descending) })
+}
+
+/// Returns the name of a result without `AS`, if its expression suggests one.
+fn implied_name(expr: &ast::Expr, frame: &Frame) -> Option<String> {
+    let declared =
+        |table, name: &Ident| frame.names.find(table, name).ok().flatten().map_or(name.value.clone(), |it| it.name);
+    match expr {
+        ast::Expr::Identifier(name) => Some(declared(None, name)),
+        ast::Expr::CompoundIdentifier(path) => match path.as_slice() {
+            [table, name] => Some(declared(Some(table), name)),
+            _ => Some(path.last()?.value.clone()),
+        },
+        ast::Expr::CompoundFieldAccess { root, access_chain } => {
+            let field = access_chain.iter().rev().find_map(|access| match access {
+                ast::AccessExpr::Dot(ast::Expr::Identifier(field)) => Some(field.value.clone()),
+                _ => None,
+            });
+            field.or_else(|| implied_name(root, frame))
+        }
+        ast::Expr::Nested(expr) | ast::Expr::Cast { expr, .. } => implied_name(expr, frame),
+        ast::Expr::Function(function) => Some(single(&function.name)?.value.to_lowercase()),
+        _ => None,
+    }
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn items(
+        &mut self,
+        frame: &mut Frame<'a>,
+        list: &[SelectItem],
+        span: Span,
+    ) -> Result<Vec<Item>, SqlError> {
+        let mut items = Vec::new();
+        for (number, item) in (1..).zip(list) {
+            match item {
+                SelectItem::UnnamedExpr(expr) => {
+                    let value = self.bind(frame, Clause::Select, expr)?;
+                    let name = implied_name(expr, frame).unwrap_or(format!("column_{number}"));
+                    items.push(Item { name, value, role: Role::Plain, span: span_of(expr), is_from_star: false });
+                }
+                SelectItem::ExprWithAlias { expr, alias } => {
+                    let (name, value) = (alias.value.clone(), self.bind(frame, Clause::Select, expr)?);
+                    frame.aliases.push((name.clone(), value.clone()));
+                    items.push(Item { name, value, role: Role::Aliased, span: alias.span, is_from_star: false });
+                }
+                SelectItem::Wildcard(options) => items.extend(self.star(frame, None, options)?),
+                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(table), options)
+                    if single(table).is_some() =>
+                {
+                    items.extend(self.star(frame, single(table), options)?);
+                }
+                SelectItem::QualifiedWildcard(_, options) => {
+                    return Err(SqlError::unsupported(options.wildcard_token.0.span, "`*` for the fields of a column"));
+                }
+                SelectItem::ExprWithAliases { .. } => return Err(SqlError::unsupported(span, "a list after AS")),
+            }
+        }
+        // A named result takes the place of the column of `*` with its name.
+        for (name, _) in &frame.aliases {
+            let is_replaced = |item: &Item| item.is_from_star && item.name == *name;
+            let named = items.iter().position(|item| item.role == Role::Aliased && item.name == *name);
+            if let Some((replaced, named)) = items.iter().position(is_replaced).zip(named) {
+                items.swap(replaced.min(named), named);
+                items.retain(|item| !is_replaced(item));
+            }
+        }
+        if items.is_empty() { Err(SqlError::at(span, "SELECT has no columns left")) } else { Ok(items) }
+    }
+
+    fn item(&self, entry: &Entry, span: Span) -> Item {
+        let role = if entry.is_undeclared() || entry.role == Role::Declared { entry.role.clone() } else { Role::Plain };
+        Item { name: entry.name.clone(), value: self.columns.typed(entry.id), role, span, is_from_star: true }
+    }
+
+    fn star(
+        &mut self,
+        frame: &Frame,
+        table: Option<&Ident>,
+        options: &ast::WildcardAdditionalOptions,
+    ) -> Result<Vec<Item>, SqlError> {
+        let ast::WildcardAdditionalOptions {
+            wildcard_token,
+            opt_ilike,
+            opt_exclude,
+            opt_except,
+            opt_replace,
+            opt_rename,
+            opt_alias,
+        } = options;
+        let span = wildcard_token.0.span;
+        refuse(
+            span,
+            &[(opt_ilike.is_some(), "* ILIKE"), (opt_rename.is_some(), "* RENAME"), (opt_alias.is_some(), "* AS")],
+        )?;
+        if opt_replace.is_some() {
+            return Err(SqlError::at(
+                span,
+                "* REPLACE is not supported; `*, … AS name` replaces the column of that name",
+            ));
+        }
+        if let Some(table) = table.filter(|table| !frame.names.has_table(table)) {
+            let is_column = frame.names.find(None, table)?.is_some();
+            refuse(table.span, &[(is_column, "`*` for the fields of a column")])?;
+            return Err(frame.names.unknown_table(table));
+        }
+        let excluded = match opt_exclude {
+            None => &[],
+            Some(ExcludeSelectItem::Single(name)) => std::slice::from_ref(name),
+            Some(ExcludeSelectItem::Multiple(names)) => names.as_slice(),
+        };
+        let excepted = opt_except.iter().flat_map(|it| [&it.first_element].into_iter().chain(&it.additional_elements));
+        let mut items =
+            Vec::from_iter(frame.names.of(table).filter(|it| it.role != Role::Pseudo).map(|it| self.item(it, span)));
+        self.spend(1, items.len() * 10, span)?;
+        for name in excepted.map(Some).chain(excluded.iter().map(single)) {
+            let name = name.ok_or_else(|| SqlError::unsupported(span, "a name with a dot in EXCLUDE"))?;
+            self.spend(1, 0, name.span)?;
+            let is_exact = items.iter().any(|item| item.name == name.value);
+            let is_meant = |item: &mut Item| if is_exact { item.name == name.value } else { means(name, &item.name) };
+            let mut removed = Vec::from_iter(items.extract_if(.., is_meant).map(|item| item.name));
+            if removed.is_empty() && items.iter().all(|item| item.name != super::names::ANY_FIELD) {
+                return Err(frame.names.unknown_column(table, name));
+            }
+            removed.push(name.value.clone());
+            removed.dedup();
+            for item in &mut items {
+                if let Role::Undeclared(except) = &mut item.role {
+                    except.extend_from_slice(&removed);
+                }
+            }
+        }
+        Ok(items)
+    }
+
+    /// Binds a key of `GROUP BY` or `ORDER BY`, which can also be the name or the number of an item.
+    pub(super) fn key(
+        &mut self,
+        frame: &mut Frame<'a>,
+        items: &[Item],
+        clause: Clause,
+        key: &ast::Expr,
+    ) -> Result<Typed, SqlError> {
+        let item =
+            match key {
+                ast::Expr::Value(ast::ValueWithSpan { value, span }) => {
+                    let mut numbered = items.iter().take_while(|item| !matches!(item.role, Role::Undeclared(_)));
+                    let item =
+                        value.to_string().parse::<usize>().ok().and_then(|number| numbered.nth(number.checked_sub(1)?));
+                    Some(item.ok_or_else(|| {
+                        SqlError::at(*span, format!("{value} is not the number of a column of SELECT"))
+                    })?)
+                }
+                ast::Expr::Identifier(name)
+                    if clause != Clause::GroupBy || !matches!(frame.names.find(None, name), Ok(Some(_))) =>
+                {
+                    let is_exact = items.iter().any(|item| item.name == name.value);
+                    let mut named =
+                        items.iter().filter(|it| if is_exact { it.name == name.value } else { means(name, &it.name) });
+                    let first = named.next();
+                    if first.is_some_and(|first| named.any(|other| other.value.expr != first.value.expr)) {
+                        return Err(SqlError::at(
+                            name.span,
+                            format!("SELECT has several columns `{}`; use a number", name.value),
+                        ));
+                    }
+                    first
+                }
+                _ => None,
+            };
+        let Some(item) = item else { return self.bind(frame, clause, key) };
+        self.spend(1, item.value.expr.size(), span_of(key))?;
+        Ok(item.value.clone())
+    }
+
+    /// Binds the `ORDER BY` that follows a union or parentheses.
+    pub(super) fn sorted(&mut self, mut relation: Relation, order: &[ast::OrderByExpr]) -> Result<Relation, SqlError> {
+        let items = Vec::from_iter(relation.names.visible().map(|entry| self.item(entry, entry.span)));
+        let mut frame = Frame::new(relation.names.clone());
+        for key in order {
+            let value = self.key(&mut frame, &items, Clause::From, &key.expr)?;
+            let column = frame.compute(&mut relation.node, &value, None, &mut self.columns);
+            relation.order.push(SortKey { column, ..sort_key(key)? });
+        }
+        Ok(relation)
+    }
+}

@@ -1,0 +1,161 @@
+//! The names of a relation's columns, and how a written name finds its column.
+
+use crate::SqlError;
+use crate::columns::Id;
+use crate::error::suggestion;
+use crate::syntax::means;
+use sqlparser::ast::{Ident, TableAlias, TableAliasColumnDef};
+use sqlparser::tokenizer::Span;
+
+/// The names of the parts of a record.
+pub(super) const PSEUDO_COLUMNS: [&str; 6] = ["_key", "_value", "_headers", "_timestamp", "_partition", "_offset"];
+
+/// The name of an entry for undeclared fields that the query can name.
+pub(super) const ANY_FIELD: &str = "*";
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Names {
+    pub entries: Vec<Entry>,
+    /// The bytes of the value of a scan that each row is from. That scan can read the caller.
+    pub record: Option<Id>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    /// The name of its relation in `FROM`.
+    pub table: Option<String>,
+    pub name: String,
+    pub id: Id,
+    pub role: Role,
+    pub span: Span,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Role {
+    Plain,
+    /// It is a column of a topic, and only `*` has selected it.
+    Declared,
+    /// The last `SELECT` has named it with `AS`.
+    Aliased,
+    /// It is not in `*`, and another column with its name hides it.
+    Pseudo,
+    /// `USING` has replaced it, so it needs the name of its relation.
+    Replaced,
+    /// It stands for the undeclared fields of the JSON object in its column, except these.
+    Undeclared(Vec<String>),
+}
+
+impl Entry {
+    pub fn new(name: &str, id: Id, role: Role, span: Span) -> Self {
+        Self { table: None, name: name.to_owned(), id, role, span }
+    }
+
+    pub fn is_undeclared(&self) -> bool {
+        matches!(self.role, Role::Undeclared(_))
+    }
+}
+
+impl Names {
+    pub fn joined(&self, other: &Self) -> Self {
+        Self { entries: [self.entries.as_slice(), &other.entries].concat(), record: self.record }
+    }
+
+    /// Returns the entries of one relation, or of all.
+    pub fn of<'a>(&'a self, table: Option<&'a Ident>) -> impl Iterator<Item = &'a Entry> {
+        self.entries.iter().filter(move |entry| match table {
+            Some(table) => entry.table.as_ref().is_some_and(|name| means(table, name)),
+            None => entry.role != Role::Replaced,
+        })
+    }
+
+    /// Returns the entries of `*`.
+    pub fn visible(&self) -> impl Iterator<Item = &Entry> {
+        self.of(None).filter(|entry| entry.role != Role::Pseudo)
+    }
+
+    pub fn has_table(&self, table: &Ident) -> bool {
+        self.of(Some(table)).next().is_some()
+    }
+
+    /// Returns the first column with exactly this name.
+    pub fn first(&self, name: &str) -> Option<Id> {
+        self.of(None).find(|entry| entry.name == name).map(|entry| entry.id)
+    }
+
+    /// Returns the column with this name, unless it is undeclared.
+    pub fn find(&self, table: Option<&Ident>, name: &Ident) -> Result<Option<Entry>, SqlError> {
+        let matches = Vec::from_iter(self.of(table).filter(|entry| !entry.is_undeclared() && means(name, &entry.name)));
+        let distance = |entry: &Entry| (entry.name != name.value, entry.role == Role::Pseudo);
+        let Some(best) = matches.iter().copied().min_by_key(|entry| distance(entry)) else { return Ok(None) };
+        let is_rival =
+            |other: &&&Entry| other.id != best.id && (distance(other) == distance(best) || other.table != best.table);
+        let Some(rival) = matches.iter().find(is_rival) else { return Ok(Some(best.clone())) };
+        let advice = match (&best.table, &rival.table) {
+            (Some(one), Some(other)) if one != other => {
+                format!("write `{one}.{}` or `{other}.{}`", best.name, rival.name)
+            }
+            _ if best.name != rival.name => format!("write `{}` or `{}`", best.name, rival.name),
+            _ => "give one of the columns another name with AS".to_owned(),
+        };
+        Err(SqlError::at(name.span, format!("the column `{}` is ambiguous; {advice}", name.value)))
+    }
+
+    /// Returns the objects that can have an undeclared field with this name.
+    pub fn objects(&self, table: Option<&Ident>, name: &Ident) -> Vec<Entry> {
+        let can_have = |entry: &&Entry| {
+            entry.name == ANY_FIELD && matches!(&entry.role, Role::Undeclared(except) if !except.contains(&name.value))
+        };
+        self.of(table).filter(can_have).filter(|_| !PSEUDO_COLUMNS.contains(&name.value.as_str())).cloned().collect()
+    }
+
+    pub fn unknown_column(&self, table: Option<&Ident>, name: &Ident) -> SqlError {
+        let mut advice = suggestion(&name.value, self.of(table).map(|entry| entry.name.as_str()));
+        if advice.is_empty() {
+            let visible = self.of(table).filter(|entry| entry.role != Role::Pseudo && !entry.is_undeclared());
+            let names = Vec::from_iter(visible.map(|entry| entry.name.as_str()));
+            advice = match name.value.as_str() {
+                "window_start" | "window_end" | "window_time" => {
+                    "; it needs a window in FROM, such as TUMBLE".to_owned()
+                }
+                _ if name.quote_style == Some('"') => "; a text needs single quotes".to_owned(),
+                _ if names.is_empty() => String::new(),
+                _ => format!("; the columns are {}", names.join(", ")),
+            };
+        }
+        let owner = table.map_or_else(|| "there is".to_owned(), |table| format!("`{}` has", table.value));
+        SqlError::at(name.span, format!("{owner} no column `{}`{advice}", name.value))
+    }
+
+    pub fn unknown_table(&self, name: &Ident) -> SqlError {
+        let known =
+            self.entries.iter().flat_map(|entry| entry.table.as_deref().into_iter().chain([entry.name.as_str()]));
+        SqlError::at(
+            name.span,
+            format!("nothing in FROM has the name `{}`{}", name.value, suggestion(&name.value, known)),
+        )
+    }
+
+    pub fn set_table(&mut self, table: &str) {
+        self.entries.retain(|entry| entry.role != Role::Replaced);
+        self.entries.iter_mut().for_each(|entry| entry.table = Some(table.to_owned()));
+    }
+
+    /// Applies `AS name (columns)`.
+    pub fn rename(&mut self, alias: Option<&TableAlias>) -> Result<(), SqlError> {
+        let Some(TableAlias { name, columns, at, explicit: _ }) = alias else { return Ok(()) };
+        super::refuse(name.span, &[(at.is_some(), "AT after an alias")])?;
+        self.set_table(&name.value);
+        let mut entries = self.entries.iter_mut().filter(|entry| entry.role != Role::Pseudo);
+        for TableAliasColumnDef { name, data_type } in columns {
+            super::refuse(name.span, &[(data_type.is_some(), "a type in an alias")])?;
+            let Some(entry) = entries.next().filter(|entry| !entry.is_undeclared()) else {
+                return Err(SqlError::at(
+                    name.span,
+                    format!("no declared column is left for the name `{}`", name.value),
+                ));
+            };
+            (entry.name, entry.role) = (name.value.clone(), Role::Plain);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,250 @@
+//! Tells the binder of expressions what the names in one clause mean.
+
+use super::deferred::Deferred;
+use super::{Entry, Names, span_of};
+use crate::bind::{self, Scope, Tags, Typed};
+use crate::columns::{Id, Window};
+use crate::syntax::means;
+use crate::{Place, Planner, SqlError, Stage};
+use sql_expr::{Expr, Operation, Type};
+use sql_plan::RecordPart;
+use sqlparser::ast::{self, Ident};
+use sqlparser::tokenizer::Span;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// What the clauses of one `SELECT` share.
+#[derive(Default)]
+pub(super) struct Frame<'a> {
+    pub names: Names,
+    /// The results that `AS` names.
+    pub aliases: Vec<(String, Typed)>,
+    pub named_windows: &'a [ast::NamedWindowDefinition],
+    /// The window in `GROUP BY`, with the name and the arguments of its function.
+    pub group_window: Option<(Rc<Window>, String, Vec<Expr>)>,
+    pub deferred: BTreeMap<Id, Deferred>,
+    /// Where each column is first written outside of an aggregate.
+    pub mentions: BTreeMap<Id, Ident>,
+    /// Whether `WHERE` can use the columns of the query around it.
+    pub is_correlated: bool,
+}
+
+impl Frame<'_> {
+    pub fn new(names: Names) -> Self {
+        Self { names, ..Self::default() }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Clause {
+    From,
+    On,
+    Where,
+    GroupBy,
+    Having,
+    Select,
+    /// `QUALIFY` or `ORDER BY`
+    AfterSelect,
+    InAggregate,
+    InOver,
+}
+
+pub(super) struct Resolver<'p, 'a> {
+    pub planner: &'p mut Planner<'a>,
+    pub frame: &'p mut Frame<'a>,
+    pub clause: Clause,
+    /// Whether the results of `SELECT` are visible by their names.
+    pub sees_aliases: bool,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn resolver<'p>(&'p mut self, frame: &'p mut Frame<'a>, clause: Clause) -> Resolver<'p, 'a> {
+        let sees_aliases = matches!(clause, Clause::Having | Clause::AfterSelect);
+        Resolver { planner: self, frame, clause, sees_aliases }
+    }
+
+    pub(super) fn bind(&mut self, frame: &mut Frame<'a>, clause: Clause, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        let bound = bind::bind(expr, &mut self.resolver(frame, clause))?;
+        self.spend(1, bound.expr.size(), span_of(expr))?;
+        Ok(bound)
+    }
+
+    pub(super) fn condition(
+        &mut self,
+        frame: &mut Frame<'a>,
+        clause: Clause,
+        expr: &ast::Expr,
+    ) -> Result<Expr, SqlError> {
+        let bound = bind::bind_as(expr, &Type::Boolean, &mut self.resolver(frame, clause))?.expr;
+        self.spend(bound.clone().conjuncts().len(), bound.size(), span_of(expr))?;
+        Ok(bound)
+    }
+
+    /// Returns the operands of `AND` in a condition.
+    pub(super) fn conditions(
+        &mut self,
+        frame: &mut Frame<'a>,
+        clause: Clause,
+        expr: &ast::Expr,
+    ) -> Result<Vec<Expr>, SqlError> {
+        let mut conditions = self.condition(frame, clause, expr)?.conjuncts();
+        conditions.retain(|condition| *condition != crate::exprs::TRUE);
+        Ok(conditions)
+    }
+}
+
+/// What a name stands for, and how many of its identifiers that takes.
+enum Found {
+    Column(Id, usize),
+    /// An undeclared field of these objects.
+    Field(Vec<Entry>, usize),
+}
+
+/// Looks for a name that begins with a relation or with a declared column.
+fn find_declared(names: &Names, first: &Ident, second: Option<&Ident>) -> Result<Option<Found>, SqlError> {
+    let Some(name) = second.filter(|_| names.has_table(first)) else {
+        return Ok(names.find(None, first)?.map(|entry| Found::Column(entry.id, 1)));
+    };
+    match (names.find(Some(first), name)?, names.objects(Some(first), name)) {
+        (Some(entry), _) => Ok(Some(Found::Column(entry.id, 2))),
+        (None, objects) if !objects.is_empty() => Ok(Some(Found::Field(objects, 2))),
+        _ => find_declared(names, first, None)?.map(Some).ok_or_else(|| names.unknown_column(Some(first), name)),
+    }
+}
+
+impl Resolver<'_, '_> {
+    /// Looks in the queries around this one. An undeclared field of this one hides their columns, but not their
+    /// relations.
+    fn find_outside(
+        &self,
+        first: &Ident,
+        second: Option<&Ident>,
+        can_be_field: bool,
+    ) -> Result<Option<Found>, SqlError> {
+        for (depth, names) in self.planner.outer.iter().rev().enumerate() {
+            if can_be_field && !(second.is_some() && names.has_table(first)) {
+                continue;
+            }
+            let Some(found) = find_declared(names, first, second)? else { continue };
+            if depth == 0 && self.frame.is_correlated && self.clause == Clause::Where {
+                return Ok(Some(found));
+            }
+            let rule = "which only the WHERE directly within EXISTS or IN can use";
+            return Err(SqlError::at(first.span, format!("`{}` belongs to an outer query, {rule}", first.value)));
+        }
+        Ok(None)
+    }
+
+    fn known_column(&mut self, id: Id, name: &Ident) -> Result<Typed, SqlError> {
+        if let Place::Attached { stage: Stage::Produce | Stage::Fetch, .. } = self.planner.request.place
+            && let Some((_, RecordPart::Offset | RecordPart::Partition)) = self.planner.columns[id].source
+        {
+            return Err(SqlError::at(name.span, format!("a plugin knows `{}` only at the follow stage", name.value)));
+        }
+        if matches!(self.clause, Clause::Select | Clause::Having | Clause::AfterSelect | Clause::InOver) {
+            self.frame.mentions.entry(id).or_insert_with(|| name.clone());
+        }
+        Ok(self.planner.columns.typed(id))
+    }
+
+    fn undeclared_field(&mut self, objects: &[Entry], name: &Ident) -> Result<Typed, SqlError> {
+        let mut values = Vec::new();
+        for object in objects {
+            let id = self.planner.field(object.id, &name.value);
+            values.push(self.known_column(id, name)?.expr);
+        }
+        let expr = match <[Expr; 1]>::try_from(values) {
+            Ok([only]) => only,
+            Err(several) => {
+                let (field, table) =
+                    (&name.value, objects.iter().find_map(|it| it.table.as_deref()).unwrap_or("topic"));
+                let problem = format!("`{field}` can be a field of several topics without declared columns");
+                let advice = format!("name its topic, as in `{table}.{field}`");
+                if self.clause == Clause::On {
+                    return Err(SqlError::at(name.span, format!("{problem}; {advice}")));
+                }
+                self.planner.warn(name.span, format!("{problem}, so it is from the first that has it; {advice}"));
+                Expr::Call(Operation::Coalesce, several)
+            }
+        };
+        Ok(Typed { expr, ty: Type::Any, tags: Tags::new() })
+    }
+
+    /// Returns the bytes of `_key` or `_value`, which need not be text.
+    fn bytes_of(&mut self, expr: &ast::Expr) -> Result<Option<Typed>, SqlError> {
+        if !matches!(expr, ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_)) {
+            return Ok(None);
+        }
+        let Expr::Column(id) = bind::bind(expr, self)?.expr else { return Ok(None) };
+        let has_record =
+            self.frame.names.entries.iter().any(|entry| entry.id == id && entry.role == super::Role::Pseudo);
+        Ok(self.planner.columns[id].bytes.filter(|_| has_record).map(|bytes| self.planner.columns.typed(bytes)))
+    }
+}
+
+impl Scope for Resolver<'_, '_> {
+    fn intercept(&mut self, expr: &ast::Expr, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
+        self.planner.spend(0, 1, Span::empty())?;
+        match expr {
+            ast::Expr::Function(function) => self.function(function, guard),
+            ast::Expr::Cast { expr, data_type, format: None, kind: _ }
+                if bind::data_type(data_type) == Ok(Type::Bytes) =>
+            {
+                self.bytes_of(expr)
+            }
+            ast::Expr::Subquery(query) => Err(SqlError::at(
+                super::start_of(&query.body),
+                "a subquery as a value is not supported; join it in FROM",
+            )),
+            ast::Expr::Exists { subquery, .. } | ast::Expr::In { target: ast::InTarget::Subquery(subquery), .. } => {
+                let message = "EXISTS and IN (SELECT …) are supported only as conditions of WHERE that AND combines";
+                Err(SqlError::at(super::start_of(&subquery.body), message))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn column(&mut self, path: &[Ident]) -> Result<(Typed, usize), SqlError> {
+        let first = path.first().ok_or_else(|| SqlError::at(Span::empty(), "a name is missing"))?;
+        let (second, objects) = (path.get(1), self.frame.names.objects(None, first));
+        let declared = find_declared(&self.frame.names, first, second)?;
+        let alias = self.frame.aliases.iter().find(|(name, _)| declared.is_none() && means(first, name));
+        if let Some((name, value)) = alias {
+            self.planner.spend(0, value.expr.size(), first.span)?;
+            if self.sees_aliases {
+                return Ok((value.clone(), 1));
+            }
+            let is_from_field = self.frame.inputs(&value.expr).iter().any(|id| self.planner.columns[*id].name == *name);
+            let advice = "repeat its expression, or use a subquery";
+            if objects.is_empty() && self.planner.outer.is_empty() {
+                return Err(SqlError::at(
+                    first.span,
+                    format!("`{name}` is a result of SELECT, and not known here; {advice}"),
+                ));
+            } else if !objects.is_empty() && !is_from_field {
+                self.planner.warn(
+                    first.span,
+                    format!("`{name}` is a field of the record here; for the result of SELECT, {advice}"),
+                );
+            }
+        }
+        let found = if declared.is_some() { declared } else { self.find_outside(first, second, !objects.is_empty())? };
+        let name = |taken: usize| path.get(taken - 1).unwrap_or(first);
+        match found {
+            Some(Found::Column(id, taken)) => Ok((self.known_column(id, name(taken))?, taken)),
+            Some(Found::Field(objects, taken)) => Ok((self.undeclared_field(&objects, name(taken))?, taken)),
+            None if !objects.is_empty() => Ok((self.undeclared_field(&objects, first)?, 1)),
+            None if second.is_some() => Err(self.frame.names.unknown_table(first)),
+            None => Err(self.frame.names.unknown_column(None, first)),
+        }
+    }
+
+    fn zone(&self) -> Option<&str> {
+        self.planner.zone()
+    }
+
+    fn function_names(&self) -> Vec<String> {
+        let own = ["current_principal", "current_groups", "lag", "now", "proctime", "row_number", "unnest"];
+        self.planner.request.catalog.functions.keys().cloned().chain(own.map(str::to_owned)).collect()
+    }
+}

@@ -1,0 +1,338 @@
+//! One `SELECT`. Its operators are in the order `FROM`, `WHERE`, `GROUP BY`, `HAVING`, `OVER`, `QUALIFY`, list,
+//! `DISTINCT`.
+
+use super::deferred::{DeferredKind, Groups};
+use super::items::{Item, sort_key};
+use super::scope::{Clause, Frame};
+use super::windows::{WindowCall, group_window_call};
+use super::{Entry, Names, Purpose, Relation, Role, refuse, span_of, start_of};
+use crate::bind::{self, Typed};
+use crate::exprs::{TRUE, used};
+use crate::syntax::{SubqueryTest, conjuncts};
+use crate::tree::{Core, Join, KeyedKind, Method, Node, Op};
+use crate::{OPERATOR_COST, Planner, SqlError};
+use sql_expr::{Expr, Operation};
+use sql_plan::{JoinKind, SortKey};
+use sqlparser::ast::{self, Distinct, GroupByExpr};
+use sqlparser::tokenizer::Span;
+use std::collections::BTreeSet;
+
+/// The expressions that follow `GROUP BY`.
+struct Outputs {
+    items: Vec<Item>,
+    having: Vec<Expr>,
+    qualify: Vec<Expr>,
+    order: Vec<(Typed, SortKey)>,
+}
+
+impl Outputs {
+    fn exprs(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let values = self.items.iter_mut().map(|item| &mut item.value).chain(self.order.iter_mut().map(|(key, _)| key));
+        values.map(|value| &mut value.expr).chain(&mut self.having).chain(&mut self.qualify)
+    }
+}
+
+/// Refuses the clauses that are not supported, and returns the keys of `GROUP BY`.
+fn check(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
+    let ast::Select {
+        select_token,
+        optimizer_hints,
+        distinct,
+        select_modifiers,
+        top,
+        exclude,
+        into,
+        lateral_views,
+        prewhere,
+        connect_by,
+        group_by,
+        cluster_by,
+        distribute_by,
+        sort_by,
+        value_table_mode,
+        flavor,
+        projection: _,
+        from: _,
+        selection: _,
+        having: _,
+        named_window: _,
+        qualify: _,
+        top_before_distinct: _,
+        window_before_qualify: _,
+    } = select;
+    let span = select_token.0.span;
+    refuse(
+        span,
+        &[
+            (!optimizer_hints.is_empty() || select_modifiers.is_some(), "a hint after SELECT"),
+            (top.is_some(), "TOP"),
+            (exclude.is_some(), "EXCLUDE without `*`"),
+            (into.is_some(), "INTO"),
+            (!lateral_views.is_empty(), "LATERAL VIEW"),
+            (prewhere.is_some(), "PREWHERE"),
+            (!connect_by.is_empty(), "CONNECT BY"),
+            (!cluster_by.is_empty(), "CLUSTER BY"),
+            (!distribute_by.is_empty(), "DISTRIBUTE BY"),
+            (!sort_by.is_empty(), "SORT BY"),
+            (value_table_mode.is_some(), "SELECT AS"),
+            (!matches!(flavor, ast::SelectFlavor::Standard), "FROM before SELECT"),
+        ],
+    )?;
+    if let Some(Distinct::On(_)) = distinct {
+        return Err(SqlError::at(span, "DISTINCT ON is not supported; use QUALIFY row_number() OVER (…) = 1"));
+    }
+    let is_set =
+        |key: &ast::Expr| matches!(key, ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_));
+    match group_by {
+        GroupByExpr::Expressions(keys, modifiers) if modifiers.is_empty() && !keys.iter().any(is_set) => Ok(keys),
+        GroupByExpr::Expressions(..) => Err(SqlError::unsupported(span, "GROUP BY with ROLLUP, CUBE or GROUPING SETS")),
+        GroupByExpr::All(_) => Err(SqlError::unsupported(span, "GROUP BY ALL")),
+    }
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn select(
+        &mut self,
+        select: &'a ast::Select,
+        order: &[ast::OrderByExpr],
+        purpose: Purpose,
+    ) -> Result<Relation, SqlError> {
+        let (group_by, span) = (check(select)?, select.select_token.0.span);
+        self.spend(OPERATOR_COST, 0, span)?;
+        let Relation { mut node, names, .. } = self.from(&select.from, span)?;
+        let mut frame =
+            Frame { named_windows: &select.named_window, is_correlated: purpose == Purpose::Test, ..Frame::new(names) };
+        let mut correlated = Vec::new();
+        let mut selection = select.selection.as_ref();
+        let mut groups = Groups::default();
+        let mut keys = Vec::from_iter(group_by.iter().flat_map(|key| match key {
+            ast::Expr::Tuple(keys) => keys.as_slice(),
+            key => std::slice::from_ref(key),
+        }));
+        // The list can name the bounds of a window in GROUP BY, which in turn follows WHERE.
+        if let Some(call) = group_window_call(&mut keys)? {
+            correlated = self.selection(&mut frame, &mut node, selection.take())?;
+            self.add_keys(&mut frame, &mut node, &mut groups, &std::mem::take(&mut keys), &[])?;
+            self.group_window(&mut frame, &mut node, &mut groups, call)?;
+        }
+        let mut outputs = self.outputs(&mut frame, select, order)?;
+        correlated.extend(self.selection(&mut frame, &mut node, selection)?);
+        self.add_keys(&mut frame, &mut node, &mut groups, &keys, &outputs.items)?;
+
+        let aggregate =
+            frame.deferred.values().find(|it| matches!(it.kind, DeferredKind::Aggregate(_))).map(|it| it.span);
+        let grouping = group_by.first().map(span_of).or(aggregate).or(select.having.as_ref().map(span_of));
+        let has_over = frame.deferred.values().any(|it| matches!(it.kind, DeferredKind::Over { .. }));
+        let is_plain = correlated.is_empty() || (grouping.is_none() && !has_over);
+        refuse(span, &[(!is_plain, "an aggregate or OVER in a subquery that uses outer columns")])?;
+        if let Some(span) = grouping {
+            self.aggregate(&mut frame, &mut node, groups, &mut outputs, span)?;
+        }
+        let mut relation = Relation { correlated, ..self.project(frame, node, outputs) };
+        // Duplicates do not change whether a row exists.
+        if matches!(select.distinct, Some(Distinct::Distinct)) && relation.correlated.is_empty() {
+            self.distinct(&mut relation, span)?;
+        }
+        Ok(relation)
+    }
+
+    fn outputs(
+        &mut self,
+        frame: &mut Frame<'a>,
+        select: &ast::Select,
+        order: &[ast::OrderByExpr],
+    ) -> Result<Outputs, SqlError> {
+        let items = self.items(frame, &select.projection, select.select_token.0.span)?;
+        let mut conditions = |clause, it: Option<_>| {
+            it.into_iter()
+                .flat_map(conjuncts)
+                .map(|it| self.condition(frame, clause, it))
+                .collect::<Result<Vec<_>, _>>()
+        };
+        let having = conditions(Clause::Having, select.having.as_ref())?;
+        let qualify = conditions(Clause::AfterSelect, select.qualify.as_ref())?;
+        let calls = having.iter().flat_map(|it| frame.inputs(it)).filter_map(|id| frame.deferred.get(&id));
+        if let Some(call) = { calls }.find(|it| matches!(it.kind, DeferredKind::Over { .. } | DeferredKind::Unnest)) {
+            return Err(SqlError::at(call.span, "HAVING cannot use the result of this function; use QUALIFY"));
+        }
+        let order =
+            order.iter().map(|key| Ok((self.key(frame, &items, Clause::AfterSelect, &key.expr)?, sort_key(key)?)));
+        Ok(Outputs { order: order.collect::<Result<_, SqlError>>()?, items, having, qualify })
+    }
+
+    /// Applies `WHERE`, and returns the conditions that use columns of an outer query.
+    fn selection(
+        &mut self,
+        frame: &mut Frame<'a>,
+        node: &mut Node,
+        selection: Option<&'a ast::Expr>,
+    ) -> Result<Vec<Expr>, SqlError> {
+        let (mut correlated, mut tests) = (Vec::new(), Vec::new());
+        for written in selection.into_iter().flat_map(conjuncts) {
+            if let Some(test) = SubqueryTest::of(written) {
+                tests.push(test);
+                continue;
+            }
+            for condition in self.conditions(frame, Clause::Where, written)? {
+                if !frame.is_correlated || frame.can_prepare(node, &condition, &self.columns) {
+                    frame.filter(node, condition, &mut self.columns);
+                } else {
+                    let has_call = used(&condition).iter().any(|id| frame.deferred.contains_key(id));
+                    refuse(
+                        span_of(written),
+                        &[(has_call, "a function plugin in a condition that uses outer columns")],
+                    )?;
+                    correlated.push(condition);
+                }
+            }
+        }
+        frame.is_correlated = false;
+        tests.iter().try_for_each(|test| self.semi_join(frame, node, test))?;
+        Ok(correlated)
+    }
+
+    fn semi_join(&mut self, frame: &mut Frame<'a>, node: &mut Node, test: &SubqueryTest<'a>) -> Result<(), SqlError> {
+        let span = start_of(&test.query.body);
+        self.refuse_if_attached(span, "a subquery in WHERE")?;
+        self.outer.push(frame.names.clone());
+        let Relation { node: right, names, correlated: mut conditions, .. } = self.query(test.query, Purpose::Test)?;
+        self.outer.pop();
+        let operands = match test.operand {
+            Some(ast::Expr::Tuple(operands)) => operands.iter().collect(),
+            operand => Vec::from_iter(operand),
+        };
+        if test.operand.is_some()
+            && (names.visible().count() != operands.len() || names.visible().any(Entry::is_undeclared))
+        {
+            return Err(SqlError::at(span, "the subquery must name one column for each value before IN"));
+        }
+        for (operand, column) in operands.into_iter().zip(names.visible()) {
+            let value = bind::bind_guarded(operand, &[], &mut self.resolver(frame, Clause::Where))?;
+            frame.prepare(node, &value.expr, &mut self.columns);
+            let equal = self.call("=", vec![value, self.columns.typed(column.id)], span_of(operand))?.expr;
+            // NOT IN is not true if a comparison is null.
+            conditions.push(if test.is_negated { Expr::Call(Operation::Coalesce, vec![equal, TRUE]) } else { equal });
+        }
+        let kind = if test.is_negated { JoinKind::Anti } else { JoinKind::Semi };
+        let mut join = Join::new([std::mem::take(node), right], kind, Method::Regular, span);
+        conditions.into_iter().for_each(|condition| join.add_condition(condition, &self.columns));
+        *node = Node::new(Core::Join(Box::new(join)));
+        Ok(())
+    }
+
+    fn add_keys(
+        &mut self,
+        frame: &mut Frame<'a>,
+        node: &mut Node,
+        groups: &mut Groups,
+        keys: &[&ast::Expr],
+        items: &[Item],
+    ) -> Result<(), SqlError> {
+        for key in keys {
+            let value = self.key(frame, items, Clause::GroupBy, key)?;
+            let mut calls = frame.inputs(&value.expr).into_iter().filter_map(|id| frame.deferred.get(&id));
+            if calls.any(|call| matches!(call.kind, DeferredKind::Aggregate(_) | DeferredKind::Over { .. })) {
+                return Err(SqlError::at(span_of(key), "GROUP BY cannot use the result of an aggregate or of OVER"));
+            }
+            let name = items.iter().find(|item| item.value.expr == value.expr).map(|item| item.name.as_str());
+            let id = frame.compute(node, &value, name, &mut self.columns);
+            groups.keys.push((value.expr, id));
+        }
+        Ok(())
+    }
+
+    fn group_window(
+        &mut self,
+        frame: &mut Frame<'a>,
+        node: &mut Node,
+        groups: &mut Groups,
+        call: WindowCall,
+    ) -> Result<(), SqlError> {
+        let arguments = call.arguments.iter().map(|it| Ok(self.bind(frame, Clause::GroupBy, it)?.expr));
+        let arguments = arguments.collect::<Result<_, SqlError>>()?;
+        let window = self.add_windows(frame, node, &call, groups.ids())?;
+        groups.keys.extend([window.start, window.end].map(|id| (Expr::Column(id), id)));
+        frame.group_window = Some((window, call.function, arguments));
+        Ok(())
+    }
+
+    fn aggregate(
+        &mut self,
+        frame: &mut Frame<'a>,
+        node: &mut Node,
+        mut groups: Groups,
+        outputs: &mut Outputs,
+        span: Span,
+    ) -> Result<(), SqlError> {
+        self.refuse_if_attached(span, "GROUP BY")?;
+        if let Some(star) = outputs.items.iter().find(|item| matches!(item.role, Role::Undeclared(_))) {
+            return Err(SqlError::at(
+                star.span,
+                "`*` cannot be selected from groups; name the keys and the aggregates",
+            ));
+        }
+        outputs.exprs().try_for_each(|expr| frame.regroup(expr, &mut groups, span, &mut self.columns))?;
+        let calls = frame.aggregate_calls(node, &mut self.columns);
+        // `window_time` is computed for each group instead of each row.
+        let (mut keys, mut later) = (groups.ids(), Vec::new());
+        for key in &mut keys {
+            if let Some(window) = &self.columns[*key].window
+                && *key == window.last
+                && node.has(window.end, &self.columns)
+            {
+                later.push(Op::Compute(std::mem::replace(key, window.end), window.last_value.clone()));
+            }
+        }
+        node.add_keyed(keys, KeyedKind::Aggregate(calls), span);
+        node.ops = later;
+        frame.names = Names::default();
+        Ok(())
+    }
+
+    fn project(&mut self, frame: Frame<'a>, mut node: Node, mut outputs: Outputs) -> Relation {
+        let columns = &mut self.columns;
+        let inputs = BTreeSet::from_iter(outputs.exprs().flat_map(|expr| frame.inputs(expr)));
+        outputs.having.into_iter().for_each(|condition| frame.filter(&mut node, condition, columns));
+        frame.add_over(&mut node, &inputs, columns);
+        outputs
+            .qualify
+            .into_iter()
+            .flat_map(Expr::conjuncts)
+            .for_each(|condition| frame.filter(&mut node, condition, columns));
+        let mut names = Names { entries: Vec::new(), record: frame.names.record };
+        for Item { name, value, role, span, .. } in outputs.items {
+            names.entries.push(Entry::new(&name, frame.compute(&mut node, &value, Some(&name), columns), role, span));
+        }
+        let order = outputs
+            .order
+            .iter()
+            .map(|(value, key)| SortKey { column: frame.compute(&mut node, value, None, columns), ..*key });
+        let order = order.collect();
+        // The parts of the first topic's records stay available, under the meaning that their names have here.
+        for entry in
+            frame.names.entries.iter().filter(|entry| super::names::PSEUDO_COLUMNS.contains(&entry.name.as_str()))
+        {
+            if names.first(&entry.name).is_none() {
+                names.entries.push(Entry::new(&entry.name, entry.id, Role::Pseudo, entry.span));
+            }
+        }
+        Relation { node, names, order, ..Relation::default() }
+    }
+
+    pub(super) fn distinct(&mut self, relation: &mut Relation, span: Span) -> Result<(), SqlError> {
+        self.refuse_if_attached(span, "DISTINCT")?;
+        if let Some(star) = relation.names.visible().find(|entry| entry.is_undeclared()) {
+            return Err(SqlError::at(
+                star.span,
+                "duplicates of `*` cannot be removed without declared columns; name the columns",
+            ));
+        }
+        relation.names = Names { entries: relation.names.visible().cloned().collect(), record: None };
+        let keys = Vec::from_iter(relation.names.visible().map(|entry| entry.id));
+        if relation.order.iter().any(|key| !keys.contains(&key.column)) {
+            return Err(SqlError::at(span, "with DISTINCT, each key of ORDER BY must be selected"));
+        }
+        relation.node.add_keyed(keys, KeyedKind::Aggregate(Vec::new()), span);
+        Ok(())
+    }
+}

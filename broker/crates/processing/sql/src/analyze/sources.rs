@@ -1,0 +1,170 @@
+//! Topics, their undeclared fields, and the names that `WITH` defines.
+
+use super::names::ANY_FIELD;
+use super::{Entry, Names, Purpose, Relation, Role, refuse};
+use crate::bind::Tags;
+use crate::columns::{Id, derived_tags};
+use crate::error::suggestion;
+use crate::exprs::used;
+use crate::syntax::means;
+use crate::tree::{Core, Node, Scan};
+use crate::{Column, Place, Planner, Source, SqlError};
+use sql_expr::Type;
+use sql_expr::json::{Field, Shape};
+use sql_plan::{Encoding, RecordPart};
+use sqlparser::ast::{self, Ident};
+
+/// Maximum number of uses of topics, with each use of a `WITH` name written out
+const MAX_SCANS: usize = 48;
+
+impl<'a> Planner<'a> {
+    pub(super) fn define(&mut self, with: &'a ast::With) -> Result<(), SqlError> {
+        let ast::With { with_token, recursive, cte_tables } = with;
+        refuse(with_token.0.span, &[(*recursive, "WITH RECURSIVE")])?;
+        let outer = self.definitions.len();
+        for definition in cte_tables {
+            let ast::Cte { alias, from, materialized, query: _, closing_paren_token: _ } = definition;
+            refuse(
+                alias.name.span,
+                &[(from.is_some(), "FROM before SELECT"), (materialized.is_some(), "MATERIALIZED")],
+            )?;
+            if self.definitions.iter().skip(outer).any(|(other, _)| means(&alias.name, &other.alias.name.value)) {
+                return Err(SqlError::at(alias.name.span, format!("WITH defines `{}` twice", alias.name.value)));
+            }
+            self.definitions.push((definition, false));
+        }
+        Ok(())
+    }
+
+    /// Forgets the definitions after the first `outer`, and reports the errors in those that were not used.
+    pub(super) fn check_unused(&mut self, outer: usize) -> Result<(), SqlError> {
+        let (scans, warnings) = (self.scans, self.warnings.len());
+        for _ in outer..self.definitions.len() {
+            if let Some((definition, false)) = self.definitions.pop() {
+                self.query(&definition.query, Purpose::Subquery)?;
+            }
+        }
+        self.scans = scans;
+        self.warnings.truncate(warnings);
+        Ok(())
+    }
+
+    /// Returns the rows of a topic or of a `WITH` name. Each use is a scan of its own.
+    pub(super) fn named(&mut self, name: &Ident) -> Result<Relation, SqlError> {
+        let mut latest_first = self.definitions.iter_mut().enumerate().rev();
+        let Some((at, (definition, is_used))) = latest_first.find(|(_, (it, _))| means(name, &it.alias.name.value))
+        else {
+            return self.topic(name);
+        };
+        *is_used = true;
+        let definition = *definition;
+        let (later, outer) = (self.definitions.split_off(at), std::mem::take(&mut self.outer));
+        let mut relation = self.query(&definition.query, Purpose::Subquery)?;
+        self.definitions.extend(later);
+        self.outer = outer;
+        relation.names.rename(Some(&definition.alias))?;
+        Ok(relation)
+    }
+
+    pub(super) fn topic(&mut self, name: &Ident) -> Result<Relation, SqlError> {
+        let catalog = self.request.catalog;
+        let message = match (self.request.place, catalog.sources.get(&name.value)) {
+            _ if self.scans >= MAX_SCANS => format!(
+                "the query reads topics more than {MAX_SCANS} times, counting each use of a WITH name; \
+                 give a part of it a topic of its own"
+            ),
+            (Place::Attached { topic, .. }, _) if *topic != name.value => {
+                format!("this plugin gets the records of `{topic}`, not of `{}`; leave FROM out", name.value)
+            }
+            (_, Some(source)) => return Ok(self.scan(name, source)),
+            (Place::Attached { .. }, None) => return Ok(self.scan(name, &Source::default())),
+            (_, None) => {
+                let defined = self.definitions.iter().map(|(it, _)| &it.alias.name.value);
+                let known = catalog.sources.keys().chain(&catalog.other_topics).chain(defined).map(String::as_str);
+                format!("the topic `{}` does not exist{}", name.value, suggestion(&name.value, known))
+            }
+        };
+        Err(SqlError::at(name.span, message))
+    }
+
+    fn scan(&mut self, topic: &Ident, source: &Source) -> Relation {
+        self.scans += 1;
+        let number = self.scans;
+        let value_tags = derived_tags(source.columns.iter().flatten().map(|column| &column.tags));
+        let (key_type, key_encoding, key_tags) = match &source.key {
+            Some(key) => (key.field.shape.sql_type(), Encoding::Json(key.field.shape.clone()), key.tags.clone()),
+            None => (Type::Text, Encoding::Text, Tags::new()),
+        };
+        let mut part = |name: &str, ty, part, tags| self.part(number, name, ty, part, tags);
+        let declared = source.columns.as_ref().map(|columns| {
+            let fields = columns.iter().map(|it| (&it.field, it.tags.clone()));
+            Vec::from_iter(
+                fields.map(|(it, tags)| part(&it.name, it.shape.sql_type(), RecordPart::Field(it.clone()), tags)),
+            )
+        });
+        let key_bytes = part("_key", Type::Bytes, RecordPart::Key(Encoding::Bytes), derived_tags([&key_tags]));
+        let key = part("_key", key_type, RecordPart::Key(key_encoding), key_tags);
+        let value_bytes = part("_value", Type::Bytes, RecordPart::Value(Encoding::Bytes), value_tags.clone());
+        let value = part("_value", Type::Text, RecordPart::Value(Encoding::Text), value_tags);
+        let headers = part("_headers", Type::Json, RecordPart::Headers, Tags::new());
+        let timestamp = part("_timestamp", Type::TimestampTz, RecordPart::Timestamp, Tags::new());
+        let partition = part("_partition", Type::Integer, RecordPart::Partition, Tags::new());
+        let offset = part("_offset", Type::BigInt, RecordPart::Offset, Tags::new());
+        (self.columns[key].bytes, self.columns[value].bytes) = (Some(key_bytes), Some(value_bytes));
+
+        let entry = |id: Id, role| Entry::new(&self.columns[id].name, id, role, topic.span);
+        let mut entries = match &declared {
+            Some(ids) => ids.iter().map(|id| entry(*id, Role::Declared)).collect(),
+            None => vec![Entry::new(ANY_FIELD, value_bytes, Role::Undeclared(Vec::new()), topic.span)],
+        };
+        // A plugin rewrites a record, so its `*` must keep the fields that are not declared, although no name can reach
+        // them.
+        let is_plain = |column: &Column| column.field.shape == Shape::plain(&column.field.shape.sql_type());
+        if (self.is_attached() && !self.request.settings.has_typed_results)
+            && source.columns.as_ref().is_some_and(|columns| columns.iter().all(is_plain))
+        {
+            entries.push(Entry::new("", value_bytes, Role::Undeclared(Vec::new()), topic.span));
+        }
+        entries.extend([key, value, headers, timestamp, partition, offset].map(|id| entry(id, Role::Pseudo)));
+        let mut names = Names { entries, record: Some(value_bytes) };
+        names.set_table(&topic.value);
+        let (topic, is_table) = (topic.value.clone(), source.is_table && !self.is_attached());
+        self.topics.insert(number, topic.clone());
+        let scan = Scan { number, topic, is_table, key_bytes, value_bytes, timestamp, offset, declared, time: None };
+        Relation { node: Node::new(Core::Scan(scan)), names, ..Relation::default() }
+    }
+
+    fn part(&mut self, scan: usize, name: &str, ty: Type, part: RecordPart, tags: Tags) -> Id {
+        let fingerprint = self.columns.fingerprint(&format!("{scan} {name} {ty}"), []);
+        let id = self.columns.add(name, ty, tags, fingerprint);
+        if let RecordPart::Field(Field { shape, .. }) | RecordPart::Key(Encoding::Json(shape)) = &part {
+            self.columns[id].shape = Some(shape.clone());
+        }
+        self.columns[id].source = Some((scan, part));
+        id
+    }
+
+    /// Returns an undeclared field of the JSON object whose bytes are in the column `object`.
+    pub(super) fn field(&mut self, object: Id, name: &str) -> Id {
+        let field = Field { name: name.to_owned(), shape: Shape::plain(&Type::Any) };
+        self.further_part(object, name, &Type::Any, &RecordPart::Field(field))
+    }
+
+    /// Lets the scans that read the column `sibling` also read another part of their records.
+    pub(super) fn further_part(&mut self, sibling: Id, name: &str, ty: &Type, part: &RecordPart) -> Id {
+        let key = (sibling, format!("{name} {ty}"));
+        if let Some(id) = self.further_parts.get(&key) {
+            return *id;
+        }
+        let id = if let Some(column) = self.columns.unions.iter().find(|column| column.id == sibling) {
+            let (union, branches) = (column.union, Vec::from_iter(column.values.iter().flat_map(used)));
+            let ids = Vec::from_iter(branches.into_iter().map(|branch| self.further_part(branch, name, ty, part)));
+            self.union_column(union, name, ids.into_iter().map(|id| self.columns.typed(id)).collect())
+        } else {
+            let scan = self.columns[sibling].source.as_ref().map_or(0, |(scan, _)| *scan);
+            self.part(scan, name, ty.clone(), part.clone(), Tags::new())
+        };
+        self.further_parts.insert(key, id);
+        id
+    }
+}

@@ -1,0 +1,317 @@
+//! `TUMBLE`, `HOP`, `CUMULATE` and `SESSION`.
+
+use super::functions::{plain_arguments, positional};
+use super::scope::{Clause, Frame};
+use super::{Entry, Purpose, Relation, Role, refuse, span_of};
+use crate::bind::Typed;
+use crate::columns::{Id, Window, WindowKind};
+use crate::error::suggestion;
+use crate::syntax::{PARTITION_ARGUMENT, WINDOW_FUNCTIONS, single};
+use crate::tree::{KeyedKind, Node, Op};
+use crate::{MAX_DURATION, Planner, SqlError, duration_text};
+use sql_expr::{Expr, Interval, Type, Value};
+use sql_plan::Windows;
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Ident};
+use sqlparser::tokenizer::Span;
+use std::rc::Rc;
+
+/// Maximum number of windows that contain one time
+const MAX_OVERLAP: i64 = 1500;
+
+const HOUR: i64 = 3_600_000;
+const DAY: i64 = 24 * HOUR;
+const COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
+
+/// The call of a window function, without its topic.
+pub(super) struct WindowCall<'q> {
+    /// The name, in upper case.
+    pub function: String,
+    pub arguments: Vec<&'q ast::Expr>,
+    pub span: Span,
+}
+
+/// How the windows lie.
+enum Layout {
+    Regular(Windows),
+    /// A unit of `date_trunc`, with a length that reaches from the start of each into the next one.
+    Calendar {
+        unit: &'static str,
+        length: i64,
+        zone: Option<String>,
+    },
+    Sessions {
+        gap: i64,
+    },
+}
+
+/// Returns the call that `expr` is, if it is of one of these functions.
+pub(super) fn call_of<'q>(expr: &'q ast::Expr, functions: &[&str]) -> Result<Option<WindowCall<'q>>, SqlError> {
+    let ast::Expr::Function(call @ ast::Function { over: None, .. }) = expr else { return Ok(None) };
+    let name = single(&call.name).map(|name| (name.value.to_ascii_uppercase(), name.span));
+    let Some((function, span)) = name.filter(|(name, _)| functions.contains(&name.as_str())) else { return Ok(None) };
+    Ok(Some(WindowCall { function, arguments: plain_arguments(call, span)?, span }))
+}
+
+/// Takes the window out of the keys of `GROUP BY`, where Flink's older form has it.
+pub(super) fn group_window_call<'q>(keys: &mut Vec<&'q ast::Expr>) -> Result<Option<WindowCall<'q>>, SqlError> {
+    for (at, key) in keys.iter().enumerate() {
+        if let Some(call) = call_of(key, &WINDOW_FUNCTIONS)? {
+            keys.remove(at);
+            return Ok(Some(call));
+        }
+    }
+    Ok(None)
+}
+
+fn usage(function: &str) -> String {
+    let arguments = match function {
+        "TUMBLE" => "topic, [time,] size [, offset or zone]",
+        "HOP" => "topic, [time,] slide, size [, offset]",
+        "CUMULATE" => "topic, [time,] step, size [, offset]",
+        _ => "topic [PARTITION BY (keys)], [time,] gap",
+    };
+    format!("write {function}({arguments}), with lengths such as INTERVAL '5' MINUTE")
+}
+
+fn interval(milliseconds: i64) -> Typed {
+    Typed::constant(Value::Interval(Interval { micros: milliseconds * 1000, ..Interval::default() }), Type::Interval)
+}
+
+impl<'a> Planner<'a> {
+    /// Returns the rows of a function in `FROM`.
+    pub(super) fn windowed(
+        &mut self,
+        name: &Ident,
+        arguments: &'a ast::TableFunctionArgs,
+    ) -> Result<Relation, SqlError> {
+        let (ast::TableFunctionArgs { args, settings }, function, span) =
+            (arguments, name.value.to_ascii_uppercase(), name.span);
+        refuse(span, &[(settings.is_some(), "SETTINGS")])?;
+        if !WINDOW_FUNCTIONS.contains(&function.as_str()) {
+            let advice = suggestion(&function, WINDOW_FUNCTIONS.into_iter().chain(["UNNEST"]));
+            return Err(SqlError::at(span, format!("the function `{}` is not supported in FROM{advice}", name.value)));
+        }
+        let (source, rest) = args.split_at(args.len().min(1));
+        let Relation { mut node, names, .. } = match positional(source, span)?.as_slice() {
+            [ast::Expr::Identifier(name)] => self.named(name)?,
+            [ast::Expr::Subquery(query)] => self.query(query, Purpose::Subquery)?,
+            _ => return Err(SqlError::at(span, usage(&function))),
+        };
+        let (keys, rest) = match rest {
+            [FunctionArg::Named { name, arg: FunctionArgExpr::Expr(keys), .. }, rest @ ..]
+                if name.value == PARTITION_ARGUMENT =>
+            {
+                refuse(name.span, &[(function != "SESSION", "PARTITION BY for other windows than sessions")])?;
+                (if let ast::Expr::Tuple(keys) = keys { keys.iter().collect() } else { vec![keys] }, rest)
+            }
+            _ => (Vec::new(), rest),
+        };
+        let (mut keys, mut arguments) = (keys, positional(rest, span)?);
+        // Before DESCRIPTOR, several keys need no parentheses.
+        let descriptor =
+            arguments.iter().position(|argument| matches!(call_of(argument, &["DESCRIPTOR"]), Ok(Some(_))));
+        keys.extend(arguments.drain(..descriptor.filter(|_| !keys.is_empty()).unwrap_or(0)));
+        let (mut frame, mut partition) = (Frame::new(names), Vec::new());
+        for key in keys {
+            let value = self.bind(&mut frame, Clause::From, key)?;
+            partition.push(frame.compute(&mut node, &value, None, &mut self.columns));
+        }
+        let window = self.add_windows(&mut frame, &mut node, &WindowCall { function, arguments, span }, partition)?;
+        let mut names = frame.names;
+        let table = names.entries.first().and_then(|entry| entry.table.clone());
+        names.entries.retain(|entry| !COLUMNS.contains(&entry.name.as_str()));
+        for (name, id) in COLUMNS.into_iter().zip([window.start, window.end, window.last]) {
+            names.entries.push(Entry { table: table.clone(), ..Entry::new(name, id, Role::Plain, span) });
+        }
+        Ok(Relation { node, names, ..Relation::default() })
+    }
+
+    /// Gives the rows of `node` their windows. `partition` has the keys of sessions.
+    pub(super) fn add_windows(
+        &mut self,
+        frame: &mut Frame<'a>,
+        node: &mut Node,
+        call: &WindowCall,
+        partition: Vec<Id>,
+    ) -> Result<Rc<Window>, SqlError> {
+        let (time, layout) = self.window_arguments(frame, node, call)?;
+        let (kind, length, description) = layout.describe(&partition);
+        let Typed { expr, ty, tags } = self.columns.typed(time);
+        let [start, end, last] = COLUMNS.map(|name| {
+            self.columns.add(
+                name,
+                ty.clone(),
+                tags.clone(),
+                self.columns.fingerprint(&format!("{name} {length}"), [&expr]),
+            )
+        });
+        let last_value = self.call("-", vec![self.columns.typed(end), interval(1)], call.span)?.expr;
+        let window = Rc::new(Window { time, start, end, last, last_value, kind, length, description });
+        for id in [start, end, last] {
+            self.columns[id].window = Some(window.clone());
+        }
+        match layout {
+            Layout::Regular(windows) => {
+                if windows.size > windows.step {
+                    self.refuse_in_view(call.span, &call.function)?;
+                }
+                node.ops.push(Op::Windows(window.clone(), windows));
+            }
+            Layout::Calendar { unit, length, zone } => {
+                let text = |text: &str| Typed::constant(Value::text(text), Type::Text);
+                let later = self.call("+", vec![self.columns.typed(start), interval(length)], call.span)?;
+                for (id, within) in [(start, self.columns.typed(time)), (end, later)] {
+                    let arguments = [text(unit), within].into_iter().chain(zone.as_deref().map(text)).collect();
+                    node.ops.push(Op::Compute(id, self.call("date_trunc", arguments, call.span)?.expr));
+                }
+            }
+            Layout::Sessions { .. } => {
+                self.refuse_if_attached(call.span, "SESSION")?;
+                node.add_keyed(partition, KeyedKind::Sessions(window.clone(), None), call.span);
+            }
+        }
+        node.ops.push(Op::Compute(last, window.last_value.clone()));
+        Ok(window)
+    }
+
+    fn window_arguments(
+        &mut self,
+        frame: &mut Frame<'a>,
+        node: &mut Node,
+        call: &WindowCall,
+    ) -> Result<(Id, Layout), SqlError> {
+        let (mut time, mut lengths, mut zone) = (None, Vec::new(), None);
+        for (at, argument) in call.arguments.iter().enumerate() {
+            let described =
+                call_of(argument, &["DESCRIPTOR"])?.map_or(vec![*argument], |descriptor| descriptor.arguments);
+            let [argument] = described.as_slice() else {
+                return Err(SqlError::at(span_of(argument), "DESCRIPTOR takes one column"));
+            };
+            let value = self.bind(frame, Clause::From, argument)?;
+            match &value.expr {
+                Expr::Constant(Value::Interval(length)) => lengths.push(*length),
+                Expr::Constant(Value::Text(name)) if at + 1 == call.arguments.len() && !lengths.is_empty() => {
+                    sql_expr::time::Zone::named(name)
+                        .map_err(|error| SqlError::at(span_of(argument), error.to_string()))?;
+                    zone = Some(str::to_owned(name));
+                }
+                Expr::Column(_) | Expr::Call(..) if at == 0 => time = Some((value, span_of(argument))),
+                _ => return Err(SqlError::at(span_of(argument), usage(&call.function))),
+            }
+        }
+        let default = || self.default_time(frame).map(|id| (self.columns.typed(id), call.span));
+        let message = "these rows have no _timestamp; name their time as the second argument";
+        let (time, span) = time.or_else(default).ok_or_else(|| SqlError::at(call.span, message))?;
+        frame.prepare(node, &time.expr, &mut self.columns);
+        let time = self.time_column(node, time, span)?;
+        let is_instant = self.columns[time].ty == Type::TimestampTz;
+        let has_days = lengths.iter().any(|length| (length.months, length.days) != (0, 0));
+        if zone.is_some() && !(is_instant && has_days) {
+            return Err(SqlError::at(
+                call.span,
+                "a zone applies only to windows of days, weeks or months over a TIMESTAMPTZ",
+            ));
+        }
+        let zone = zone.as_deref().or(self.zone()).filter(|_| is_instant && has_days);
+        Ok((time, Layout::new(&call.function, &lengths, zone).map_err(|message| SqlError::at(call.span, message))?))
+    }
+
+    /// Returns `_timestamp`, or for the results of other windows a time within those.
+    fn default_time(&self, frame: &Frame) -> Option<Id> {
+        let find = |is_it: fn(&Window, Id) -> bool| {
+            frame
+                .names
+                .visible()
+                .map(|entry| entry.id)
+                .find(|id| self.columns[*id].window.as_ref().is_some_and(|it| is_it(it, *id)))
+        };
+        frame
+            .names
+            .first("_timestamp")
+            .or(find(|window, id| id == window.last))
+            .or(find(|window, id| id == window.start))
+    }
+}
+
+impl Layout {
+    fn new(function: &str, lengths: &[Interval], zone: Option<&str>) -> Result<Self, String> {
+        let is_local = function != "SESSION" && zone.is_some_and(|zone| !zone.eq_ignore_ascii_case("UTC"));
+        if is_local || lengths.iter().any(|length| length.months != 0) {
+            return Self::calendar(function, lengths, zone);
+        }
+        let milliseconds =
+            Vec::from_iter(lengths.iter().map(|length| i64::from(length.days) * DAY + length.micros / 1000));
+        let (step, size, offset) = match (function, milliseconds.as_slice()) {
+            // 1970 began on a Thursday, and a week begins on a Monday.
+            ("TUMBLE", &[size]) if lengths.iter().all(|it| it.days % 7 == 0 && it.micros == 0) => (size, size, 4 * DAY),
+            ("TUMBLE" | "SESSION", &[size]) => (size, size, 0),
+            ("TUMBLE", &[size, offset]) => (size, size, offset),
+            ("HOP" | "CUMULATE", &[step, size]) => (step, size, 0),
+            ("HOP" | "CUMULATE", &[step, size, offset]) => (step, size, offset),
+            _ => return Err(usage(function)),
+        };
+        let cumulates = function == "CUMULATE";
+        if step.min(size) <= 0 || size > MAX_DURATION || lengths.iter().any(|length| length.micros % 1000 != 0) {
+            Err("the lengths of a window must be whole milliseconds, from 1 millisecond to 100 years".to_owned())
+        } else if step > size {
+            Err(format!("the shorter length must come first; {}", usage(function)))
+        } else if cumulates && size % step != 0 {
+            Err("the size of CUMULATE must be a multiple of its step".to_owned())
+        } else if size > step * MAX_OVERLAP {
+            Err(format!(
+                "each row would be in {} windows, and the limit is {MAX_OVERLAP}; use a longer step",
+                (size + step - 1) / step
+            ))
+        } else if function == "SESSION" {
+            Ok(Self::Sessions { gap: size })
+        } else {
+            Ok(Self::Regular(Windows {
+                size,
+                step,
+                offset: offset.rem_euclid(if cumulates { size } else { step }),
+                cumulates,
+            }))
+        }
+    }
+
+    fn calendar(function: &str, lengths: &[Interval], zone: Option<&str>) -> Result<Self, String> {
+        let (unit, days) = match (function, lengths) {
+            ("TUMBLE", [Interval { months: 0, days: 1, micros: 0 }]) => ("day", 1),
+            ("TUMBLE", [Interval { months: 0, days: 7, micros: 0 }]) => ("week", 7),
+            ("TUMBLE", [Interval { months: 1, days: 0, micros: 0 }]) => ("month", 31),
+            ("TUMBLE", [Interval { months: 3, days: 0, micros: 0 }]) => ("quarter", 92),
+            ("TUMBLE", [Interval { months: 12, days: 0, micros: 0 }]) => ("year", 366),
+            _ => {
+                return Err(
+                    "months and local days differ in length, so they work only in TUMBLE of one day, week, month, \
+                            quarter or year, without an offset; give other lengths in hours"
+                        .to_owned(),
+                );
+            }
+        };
+        Ok(Self::Calendar { unit, length: days * DAY + 12 * HOUR, zone: zone.map(str::to_owned) })
+    }
+
+    /// Returns the kind of the windows, their length, and their description.
+    fn describe(&self, partition: &[Id]) -> (WindowKind, i64, String) {
+        match self {
+            Self::Sessions { gap } => (
+                WindowKind::Sessions(partition.to_vec()),
+                *gap,
+                format!("sessions with a gap of {}", duration_text(*gap)),
+            ),
+            Self::Calendar { unit, length, zone } => {
+                let zone = zone.as_ref().map_or(String::new(), |zone| format!(" in {zone}"));
+                (WindowKind::Fixed, *length, format!("windows of a {unit}{zone}"))
+            }
+            Self::Regular(windows) => {
+                let (size, step) = (duration_text(windows.size), duration_text(windows.step));
+                match windows.cumulates {
+                    true => (WindowKind::Cumulating, windows.size, format!("windows of up to {size}, every {step}")),
+                    false if size == step => (WindowKind::Fixed, windows.size, format!("windows of {size}")),
+                    false => (WindowKind::Fixed, windows.size, format!("windows of {size}, every {step}")),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Chooses the method of a join, and derives the unique key of its results.
+
+use crate::columns::Id;
+use crate::exprs::{untyped, used};
+use crate::tree::{Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits};
+use crate::{Planner, SqlError};
+use sql_expr::{Comparison, Expr, Operation};
+use sql_plan::JoinKind;
+use std::rc::Rc;
+
+const AS_OF: &str = "FOR SYSTEM_TIME AS OF";
+
+impl Planner<'_> {
+    pub(super) fn choose_join(&mut self, mut join: Join, is_windowed: bool) -> Result<Node, SqlError> {
+        self.choose(&mut join.left, is_windowed)?;
+        self.choose(&mut join.right, is_windowed)?;
+        if matches!(join.method, Method::Regular) && !self.choose_look_up(&mut join, is_windowed) {
+            self.choose_interval(&mut join);
+        }
+        self.extract_keys(&mut join);
+        let ops = match join.method {
+            Method::LookUp => return look_up(join),
+            Method::Temporal { clock, version } => self.choose_temporal(&mut join, clock.time, version)?,
+            Method::Regular | Method::Interval { .. } => Vec::new(),
+        };
+        Ok(Node { traits: self.join_traits(&join), ops, core: Core::Join(Box::new(join)) })
+    }
+
+    /// Lets a windowed stream look up a compacted topic, because windows could not close if the topic updated their
+    /// rows.
+    fn choose_look_up(&self, join: &mut Join, is_windowed: bool) -> bool {
+        let is_table = |side: &Node| matches!(&side.core, Core::Scan(scan) if scan.is_table);
+        let is_stream = |side: &Node| !side.traits.retracts && (is_windowed || self.has_windows(side));
+        if is_table(&join.left) && is_stream(&join.right) && matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
+            std::mem::swap(&mut join.left, &mut join.right);
+            join.kind = if join.kind == JoinKind::Right { JoinKind::Left } else { JoinKind::Inner };
+        }
+        let [_, keeps_right] = join.preserves();
+        let looks_up = is_table(&join.right) && is_stream(&join.left) && !keeps_right;
+        if looks_up {
+            join.method = Method::LookUp;
+        }
+        looks_up
+    }
+
+    fn has_windows(&self, node: &Node) -> bool {
+        node.ops.iter().any(|op| op.assigns_windows(&self.columns))
+            || match &node.core {
+                Core::Scan(_) => false,
+                Core::Union(_, branches) => branches.iter().all(|branch| self.has_windows(branch)),
+                Core::Keyed(keyed) => self.has_windows(&keyed.input),
+                Core::Join(join) => self.has_windows(&join.left) || self.has_windows(&join.right),
+            }
+    }
+
+    fn extract_keys(&mut self, join: &mut Join) {
+        for condition in std::mem::take(&mut join.conditions) {
+            if let Some((right, Comparison::Equal, left)) = self.across(join, &condition) {
+                let left = join.left.compute(untyped(left.clone()), None, &mut self.columns);
+                join.keys.push((left, join.right.compute(untyped(right.clone()), None, &mut self.columns)));
+            } else {
+                join.conditions.push(condition);
+            }
+        }
+        if join.keys.is_empty() {
+            let advice = "add an equality between its sides, and write NOT EXISTS instead of NOT IN";
+            self.warn(join.span, format!("the join has no key, so it compares all pairs of rows; {advice}"));
+        }
+    }
+
+    /// Returns the filters that must follow the join, whose own condition must not be able to fail.
+    fn choose_temporal(&mut self, join: &mut Join, time: Id, version: Option<Id>) -> Result<Vec<Op>, SqlError> {
+        let mut clock = self.require_clock(&mut join.left, time, AS_OF, join.span)?;
+        if let Some((rows, time)) = self.versions(&mut join.right, version) {
+            let time = self.time_column(rows, self.columns.typed(time), join.span)?;
+            let timing = self.trace(rows, &Expr::Column(time));
+            let timing = timing.map_err(|reason| self.not_in_order(time, AS_OF, reason, join.span))?;
+            clock.timing.lag = clock.timing.lag.max(timing.lag);
+        }
+        clock.timing.lag = clock.timing.lag.max(crate::milliseconds(self.request.settings.grace));
+        join.method = Method::Temporal { clock, version };
+        let mut conditions = std::mem::take(&mut join.conditions);
+        if join.kind == JoinKind::Inner {
+            return Ok(conditions.into_iter().map(Op::Filter).collect());
+        }
+        conditions.iter_mut().for_each(|condition| self.compute_before(join, condition));
+        if conditions.iter().any(Expr::can_fail) {
+            let message = "can compare values of its two sides, but not calculate with both; do that in SELECT";
+            return Err(SqlError::at(join.span, format!("the condition of LEFT JOIN … {AS_OF} {message}")));
+        }
+        join.conditions = conditions;
+        Ok(Vec::new())
+    }
+
+    /// Returns the rows that are the versions of a right side, and their time, unless that is the timestamp of their
+    /// records.
+    fn versions<'a>(&self, right: &'a mut Node, version: Option<Id>) -> Option<(&'a mut Node, Id)> {
+        let is_own = |id: &Id| matches!(self.columns[*id].source, Some((_, sql_plan::RecordPart::Timestamp)));
+        if !right.traits.retracts || matches!(right.core, Core::Scan(_)) {
+            let version = version.filter(|id| !right.traits.retracts || !is_own(id))?;
+            return Some((right, version));
+        }
+        let Core::Keyed(keyed) = &mut right.core else { return None };
+        let KeyedKind::Rank { order, limit: Some(1), .. } = &keyed.kind else { return None };
+        let latest =
+            order.first().filter(|first| first.is_descending && self.columns[first.column].ty.is_timestamp())?;
+        (!is_own(&latest.column)).then_some((&mut keyed.input, latest.column))
+    }
+
+    /// Moves the operands that can fail, and that need only one side, to that side.
+    fn compute_before(&mut self, join: &mut Join, expr: &mut Expr) {
+        if !expr.can_fail() || used(expr).is_empty() {
+            return;
+        }
+        if let Some(side) = [&mut join.left, &mut join.right].into_iter().find(|side| side.covers(expr, &self.columns))
+        {
+            *expr = Expr::Column(side.compute(untyped(expr.clone()), None, &mut self.columns));
+        } else if let Expr::Call(Operation::And | Operation::Or | Operation::Not | Operation::Compare(_), operands) =
+            expr
+        {
+            operands.iter_mut().for_each(|operand| self.compute_before(join, operand));
+        }
+    }
+
+    fn join_traits(&self, join: &Join) -> Traits {
+        use JoinKind::{Anti, Full, Inner, Left, Right, Semi};
+        let (left, right) = (&join.left.traits, &join.right.traits);
+        let record_key = left.record_key.clone().filter(|_| !matches!(join.kind, Right | Full));
+        if !matches!(join.method, Method::Regular) {
+            return Traits { record_key, ..Traits::default() };
+        }
+        let (left_keys, right_keys): (Vec<Id>, Vec<Id>) = join.keys.iter().copied().unzip();
+        let matches_once =
+            |side: &Traits, keys| side.unique_key.as_ref().is_some_and(|unique| self.columns.determine(keys, unique));
+        let unique_key = match join.kind {
+            Semi | Anti => left.unique_key.clone(),
+            Inner | Left if matches_once(right, &right_keys) => left.unique_key.clone(),
+            Inner | Right if matches_once(left, &left_keys) => right.unique_key.clone(),
+            // Two rows without a partner can both have only nulls in their keys.
+            Full => None,
+            Inner | Left | Right => left.unique_key.clone().zip(right.unique_key.clone()).map(|(a, b)| [a, b].concat()),
+        };
+        let is_fixed = |keys| unique_key.as_ref().is_some_and(|unique| self.columns.determine(unique, keys));
+        let stays_in_partition = (join.kind != Right && is_fixed(&left_keys))
+            || (matches!(join.kind, Inner | Right) && is_fixed(&right_keys));
+        Traits {
+            retracts: left.retracts || right.retracts || !matches!(join.kind, Inner | Semi),
+            is_racy: left.is_racy || right.is_racy || !stays_in_partition,
+            unique_key,
+            // The state would have to keep the key with each row, without a bound.
+            record_key: None,
+        }
+    }
+}
+
+fn look_up(join: Join) -> Result<Node, SqlError> {
+    let Join { mut left, mut right, kind, keys, conditions, span, method: _ } = join;
+    if left.traits.retracts {
+        let message = "PROCTIME() needs a stream on its left, but those rows are updated; use a plain JOIN";
+        return Err(SqlError::at(span, format!("{AS_OF} {message}")));
+    }
+    let (key, right_keys) = keys.into_iter().unzip();
+    right.add_keyed(right_keys, KeyedKind::Collect, span);
+    let table = Rc::new(right);
+    left.ops.push(Op::LookUp(LookUp { table, key, conditions, kind, name: String::new(), stored: Vec::new() }));
+    left.traits.unique_key = None;
+    Ok(left)
+}

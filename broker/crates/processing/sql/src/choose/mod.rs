@@ -1,0 +1,225 @@
+//! Chooses how each operator with state runs, from the sources upwards, and derives the [`Traits`] of its results.
+
+mod interval;
+mod join;
+mod time;
+
+use crate::columns::{Id, Window, WindowKind};
+use crate::exprs::{compare, integer, without_functions};
+use crate::tree::{Core, Keyed, KeyedKind, Node, Op, Traits};
+use crate::{Planner, SqlError};
+use sql_expr::{Comparison, Expr, Type, Value};
+use sql_plan::{OverCall, SortKey};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Maximum number of rows that a top-N keeps for a key
+const MAX_RANK: usize = 10_000;
+
+impl Planner<'_> {
+    /// Chooses for `node` and its inputs. `is_windowed` says that its rows get windows later.
+    pub(crate) fn choose(&mut self, node: &mut Node, is_windowed: bool) -> Result<(), SqlError> {
+        let Node { core, ops, .. } = std::mem::take(node);
+        let is_windowed = is_windowed || ops.iter().any(|op| op.assigns_windows(&self.columns));
+        *node = match core {
+            Core::Scan(scan) => {
+                let record_key = Some(vec![scan.key_bytes]);
+                let unique_key = record_key.clone().filter(|_| scan.is_table);
+                let traits = Traits { retracts: scan.is_table, unique_key, is_racy: false, record_key };
+                Node { traits, ..Node::new(Core::Scan(scan)) }
+            }
+            Core::Union(number, mut branches) => {
+                for (at, branch) in branches.iter_mut().enumerate() {
+                    self.choose(branch, is_windowed)?;
+                    let columns = self.columns.unions.iter().filter(|column| column.union == number);
+                    branch.ops.extend(columns.filter_map(|it| Some(Op::Compute(it.id, it.values.get(at)?.clone()))));
+                }
+                let traits = Traits { retracts: branches.iter().any(|it| it.traits.retracts), ..Traits::default() };
+                Node { traits, ..Node::new(Core::Union(number, branches)) }
+            }
+            Core::Keyed(keyed) => self.choose_keyed(*keyed)?,
+            Core::Join(join) => self.choose_join(*join, is_windowed)?,
+        };
+        for op in ops {
+            match (&op, &mut node.traits.unique_key) {
+                (Op::Unnest { number, .. }, Some(key)) => key.push(*number),
+                (Op::Windows(window, windows), Some(key)) if windows.size > windows.step => key.push(window.end),
+                _ => {}
+            }
+            node.ops.push(op);
+        }
+        self.check_first_row(node);
+        Ok(())
+    }
+
+    /// Warns if the operators fail for the row that an aggregate without keys has before its first input.
+    fn check_first_row(&mut self, node: &Node) {
+        let Core::Keyed(keyed) = &node.core else { return };
+        let (KeyedKind::Aggregate(calls), [], false) =
+            (&keyed.kind, keyed.keys.as_slice(), self.reads_stored_records())
+        else {
+            return;
+        };
+        let mut row = BTreeMap::from_iter(calls.iter().map(|(id, it)| (*id, it.function.finish(&it.function.start()))));
+        for op in &node.ops {
+            let (Op::Compute(_, expr) | Op::Filter(expr)) = op else { return };
+            let mut expr = expr.clone();
+            expr.substitute(&mut |id| Expr::Constant(row.get(&id).cloned().unwrap_or_default()));
+            match (op, without_functions(expr).compile().and_then(|program| program.eval(&[]))) {
+                (Op::Compute(id, _), Ok(value)) => _ = row.insert(*id, value),
+                (_, Ok(Value::Boolean(true))) => {}
+                (_, Ok(_)) => return,
+                (_, Err(error)) => {
+                    let advice = "add HAVING count(*) > 0, or use nullif";
+                    return self.warn(keyed.span, format!("the result for no rows is a fault ({error}); {advice}"));
+                }
+            }
+        }
+    }
+
+    fn choose_keyed(&mut self, mut keyed: Keyed) -> Result<Node, SqlError> {
+        self.choose(&mut keyed.input, matches!(keyed.kind, KeyedKind::Sessions(..)))?;
+        match keyed.kind.clone() {
+            KeyedKind::Aggregate(_) => self.choose_aggregate(keyed),
+            KeyedKind::Rank { order, number, limit, .. } => self.choose_rank(keyed, order, number, limit),
+            KeyedKind::Over { order, calls } => self.choose_over(keyed, order, calls),
+            KeyedKind::Sessions(window, _) => {
+                keyed.clock = Some(self.require_clock(&mut keyed.input, window.time, "SESSION", keyed.span)?);
+                Ok(with_traits(keyed.input.traits.clone(), keyed))
+            }
+            KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => {
+                Ok(with_traits(keyed.input.traits.clone(), keyed))
+            }
+        }
+    }
+
+    /// Makes the operator wait for the end of a window, if its keys have one.
+    fn close_by_window(&mut self, keyed: &mut Keyed) {
+        let windows = Vec::from_iter(keyed.keys.iter().filter_map(|key| self.columns[*key].window.clone()));
+        let ends = |window: &&Rc<Window>| window.follows_from(&keyed.keys) || keyed.keys.contains(&window.end);
+        let reason = match windows.iter().find(ends) {
+            None if windows.is_empty() => return,
+            None => "window_start alone does not say when they end; add window_end",
+            Some(window) => match self.clock(&mut keyed.input, window.end) {
+                Err(reason) => reason,
+                Ok(clock) => {
+                    keyed.clock = Some(clock);
+                    if !keyed.keys.contains(&window.end) {
+                        keyed.keys.push(window.end);
+                    }
+                    return;
+                }
+            },
+        };
+        if !self.reads_stored_records() {
+            self.warn(keyed.span, format!("the windows never close, and their results are updated, because {reason}"));
+        }
+    }
+
+    fn choose_aggregate(&mut self, mut keyed: Keyed) -> Result<Node, SqlError> {
+        let key = Some(keyed.keys.clone());
+        let windows = Vec::from_iter(keyed.keys.iter().filter_map(|key| self.columns[*key].window.as_ref()));
+        if windows.len() < keyed.keys.len() && windows.iter().any(|it| it.kind == WindowKind::Sessions(Vec::new())) {
+            let message =
+                "all groups share their sessions; for sessions of each key, write SESSION(topic PARTITION BY key, …)";
+            self.warn(keyed.span, message.to_owned());
+        }
+        self.close_by_window(&mut keyed);
+        if let KeyedKind::Aggregate(calls) = &keyed.kind
+            && keyed.input.traits.retracts
+            && let Some((id, _)) =
+                calls.iter().find(|(_, it)| !it.function.can_retract() && it.function.extreme().is_none())
+        {
+            let message = "cannot take a row back, but its input is updated; use an exact function, or read a stream";
+            return Err(SqlError::at(keyed.span, format!("{} {message}", self.columns[*id].name)));
+        }
+        let traits =
+            Traits { retracts: keyed.clock.is_none(), unique_key: key.clone(), is_racy: false, record_key: key };
+        Ok(if fuse_with_sessions(&mut keyed) { Node { traits, ..keyed.input } } else { with_traits(traits, keyed) })
+    }
+
+    fn choose_rank(
+        &mut self,
+        mut keyed: Keyed,
+        mut order: Vec<SortKey>,
+        number: Id,
+        limit: Option<usize>,
+    ) -> Result<Node, SqlError> {
+        let row_number = vec![(number, OverCall::RowNumber)];
+        let Some(rows) = limit else { return self.choose_over(keyed, order, row_number) };
+        if rows > MAX_RANK {
+            return Err(SqlError::at(keyed.span, format!("a top-N can have at most {MAX_RANK} rows, not {rows}")));
+        }
+        let key = Some(keyed.keys.iter().copied().chain((rows > 1).then_some(number)).collect::<Vec<_>>());
+        self.close_by_window(&mut keyed);
+        let by_time = order.first().copied().filter(|first| self.columns[first.column].ty.is_timestamp());
+        if let Some(first) = by_time
+            && matches!(keyed.kind, KeyedKind::Rank { can_wait: true, .. })
+            && (rows == 1 && !first.is_descending && keyed.clock.is_none())
+            && self.clock(&mut keyed.input, first.column).is_ok()
+        {
+            let mut node = self.choose_over(keyed, order, row_number)?;
+            node.ops.push(Op::Filter(compare(Comparison::Equal, Expr::Column(number), integer(1))));
+            node.traits.unique_key = key;
+            return Ok(node);
+        }
+        order.extend(by_time.and_then(|first| tie_breaker(&keyed.input, first)));
+        keyed.kind = KeyedKind::Rank { order, number, limit, can_wait: false };
+        let traits =
+            Traits { retracts: keyed.clock.is_none(), unique_key: key.clone(), is_racy: false, record_key: key };
+        Ok(with_traits(traits, keyed))
+    }
+
+    fn choose_over(
+        &mut self,
+        mut keyed: Keyed,
+        mut order: Vec<SortKey>,
+        calls: Vec<(Id, OverCall)>,
+    ) -> Result<Node, SqlError> {
+        let is_rank = matches!(keyed.kind, KeyedKind::Rank { .. });
+        let is_time = |ty: &Type| ty.is_timestamp() || matches!(ty, Type::Any | Type::Date);
+        let Some(first) = order.first().copied().filter(|it| !it.is_descending && is_time(&self.columns[it.column].ty))
+        else {
+            let message = match is_rank {
+                true => "ROW_NUMBER needs a limit, such as QUALIFY rn <= 10, unless it is ordered by an ascending time",
+                false => "this function must be ordered by an ascending time, as in OVER (ORDER BY _timestamp)",
+            };
+            return Err(SqlError::at(keyed.span, message));
+        };
+        let time = self.time_column(&mut keyed.input, self.columns.typed(first.column), keyed.span)?;
+        keyed.clock = Some(self.require_clock(&mut keyed.input, time, "OVER", keyed.span)?);
+        order.remove(0);
+        order.extend(tie_breaker(&keyed.input, first));
+        keyed.kind = KeyedKind::Over { order, calls };
+        Ok(with_traits(keyed.input.traits.clone(), keyed))
+    }
+}
+
+fn with_traits(traits: Traits, keyed: Keyed) -> Node {
+    Node { traits, ..Node::new(Core::Keyed(Box::new(keyed))) }
+}
+
+/// Returns the order of rows with the same time, which is that of their offsets.
+fn tie_breaker(input: &Node, time: SortKey) -> Option<SortKey> {
+    let Core::Scan(scan) = &input.core else { return None };
+    Some(SortKey { column: scan.offset, ..time })
+}
+
+/// Lets the sessions before an aggregate compute its calls, so that they need not keep rows. Returns true if they can.
+fn fuse_with_sessions(aggregate: &mut Keyed) -> bool {
+    let (KeyedKind::Aggregate(calls), Core::Keyed(sessions)) = (&aggregate.kind, &mut aggregate.input.core) else {
+        return false;
+    };
+    let KeyedKind::Sessions(window, fused @ None) = &mut sessions.kind else { return false };
+    let is_window_time = |op: &Op| matches!(op, Op::Compute(id, _) if *id == window.last);
+    let can_move = |op: &Op| matches!(op, Op::Compute(..)) && !op.uses().into_iter().any(|id| window.has(id));
+    let can_fuse = window.follows_from(&aggregate.keys)
+        && aggregate.keys.iter().all(|key| window.has(*key) || sessions.keys.contains(key))
+        && calls.iter().all(|(_, call)| !call.is_distinct && !call.argument.is_some_and(|id| window.has(id)))
+        && aggregate.input.ops.iter().all(|op| is_window_time(op) || can_move(op));
+    if can_fuse {
+        sessions.input.ops.extend(aggregate.input.ops.extract_if(.., |op| !is_window_time(op)));
+        *fused = Some(calls.clone());
+    }
+    can_fuse
+}

@@ -1,0 +1,211 @@
+//! Ties time columns to the stream time.
+//!
+//! No topic declares its time. An operator that waits for a time column traces it to the scans that it is from, and
+//! those make it the timestamp of their records. So a scan has one time. All tasks of a query share the stream time, so
+//! on the way back, each operator adds how long it holds rows.
+
+use crate::bind::{self, Typed};
+use crate::columns::Id;
+use crate::exprs::{is_not_null, or_epoch, untyped, used};
+use crate::tree::{Clock, Core, Join, Keyed, KeyedKind, Method, Node, Op, Timing};
+use crate::{Planner, SqlError, milliseconds};
+use sql_expr::{Expr, Type};
+use sql_plan::JoinKind;
+use sqlparser::tokenizer::Span;
+
+/// The grace period with which no stored record is late.
+const ENDLESS_GRACE: i64 = 1 << 50;
+
+/// Maximum number of operations in a time, with the columns of subqueries written out
+const MAX_TIME_SIZE: usize = 200;
+
+/// An operator yields a row up to 1 ms after its grace period, and the next one must stay open for 1 ms beyond that.
+const MARGIN: i64 = 2;
+
+/// Why a column cannot be waited for. It follows "because".
+type Reason = &'static str;
+
+const UPDATED: Reason = "the rows are updated, like those of a compacted topic or of GROUP BY without a window";
+const JOINED: Reason = "a join without bounds on time can yield a row at any later time";
+const PADDED: Reason = "an outer join can make the time null";
+const DERIVED: Reason = "the time is neither computed from one record nor the end of a window";
+const SECOND_TIME: Reason = "an earlier part of the query uses another time of the same records";
+
+impl Planner<'_> {
+    /// Returns a column of `node` with `value` as a timestamp.
+    pub(crate) fn time_column(&mut self, node: &mut Node, value: Typed, span: Span) -> Result<Id, SqlError> {
+        let time = match &value.ty {
+            Type::Timestamp | Type::TimestampTz => Ok(value),
+            Type::Any => bind::cast(value, &Type::TimestampTz, self.zone()),
+            Type::Date => bind::cast(value, &Type::Timestamp, self.zone()),
+            other => {
+                Err(format!("a time must be a TIMESTAMPTZ or a TIMESTAMP, not {other}; cast it, or use to_timestamp"))
+            }
+        };
+        Ok(node.compute(time.map_err(|message| SqlError::at(span, message))?, None, &mut self.columns))
+    }
+
+    /// Ties a column of `node` to the stream time. After a failure, `node` is unchanged.
+    pub(super) fn clock(&mut self, node: &mut Node, time: Id) -> Result<Clock, Reason> {
+        let mut tied = node.clone();
+        let timing = match self.trace(&mut tied, &Expr::Column(time)) {
+            // Stored records are all read before any time passes, so their order does not matter.
+            Ok(_) | Err(JOINED | DERIVED | SECOND_TIME)
+                if self.reads_stored_records() && node.has(time, &self.columns) =>
+            {
+                return Ok(Clock { time, timing: Timing { lag: ENDLESS_GRACE, ..Timing::default() } });
+            }
+            traced => traced?,
+        };
+        *node = tied;
+        Ok(Clock { time, timing })
+    }
+
+    pub(super) fn require_clock(
+        &mut self,
+        node: &mut Node,
+        time: Id,
+        user: &str,
+        span: Span,
+    ) -> Result<Clock, SqlError> {
+        self.clock(node, time).map_err(|reason| self.not_in_order(time, user, reason, span))
+    }
+
+    pub(super) fn not_in_order(&self, time: Id, user: &str, reason: Reason, span: Span) -> SqlError {
+        SqlError::at(
+            span,
+            format!("{user} cannot take rows in the order of `{}`, because {reason}", self.columns[time].name),
+        )
+    }
+
+    pub(super) fn trace(&mut self, node: &mut Node, time: &Expr) -> Result<Timing, Reason> {
+        if node.traits.retracts {
+            return Err(UPDATED);
+        }
+        if !node.covers(time, &self.columns) {
+            return Err(DERIVED);
+        }
+        node.distribute();
+        let source = self.written_out(&node.ops, time)?;
+        if let Expr::Column(id) = source
+            && let Some(window) = self.columns[id].window.clone()
+        {
+            if id == window.last {
+                return self.trace(node, &Expr::Column(window.end));
+            }
+            if node.ops.iter().any(|op| op.defines(id, &self.columns)) {
+                let Timing { lag, before, after } = self.trace(node, &Expr::Column(window.time))?;
+                let (earlier, later) = if id == window.start { (window.length, 0) } else { (0, window.length) };
+                return Ok(Timing { lag: sum(lag, earlier), before: sum(before, earlier), after: sum(after, later) });
+            }
+        }
+        match &mut node.core {
+            Core::Keyed(keyed) => self.trace_keyed(keyed, &source),
+            Core::Join(join) => self.trace_join(join, &source),
+            Core::Union(_, branches) => branches.iter_mut().try_fold(Timing::default(), |all, branch| {
+                let Timing { lag, before, after } = self.trace(branch, time)?;
+                Ok(Timing { lag: lag.max(all.lag), before: before.max(all.before), after: after.max(all.after) })
+            }),
+            Core::Scan(scan) => {
+                match scan.time.replace(source.clone()) {
+                    Some(other) if other != source => return Err(SECOND_TIME),
+                    None if source != Expr::Column(scan.timestamp) => self.set_time(node, time, &source),
+                    _ => {}
+                }
+                Ok(Timing { lag: milliseconds(self.request.settings.grace), ..Timing::default() })
+            }
+        }
+    }
+
+    /// Makes `time` the timestamp of the rows of a scan. `source` is the same time, written out.
+    fn set_time(&mut self, node: &mut Node, time: &Expr, source: &Expr) {
+        // A record that is filtered out should advance the time too, unless a filter may be there to keep wrong times
+        // out.
+        let fields = used(source);
+        let tests_time = |op: &Op| {
+            let Op::Filter(condition) = op else { return false };
+            let is_other =
+                |it: Expr| it == is_not_null(source.clone()) || !used(&it).iter().any(|id| fields.contains(id));
+            !self.written_out(&node.ops, condition).is_ok_and(is_other)
+        };
+        let drops_rows = |op: &Op| match op {
+            Op::Filter(condition) => *condition != is_not_null(time.clone()),
+            other => matches!(other, Op::LookUp(_) | Op::Unnest { .. }),
+        };
+        if node.ops.iter().any(drops_rows)
+            && !node.ops.iter().any(|op| tests_time(op) || fields.iter().any(|id| op.defines(*id, &self.columns)))
+            && let Some(lenient) = or_epoch(source)
+        {
+            let mut early = Node::default();
+            let id = early.compute(untyped(lenient), None, &mut self.columns);
+            node.ops.splice(..0, early.ops.into_iter().chain([Op::SetTime(id)]));
+        }
+        let id = node.compute(untyped(time.clone()), None, &mut self.columns);
+        node.ops.push(Op::SetTime(id));
+    }
+
+    /// Replaces the columns that `ops` compute, except those of windows, by their expressions.
+    fn written_out(&self, ops: &[Op], time: &Expr) -> Result<Expr, Reason> {
+        let mut time = time.clone();
+        for op in ops.iter().rev() {
+            if let Op::Compute(computed, value) = op
+                && self.columns[*computed].window.is_none()
+                && used(&time).contains(computed)
+            {
+                time.substitute(&mut |id| if id == *computed { value.clone() } else { Expr::Column(id) });
+                if time.size() > MAX_TIME_SIZE {
+                    return Err("the expression of the time is too long");
+                }
+            }
+        }
+        Ok(time)
+    }
+
+    fn trace_keyed(&mut self, keyed: &mut Keyed, time: &Expr) -> Result<Timing, Reason> {
+        let clock = keyed.clock.ok_or(UPDATED)?;
+        let held = sum(clock.timing.lag, MARGIN);
+        if let KeyedKind::Sessions(window, _) = &keyed.kind {
+            let reason = "a session can last for any time; use its window_time";
+            return (*time == Expr::Column(window.end))
+                .then_some(Timing { lag: held, ..Timing::default() })
+                .ok_or(reason);
+        }
+        let timing = self.trace(&mut keyed.input, time)?;
+        Ok(Timing { lag: sum(held, self.distance(time, timing, clock)), ..timing })
+    }
+
+    fn trace_join(&mut self, join: &mut Join, time: &Expr) -> Result<Timing, Reason> {
+        let is_left = join.left.covers(time, &self.columns);
+        let is_padded =
+            matches!((join.kind, is_left), (JoinKind::Full, _) | (JoinKind::Left, false) | (JoinKind::Right, true));
+        let (clock, held, shift) = match join.method {
+            _ if is_padded => return Err(PADDED),
+            Method::Temporal { clock, .. } if is_left => (clock, sum(clock.timing.lag, MARGIN), 0),
+            Method::Interval { clocks: [left, right], lower, upper } => {
+                let reach = lower.abs().max(upper.abs());
+                let held = sum(left.timing.lag.max(right.timing.lag), reach + MARGIN);
+                let spreads = [left.timing.before, left.timing.after, right.timing.before, right.timing.after];
+                if is_left { (left, held, 0) } else { (right, held, spreads.into_iter().fold(reach, sum)) }
+            }
+            _ => return Err(JOINED),
+        };
+        let timing = self.trace(if is_left { &mut join.left } else { &mut join.right }, time)?;
+        // The source record of a joined row is that of its left side.
+        let lag = sum(held, self.distance(time, timing, clock));
+        Ok(Timing { lag, before: sum(timing.before, shift), after: sum(timing.after, shift) })
+    }
+
+    /// Returns how far `time` can be before the time of `clock` in the same row.
+    fn distance(&self, time: &Expr, timing: Timing, clock: Clock) -> i64 {
+        match (time, &self.columns[clock.time].window) {
+            (Expr::Column(id), _) if *id == clock.time => 0,
+            (Expr::Column(id), Some(window)) if *id == window.start => window.length,
+            (Expr::Column(id), Some(window)) if *id == window.end => 0,
+            _ => sum(timing.before, clock.timing.after),
+        }
+    }
+}
+
+fn sum(one: i64, other: i64) -> i64 {
+    one.saturating_add(other).min(ENDLESS_GRACE)
+}

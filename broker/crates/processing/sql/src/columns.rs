@@ -1,0 +1,196 @@
+//! All columns of a query, in one list.
+//!
+//! Until a step is written, [`Expr::Column`] has an [`Id`] from this list instead of a position in a row. So operators
+//! can move and columns can be dropped without renumbering, and an undeclared field can be added when its name is first
+//! used.
+
+use crate::bind::{Tags, Typed};
+use sha2::{Digest, Sha256};
+use sql_expr::json::Shape;
+use sql_expr::{Expr, Type};
+use sql_plan::RecordPart;
+use std::ops::{Index, IndexMut};
+use std::rc::Rc;
+
+/// The position of a column in [`Columns`].
+pub(crate) type Id = usize;
+
+#[derive(Clone, Debug)]
+pub(crate) struct ColumnInfo {
+    /// Its name in summaries, and in a key if it is not selected.
+    pub name: String,
+    pub ty: Type,
+    pub tags: Tags,
+    /// A hash of how it is computed. Stored rows are ordered by it, so that names and the order of `SELECT` do not
+    /// matter.
+    pub fingerprint: usize,
+    /// Its form in the topic that it is from.
+    pub shape: Option<Shape>,
+    /// The number of the scan that reads it, and from where.
+    pub source: Option<(usize, RecordPart)>,
+    /// For `_key` and `_value`, the column with their bytes.
+    pub bytes: Option<Id>,
+    /// The window whose start, end or last millisecond it is.
+    pub window: Option<Rc<Window>>,
+    /// Whether it is from `PROCTIME()`.
+    pub is_processing_time: bool,
+}
+
+/// The windows of one call of `TUMBLE`, `HOP`, `CUMULATE` or `SESSION`.
+#[derive(Debug)]
+pub(crate) struct Window {
+    pub time: Id,
+    pub start: Id,
+    pub end: Id,
+    /// `window_time`
+    pub last: Id,
+    /// The value of `last`, from `end`.
+    pub last_value: Expr,
+    pub kind: WindowKind,
+    /// The longest length in milliseconds, or the gap of sessions.
+    pub length: i64,
+    /// The windows, for people. Fixed windows with the same description and start have the same end.
+    pub description: String,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum WindowKind {
+    Fixed,
+    Cumulating,
+    /// Sessions for each value of these columns.
+    Sessions(Vec<Id>),
+}
+
+impl Window {
+    pub fn has(&self, id: Id) -> bool {
+        [self.start, self.end, self.last].contains(&id)
+    }
+
+    /// Returns true if rows that agree in `keys` are in the same window.
+    pub fn follows_from(&self, keys: &[Id]) -> bool {
+        match &self.kind {
+            WindowKind::Fixed => keys.iter().any(|key| self.has(*key)),
+            WindowKind::Cumulating => keys.contains(&self.end) || keys.contains(&self.last),
+            WindowKind::Sessions(partition) => {
+                keys.iter().any(|key| self.has(*key)) && partition.iter().all(|id| keys.contains(id))
+            }
+        }
+    }
+}
+
+/// A column of `UNION ALL`.
+#[derive(Debug)]
+pub(crate) struct UnionColumn {
+    /// The number of the union.
+    pub union: usize,
+    pub id: Id,
+    /// Its value in each branch.
+    pub values: Vec<Expr>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Columns {
+    all: Vec<ColumnInfo>,
+    pub unions: Vec<UnionColumn>,
+}
+
+impl Columns {
+    pub fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    pub fn add(&mut self, name: &str, ty: Type, tags: Tags, fingerprint: usize) -> Id {
+        let name = name.to_owned();
+        let (shape, source, bytes, window) = (None, None, None, None);
+        self.all.push(ColumnInfo {
+            name,
+            ty,
+            tags,
+            fingerprint,
+            shape,
+            source,
+            bytes,
+            window,
+            is_processing_time: false,
+        });
+        self.all.len() - 1
+    }
+
+    /// Returns the fingerprint of the result of `operation` on `inputs`.
+    pub fn fingerprint<'a>(&self, operation: &str, inputs: impl IntoIterator<Item = &'a Expr>) -> usize {
+        let mut hash = Sha256::new_with_prefix(operation);
+        for input in inputs {
+            let mut input = input.clone();
+            input.substitute(&mut |id| Expr::Column(self[id].fingerprint));
+            hash.update(serde_json::to_vec(&input).unwrap_or_default());
+        }
+        hash.finalize().first_chunk().copied().map_or(0, usize::from_le_bytes)
+    }
+
+    pub fn typed(&self, id: Id) -> Typed {
+        Typed { expr: Expr::Column(id), ty: self[id].ty.clone(), tags: self[id].tags.clone() }
+    }
+
+    /// Returns the columns in the order in which rows store them, each once.
+    pub fn sorted(&self, ids: impl IntoIterator<Item = Id>) -> Vec<Id> {
+        let mut ids = Vec::from_iter(ids);
+        ids.sort_by_key(|id| (self[*id].fingerprint, *id));
+        ids.dedup();
+        ids
+    }
+
+    /// Returns the first few names, for a summary.
+    pub fn names(&self, ids: &[Id]) -> String {
+        const SHOWN: usize = 8;
+        let mut ids = ids.to_vec();
+        ids.sort_unstable();
+        let mut names = Vec::from_iter(ids.iter().map(|id| self[*id].name.replace(char::is_control, " ")));
+        names.dedup();
+        let more = names.split_off(names.len().min(SHOWN)).len();
+        if more == 0 { names.join(", ") } else { format!("{} and {more} more", names.join(", ")) }
+    }
+
+    /// Returns true if rows that agree in `known` also agree in `asked`.
+    pub fn determine(&self, known: &[Id], asked: &[Id]) -> bool {
+        // Different bytes can be equal JSON, so only other keys stand for their bytes.
+        let plain = |id: Id| self[id].bytes.filter(|_| !matches!(self[id].ty, Type::Any | Type::Json)).unwrap_or(id);
+        asked.iter().all(|&id| {
+            known.iter().any(|&known| plain(known) == plain(id))
+                || self[id].window.as_ref().is_some_and(|window| window.follows_from(known))
+        })
+    }
+}
+
+#[expect(clippy::indexing_slicing, reason = "each id is from `add`, and no column is removed")]
+impl Index<Id> for Columns {
+    type Output = ColumnInfo;
+
+    fn index(&self, id: Id) -> &ColumnInfo {
+        &self.all[id]
+    }
+}
+
+#[expect(clippy::indexing_slicing, reason = "each id is from `add`, and no column is removed")]
+impl IndexMut<Id> for Columns {
+    fn index_mut(&mut self, id: Id) -> &mut ColumnInfo {
+        &mut self.all[id]
+    }
+}
+
+/// Returns the tags of a value that is computed from values with these tags.
+pub(crate) fn derived_tags<'a>(all: impl IntoIterator<Item = &'a Tags>) -> Tags {
+    let mut derived = Tags::new();
+    for tag in all.into_iter().flat_map(Tags::values).flatten() {
+        derived.entry(Vec::new()).or_default().insert(tag.clone());
+    }
+    derived
+}
+
+/// Returns the tags of a value that is one of the values with these tags.
+pub(crate) fn merged_tags<'a>(all: impl IntoIterator<Item = &'a Tags>) -> Tags {
+    let mut merged = Tags::new();
+    for (path, tags) in all.into_iter().flatten() {
+        merged.entry(path.clone()).or_default().extend(tags.iter().cloned());
+    }
+    merged
+}

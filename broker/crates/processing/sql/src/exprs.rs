@@ -1,0 +1,134 @@
+//! Builds and recognizes the few forms of expressions that matter to a plan.
+
+use crate::bind::{Tags, Typed};
+use crate::columns::{Columns, Id};
+use sql_expr::functions::{self, Kind};
+use sql_expr::{Comparison, Expr, Interval, Operation, Type, Value};
+
+pub(crate) const TRUE: Expr = Expr::Constant(Value::Boolean(true));
+
+/// Returns the columns of an expression, each once.
+pub(crate) fn used(expr: &Expr) -> Vec<Id> {
+    let mut ids = Vec::new();
+    expr.columns(&mut |id| ids.push(id));
+    ids.sort_unstable();
+    ids.dedup();
+    ids
+}
+
+/// Wraps a value that only an operator reads, so that its type and its tags do not matter.
+pub(crate) fn untyped(expr: Expr) -> Typed {
+    Typed { expr, ty: Type::Unknown, tags: Tags::new() }
+}
+
+pub(crate) fn integer(value: i64) -> Expr {
+    Expr::Constant(Value::Integer(value))
+}
+
+pub(crate) fn compare(how: Comparison, left: Expr, right: Expr) -> Expr {
+    Expr::Call(Operation::Compare(how), vec![left, right])
+}
+
+pub(crate) fn is_not_null(operand: Expr) -> Expr {
+    Expr::Call(Operation::Not, vec![Expr::Call(Operation::IsNull, vec![operand])])
+}
+
+pub(crate) fn comparison(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
+    match (expr, expr.operands()) {
+        (Expr::Call(Operation::Compare(how), _), [left, right]) => Some((left, *how, right)),
+        _ => None,
+    }
+}
+
+/// Returns the comparison for swapped operands.
+pub(crate) fn flipped(how: Comparison) -> Comparison {
+    match how {
+        Comparison::Less => Comparison::Greater,
+        Comparison::LessOrEqual => Comparison::GreaterOrEqual,
+        Comparison::Greater => Comparison::Less,
+        Comparison::GreaterOrEqual => Comparison::LessOrEqual,
+        Comparison::Equal | Comparison::NotEqual => how,
+    }
+}
+
+/// Returns the largest row number that `condition` can accept, and whether it accepts all up to that.
+pub(crate) fn row_limit(condition: &Expr, number: Id) -> Option<(usize, bool)> {
+    let (how, bound) = match comparison(condition)? {
+        (Expr::Column(id), how, Expr::Constant(Value::Integer(bound))) if *id == number => (how, *bound),
+        (Expr::Constant(Value::Integer(bound)), how, Expr::Column(id)) if *id == number => (flipped(how), *bound),
+        _ => return None,
+    };
+    let rows = match how {
+        Comparison::Less => bound.saturating_sub(1),
+        Comparison::LessOrEqual | Comparison::Equal => bound,
+        _ => return None,
+    };
+    Some((usize::try_from(rows.max(1)).ok()?, rows == 1 || (rows > 1 && how != Comparison::Equal)))
+}
+
+/// Returns the time and the constant interval of a sum or a difference of the two.
+pub(crate) fn shifted(expr: &Expr) -> Option<(&Expr, Interval)> {
+    let Expr::Call(Operation::Function(id, _), operands) = expr else { return None };
+    match (functions::find(id)?.name, operands.as_slice()) {
+        ("+", [time, Expr::Constant(Value::Interval(by))] | [Expr::Constant(Value::Interval(by)), time]) => {
+            Some((time, *by))
+        }
+        ("-", [time, Expr::Constant(Value::Interval(by))]) => Some((time, by.negated().ok()?)),
+        _ => None,
+    }
+}
+
+pub(crate) fn without_implicit_cast(expr: &Expr) -> &Expr {
+    match (expr, expr.operands()) {
+        (Expr::Call(Operation::Cast(cast), _), [operand]) if cast.from == Type::Any => operand,
+        _ => expr,
+    }
+}
+
+/// Returns true if the expression is known to be a `TIMESTAMP` or a `TIMESTAMPTZ`.
+pub(crate) fn is_timestamp(expr: &Expr, columns: &Columns) -> bool {
+    type_of(expr, columns).is_some_and(Type::is_timestamp)
+}
+
+fn type_of<'a>(expr: &'a Expr, columns: &'a Columns) -> Option<&'a Type> {
+    let operand = || expr.operands().iter().rev().find_map(|operand| type_of(operand, columns));
+    match expr {
+        Expr::Column(id) => Some(&columns[*id].ty),
+        Expr::Call(Operation::Cast(cast), _) => Some(&cast.to),
+        Expr::Call(
+            Operation::Coalesce | Operation::Greatest | Operation::Least | Operation::Case | Operation::RoundTime(_),
+            _,
+        ) => operand(),
+        Expr::Call(Operation::Field(at), _) => match operand()? {
+            Type::Row(fields) => fields.get(*at).map(|(_, ty)| ty),
+            _ => None,
+        },
+        Expr::Call(Operation::Function(id, _), _) => match functions::find(id)?.result {
+            Kind::Timestamp => Some(&Type::Timestamp),
+            Kind::TimestampTz => Some(&Type::TimestampTz),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Makes each function and each array or row null, which bounds the cost of an evaluation. Their operands can still
+/// fail.
+pub(crate) fn without_functions(expr: Expr) -> Expr {
+    let Expr::Call(operation, operands) = expr else { return expr };
+    let operands = operands.into_iter().map(without_functions).collect();
+    if !matches!(operation, Operation::Function(..) | Operation::Array | Operation::Row) {
+        return Expr::Call(operation, operands);
+    }
+    let evaluated = Expr::Call(Operation::IsNull, vec![Expr::Call(Operation::Array, operands)]);
+    Expr::Call(Operation::Case, vec![evaluated, Expr::Constant(Value::Null), Expr::Constant(Value::Null)])
+}
+
+/// Returns a time that is 1970 where `time` is null or fails, if there is such an expression.
+pub(crate) fn or_epoch(time: &Expr) -> Option<Expr> {
+    let mut time = time.clone();
+    if let Expr::Call(Operation::Cast(cast), _) = &mut time {
+        cast.is_try = true;
+    }
+    (!time.can_fail()).then(|| Expr::Call(Operation::Coalesce, vec![time, Expr::Constant(Value::TimestampTz(0))]))
+}

@@ -1,0 +1,113 @@
+//! Turns a query into the plugins that run it.
+//!
+//! ```text
+//! text ─syntax─▶ parsed query ─analyze, bind─▶ tree ─choose─▶ tree with methods and times ─results, lower─▶ tasks
+//! ```
+//!
+//! Planning is a pure function of a [`Request`]. This crate reads no record, and knows no cluster, registry or
+//! permission.
+
+mod analyze;
+mod bind;
+mod choose;
+mod columns;
+mod error;
+mod exprs;
+mod lower;
+mod plan;
+mod planner;
+mod request;
+mod results;
+mod syntax;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+pub use bind::AGGREGATE_NAMES;
+pub use error::SqlError;
+pub use plan::{Plan, Program, ResultKey, StateBound, Step, StepState, Task, TaskInput, TaskOutput};
+use planner::{MAX_DURATION, OPERATOR_COST, Planner, duration_text, milliseconds};
+pub use request::{Catalog, Column, Place, Request, Settings, Signature, Source, Stage};
+use sql_expr::Type;
+use sql_expr::json::{Field, Shape};
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::{Span, Token};
+use std::collections::BTreeSet;
+
+/// The stack for the deepest query that the limits allow, in a build without optimization. Only its used part takes
+/// memory.
+const STACK_SIZE: usize = 128 << 20;
+
+/// A topic that a query names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedTopic {
+    /// Its name.
+    pub name: String,
+    /// The line of its first mention, from 1.
+    pub line: usize,
+    /// The column of its first mention, from 1.
+    pub column: usize,
+}
+
+/// Returns the topics that a query names, each once. Fails only if the query does not parse.
+pub fn topics(text: &str) -> Result<Vec<NamedTopic>, SqlError> {
+    on_large_stack(|| Ok(syntax::topics(&*syntax::query(text)?)))
+}
+
+/// Plans a query. The catalog must have those of its [`topics`] that exist.
+pub fn plan(request: Request<'_>) -> Result<Plan, SqlError> {
+    on_large_stack(|| {
+        let query = syntax::query(request.text)?;
+        let mut planner = Planner::new(request);
+        let zone = planner.zone().map(sql_expr::time::Zone::named).transpose();
+        zone.map_err(|error| SqlError::at(Span::empty(), format!("the setting `zone`: {error}")))?;
+        let relation = planner.query(&query, analyze::Purpose::Results)?;
+        planner.results(relation)
+    })
+}
+
+/// Parses a declaration such as `carrier TEXT, delay INT`.
+pub fn parse_columns(text: &str) -> Result<Vec<Column>, SqlError> {
+    let mut names = BTreeSet::new();
+    let columns = parse_list(text, |parser| {
+        let name = parser.parse_identifier().map_err(|error| syntax::parser_error(parser, error))?;
+        if !names.insert(name.value.clone()) {
+            return Err(SqlError::at(name.span, format!("the column `{}` is declared twice", name.value)));
+        }
+        let field = Field { name: name.value, shape: Shape::plain(&bind::parse_type(parser)?) };
+        Ok(Column { field, tags: bind::Tags::new() })
+    })?;
+    let none = || SqlError::at(Span::empty(), "no column is declared; write a list such as `name TEXT, age INT`");
+    if columns.is_empty() { Err(none()) } else { Ok(columns) }
+}
+
+/// Parses a list such as `TEXT, INT`, which may be empty.
+pub fn parse_types(text: &str) -> Result<Vec<Type>, SqlError> {
+    parse_list(text, bind::parse_type)
+}
+
+fn parse_list<T: Send>(
+    text: &str,
+    mut parse: impl FnMut(&mut Parser) -> Result<T, SqlError> + Send,
+) -> Result<Vec<T>, SqlError> {
+    on_large_stack(|| {
+        syntax::parser(text, |parser| {
+            let mut list = Vec::new();
+            while (list.is_empty() || parser.consume_token(&Token::Comma)) && parser.peek_token().token != Token::EOF {
+                list.push(parse(parser)?);
+            }
+            Ok(list)
+        })
+    })
+}
+
+/// Runs recursive work on a thread of its own, so that callers need no large stack.
+fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, SqlError> + Send) -> Result<T, SqlError> {
+    std::thread::scope(|scope| {
+        let thread =
+            std::thread::Builder::new().name("sql-planner".to_owned()).stack_size(STACK_SIZE).spawn_scoped(scope, work);
+        let thread =
+            thread.map_err(|error| SqlError::at(Span::empty(), format!("the planner cannot start: {error}")))?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}

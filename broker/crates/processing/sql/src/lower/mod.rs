@@ -1,0 +1,157 @@
+//! Divides the tree into tasks. The columns that are needed go down the tree, and unfinished tasks come back up.
+
+mod operators;
+mod state_id;
+mod stateful;
+mod steps;
+
+use crate::columns::{Columns, Id};
+use crate::tree::{Call, Core, LookUp, Node, Op, Scan};
+use crate::{Request, SqlError, StepState, Task, TaskInput, TaskOutput};
+pub(crate) use operators::{output_columns, part_columns};
+use sql_plan::{Input, Operator, Output, Stateful};
+use sqlparser::tokenizer::Span;
+pub(crate) use state_id::state_id;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// Maximum number of steps of a query
+const MAX_STEPS: usize = 64;
+
+/// A task whose output is not known yet.
+struct OpenTask {
+    input: TaskInput,
+    head: Head,
+    /// The operators that are in no step yet.
+    ops: Vec<Op>,
+    retracts: bool,
+    /// Whether a later task uses the stream time.
+    is_timed: bool,
+}
+
+/// The beginning of the next step of a task, with the columns that it yields.
+enum Head {
+    /// It yields the columns that turn out to be needed.
+    Scan(Scan),
+    Stateless(Input, Vec<Id>),
+    Stateful(Box<StatefulHead>, Vec<Id>),
+}
+
+struct StatefulHead {
+    name: String,
+    input: Input,
+    before: Vec<Operator>,
+    stateful: Stateful,
+    grace: i64,
+    summary: Vec<String>,
+    state: StepState,
+}
+
+/// The end of a task.
+#[derive(Clone)]
+pub(crate) struct Sink {
+    /// The columns that it takes.
+    pub columns: Vec<Id>,
+    /// Its output, which still has ids instead of positions.
+    pub output: Output,
+    pub can_fail: bool,
+}
+
+struct Lowering<'a> {
+    request: Request<'a>,
+    columns: &'a Columns,
+    tasks: Vec<Task>,
+    /// The number of steps of each kind.
+    counts: BTreeMap<&'static str, usize>,
+    /// The look-ups whose tables have their tasks.
+    tables: Vec<LookUp>,
+}
+
+/// Returns the tasks that write the rows of `node` to the results.
+pub(crate) fn tasks(request: Request<'_>, columns: &Columns, node: Node, sink: &Sink) -> Result<Vec<Task>, SqlError> {
+    let mut lowering = Lowering { request, columns, tasks: Vec::new(), counts: BTreeMap::new(), tables: Vec::new() };
+    for task in lowering.node(node, &sink.columns, false)? {
+        lowering.finish(task, sink, TaskOutput::Results)?;
+    }
+    Ok(lowering.tasks)
+}
+
+impl Lowering<'_> {
+    /// Returns the tasks that together yield the rows of `node` with at least the `wanted` columns.
+    fn node(&mut self, mut node: Node, wanted: &[Id], is_timed: bool) -> Result<Vec<OpenTask>, SqlError> {
+        node.distribute();
+        let mut needed = BTreeSet::from_iter(wanted.iter().copied());
+        let mut ops = Vec::new();
+        for mut op in node.ops.into_iter().rev() {
+            if matches!(&op, Op::Compute(result, _) | Op::Call(Call { result, .. }) if !needed.contains(result)) {
+                continue;
+            }
+            needed.extend(op.uses());
+            if let Op::LookUp(look_up) = &mut op {
+                self.fill_table(look_up, &needed)?;
+            }
+            self.remove_results(&op, &mut needed);
+            ops.push(op);
+        }
+        ops.reverse();
+        let needed = self.columns.sorted(needed);
+        let (input, head) = match node.core {
+            Core::Scan(scan) => (TaskInput::Topic(scan.topic.clone()), Head::Scan(scan)),
+            Core::Keyed(keyed) => self.keyed(*keyed, &needed, is_timed)?,
+            Core::Join(join) => self.join(*join, &needed, is_timed)?,
+            Core::Union(_, branches) => {
+                let mut tasks = Vec::new();
+                for branch in branches {
+                    tasks.extend(self.node(branch, &needed, is_timed)?);
+                }
+                return Ok(tasks);
+            }
+        };
+        Ok(vec![OpenTask { input, head, ops, retracts: node.traits.retracts, is_timed }])
+    }
+
+    fn fill_table(&mut self, look_up: &mut LookUp, needed: &BTreeSet<Id>) -> Result<(), SqlError> {
+        look_up.stored = self.columns.sorted(needed.iter().copied().filter(|id| look_up.table.has(*id, self.columns)));
+        let is_same = |other: &&LookUp| Rc::ptr_eq(&other.table, &look_up.table) && other.stored == look_up.stored;
+        if let Some(filled) = self.tables.iter().find(is_same) {
+            look_up.name.clone_from(&filled.name);
+            return Ok(());
+        }
+        let tasks = self.node(Node::clone(&look_up.table), &look_up.stored, false)?;
+        look_up.name = format!("table-{}", self.tables.len() + 1);
+        self.tables.push(look_up.clone());
+        let sink = Sink { columns: Vec::new(), output: Output::Table, can_fail: false };
+        tasks.into_iter().try_for_each(|task| self.finish(task, &sink, TaskOutput::Table(look_up.name.clone())))
+    }
+
+    fn remove_results(&self, op: &Op, needed: &mut BTreeSet<Id>) {
+        match op {
+            Op::Filter(_) => {}
+            Op::Compute(id, _) => _ = needed.remove(id),
+            _ => needed.retain(|id| !op.defines(*id, self.columns)),
+        }
+    }
+
+    /// Returns the columns from which `ops` yield the `wanted` ones. Those that pass through come first, in their
+    /// order.
+    fn needs(&self, ops: &[Op], wanted: &[Id]) -> Vec<Id> {
+        let mut needed = BTreeSet::from_iter(wanted.iter().copied());
+        for op in ops.iter().rev() {
+            needed.extend(op.uses());
+            self.remove_results(op, &mut needed);
+        }
+        let passed = Vec::from_iter(wanted.iter().copied().filter(|id| needed.remove(id)));
+        [passed, self.columns.sorted(needed)].concat()
+    }
+
+    /// Names a step. Each kind has its own numbers, so that a new step without state renames none with state.
+    fn name(&mut self, kind: &'static str) -> Result<String, SqlError> {
+        if self.counts.values().sum::<usize>() >= MAX_STEPS {
+            let message = format!("the query needs more than {MAX_STEPS} steps; give a part of it a topic of its own");
+            return Err(SqlError::at(Span::empty(), message));
+        }
+        let count = self.counts.entry(kind).or_default();
+        *count += 1;
+        Ok(format!("{kind}-{count}"))
+    }
+}

@@ -1,0 +1,158 @@
+//! Writes the operators of one step, in which columns have positions.
+
+use super::Lowering;
+use crate::SqlError;
+use crate::columns::Id;
+use crate::tree::Op;
+use sql_expr::{Expr, Operation, Type};
+use sql_plan::{JoinKind, Member, Operator, Output, ResultPart};
+use sqlparser::tokenizer::Span;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Lowering<'_> {
+    /// Returns the operators for rows with the columns `row`, and updates that. In the end it has the `wanted` columns,
+    /// and with `is_exact` only those, in their order.
+    pub(super) fn operators(
+        &self,
+        row: &mut Vec<Id>,
+        mut ops: &[Op],
+        wanted: &[Id],
+        is_exact: bool,
+    ) -> Result<Vec<Operator>, SqlError> {
+        let mut operators = Vec::new();
+        // One projection computes all columns that do not depend on each other.
+        let mut waiting = BTreeMap::new();
+        while let Some((op, rest)) = ops.split_first() {
+            let repeats_rows = matches!(op, Op::Unnest { .. } | Op::Windows(..));
+            if op.uses().iter().any(|id| waiting.contains_key(id)) || (repeats_rows && !waiting.is_empty()) {
+                operators.extend(project(row, &std::mem::take(&mut waiting), self.needs(ops, wanted))?);
+            }
+            match op {
+                Op::Compute(id, value) => _ = waiting.insert(*id, value),
+                _ => operators.push(operator(op, row)?),
+            }
+            ops = rest;
+        }
+        if is_exact || !waiting.is_empty() {
+            operators.extend(project(row, &waiting, wanted.to_vec())?);
+        }
+        Ok(operators)
+    }
+
+    /// Returns what the operators do, for people.
+    pub(super) fn describe(&self, ops: &[Op]) -> Vec<String> {
+        let groups =
+            ops.chunk_by(|a, b| matches!((a, b), (Op::Filter(_), Op::Filter(_)) | (Op::Compute(..), Op::Compute(..))));
+        let is_conversion = |id: Id, value: &Expr| {
+            matches!(value, Expr::Column(_) | Expr::Constant(_) | Expr::Call(Operation::Cast(_), _))
+                || self.columns[id].ty == Type::Unknown
+        };
+        let phrases = groups.filter_map(|group| {
+            let inputs = self.columns.names(&Vec::from_iter(group.iter().flat_map(Op::uses)));
+            let computed = Vec::from_iter(group.iter().filter_map(|op| match op {
+                Op::Compute(id, value) if !is_conversion(*id, value) => Some(*id),
+                _ => None,
+            }));
+            Some(match group.first()? {
+                Op::Filter(_) if inputs.is_empty() => "filters".to_owned(),
+                Op::Filter(_) => format!("filters by {inputs}"),
+                Op::Compute(..) if !computed.is_empty() => format!("computes {}", self.columns.names(&computed)),
+                Op::Unnest { element, .. } => format!("yields a row for each {}", self.columns.names(&[*element])),
+                Op::Windows(..) => "assigns windows".to_owned(),
+                Op::SetTime(_) => format!("takes the time from {inputs}"),
+                Op::LookUp(look_up) if look_up.key.is_empty() => format!("joins all of {}", look_up.name),
+                Op::LookUp(look_up) => format!("looks up {} in {}", self.columns.names(&look_up.key), look_up.name),
+                Op::Compute(..) | Op::Call(_) => return None,
+            })
+        });
+        let mut seen = BTreeSet::new();
+        phrases.filter(|phrase| seen.insert(phrase.clone())).collect()
+    }
+}
+
+fn operator(op: &Op, row: &mut Vec<Id>) -> Result<Operator, SqlError> {
+    Ok(match op {
+        Op::Filter(condition) => Operator::Filter(placed(row, condition)?),
+        Op::SetTime(time) => Operator::SetTime(position(row, *time)?),
+        Op::Unnest { array, element, number, is_outer } => {
+            row.extend([element, number]);
+            Operator::Unnest { array: placed(row, array)?, is_outer: *is_outer }
+        }
+        Op::Windows(window, windows) => {
+            row.extend([window.start, window.end]);
+            Operator::Windows { time: position(row, window.time)?, windows: *windows }
+        }
+        Op::LookUp(look_up) => {
+            let key = look_up.key.iter().map(|id| position(row, *id).map(Expr::Column)).collect::<Result<_, _>>()?;
+            let joined = [row.as_slice(), &look_up.stored].concat();
+            let condition = condition(&joined, &look_up.conditions)?;
+            if !matches!(look_up.kind, JoinKind::Semi | JoinKind::Anti) {
+                *row = joined;
+            }
+            Operator::LookUp { key, condition, width: look_up.stored.len(), kind: look_up.kind }
+        }
+        Op::Compute(..) | Op::Call(_) => return Err(bug()),
+    })
+}
+
+/// Returns the projection of `row` to `next`, unless it would change nothing.
+fn project(row: &mut Vec<Id>, computed: &BTreeMap<Id, &Expr>, next: Vec<Id>) -> Result<Option<Operator>, SqlError> {
+    let value = |id: &Id| placed(row, computed.get(id).copied().unwrap_or(&Expr::Column(*id)));
+    let values = next.iter().map(value).collect::<Result<Vec<_>, _>>()?;
+    let is_identity = *row == next || values == Vec::from_iter((0..row.len()).map(Expr::Column));
+    *row = next;
+    Ok((!is_identity).then_some(Operator::Project(values)))
+}
+
+pub(super) fn bug() -> SqlError {
+    SqlError::at(Span::empty(), "the planner has lost a column of this query; please report this bug")
+}
+
+pub(super) fn position(row: &[Id], id: Id) -> Result<usize, SqlError> {
+    row.iter().position(|other| *other == id).ok_or_else(bug)
+}
+
+/// Replaces ids by their positions in `row`.
+pub(super) fn place<'a>(row: &[Id], ids: impl IntoIterator<Item = &'a mut Id>) -> Result<(), SqlError> {
+    ids.into_iter().try_for_each(|id| position(row, *id).map(|at| *id = at))
+}
+
+fn placed(row: &[Id], expr: &Expr) -> Result<Expr, SqlError> {
+    let (mut expr, mut is_complete) = (expr.clone(), true);
+    expr.substitute(&mut |id| Expr::Column(position(row, id).inspect_err(|_| is_complete = false).unwrap_or(0)));
+    if expr.depth() > Expr::MAX_DEPTH {
+        return Err(SqlError::at(Span::empty(), "an expression is nested too deeply; divide it with WITH"));
+    }
+    if is_complete { Ok(expr) } else { Err(bug()) }
+}
+
+pub(super) fn condition(row: &[Id], conditions: &[Expr]) -> Result<Option<Expr>, SqlError> {
+    (!conditions.is_empty()).then(|| placed(row, &Expr::and(conditions.to_vec()))).transpose()
+}
+
+/// Returns the columns of a key or a value.
+pub(crate) fn part_columns(part: &mut ResultPart) -> Vec<&mut Id> {
+    match part {
+        ResultPart::Unchanged | ResultPart::Null => Vec::new(),
+        ResultPart::Column(id, _) => vec![id],
+        ResultPart::Object(members) => {
+            members.iter_mut().map(|(Member::Field(id, _) | Member::All { column: id, .. })| id).collect()
+        }
+    }
+}
+
+/// Returns the columns that an output names.
+pub(crate) fn output_columns(output: &mut Output) -> Vec<&mut Id> {
+    match output {
+        Output::Table => Vec::new(),
+        Output::Rows { key, .. } => key.iter_mut().flatten().collect(),
+        Output::Call { arguments, guard, .. } => arguments.iter_mut().map(|(id, _)| id).chain(guard).collect(),
+        Output::Results(results) => {
+            (part_columns(&mut results.key).into_iter().chain(part_columns(&mut results.value)))
+                .chain(&mut results.headers)
+                .chain(&mut results.timestamp)
+                .chain(results.order.iter_mut().map(|key| &mut key.column))
+                .collect()
+        }
+    }
+}

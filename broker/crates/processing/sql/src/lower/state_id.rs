@@ -1,0 +1,46 @@
+//! Identifies what the states and the internal topics of a plan contain.
+
+use crate::{Program, Task, TaskInput, TaskOutput};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use sql_expr::json::{Field, Shape};
+use sql_plan::{Encoding, Input, Output, RecordPart, StepConfig};
+
+/// Hashes everything up to the last states, and `keys`, which says which keys the results have.
+pub(crate) fn state_id(tasks: &[Task], keys: &str) -> String {
+    let mut hash = Sha256::new_with_prefix(keys);
+    for task in tasks {
+        let input = match &task.input {
+            TaskInput::Topic(topic) => json!(topic),
+            TaskInput::Merged { is_single } => json!(is_single),
+        };
+        let output = match &task.output {
+            TaskOutput::Task(name) | TaskOutput::Table(name) => Some(name),
+            TaskOutput::Results => None,
+        };
+        let steps =
+            task.steps.iter().filter(|step| output.is_some() || step.state.is_some()).map(|step| match &step.program {
+                Program::Function(name) => json!(name),
+                Program::Sql(config) => essence(StepConfig::clone(config), output.is_none()),
+            });
+        hash.update(json!([task.name, input, output, Vec::from_iter(steps)]).to_string());
+    }
+    format!("{:016x}", hash.finalize().first_chunk().copied().map_or(0, u64::from_be_bytes))
+}
+
+/// Returns a config without the settings that can change while its state stays.
+fn essence(config: StepConfig, is_last: bool) -> serde_json::Value {
+    let StepConfig { mut input, before, stateful, after, mut output, grace: _, expiry: _, any_order: _ } = config;
+    if let Input::Record(parts) = &mut input {
+        for part in parts {
+            if let RecordPart::Field(Field { shape, .. }) | RecordPart::Key(Encoding::Json(shape)) = part {
+                *shape = Shape::plain(&shape.sql_type());
+            }
+        }
+    }
+    if let Output::Rows { splits, .. } = &mut output {
+        *splits = false;
+    }
+    // As a value, its objects would have an order that depends on the features of serde_json.
+    json!(serde_json::to_string(&(input, before, stateful, (!is_last).then_some((after, output)))).ok())
+}

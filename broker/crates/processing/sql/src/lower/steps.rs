@@ -1,0 +1,133 @@
+//! Divides the operators of a task into steps.
+//!
+//! A step ends at a function plugin, before a second table, and before anything that can fail after an operator with
+//! state.
+
+use super::operators::{bug, output_columns, place};
+use super::{Head, Lowering, OpenTask, Sink};
+use crate::columns::Id;
+use crate::tree::{Call, Op, Scan};
+use crate::{Place, Program, SqlError, StateBound, Step, StepState, Task, TaskOutput, milliseconds};
+use sql_plan::{Input, Output, Stateful, StepConfig};
+
+impl Head {
+    fn has_state(&self) -> bool {
+        matches!(self, Self::Stateful(..) | Self::Scan(Scan { is_table: true, .. }))
+    }
+
+    /// Returns the number of operators that can be in its step.
+    fn capacity(&self, ops: &[Op]) -> usize {
+        let follows_state = matches!(self, Self::Stateful(..));
+        let mut can_have_table = !self.has_state();
+        let fits = |op: &&Op| match op {
+            Op::Call(_) => false,
+            Op::LookUp(_) => std::mem::take(&mut can_have_table),
+            Op::Windows(..) | Op::SetTime(_) => !follows_state,
+            Op::Filter(expr) | Op::Compute(_, expr) | Op::Unnest { array: expr, .. } => {
+                !follows_state || !expr.can_fail()
+            }
+        };
+        ops.iter().take_while(fits).count()
+    }
+}
+
+impl Lowering<'_> {
+    pub(super) fn finish(&mut self, task: OpenTask, sink: &Sink, output: TaskOutput) -> Result<(), SqlError> {
+        let OpenTask { input, mut head, ops, retracts, is_timed } = task;
+        let (mut steps, mut ops) = (Vec::new(), ops.as_slice());
+        loop {
+            let (taken, rest) = ops.split_at(head.capacity(ops));
+            if rest.is_empty() && !(head.has_state() && sink.can_fail) {
+                steps.push(self.step(head, taken, &sink.columns, sink.output.clone(), is_timed)?);
+                break;
+            }
+            let mut carried = self.needs(rest, &sink.columns);
+            if let (Some((Op::Call(call), rest)), false) = (rest.split_first(), head.has_state()) {
+                let is_attached = matches!(self.request.place, Place::Attached { .. });
+                let output = Output::Call { arguments: call.arguments.clone(), guard: call.guard, is_attached };
+                steps.extend([self.step(head, taken, &carried, output, is_timed)?, self.function_step(call)?]);
+                carried.push(call.result);
+                (head, ops) = (Head::Stateless(Input::Returned(call.shape.clone()), carried), rest);
+            } else {
+                let output =
+                    Output::Rows { port: 0, key: None, splits: retracts && self.request.settings.skips_faults };
+                steps.push(self.step(head, taken, &carried, output, is_timed)?);
+                (head, ops) = (Head::Stateless(Input::Rows, carried), rest);
+            }
+        }
+        let name = steps.first().ok_or_else(bug)?.name.clone();
+        self.tasks.push(Task { name, input, steps, output });
+        Ok(())
+    }
+
+    fn function_step(&mut self, call: &Call) -> Result<Step, SqlError> {
+        let (program, summary) = (Program::Function(call.function.clone()), format!("calls {}", call.function));
+        Ok(Step { name: self.name("function")?, program, table: None, summary, state: None })
+    }
+
+    /// Returns the input that reads these columns, and its summary.
+    pub(super) fn read(&self, row: &[Id]) -> Result<(Input, String), SqlError> {
+        let parts = row.iter().map(|id| self.columns[*id].source.clone().map(|(_, part)| part).ok_or_else(bug));
+        let names = if row.is_empty() { "no fields".to_owned() } else { self.columns.names(row) };
+        Ok((Input::Record(parts.collect::<Result<_, _>>()?), format!("reads {names}")))
+    }
+
+    fn step(
+        &mut self,
+        head: Head,
+        ops: &[Op],
+        wanted: &[Id],
+        mut output: Output,
+        is_timed: bool,
+    ) -> Result<Step, SqlError> {
+        let (mut row, is_stored) = match &head {
+            Head::Scan(scan) => (self.needs(ops, wanted), scan.is_table),
+            Head::Stateless(_, row) | Head::Stateful(_, row) => (row.clone(), false),
+        };
+        let first_row = row.clone();
+        let is_exact = is_stored || matches!(output, Output::Rows { .. } | Output::Call { .. });
+        let before = self.operators(&mut row, ops, wanted, is_exact)?;
+        place(&row, output_columns(&mut output))?;
+        let (input, after, any_order) = (Input::Rows, Vec::new(), !is_timed);
+        let mut config = StepConfig { input, before, stateful: None, after, output, grace: 0, expiry: None, any_order };
+        let (name, mut summary, state) = self.begin(head, &first_row, &mut config)?;
+        summary.extend(self.describe(ops));
+        if summary.is_empty() {
+            let is_last = matches!(config.output, Output::Results(_));
+            summary.push(if is_last { "writes the results" } else { "passes the rows on" }.to_owned());
+        }
+        let table =
+            ops.iter().find_map(|op| if let Op::LookUp(look_up) = op { Some(look_up.name.clone()) } else { None });
+        Ok(Step { name, program: Program::Sql(Box::new(config)), table, summary: summary.join("; "), state })
+    }
+
+    /// Adds `head` to the config of a step. Returns the step's name, the beginning of its summary, and its state.
+    fn begin(
+        &mut self,
+        head: Head,
+        row: &[Id],
+        config: &mut StepConfig,
+    ) -> Result<(String, Vec<String>, Option<StepState>), SqlError> {
+        match head {
+            Head::Scan(scan) => {
+                let (input, summary) = self.read(row)?;
+                (config.input, config.stateful) = (input, scan.is_table.then_some(Stateful::Latest));
+                let content = format!("the latest row of each key of {}", scan.topic);
+                let state = scan.is_table.then_some(StepState { content, bound: StateBound::Size, uses_time: false });
+                Ok((self.name(if scan.is_table { "latest" } else { "scan" })?, vec![summary], state))
+            }
+            Head::Stateless(input, _) => {
+                config.input = input;
+                Ok((self.name("compute")?, Vec::new(), None))
+            }
+            Head::Stateful(head, _) => {
+                config.after = std::mem::replace(&mut config.before, head.before);
+                (config.input, config.stateful, config.grace) = (head.input, Some(head.stateful), head.grace);
+                if let StateBound::Expiry(expiry) = head.state.bound {
+                    config.expiry = Some(milliseconds(expiry));
+                }
+                Ok((head.name, head.summary, Some(head.state)))
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! What the phases share while they plan one query.
+
+use crate::analyze::Names;
+use crate::bind::{self, Typed};
+use crate::columns::{Columns, Id};
+use crate::{Place, Request, SqlError};
+use sqlparser::ast;
+use sqlparser::tokenizer::Span;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Maximum number of expressions, with each use of a `WITH` name written out. Planning takes quadratic time in it.
+const MAX_EXPRESSIONS: usize = 4000;
+
+/// The number of expressions that a `SELECT`, a join or an `OVER` counts as.
+pub(crate) const OPERATOR_COST: usize = 15;
+
+/// Maximum number of operands and operations in all expressions
+const MAX_TERMS: usize = 200_000;
+
+/// Maximum number of columns, including those of the topics
+const MAX_COLUMNS: usize = 10_000;
+
+/// Maximum number of warnings
+const MAX_WARNINGS: usize = 20;
+
+/// Maximum length of a window or of an interval in milliseconds, which is 100 years
+pub(crate) const MAX_DURATION: i64 = 36_525 * 86_400_000;
+
+pub(crate) struct Planner<'a> {
+    pub request: Request<'a>,
+    pub columns: Columns,
+    /// The definitions of `WITH` that are visible, and whether each has been used.
+    pub definitions: Vec<(&'a ast::Cte, bool)>,
+    /// The names of the queries around the current one.
+    pub outer: Vec<Names>,
+    /// The number of the last scan.
+    pub scans: usize,
+    /// The topic of each scan.
+    pub topics: BTreeMap<usize, String>,
+    /// The undeclared fields and the parts of the caller that are read, by another column of their scan and their name.
+    pub further_parts: BTreeMap<(Id, String), Id>,
+    pub warnings: Vec<String>,
+    expressions: usize,
+    terms: usize,
+}
+
+impl<'a> Planner<'a> {
+    pub fn new(request: Request<'a>) -> Self {
+        let (columns, definitions, outer, topics, further_parts, warnings) = Default::default();
+        Self {
+            request,
+            columns,
+            definitions,
+            outer,
+            scans: 0,
+            topics,
+            further_parts,
+            warnings,
+            expressions: 0,
+            terms: 0,
+        }
+    }
+
+    pub fn zone(&self) -> Option<&'a str> {
+        self.request.settings.zone.as_deref()
+    }
+
+    pub fn is_attached(&self) -> bool {
+        matches!(self.request.place, Place::Attached { .. })
+    }
+
+    pub fn reads_stored_records(&self) -> bool {
+        *self.request.place == Place::AdHoc { follows: false }
+    }
+
+    /// Binds the call of a function or an operator that the text only implies.
+    pub fn call(&self, name: &str, arguments: Vec<Typed>, span: Span) -> Result<Typed, SqlError> {
+        bind::call(name, arguments, self.zone()).map_err(|message| SqlError::at(span, message))
+    }
+
+    pub fn warn(&mut self, span: Span, message: String) {
+        let warning = SqlError::at(span, message);
+        if self.warnings.len() < MAX_WARNINGS && !self.warnings.iter().any(|other| other.ends_with(&warning.message)) {
+            self.warnings.push(warning.to_string());
+        }
+    }
+
+    /// Counts a part of the query against the limits on its size.
+    pub fn spend(&mut self, expressions: usize, terms: usize, span: Span) -> Result<(), SqlError> {
+        self.expressions += expressions;
+        self.terms += terms;
+        if self.expressions > MAX_EXPRESSIONS || self.terms > MAX_TERMS || self.columns.count() > MAX_COLUMNS {
+            let message =
+                "the query is too large, counting each use of a WITH name; give a part of it a topic of its own";
+            return Err(SqlError::at(span, message));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn milliseconds(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX).min(MAX_DURATION)
+}
+
+/// Writes milliseconds in the largest unit that divides them, as topic files have durations.
+pub(crate) fn duration_text(milliseconds: i64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
+    let fits = |(length, _): &(i64, _)| milliseconds >= *length && milliseconds % length == 0;
+    let (length, unit) = units.into_iter().find(fits).unwrap_or((1, "ms"));
+    format!("{}{unit}", milliseconds / length)
+}

@@ -1,0 +1,110 @@
+//! What the planner needs to know besides the text of a query.
+
+use sql_expr::Type;
+use sql_expr::json::{Field, Shape};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A query to plan.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// The SQL.
+    pub text: &'a str,
+    /// Where it runs.
+    pub place: &'a Place,
+    /// Its settings.
+    pub settings: &'a Settings,
+    /// The topics and functions that it can name.
+    pub catalog: &'a Catalog,
+}
+
+/// Where a query runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// As a plugin, on one record at a time. The plan has one task without state.
+    Attached {
+        /// The topic whose records it gets, which for a view is the view's source. `FROM` is optional.
+        topic: String,
+        /// The stage of the plugin.
+        stage: Stage,
+    },
+    /// As the definition of a topic.
+    Topic,
+    /// For one caller, in one partition.
+    AdHoc {
+        /// Whether it follows new records. Otherwise no record is late, and it can have `ORDER BY`.
+        follows: bool,
+    },
+}
+
+/// The stage of an attached query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Before a record is stored.
+    Produce,
+    /// In a view.
+    Fetch,
+    /// On the way to another topic.
+    Follow,
+}
+
+/// The settings that change the plan of a query.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// How far records may be out of order.
+    pub grace: Duration,
+    /// How long state without a window is kept.
+    pub expiry: Option<Duration>,
+    /// The time zone of expressions and windows that name none. The default is UTC.
+    pub zone: Option<String>,
+    /// Whether the fault policy skips records.
+    pub skips_faults: bool,
+    /// Whether records are divided anew even if the query groups them by their own keys.
+    pub repartitions: bool,
+    /// Whether a tagged column may be in the key, the headers or the timestamp of a result.
+    pub allows_tags_in_key: bool,
+    /// Whether the broker encodes the values of the results under a schema. They then have the JSON of typed records.
+    pub has_typed_results: bool,
+    /// The time of `now()` in an ad hoc query, in milliseconds since 1970.
+    pub now: Option<i64>,
+}
+
+/// The topics and functions that a query can name.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    /// The topics that the query names, if they exist.
+    pub sources: BTreeMap<String, Source>,
+    /// Other topics that the caller may know, for suggestions.
+    pub other_topics: Vec<String>,
+    /// The function plugins.
+    pub functions: BTreeMap<String, Signature>,
+}
+
+/// A topic as a query sees it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Source {
+    /// The columns from its schema or its declaration. Without them, every name is a field of the type `ANY`.
+    pub columns: Option<Vec<Column>>,
+    /// The JSON of its keys, if they are typed or JSON. Otherwise `_key` is text.
+    pub key: Option<Column>,
+    /// Whether it is compacted, and so has one row for each key.
+    pub is_table: bool,
+}
+
+/// A column of a topic or of a result.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Column {
+    /// Its name, its type and its form in JSON.
+    pub field: Field,
+    /// Its tags, by the paths of nested fields, which pass through arrays. The empty path is the whole column.
+    pub tags: BTreeMap<Vec<String>, BTreeSet<String>>,
+}
+
+/// The types of a function plugin.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Signature {
+    /// The types of its arguments.
+    pub arguments: Vec<Type>,
+    /// Its result.
+    pub result: Shape,
+}

@@ -1,0 +1,348 @@
+//! Decides how the rows of the outermost `SELECT` become records, and completes the plan.
+
+use crate::analyze::{Entry, Relation, Role};
+use crate::bind::{self, Tags};
+use crate::columns::{Id, derived_tags};
+use crate::lower::{self, Sink, output_columns};
+use crate::tree::{Core, KeyedKind, Node, Op, Scan};
+use crate::{Column, Place, Plan, Planner, ResultKey, SqlError};
+use sql_expr::json::{Field, Shape};
+use sql_expr::{Expr, Operation, Type};
+use sql_plan::{Encoding, Member, Output, RecordPart, ResultPart, Results};
+use sqlparser::tokenizer::Span;
+use std::collections::BTreeSet;
+
+/// The results of `SELECT`, by the parts of a record that they go to.
+#[derive(Default)]
+struct Parts {
+    fields: Vec<Entry>,
+    key: Option<Entry>,
+    value: Option<Entry>,
+    headers: Option<Entry>,
+    timestamp: Option<Entry>,
+}
+
+/// Returns `name`, with a number if that is needed to make it new in `taken`.
+fn unique_name(name: &str, taken: &mut BTreeSet<String>) -> String {
+    let numbered = (2..=taken.len() + 2).map(|number| format!("{name}_{number}"));
+    [name.to_owned()].into_iter().chain(numbered).find(|name| taken.insert(name.clone())).unwrap_or_default()
+}
+
+impl Planner<'_> {
+    pub(crate) fn results(mut self, relation: Relation) -> Result<Plan, SqlError> {
+        let Relation { mut node, names, order, offset, limit, correlated: _ } = relation;
+        self.choose(&mut node, false)?;
+        let parts = self.parts(names.visible().cloned().collect())?;
+        let (value, columns, is_open) = self.value(&mut node, &parts)?;
+        let headers = self.metadata(&mut node, parts.headers.as_ref(), &Type::Json)?;
+        let timestamp = self.metadata(&mut node, parts.timestamp.as_ref(), &Type::TimestampTz)?;
+        let (is_updating, is_ordered, is_attached) = (node.traits.retracts, !order.is_empty(), self.is_attached());
+        let mut results = Results { key: ResultPart::Null, value, headers, timestamp, order, is_attached };
+        let (key_part, key) = self.result_key(&mut node, &parts, &columns_of(&results))?;
+        results.key = key_part;
+
+        let keys = if is_updating { self.key_identity(&node, &results.key) } else { String::new() };
+        let can_fail = headers.or(timestamp).is_some() || can_fail(&results.value);
+        let sink =
+            Sink { columns: self.columns.sorted(columns_of(&results)), output: Output::Results(results), can_fail };
+        let tasks = lower::tasks(self.request, &self.columns, node, &sink)?;
+        let (state_id, warnings) = (lower::state_id(&tasks, &keys), self.warnings);
+        Ok(Plan { tasks, columns, is_open, key, is_updating, is_ordered, offset, limit, state_id, warnings })
+    }
+
+    fn is_ad_hoc(&self) -> bool {
+        matches!(self.request.place, Place::AdHoc { .. })
+    }
+
+    fn parts(&self, entries: Vec<Entry>) -> Result<Parts, SqlError> {
+        let (mut parts, mut taken) = (Parts::default(), BTreeSet::new());
+        for entry in entries {
+            let is_aliased = entry.role == Role::Aliased;
+            if is_aliased && !taken.insert(entry.name.clone()) {
+                return Err(SqlError::at(entry.span, format!("two results have the name `{}`", entry.name)));
+            }
+            match entry.name.to_ascii_lowercase().as_str() {
+                _ if !is_aliased || self.is_ad_hoc() => parts.fields.push(entry),
+                "_key" => parts.key = Some(entry),
+                "_value" => parts.value = Some(entry),
+                "_headers" => parts.headers = Some(entry),
+                "_timestamp" => parts.timestamp = Some(entry),
+                "_partition" | "_offset" => {
+                    return Err(SqlError::at(
+                        entry.span,
+                        format!("a query cannot set `{}`; choose another name", entry.name),
+                    ));
+                }
+                _ => parts.fields.push(entry),
+            }
+        }
+        // A number must not take the name of a later column.
+        let repeated = Vec::from_iter(
+            parts
+                .fields
+                .iter_mut()
+                .filter(|it| matches!(it.role, Role::Plain | Role::Declared) && !taken.insert(it.name.clone())),
+        );
+        for entry in repeated {
+            entry.name = unique_name(&entry.name, &mut taken);
+        }
+        Ok(parts)
+    }
+
+    fn shape(&self, id: Id) -> Shape {
+        let column = &self.columns[id];
+        match self.request.settings.has_typed_results {
+            true => column.shape.clone().filter(|_| column.ty != Type::Any).unwrap_or_else(|| Shape::typed(&column.ty)),
+            false => Shape::plain(&column.ty),
+        }
+    }
+
+    /// Returns the value of the results, its fields, and whether it has further ones.
+    fn value(&mut self, node: &mut Node, parts: &Parts) -> Result<(ResultPart, Vec<Column>, bool), SqlError> {
+        let fields = match (&parts.value, parts.fields.first()) {
+            (None, Some(_)) => parts.fields.clone(),
+            (None, None) => {
+                return Err(SqlError::at(Span::empty(), "the results have no value; select `*` or a column too"));
+            }
+            (Some(_), Some(field)) => {
+                return Err(SqlError::at(
+                    field.span,
+                    format!("AS _value is the whole value, so `{}` has no place", field.name),
+                ));
+            }
+            (Some(whole), None) => return self.whole_value(node, whole),
+        };
+        let (mut members, mut columns) = (Vec::new(), Vec::new());
+        let is_open = fields.iter().any(Entry::is_undeclared);
+        for Entry { name, id, role, .. } in fields {
+            if let Role::Undeclared(except) = role {
+                members.push(Member::All { column: id, except });
+            } else {
+                let field = Field { name, shape: self.shape(id) };
+                let is_copied = is_open && self.is_attached() && role == Role::Declared;
+                members.extend((!is_copied).then(|| Member::Field(id, field.clone())));
+                columns.push(Column { field, tags: self.columns[id].tags.clone() });
+            }
+        }
+
+        // A list that happens to name all declared columns must still drop the other fields.
+        let is_star = parts.fields.iter().all(|field| matches!(field.role, Role::Declared | Role::Undeclared(_)));
+        let value = match &node.core {
+            Core::Scan(scan) if is_star && self.is_whole_record(scan, &members) => {
+                let has_record = !scan.is_table && !node.has_join();
+                if has_record { ResultPart::Unchanged } else { ResultPart::Column(scan.value_bytes, Encoding::Bytes) }
+            }
+            _ => match members.as_slice() {
+                [Member::All { column, except }] if except.is_empty() && !self.is_ad_hoc() && !node.has_join() => {
+                    ResultPart::Column(*column, Encoding::Bytes)
+                }
+                _ => ResultPart::Object(members),
+            },
+        };
+        Ok((value, columns, is_open))
+    }
+
+    /// Returns true if the value of a scan's record can stand for an object with these members.
+    fn is_whole_record(&self, scan: &Scan, members: &[Member]) -> bool {
+        if self.is_ad_hoc() || (self.request.settings.has_typed_results && !self.is_attached()) {
+            return false;
+        }
+        if let [Member::All { except, column }] = members {
+            return *column == scan.value_bytes && except.is_empty();
+        }
+        let Some(declared) = &scan.declared else { return false };
+        let is_same = |(member, id): (&Member, &Id)| {
+            let column = &self.columns[*id];
+            matches!(member, Member::Field(it, field) if it == id && field.name == column.name
+                && (self.is_attached() || column.shape.as_ref() == Some(&field.shape)))
+        };
+        members.len() == declared.len() && members.iter().zip(declared).all(is_same)
+    }
+
+    fn whole_value(&mut self, node: &mut Node, value: &Entry) -> Result<(ResultPart, Vec<Column>, bool), SqlError> {
+        let (id, shape) = (value.id, self.shape(value.id));
+        if let Shape::Row(fields) = &shape {
+            let columns = self.row_columns(node, id, fields);
+            return Ok((ResultPart::Column(id, Encoding::Json(shape)), columns, false));
+        }
+        if let Some(tag) = self.columns[id].tags.values().flatten().next() {
+            let message = format!(
+                "AS _value would lose the tag `{tag}`, because the value has no fields; select columns instead"
+            );
+            return Err(SqlError::at(value.span, message));
+        }
+        Ok((self.encoded(node, id), Vec::new(), true))
+    }
+
+    fn row_columns(&mut self, node: &mut Node, row: Id, fields: &[Field]) -> Vec<Column> {
+        let ids = self.fields_of(node, row).into_iter();
+        ids.zip(fields)
+            .map(|(id, field)| Column { field: field.clone(), tags: self.columns[id].tags.clone() })
+            .collect()
+    }
+
+    /// Returns a column as a whole key or value.
+    fn encoded(&self, node: &Node, id: Id) -> ResultPart {
+        let column = &self.columns[id];
+        let encoding = match (&column.source, &column.ty) {
+            (Some((_, RecordPart::Key(encoding))), _) => encoding.clone(),
+            (_, Type::Text) => Encoding::Text,
+            (_, Type::Bytes) => Encoding::Bytes,
+            (_, ty) => Encoding::Json(Shape::plain(ty)),
+        };
+        let bytes = column.bytes.filter(|_| matches!(node.core, Core::Scan(_)));
+        bytes.map_or(ResultPart::Column(id, encoding), |bytes| ResultPart::Column(bytes, Encoding::Bytes))
+    }
+
+    /// Returns the column for the key, the headers or the timestamp, with this type.
+    fn metadata(&mut self, node: &mut Node, entry: Option<&Entry>, ty: &Type) -> Result<Option<Id>, SqlError> {
+        let Some(Entry { name, id, span, .. }) = entry else { return Ok(None) };
+        self.check_tags(*id, name.trim_start_matches('_'), *span)?;
+        let value = bind::cast(self.columns.typed(*id), ty, self.zone());
+        let value = value.map_err(|message| SqlError::at(*span, format!("`{name}` must be {ty}: {message}")))?;
+        Ok(Some(node.compute(value, Some(name), &mut self.columns)))
+    }
+
+    fn check_tags(&self, id: Id, part: &str, span: Span) -> Result<(), SqlError> {
+        let is_kept = part == "key" && self.key_topic(id).is_some();
+        let is_allowed = is_kept || self.is_ad_hoc() || self.request.settings.allows_tags_in_key;
+        let Some(tag) = self.columns[id].tags.values().flatten().next().filter(|_| !is_allowed) else { return Ok(()) };
+        let problem =
+            format!("`{}` has the tag `{tag}`, and would be in the {part} of the results", self.columns[id].name);
+        Err(SqlError::at(
+            span,
+            format!("{problem}, where tags do not protect it; to allow that, set allow-in-key = true"),
+        ))
+    }
+
+    /// Returns the topic whose key a column is.
+    fn key_topic(&self, id: Id) -> Option<String> {
+        let Some((scan, RecordPart::Key(_))) = &self.columns[id].source else { return None };
+        self.topics.get(scan).cloned()
+    }
+
+    /// Returns the key of the results, and adds the operator that makes it unique if that is needed.
+    fn result_key(
+        &mut self,
+        node: &mut Node,
+        parts: &Parts,
+        others: &[Id],
+    ) -> Result<(ResultPart, ResultKey), SqlError> {
+        if let Some(entry) = &parts.key {
+            return self.named_key(node, entry);
+        }
+        let traits = node.traits.clone();
+        let ids = match (traits.retracts, traits.unique_key, traits.record_key, node.scans()) {
+            (false, _, _, Some(scans)) => {
+                let topics = BTreeSet::from_iter(scans.iter().map(|scan| scan.topic.clone()));
+                return Ok((ResultPart::Unchanged, ResultKey::Source(topics.into_iter().collect())));
+            }
+            (false, _, Some(ids), _) if !self.is_ad_hoc() => ids,
+            (false, ..) => return Ok((ResultPart::Null, ResultKey::None)),
+            (true, Some(ids), ..) => ids,
+            (true, None, ..) => {
+                others.iter().try_for_each(|id| self.check_tags(*id, "hash that is the key", parts.span_of(*id)))?;
+                let id = self.columns.add("_key", Type::Text, Tags::new(), 0);
+                add_last(node, others.to_vec(), KeyedKind::Identify(id));
+                return Ok((ResultPart::Column(id, Encoding::Text), ResultKey::Plain));
+            }
+        };
+        if traits.retracts && traits.is_racy {
+            add_last(node, ids.clone(), KeyedKind::Upsert);
+        }
+        match (ids.as_slice(), ids.first().and_then(|id| self.key_topic(*id))) {
+            ([id], Some(topic)) => Ok((self.encoded(node, *id), ResultKey::Source(vec![topic]))),
+            _ => self.object_key(ids, parts),
+        }
+    }
+
+    fn object_key(&self, mut ids: Vec<Id>, parts: &Parts) -> Result<(ResultPart, ResultKey), SqlError> {
+        let (mut members, mut columns, mut taken, mut seen) =
+            (Vec::new(), Vec::new(), BTreeSet::new(), BTreeSet::new());
+        ids.retain(|id| seen.insert(*id));
+        for id in ids {
+            self.check_tags(id, "key", parts.span_of(id))?;
+            let column = &self.columns[id];
+            let name = parts.fields.iter().find(|field| field.id == id).map_or(&column.name, |field| &field.name);
+            let field = Field { name: unique_name(name, &mut taken), shape: Shape::plain(&column.ty) };
+            members.push(Member::Field(id, field.clone()));
+            columns.push(Column { field, tags: derived_tags([&column.tags]) });
+        }
+        Ok((ResultPart::Object(members), ResultKey::Object(columns)))
+    }
+
+    /// Returns the key that `AS _key` sets.
+    fn named_key(&mut self, node: &mut Node, entry: &Entry) -> Result<(ResultPart, ResultKey), SqlError> {
+        let (ty, topic) = (self.columns[entry.id].ty.clone(), self.key_topic(entry.id));
+        let is_kept =
+            topic.is_some() || matches!(ty, Type::Bytes | Type::Json | Type::Array(_) | Type::Row(_) | Type::Map(_));
+        let id = self.metadata(node, Some(entry), if is_kept { &ty } else { &Type::Text })?.unwrap_or(entry.id);
+        if node.traits.retracts {
+            let uncast = node.ops.iter().find_map(|op| match op {
+                Op::Compute(it, cast @ Expr::Call(Operation::Cast(_), _)) if *it == entry.id && ty == Type::Text => {
+                    cast.operands().first()
+                }
+                _ => None,
+            });
+            let source = [if let Some(Expr::Column(uncast)) = uncast { *uncast } else { entry.id }];
+            let unique = node.traits.unique_key.as_ref().filter(|unique| self.columns.determine(&source, unique));
+            if unique.is_none() {
+                self.warn(
+                    entry.span,
+                    "several results may have the same `_key`, and the topic then has the latest".to_owned(),
+                );
+            }
+            if unique.is_none() || node.traits.is_racy {
+                add_last(node, vec![id], KeyedKind::Upsert);
+            }
+        }
+        let form = match (topic, Shape::plain(&ty)) {
+            (Some(topic), _) => ResultKey::Source(vec![topic]),
+            (None, Shape::Row(fields)) => ResultKey::Object(self.row_columns(node, id, &fields)),
+            (None, _) => ResultKey::Plain,
+        };
+        Ok((self.encoded(node, id), form))
+    }
+
+    /// Describes which keys updating results have. If that changes, no tombstone would remove the old ones.
+    fn key_identity(&self, node: &Node, key: &ResultPart) -> String {
+        let mut key = key.clone();
+        lower::part_columns(&mut key).into_iter().for_each(|id| *id = self.columns[*id].fingerprint);
+        let conditions = node.ops.iter().filter_map(|op| match op {
+            Op::Filter(expr) | Op::Unnest { array: expr, is_outer: false, .. } => Some(expr),
+            _ => None,
+        });
+        serde_json::to_string(&(key, self.columns.fingerprint("", conditions))).unwrap_or_default()
+    }
+}
+
+impl Parts {
+    fn span_of(&self, id: Id) -> Span {
+        self.fields
+            .iter()
+            .find(|field| field.id == id)
+            .or(self.fields.first())
+            .map_or(Span::empty(), |field| field.span)
+    }
+}
+
+fn add_last(node: &mut Node, keys: Vec<Id>, kind: KeyedKind) {
+    node.add_keyed(keys, kind, Span::empty());
+    node.traits.retracts = true;
+}
+
+fn columns_of(results: &Results) -> Vec<Id> {
+    output_columns(&mut Output::Results(results.clone())).into_iter().map(|id| *id).collect()
+}
+
+/// Returns true if a row may have no such value: its JSON may be no object, or a typed form may be too narrow.
+fn can_fail(value: &ResultPart) -> bool {
+    let is_typed = |shape: &Shape| *shape != Shape::plain(&shape.sql_type());
+    match value {
+        ResultPart::Object(members) => {
+            members.iter().any(|it| !matches!(it, Member::Field(_, field) if !is_typed(&field.shape)))
+        }
+        ResultPart::Column(_, Encoding::Json(shape)) => is_typed(shape),
+        ResultPart::Unchanged | ResultPart::Null | ResultPart::Column(..) => false,
+    }
+}

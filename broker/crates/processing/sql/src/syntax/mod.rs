@@ -1,0 +1,143 @@
+//! Parses the text of a query, within limits that bound the time and the stack of all later phases.
+
+mod dialect;
+mod tokens;
+mod topics;
+mod types;
+
+use crate::SqlError;
+use dialect::QueryDialect;
+use sqlparser::ast::{self, BinaryOperator};
+use sqlparser::parser::{Parser, ParserError};
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
+pub(crate) use tokens::{PARTITION_ARGUMENT, WINDOW_FUNCTIONS};
+pub(crate) use topics::topics;
+
+/// Maximum length of a query in bytes
+const MAX_LENGTH: usize = 64 << 10;
+
+/// Maximum depth of the parser's recursion
+const MAX_RECURSION: usize = 200;
+
+/// Parses a query.
+pub(crate) fn query(text: &str) -> Result<Box<ast::Query>, SqlError> {
+    let text = text.trim_start_matches('\u{feff}');
+    let tokens = tokens::rewrite(text, &tokenize(text)?)?;
+    let dialect = QueryDialect::default();
+    let parse = |tokens: &[TokenWithSpan]| {
+        parse_all(&dialect, tokens, |parser| parser.parse_query().map_err(|error| parser_error(parser, error)))
+    };
+    parse(&tokens).map_err(|error| {
+        // The parser reads a wrong subquery again as something else, and reports the error of that attempt.
+        let inner = tokens::subqueries(&tokens).into_iter().find_map(|subquery| parse(subquery).err());
+        tokens::hint(&tokens).or(inner).unwrap_or(error)
+    })
+}
+
+/// Calls `parse` with a parser of `text`, and fails if tokens are left.
+pub(crate) fn parser<T>(text: &str, parse: impl FnOnce(&mut Parser) -> Result<T, SqlError>) -> Result<T, SqlError> {
+    parse_all(&QueryDialect::default(), &tokenize(text)?, parse)
+}
+
+fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
+    if text.len() > MAX_LENGTH {
+        let message = format!("the text has {} bytes, and the limit is {MAX_LENGTH}", text.len());
+        return Err(SqlError::at(Span::empty(), message));
+    }
+    let mut tokens = Tokenizer::new(&QueryDialect::for_tokenizer(), text)
+        .tokenize_with_location()
+        .map_err(|error| SqlError::at(Span::new(error.location, error.location), reworded(&error.message)))?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    tokens::check_nesting(&tokens)?;
+    Ok(tokens)
+}
+
+fn parse_all<T>(
+    dialect: &QueryDialect,
+    tokens: &[TokenWithSpan],
+    parse: impl FnOnce(&mut Parser) -> Result<T, SqlError>,
+) -> Result<T, SqlError> {
+    // The parser's own end has no location.
+    let end = tokens.last().map_or(Location::empty(), |last| last.span.end);
+    let tokens = [tokens, &[TokenWithSpan::at(Token::EOF, end, end)]].concat();
+    let mut parser = Parser::new(dialect).with_recursion_limit(MAX_RECURSION).with_tokens_with_locations(tokens);
+    let parsed = parse(&mut parser)?;
+    match parser.peek_token() {
+        TokenWithSpan { token: Token::EOF, .. } => Ok(parsed),
+        TokenWithSpan { token, span } => Err(SqlError::at(span, format!("`{token}` is not expected here"))),
+    }
+}
+
+/// Converts an error of the parser, which has its location only in its text.
+pub(crate) fn parser_error(parser: &Parser, error: ParserError) -> SqlError {
+    let here = parser.get_current_token().span;
+    let (ParserError::ParserError(message) | ParserError::TokenizerError(message)) = error else {
+        return SqlError::at(here, "the query is nested too deeply; divide it with WITH");
+    };
+    let located = message.rsplit_once(" at Line: ").and_then(|(message, place)| {
+        let (line, column) = place.split_once(", Column: ")?;
+        let start = Location::new(line.parse().ok()?, column.parse().ok()?);
+        Some((message, Span::new(start, start)))
+    });
+    let (message, span) = located.unwrap_or((&message, here));
+    SqlError::at(span, reworded(message))
+}
+
+fn reworded(message: &str) -> String {
+    match message.strip_prefix("Expected: ").and_then(|rest| rest.split_once(", found: ")) {
+        Some((expected, "EOF")) => format!("expected {expected}, but the text ends"),
+        Some((expected, found)) => format!("expected {expected}, but found `{found}`"),
+        None => message.char_indices().map(|(at, c)| if at == 0 { c.to_ascii_lowercase() } else { c }).collect(),
+    }
+}
+
+/// Returns the operands of `AND`, in their order.
+pub(crate) fn conjuncts(condition: &ast::Expr) -> Vec<&ast::Expr> {
+    let (mut found, mut rest) = (Vec::new(), vec![condition]);
+    while let Some(next) = rest.pop() {
+        match next {
+            ast::Expr::Nested(inner) => rest.push(inner),
+            ast::Expr::BinaryOp { left, op: BinaryOperator::And, right } => rest.extend([&**right, &**left]),
+            other => found.push(other),
+        }
+    }
+    found
+}
+
+/// `[NOT] EXISTS (query)` or `operand [NOT] IN (query)`.
+pub(crate) struct SubqueryTest<'a> {
+    pub query: &'a ast::Query,
+    pub operand: Option<&'a ast::Expr>,
+    pub is_negated: bool,
+}
+
+impl<'a> SubqueryTest<'a> {
+    pub fn of(condition: &'a ast::Expr) -> Option<Self> {
+        match condition {
+            ast::Expr::Nested(inner) => Self::of(inner),
+            ast::Expr::UnaryOp { op: ast::UnaryOperator::Not, expr } => {
+                Self::of(expr).map(|test| Self { is_negated: !test.is_negated, ..test })
+            }
+            ast::Expr::Exists { subquery, negated } => {
+                Some(Self { query: subquery, operand: None, is_negated: *negated })
+            }
+            ast::Expr::In { expr, target: ast::InTarget::Subquery(query), negated, global: false } => {
+                Some(Self { query, operand: Some(expr), is_negated: *negated })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns the identifier of a name that has only one part.
+pub(crate) fn single(name: &ast::ObjectName) -> Option<&ast::Ident> {
+    match name.0.as_slice() {
+        [part] => part.as_ident(),
+        _ => None,
+    }
+}
+
+/// Returns true if `written` can mean `name`. Only a quoted identifier must have the same case.
+pub(crate) fn means(written: &ast::Ident, name: &str) -> bool {
+    written.value == name || (written.quote_style.is_none() && written.value.eq_ignore_ascii_case(name))
+}

@@ -1,0 +1,255 @@
+//! Checks the tokens of a query, and rewrites the forms that the parser lacks. All tokens keep their places in the
+//! text.
+//!
+//! | written | parsed as |
+//! |---|---|
+//! | `FROM shop.orders-v2` | one identifier |
+//! | `TABLE(TUMBLE(TABLE t, …))` | `TUMBLE(t, …)` |
+//! | `SESSION(t PARTITION BY k, …)` | a named argument after `t` |
+//! | `LATERAL UNNEST(…)` | `UNNEST(…)` |
+
+use crate::SqlError;
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Span, Token, TokenWithSpan, Word};
+
+/// The functions in `FROM` whose first argument is a topic.
+pub(crate) const WINDOW_FUNCTIONS: [&str; 4] = ["TUMBLE", "HOP", "CUMULATE", "SESSION"];
+
+/// The name of the argument that has the partition of a session window.
+pub(crate) const PARTITION_ARGUMENT: &str = "PARTITION BY";
+
+/// Maximum depth of parentheses and brackets
+const MAX_NESTING: usize = 48;
+
+/// Maximum number of tokens between two commas. A chain such as `a + a + …` is a tree as deep as it is long.
+const MAX_CHAIN: usize = 2000;
+
+pub(super) fn check_nesting(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
+    // A level has the length of its current chain, and the longest chain that has ended in or below it.
+    let (mut outer, mut chain, mut longest) = (Vec::new(), 0, 0);
+    for token in tokens {
+        match token.token {
+            Token::LParen | Token::LBracket => outer.push((std::mem::take(&mut chain), std::mem::take(&mut longest))),
+            Token::RParen | Token::RBracket => {
+                let (outer_chain, outer_longest) = outer.pop().unwrap_or_default();
+                (chain, longest) = (outer_chain + 1, (chain + longest).max(outer_longest));
+            }
+            Token::Comma => longest = longest.max(std::mem::take(&mut chain)),
+            _ => chain += 1,
+        }
+        if outer.len() > MAX_NESTING {
+            let message = format!("more than {MAX_NESTING} parentheses are open; divide the query with WITH");
+            return Err(SqlError::at(token.span, message));
+        }
+        if chain + longest > MAX_CHAIN {
+            return Err(SqlError::at(token.span, "this expression is too long; use IN (…), or divide it with WITH"));
+        }
+    }
+    Ok(())
+}
+
+fn is_word(token: Option<&TokenWithSpan>, words: &[&str]) -> bool {
+    matches!(token.map(|token| &token.token), Some(Token::Word(Word { value, quote_style: None, .. }))
+        if words.iter().any(|word| value.eq_ignore_ascii_case(word)))
+}
+
+fn is(token: Option<&TokenWithSpan>, expected: &Token) -> bool {
+    token.is_some_and(|token| token.token == *expected)
+}
+
+fn identifier(value: String, span: Span) -> TokenWithSpan {
+    TokenWithSpan::new(Token::Word(Word { value, quote_style: None, keyword: Keyword::NoKeyword }), span)
+}
+
+/// The part of a query that the tokens within one pair of parentheses have reached.
+#[derive(Clone, Copy, PartialEq)]
+enum Context {
+    Expression,
+    Select,
+    From,
+    WindowArguments,
+    /// `TABLE(…)`, whose parentheses are dropped.
+    Wrapper,
+}
+
+struct Rewriter<'a> {
+    text: &'a str,
+    written: Vec<TokenWithSpan>,
+    context: Context,
+    outer: Vec<Context>,
+    expects_topic: bool,
+}
+
+pub(super) fn rewrite(text: &str, tokens: &[TokenWithSpan]) -> Result<Vec<TokenWithSpan>, SqlError> {
+    let mut rest = one_query(tokens)?;
+    let mut rewriter =
+        Rewriter { text, written: Vec::new(), context: Context::Expression, outer: Vec::new(), expects_topic: false };
+    while let Some((token, following)) = rest.split_first() {
+        let skipped = match std::mem::take(&mut rewriter.expects_topic) {
+            true => rewriter.at_topic(token, following),
+            false => rewriter.elsewhere(token, following),
+        };
+        rest = following.get(skipped..).unwrap_or_default();
+    }
+    Ok(rewriter.written)
+}
+
+/// Both methods for a token return how many of the following ones they have also consumed.
+impl Rewriter<'_> {
+    fn enter(&mut self, context: Context) {
+        self.outer.push(std::mem::replace(&mut self.context, context));
+        self.expects_topic = context != Context::Expression;
+    }
+
+    fn at_topic(&mut self, token: &TokenWithSpan, following: &[TokenWithSpan]) -> usize {
+        let is_call = is(following.first(), &Token::LParen);
+        let joined = joined_tokens(token, following);
+        let has = |words: &[&str]| joined.is_empty() && is_word(Some(token), words);
+        if has(&["TABLE"]) && is_call && self.context != Context::WindowArguments {
+            self.enter(Context::Wrapper);
+            return 1;
+        } else if has(&WINDOW_FUNCTIONS) && is_call {
+            self.written.extend([token].into_iter().chain(following.first()).cloned());
+            self.enter(Context::WindowArguments);
+            return 1;
+        } else if has(&["TABLE"]) || (has(&["LATERAL"]) && !is_call) {
+            self.expects_topic = true;
+        } else if token.token == Token::LParen {
+            self.written.push(token.clone());
+            self.enter(Context::From);
+        } else if is_call || has(&["SELECT", "WITH", "WHERE", "ON"]) || !is_in_topic(token) {
+            return self.elsewhere(token, following);
+        } else {
+            let span = joined.last().map_or(token.span, |last| token.span.union(&last.span));
+            let name = if joined.is_empty() { token.token.to_string() } else { self.source(span) };
+            self.written.push(identifier(name, span));
+            return joined.len();
+        }
+        0
+    }
+
+    fn elsewhere(&mut self, token: &TokenWithSpan, following: &[TokenWithSpan]) -> usize {
+        let has = |words: &[&str]| is_word(Some(token), words);
+        let precedes_by = is_word(following.first(), &["BY"]);
+        let precedes_count =
+            following.first().is_some_and(|next| matches!(next.token, Token::Number(..) | Token::LParen));
+        let is_field = is(self.written.last(), &Token::Period) || (has(&["TOP"]) && !precedes_count);
+        match &token.token {
+            // In PostgreSQL, `user` is the caller. In records, it is a common field.
+            Token::Word(word) if word.quote_style.is_none() && (is_field || has(&["USER"])) => {
+                self.written.push(identifier(word.value.clone(), token.span));
+                return 0;
+            }
+            Token::LParen | Token::LBracket => self.enter(Context::Expression),
+            Token::RParen | Token::RBracket => {
+                let ended = std::mem::replace(&mut self.context, self.outer.pop().unwrap_or(Context::Expression));
+                if ended == Context::Wrapper {
+                    return 0;
+                }
+            }
+            Token::Comma => self.expects_topic = self.context == Context::From,
+            _ if has(&["JOIN"]) => self.expects_topic = self.context == Context::From,
+            _ if has(&["PARTITION"]) && precedes_by && self.context == Context::WindowArguments => {
+                let named = [Token::Comma, Token::make_word(PARTITION_ARGUMENT, None), Token::RArrow];
+                self.written.extend(named.map(|named| TokenWithSpan::new(named, token.span)));
+                return 1;
+            }
+            _ if has(&["SELECT"]) => self.context = Context::Select,
+            _ if has(&["FROM"]) && self.context == Context::Select && !is_word(self.written.last(), &["DISTINCT"]) => {
+                (self.context, self.expects_topic) = (Context::From, true);
+            }
+            _ if self.context == Context::From && (precedes_by || has(&["WHERE", "WINDOW", "LIMIT"])) => {
+                self.context = Context::Expression;
+            }
+            _ if has(&["WITH"]) && is(self.written.last(), &Token::LParen) => self.context = Context::Expression,
+            _ => {}
+        }
+        self.written.push(token.clone());
+        0
+    }
+
+    /// Returns the text of a span within one line. The tokens of numbers do not keep their spelling.
+    fn source(&self, span: Span) -> String {
+        let (line, start) = crate::error::position(span);
+        let (_, end) = crate::error::position(Span::new(span.end, span.end));
+        self.text.split('\n').nth(line - 1).unwrap_or_default().chars().take(end - 1).skip(start - 1).collect()
+    }
+}
+
+fn is_in_topic(token: &TokenWithSpan) -> bool {
+    matches!(
+        token.token,
+        Token::Word(Word { quote_style: None, .. }) | Token::Number(..) | Token::Period | Token::Minus
+    )
+}
+
+/// Returns the tokens that continue the name of a topic without a space.
+fn joined_tokens<'a>(first: &TokenWithSpan, following: &'a [TokenWithSpan]) -> &'a [TokenWithSpan] {
+    let mut end = first.span.end;
+    let continues =
+        |next: &&TokenWithSpan| is_in_topic(next) && std::mem::replace(&mut end, next.span.end) == next.span.start;
+    following.get(..following.iter().take_while(continues).count()).unwrap_or_default()
+}
+
+/// Returns the tokens before the semicolon, and refuses other statements than a query.
+fn one_query(tokens: &[TokenWithSpan]) -> Result<&[TokenWithSpan], SqlError> {
+    let mut statements = tokens.split(|token| token.token == Token::SemiColon).filter(|tokens| !tokens.is_empty());
+    let Some(query @ [first, ..]) = statements.next() else {
+        return Err(SqlError::at(Span::empty(), "the query is empty; it must begin with SELECT or WITH"));
+    };
+    if is_word(Some(first), &["CREATE", "INSERT"]) {
+        let message =
+            "write only the SELECT, as the `query` of a topic file, which also names the topic of the results";
+        return Err(SqlError::at(first.span, format!("{first} is not supported; {message}")));
+    }
+    if !is_word(Some(first), &["SELECT", "WITH"]) && first.token != Token::LParen {
+        return Err(SqlError::at(first.span, format!("a query must begin with SELECT or WITH, not `{first}`")));
+    }
+    if let Some([second, ..]) = statements.next() {
+        return Err(SqlError::at(second.span, "a second statement is not supported; name subqueries with WITH"));
+    }
+    Ok(query)
+}
+
+/// Explains a form of ksqlDB in a query that does not parse.
+pub(super) fn hint(tokens: &[TokenWithSpan]) -> Option<SqlError> {
+    let mut depth = 0;
+    tokens.iter().zip(tokens.iter().skip(1)).find_map(|(first, second)| {
+        depth += i32::from(first.token == Token::LParen) - i32::from(first.token == Token::RParen);
+        let has = |one, other| is_word(Some(first), &[one]) && is_word(Some(second), &[other]);
+        let message = if has("EMIT", "CHANGES") || has("EMIT", "FINAL") {
+            "EMIT is not supported; leave it out. A window has one final result, and other groups emit each change"
+        } else if has("WINDOW", "TUMBLING") {
+            "WINDOW TUMBLING is not supported; write FROM TUMBLE(topic, INTERVAL '1' HOUR) and GROUP BY window_start"
+        } else if has("WINDOW", "HOPPING") {
+            "WINDOW HOPPING is not supported; write FROM HOP(topic, INTERVAL '5' MINUTE, INTERVAL '1' HOUR) and \
+             GROUP BY window_start"
+        } else if has("WINDOW", "SESSION") {
+            "WINDOW SESSION is not supported; write FROM SESSION(topic PARTITION BY id, INTERVAL '5' MINUTE) and \
+             GROUP BY id, window_start"
+        } else if is_word(Some(first), &["WITHIN"]) && matches!(second.token, Token::Number(..) | Token::LParen) {
+            "WITHIN is not supported; add to ON: \
+             AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1' HOUR"
+        } else if has("PARTITION", "BY") && depth == 0 {
+            "PARTITION BY is not supported here; select the new key with AS _key"
+        } else {
+            return None;
+        };
+        Some(SqlError::at(first.span, message))
+    })
+}
+
+/// Returns the subqueries with their parentheses, inner ones first. The last ones may lack the closing parenthesis.
+pub(super) fn subqueries(tokens: &[TokenWithSpan]) -> Vec<&[TokenWithSpan]> {
+    let (mut open, mut found) = (Vec::new(), Vec::new());
+    for (at, token) in tokens.iter().enumerate() {
+        match token.token {
+            Token::LParen => open.push(at),
+            Token::RParen => found.extend(open.pop().and_then(|start| tokens.get(start..=at))),
+            _ => {}
+        }
+    }
+    found.extend(open.into_iter().rev().filter_map(|start| tokens.get(start..)));
+    found.retain(|tokens| is_word(tokens.get(1), &["SELECT", "WITH"]));
+    found
+}

@@ -1,0 +1,73 @@
+//! Finds the topics that a query names. It skips the forms that planning refuses.
+
+use super::{SubqueryTest, conjuncts, means, single};
+use crate::NamedTopic;
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, SetExpr, TableFactor};
+
+pub(crate) fn topics(query: &ast::Query) -> Vec<NamedTopic> {
+    let mut finder = Finder::default();
+    finder.query(query);
+    finder.found
+}
+
+#[derive(Default)]
+struct Finder {
+    /// The names that `WITH` has defined at the current place.
+    defined: Vec<String>,
+    found: Vec<NamedTopic>,
+}
+
+impl Finder {
+    fn query(&mut self, query: &ast::Query) {
+        let outer = self.defined.len();
+        for definition in query.with.iter().flat_map(|with| &with.cte_tables) {
+            self.query(&definition.query);
+            self.defined.push(definition.alias.name.value.clone());
+        }
+        self.body(&query.body);
+        self.defined.truncate(outer);
+    }
+
+    fn body(&mut self, body: &SetExpr) {
+        match body {
+            SetExpr::Query(query) => self.query(query),
+            SetExpr::SetOperation { left, right, .. } => {
+                self.body(left);
+                self.body(right);
+            }
+            SetExpr::Select(select) => {
+                select.from.iter().for_each(|from| self.joins(from));
+                for test in select.selection.iter().flat_map(conjuncts).filter_map(SubqueryTest::of) {
+                    self.query(test.query);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn joins(&mut self, from: &ast::TableWithJoins) {
+        for factor in [&from.relation].into_iter().chain(from.joins.iter().map(|join| &join.relation)) {
+            match factor {
+                TableFactor::Table { name, args: None, .. } => {
+                    single(name).into_iter().for_each(|name| self.name(name))
+                }
+                TableFactor::Table { args: Some(arguments), .. } => match arguments.args.first() {
+                    Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Identifier(name)))) => self.name(name),
+                    Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Subquery(query)))) => self.query(query),
+                    _ => {}
+                },
+                TableFactor::Derived { subquery, .. } => self.query(subquery),
+                TableFactor::NestedJoin { table_with_joins, .. } => self.joins(table_with_joins),
+                _ => {}
+            }
+        }
+    }
+
+    fn name(&mut self, name: &ast::Ident) {
+        let is_defined = self.defined.iter().any(|defined| means(name, defined));
+        if !is_defined && self.found.iter().all(|topic| topic.name != name.value) {
+            let (line, column) = crate::error::position(name.span);
+            self.found.push(NamedTopic { name: name.value.clone(), line, column });
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! The files in `golden/` have a query on each line, followed by its plan or its error, indented. A line `@ …` sets the
+//! place and the settings of the queries after it. `MILLRACE_BLESS=1` writes the current results; review them before
+//! committing.
+
+use crate::*;
+use sql_plan::{Member, Operator, Output, ResultPart, Stateful, StepConfig};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+fn catalog() -> Catalog {
+    let mut catalog = Catalog::default();
+    for (name, is_table, columns) in [
+        ("flights", false, ""),
+        ("airlines", true, ""),
+        ("shop.2024-eu_1.v2", false, ""),
+        ("orders", false, "id INT, customer TEXT, price NUMERIC, at TIMESTAMPTZ, items ROW<sku TEXT, n INT>[]"),
+        ("payments", false, "id INT, at TIMESTAMPTZ"),
+        ("customers", true, "name TEXT, city TEXT"),
+        ("cities", true, "country TEXT"),
+        ("people", false, "email TEXT, born DATE, home ROW<street TEXT, city TEXT>"),
+        ("bid", false, "auction BIGINT, bidder BIGINT, price BIGINT, dateTime TIMESTAMP"),
+        ("auction", false, "id BIGINT, category BIGINT, dateTime TIMESTAMP, expires TIMESTAMP"),
+    ] {
+        let columns = (!columns.is_empty()).then(|| parse_columns(columns).unwrap());
+        catalog.sources.insert(name.to_owned(), Source { columns, key: None, is_table });
+    }
+    let people = catalog.sources.get_mut("people").unwrap().columns.as_mut().unwrap();
+    people[0].tags.insert(vec![], ["pii".to_owned()].into());
+    people[1].field.shape = Shape::DateMessage;
+    people[2].tags.insert(vec!["street".to_owned()], ["address".to_owned()].into());
+    let slug = Signature { arguments: parse_types("TEXT").unwrap(), result: Shape::plain(&Type::Text) };
+    catalog.functions.insert("slug".to_owned(), slug);
+    catalog
+}
+
+fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
+    let has = |option| options.split(' ').any(|word| word == option);
+    let attached = |topic: &str, stage| Place::Attached { topic: topic.to_owned(), stage };
+    let place = match Vec::from_iter(options.split(' '))[..] {
+        ["produce", topic, ..] => attached(topic, Stage::Produce),
+        ["fetch", topic, ..] => attached(topic, Stage::Fetch),
+        ["stored" | "live", ..] => Place::AdHoc { follows: has("live") },
+        _ => Place::Topic,
+    };
+    let settings = Settings {
+        grace: Duration::from_secs(if has("patient") { 60 } else { 1 }),
+        expiry: has("expires").then_some(Duration::from_secs(60)),
+        zone: has("berlin").then(|| "Europe/Berlin".to_owned()),
+        skips_faults: has("skips"),
+        repartitions: has("repartitions"),
+        allows_tags_in_key: has("allows"),
+        has_typed_results: has("typed"),
+        now: has("stored").then_some(0),
+    };
+    // As with real callers, the catalog has only the topics that the query is known to name.
+    static CATALOG: LazyLock<Catalog> = LazyLock::new(catalog);
+    let (named, mut catalog) = (topics(text)?, CATALOG.clone());
+    catalog.other_topics = catalog.sources.keys().cloned().collect();
+    catalog
+        .sources
+        .retain(|name, _| matches!(place, Place::Attached { .. }) || named.iter().any(|it| it.name == *name));
+    plan(Request { text, place: &place, settings: &settings, catalog: &catalog })
+}
+
+fn show_columns(columns: &[Column]) -> String {
+    let shown = columns.iter().map(|Column { field: Field { name, shape }, tags }| {
+        let form =
+            if *shape == Shape::plain(&shape.sql_type()) { shape.sql_type().to_string() } else { format!("{shape:?}") };
+        format!("{name} {form}{}", if tags.is_empty() { String::new() } else { format!(" {tags:?}") })
+    });
+    Vec::from_iter(shown).join(", ")
+}
+
+/// Returns what matters in a config, and is not in the summary of its step.
+fn details(config: &StepConfig) -> Vec<String> {
+    let projections = config.before.iter().chain(&config.after).filter(|it| matches!(it, Operator::Project(_))).count();
+    let mut details = Vec::from_iter((projections > 0).then(|| format!("projections {projections}")));
+    details.extend((config.grace > 0).then(|| format!("grace {}", config.grace)));
+    details.extend((config.stateful.is_some() && !config.any_order).then(|| "ordered".to_owned()));
+    if let Some(Stateful::Join(join)) = &config.stateful {
+        details.extend(join.interval.map(|it| format!("{}..={}", it.lower, it.upper)));
+    }
+    match &config.output {
+        Output::Rows { splits: true, .. } => details.push("splits".to_owned()),
+        Output::Call { guard: Some(_), .. } => details.push("guarded".to_owned()),
+        Output::Results(results) => match &results.value {
+            ResultPart::Object(members) => details.extend(members.iter().filter_map(|member| match member {
+                Member::All { except, .. } => Some(format!("all but ({})", except.join(", "))),
+                Member::Field(..) => None,
+            })),
+            other => details.push(format!("value {other:?}")),
+        },
+        _ => {}
+    }
+    details
+}
+
+fn show(plan: &Plan) -> Vec<String> {
+    let mut lines = Vec::new();
+    for task in &plan.tasks {
+        let steps = task.steps.iter().map(|step| {
+            let mut details = if let Program::Sql(config) = &step.program { details(config) } else { Vec::new() };
+            details.extend(step.state.as_ref().map(|state| format!("{:?}", state.bound)));
+            format!("{}: {} [{}]", step.name, step.summary, details.join(", ")).replace(" []", "")
+        });
+        let input = match &task.input {
+            TaskInput::Topic(topic) => topic,
+            TaskInput::Merged { is_single } => ["merged", "single"][usize::from(*is_single)],
+        };
+        let output = if let TaskOutput::Task(name) | TaskOutput::Table(name) = &task.output { name } else { "results" };
+        lines.push(format!("{input} > {} > {output}", Vec::from_iter(steps).join(" > ")));
+    }
+    let key =
+        if let ResultKey::Object(columns) = &plan.key { show_columns(columns) } else { format!("{:?}", plan.key) };
+    lines.push(format!(
+        "{} {}; key {key}",
+        if plan.is_updating { "updates" } else { "appends" },
+        show_columns(&plan.columns)
+    ));
+    lines.extend(plan.limit.map(|limit| format!("ordered {}, offset {}, limit {limit}", plan.is_ordered, plan.offset)));
+    lines.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines.into_iter().map(|line| line.trim_end().replace('"', "")).collect()
+}
+
+fn check_golden(file: &str, are_valid: bool) {
+    let path = format!("{}/golden/{file}", env!("CARGO_MANIFEST_DIR"));
+    let expected = std::fs::read_to_string(&path).unwrap();
+    let (mut actual, mut options, mut misplaced) = (String::new(), "", Vec::new());
+    for line in expected.lines().filter(|line| !line.starts_with(' ')) {
+        actual += &format!("{line}\n");
+        options = line.strip_prefix("@ ").unwrap_or(options);
+        if !line.is_empty() && !line.starts_with(['@', '#']) {
+            let result = planned(options, line);
+            misplaced.extend((result.is_ok() != are_valid).then_some(line));
+            let lines = result.map_or_else(|it| vec![format!("{}: {}", it.column, it.message)], |plan| show(&plan));
+            actual.extend(lines.iter().map(|line| format!("    {line}\n")));
+        }
+    }
+    if std::env::var_os("MILLRACE_BLESS").is_some() {
+        std::fs::write(path, &actual).unwrap();
+    } else {
+        for (number, (actual, expected)) in (1..).zip(actual.split('\n').zip(expected.split('\n'))) {
+            assert_eq!(actual, expected, "line {number} of {file}");
+        }
+    }
+    assert!(misplaced.is_empty(), "these belong in the other file: {misplaced:#?}");
+}
+
+#[test]
+fn valid_queries_have_their_golden_plans() {
+    check_golden("plans.txt", true);
+}
+
+#[test]
+fn wrong_queries_have_their_golden_errors() {
+    check_golden("errors.txt", false);
+}
+
+#[test]
+fn the_state_is_kept_unless_its_content_or_the_keys_of_the_results_change() {
+    let id = |options, text: &str| planned(options, text).unwrap().state_id;
+    let query =
+        "SELECT carrier, count(*) AS n, sum(delay) AS s, max(day) FROM flights WHERE delay > 0 GROUP BY carrier";
+    let same = "-- reordered\r\nselect MAX(day), sum(f.delay) / count(*) mean, carrier\n\
+                from flights f where (delay>0) group by 3;";
+    assert_eq!(id("", query), id("skips expires", same));
+    for (old, new) in
+        [("> 0", "> 1"), ("max", "min"), ("carrier,", "carrier AS c,"), ("BY carrier", "BY 1 HAVING n > 1")]
+    {
+        assert_ne!(id("", query), id("", &query.replace(old, new)), "{new}");
+    }
+    let windowed = "SELECT carrier, count(*) n FROM TUMBLE(flights, INTERVAL '1' HOUR) GROUP BY carrier, window_start";
+    let same = windowed.replace("carrier, count", "carrier AS c, window_end, window_time, count") + " HAVING n > 1";
+    assert_eq!(id("", windowed), id("patient", &same));
+    assert_ne!(id("", windowed), id("", &windowed.replace("'1'", "'2'")));
+    assert_eq!(id("", "SELECT a FROM flights"), id("", "SELECT b FROM flights WHERE c"));
+    assert_ne!(id("", "SELECT id FROM orders"), id("", "SELECT id FROM payments"));
+    // A release that changes this id makes the next `apply` rebuild the states of running queries.
+    assert_eq!(id("", query), "3e33014022592ff1");
+}
+
+#[test]
+fn topics_are_found_with_their_places_but_not_the_names_of_with() {
+    let text = "\u{feff}WITH a AS (SELECT extract(day FROM x.y) FROM a), b AS (SELECT 'é' FROM A, `c d`) -- FROM no\r\n\
+                SELECT x IS DISTINCT FROM y-z FROM b JOIN TABLE(HOP(TABLE order-1e3.0, x)) ON true\r\n\
+                WHERE NOT x IN (SELECT 1 FROM (user CROSS JOIN a)) ORDER BY p, q-r;";
+    let found = Vec::from_iter(topics(text).unwrap().iter().map(|it| format!("{} {}:{}", it.name, it.line, it.column)));
+    assert_eq!(found, ["a 1:46", "c d 1:75", "order-1e3.0 2:59", "user 3:32"]);
+}
+
+#[test]
+fn declarations_are_checked() {
+    assert_eq!(show_columns(&parse_columns("user TEXT,\n\"a b\" INT[],").unwrap()), "user TEXT, a b INTEGER[]");
+    assert_eq!(parse_types(" ").unwrap(), []);
+    for (text, column) in [("", 1), ("a INT, a TEXT", 8), ("a INT b TEXT", 7), ("a INTT", 3)] {
+        assert_eq!(parse_columns(text).unwrap_err().column, column, "{text}");
+    }
+}
+
+#[test]
+fn huge_and_deep_queries_are_refused() {
+    let select = |list: String| format!("SELECT {list} FROM flights");
+    let nested = |open: &str, close: &str, depth| select(format!("{}a{}", open.repeat(depth), close.repeat(depth)));
+    let chained = |body: &str, count: usize| {
+        let names = (1..=count).map(|n| format!(", t{n} AS ({})", body.replace('$', &format!("t{}", n - 1))));
+        format!("WITH t0 AS (SELECT a FROM flights){} SELECT a FROM t{count}", String::from_iter(names))
+    };
+    for (text, expected) in [
+        (select("a, ".repeat(30_000)), "the limit is 65536"),
+        (nested("(", ")", 20_000), "parentheses are open"),
+        (nested("", "+a", 30_000), "too long"),
+        (nested("", "+a", 990), "too complex"),
+        (nested("", "::text::int", 490), "too complex"),
+        (nested("- ", "", 1900), "deep"),
+        (nested("NOT ", "", 1900), "deep"),
+        (nested("CASE WHEN a THEN ", " END", 390), "deep"),
+        (nested("CAST(position(", " +))", 23), "expected"),
+        (nested("(", " BETWEEN a AND b)", 45), "too complex"),
+        (select(format!("a::{}INT{}", "ARRAY<".repeat(600), " >".repeat(600))), "deep"),
+        (select(format!("a::INT{}", "[]".repeat(1900))), "16 levels"),
+        (vec!["SELECT a, a FROM flights"; 1800].join(" UNION ALL "), "more than 48 times"),
+        (select(String::from_iter((0..5000).map(|n| format!("a+{n},"))) + "a"), "too large"),
+        (chained("SELECT a FROM $ UNION ALL SELECT a FROM $", 40), "more than 48 times"),
+        (chained("SELECT a FROM $", 1500), "too large"),
+        (chained("SELECT *, * FROM $", 40), "too large"),
+        (chained("SELECT ROW(a, a) AS a FROM $", 22), "type"),
+        (chained("SELECT ROW(a) AS a FROM $", 100), "type"),
+        (chained("SELECT count(*) AS a FROM $ GROUP BY a", 70), "more than 64 steps"),
+    ] {
+        let message = planned("", &text).err().map(|error| error.message);
+        assert!(message.as_ref().is_some_and(|it| it.contains(expected)), "{}…: {message:?}", &text[..80]);
+    }
+}
+
+#[test]
+fn queries_with_exchanged_words_are_planned_or_refused_with_a_reason() {
+    let lines = include_str!("../golden/plans.txt").lines().filter(|line| line.starts_with(['S', 'W']));
+    let queries = Vec::from_iter(lines.map(|line| Vec::from_iter(line.split_inclusive([' ', '(', ')', ',']))));
+    let (mut state, mut valid) = (1_usize, 0);
+    let mut below = |bound: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) % bound
+    };
+    for _ in 0..1500 {
+        let mut words = queries[below(queries.len())].clone();
+        let other = [&words, &queries[below(queries.len())]][below(2)].clone();
+        let (at, from) = (below(words.len()), below(other.len()));
+        words.splice(at..words.len().min(at + below(4)), other.into_iter().skip(from).take(below(4)));
+        let text = match below(6) {
+            0 => format!("SELECT count(*) FROM TUMBLE(({}), INTERVAL '1' DAY) GROUP BY window_time", words.concat()),
+            1 => format!("WITH w AS ({}) SELECT * FROM w UNION ALL SELECT * FROM w", words.concat()),
+            2 => format!("WITH w AS ({}) SELECT * FROM w LEFT JOIN w v USING (_key)", words.concat()),
+            _ => words.concat(),
+        };
+        match planned(["topic allows", "topic berlin", "stored", "produce flights"][below(4)], &text) {
+            Ok(_) => valid += 1,
+            Err(error) => assert!(!error.message.contains("bug"), "{text}: {error}"),
+        }
+    }
+    assert!(valid > 30, "only {valid} queries were valid");
+}

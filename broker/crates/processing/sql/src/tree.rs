@@ -1,0 +1,368 @@
+//! The tree of a query's operators.
+//!
+//! No operator drops a column, except for an aggregate. Those that nothing uses are left out when the tree becomes
+//! steps.
+
+use crate::bind::Typed;
+use crate::columns::{Columns, Id, Window};
+use crate::exprs::{row_limit, used};
+use sql_expr::Expr;
+use sql_expr::json::Shape;
+use sql_plan::{AggregateCall, JoinKind, OverCall, SortKey, Windows};
+use sqlparser::tokenizer::Span;
+use std::rc::Rc;
+
+/// A source of rows, followed by operators without state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Node {
+    pub core: Core,
+    pub ops: Vec<Op>,
+    /// What [`crate::choose`] has found out about the rows.
+    pub traits: Traits,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Traits {
+    pub retracts: bool,
+    /// Columns in which no two rows agree.
+    pub unique_key: Option<Vec<Id>>,
+    /// Whether a row can arrive before the retraction of the one that had its unique key.
+    pub is_racy: bool,
+    /// The key of the results if they do not retract.
+    pub record_key: Option<Vec<Id>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Core {
+    Scan(Scan),
+    /// The number of the union, and its branches.
+    Union(usize, Vec<Node>),
+    Keyed(Box<Keyed>),
+    Join(Box<Join>),
+}
+
+impl Default for Core {
+    fn default() -> Self {
+        Self::Union(0, Vec::new())
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Scan {
+    pub number: usize,
+    pub topic: String,
+    pub is_table: bool,
+    pub key_bytes: Id,
+    pub value_bytes: Id,
+    pub timestamp: Id,
+    pub offset: Id,
+    /// The columns of `*`, if they are declared.
+    pub declared: Option<Vec<Id>>,
+    /// What drives the stream time, once an operator has asked for it.
+    pub time: Option<Expr>,
+}
+
+/// An operator with one input, and with a state for each key.
+#[derive(Clone, Debug)]
+pub(crate) struct Keyed {
+    pub input: Node,
+    pub keys: Vec<Id>,
+    pub kind: KeyedKind,
+    /// The time for which it waits.
+    pub clock: Option<Clock>,
+    pub span: Span,
+}
+
+/// The operators of [`sql_plan::Stateful`]. Each call has the column of its result.
+#[derive(Clone, Debug)]
+pub(crate) enum KeyedKind {
+    Aggregate(Vec<(Id, AggregateCall)>),
+    Sessions(Rc<Window>, Option<Vec<(Id, AggregateCall)>>),
+    /// With `can_wait`, the first row by time is final after the grace period, and earlier ones are then late.
+    Rank {
+        order: Vec<SortKey>,
+        number: Id,
+        limit: Option<usize>,
+        can_wait: bool,
+    },
+    Over {
+        order: Vec<SortKey>,
+        calls: Vec<(Id, OverCall)>,
+    },
+    Collect,
+    Upsert,
+    Identify(Id),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Clock {
+    pub time: Id,
+    pub timing: Timing,
+}
+
+/// Bounds on a time column, in milliseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Timing {
+    /// How far it can be behind the stream time.
+    pub lag: i64,
+    /// How far it can be before the time of the row's source record.
+    pub before: i64,
+    /// How far it can be after that time.
+    pub after: i64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Join {
+    pub left: Node,
+    pub right: Node,
+    pub kind: JoinKind,
+    /// Pairs of a left and a right column that must be equal.
+    pub keys: Vec<(Id, Id)>,
+    pub conditions: Vec<Expr>,
+    pub method: Method,
+    pub span: Span,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Method {
+    Regular,
+    Interval {
+        clocks: [Clock; 2],
+        lower: i64,
+        upper: i64,
+    },
+    /// `version` is the `_timestamp` of the right side.
+    Temporal {
+        clock: Clock,
+        version: Option<Id>,
+    },
+    LookUp,
+}
+
+/// An operator without state.
+#[derive(Clone, Debug)]
+pub(crate) enum Op {
+    Filter(Expr),
+    Compute(Id, Expr),
+    Unnest { array: Expr, element: Id, number: Id, is_outer: bool },
+    Windows(Rc<Window>, Windows),
+    SetTime(Id),
+    Call(Call),
+    LookUp(LookUp),
+}
+
+/// The call of a function plugin.
+#[derive(Clone, Debug)]
+pub(crate) struct Call {
+    pub function: String,
+    pub arguments: Vec<(Id, Shape)>,
+    pub guard: Option<Id>,
+    pub result: Id,
+    pub shape: Shape,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct LookUp {
+    /// The rows of the table. The branches of a union share them.
+    pub table: Rc<Node>,
+    pub key: Vec<Id>,
+    pub conditions: Vec<Expr>,
+    pub kind: JoinKind,
+    /// The name of the table, once it has its tasks.
+    pub name: String,
+    /// The columns of the table, once it has its tasks.
+    pub stored: Vec<Id>,
+}
+
+impl Op {
+    pub fn defines(&self, id: Id, columns: &Columns) -> bool {
+        match self {
+            Self::Filter(_) | Self::SetTime(_) => false,
+            Self::Compute(result, _) | Self::Call(Call { result, .. }) => id == *result,
+            Self::Unnest { element, number, .. } => id == *element || id == *number,
+            Self::Windows(window, _) => id == window.start || id == window.end,
+            Self::LookUp(look_up) => look_up.table.has(id, columns),
+        }
+    }
+
+    pub fn uses(&self) -> Vec<Id> {
+        match self {
+            Self::Filter(expr) | Self::Compute(_, expr) | Self::Unnest { array: expr, .. } => used(expr),
+            Self::Windows(window, _) => vec![window.time],
+            Self::SetTime(time) => vec![*time],
+            Self::Call(call) => call.arguments.iter().map(|(id, _)| *id).chain(call.guard).collect(),
+            Self::LookUp(look_up) => look_up.conditions.iter().flat_map(used).chain(look_up.key.clone()).collect(),
+        }
+    }
+
+    /// Returns true if it gives each row its windows.
+    pub fn assigns_windows(&self, columns: &Columns) -> bool {
+        matches!(self, Self::Windows(..)) || matches!(self, Self::Compute(id, _) if columns[*id].window.is_some())
+    }
+}
+
+impl Node {
+    pub fn new(core: Core) -> Self {
+        Self { core, ..Self::default() }
+    }
+
+    /// Puts an operator with state after this node.
+    pub fn add_keyed(&mut self, keys: Vec<Id>, kind: KeyedKind, span: Span) {
+        let input = std::mem::take(self);
+        self.core = Core::Keyed(Box::new(Keyed { input, keys, kind, clock: None, span }));
+    }
+
+    /// Returns true if its rows have this column.
+    pub fn has(&self, id: Id, columns: &Columns) -> bool {
+        let is_in_core = match &self.core {
+            Core::Scan(scan) => columns[id].source.as_ref().is_some_and(|(number, _)| *number == scan.number),
+            Core::Union(number, branches) => {
+                columns.unions.iter().any(|column| column.id == id && column.union == *number)
+                    || branches.iter().all(|branch| branch.has(id, columns))
+            }
+            Core::Keyed(keyed) => {
+                let groups = matches!(keyed.kind, KeyedKind::Aggregate(_) | KeyedKind::Sessions(_, Some(_)));
+                keyed.keys.contains(&id)
+                    || keyed.kind.results().contains(&id)
+                    || (!groups && keyed.input.has(id, columns))
+            }
+            Core::Join(join) => join.left.has(id, columns) || join.right.has(id, columns),
+        };
+        is_in_core || self.ops.iter().any(|op| op.defines(id, columns))
+    }
+
+    /// Returns true if its rows have all columns of `expr`.
+    pub fn covers(&self, expr: &Expr, columns: &Columns) -> bool {
+        used(expr).into_iter().all(|id| self.has(id, columns))
+    }
+
+    /// Returns a column with this value, which it adds unless there is one.
+    pub fn compute(&mut self, value: Typed, name: Option<&str>, columns: &mut Columns) -> Id {
+        if let Expr::Column(id) = value.expr
+            && (value.ty == columns[id].ty || value.ty == sql_expr::Type::Unknown)
+        {
+            return id;
+        }
+        let existing = self.ops.iter().find_map(|op| match op {
+            Op::Compute(id, expr) if *expr == value.expr && columns[*id].ty == value.ty => Some(*id),
+            _ => None,
+        });
+        existing.unwrap_or_else(|| {
+            let first = used(&value.expr).first().map_or("value", |id| &columns[*id].name).to_owned();
+            let fingerprint = columns.fingerprint("", [&value.expr]);
+            let id = columns.add(name.unwrap_or(&first), value.ty, value.tags, fingerprint);
+            self.ops.push(Op::Compute(id, value.expr));
+            id
+        })
+    }
+
+    /// Adds a filter as early as possible. One that can fail stays behind earlier filters, which may guard it.
+    pub fn filter(&mut self, condition: Expr, columns: &Columns) {
+        let (ids, can_fail) = (used(&condition), condition.can_fail());
+        let is_filter = |op: &Op| matches!(op, Op::Filter(_));
+        let blocks = |op: &Op| (can_fail && is_filter(op)) || ids.iter().any(|id| op.defines(*id, columns));
+        let earliest = self.ops.iter().rposition(blocks).map_or(0, |at| at + 1);
+        if earliest > 0 || !self.core.absorbs(&condition, columns) {
+            let filters = self.ops.iter().skip(earliest).take_while(|op| is_filter(op)).count();
+            self.ops.insert(earliest + filters, Op::Filter(condition));
+        }
+    }
+
+    /// Moves the operators after a union into each of its branches.
+    pub fn distribute(&mut self) {
+        if let Core::Union(_, branches) = &mut self.core {
+            let ops = std::mem::take(&mut self.ops);
+            branches.iter_mut().for_each(|branch| branch.ops.extend(ops.iter().cloned()));
+        }
+    }
+
+    pub fn has_join(&self) -> bool {
+        self.ops.iter().any(|op| matches!(op, Op::LookUp(_)))
+            || match &self.core {
+                Core::Scan(_) => false,
+                Core::Union(_, branches) => branches.iter().any(Self::has_join),
+                Core::Keyed(keyed) => keyed.input.has_join(),
+                Core::Join(_) => true,
+            }
+    }
+
+    /// Returns its scans if it has no operator with state.
+    pub fn scans(&self) -> Option<Vec<&Scan>> {
+        match &self.core {
+            Core::Scan(scan) if !scan.is_table => Some(vec![scan]),
+            Core::Union(_, branches) => Some(branches.iter().map(Self::scans).collect::<Option<Vec<_>>>()?.concat()),
+            _ => None,
+        }
+    }
+}
+
+impl Core {
+    /// Takes a filter of its results in, and returns true if the results need it no more.
+    fn absorbs(&mut self, condition: &Expr, columns: &Columns) -> bool {
+        match self {
+            Self::Join(join) => join.absorbs(condition, columns),
+            Self::Keyed(keyed) => {
+                let KeyedKind::Rank { number, limit, .. } = &mut keyed.kind else { return false };
+                let Some((rows, is_exact)) = row_limit(condition, *number) else { return false };
+                *limit = Some(limit.map_or(rows, |limit| limit.min(rows)));
+                is_exact
+            }
+            Self::Scan(_) | Self::Union(..) => false,
+        }
+    }
+}
+
+impl KeyedKind {
+    /// Returns the columns that it appends.
+    pub fn results(&self) -> Vec<Id> {
+        match self {
+            Self::Aggregate(calls) => calls.iter().map(|(id, _)| *id).collect(),
+            Self::Sessions(window, calls) => {
+                [window.start, window.end].into_iter().chain(calls.iter().flatten().map(|(id, _)| *id)).collect()
+            }
+            Self::Over { calls, .. } => calls.iter().map(|(id, _)| *id).collect(),
+            Self::Rank { number: id, .. } | Self::Identify(id) => vec![*id],
+            Self::Collect | Self::Upsert => Vec::new(),
+        }
+    }
+}
+
+impl Join {
+    pub fn new([left, right]: [Node; 2], kind: JoinKind, method: Method, span: Span) -> Self {
+        Self { left, right, kind, keys: Vec::new(), conditions: Vec::new(), method, span }
+    }
+
+    /// Returns for each side whether its rows without a partner are results.
+    pub fn preserves(&self) -> [bool; 2] {
+        use JoinKind::{Anti, Full, Left, Right};
+        [matches!(self.kind, Left | Full | Anti), matches!(self.kind, Right | Full)]
+    }
+
+    /// Adds a condition of `ON`.
+    pub fn add_condition(&mut self, condition: Expr, columns: &Columns) {
+        let [keeps_left, keeps_right] = self.preserves();
+        // A version that fails the condition must still replace the one before it.
+        let is_temporal = matches!(self.method, Method::Temporal { .. });
+        if !keeps_left && self.left.covers(&condition, columns) {
+            self.left.filter(condition, columns);
+        } else if !keeps_right && !is_temporal && self.right.covers(&condition, columns) {
+            self.right.filter(condition, columns);
+        } else {
+            self.conditions.push(condition);
+        }
+    }
+
+    fn absorbs(&mut self, condition: &Expr, columns: &Columns) -> bool {
+        let [_, pads_left] = self.preserves();
+        if !pads_left && self.left.covers(condition, columns) {
+            self.left.filter(condition.clone(), columns);
+        } else if self.kind == JoinKind::Right && self.right.covers(condition, columns) {
+            self.right.filter(condition.clone(), columns);
+        } else if self.kind == JoinKind::Inner && !matches!(self.method, Method::Temporal { .. }) {
+            self.add_condition(condition.clone(), columns);
+        } else {
+            return false;
+        }
+        true
+    }
+}
