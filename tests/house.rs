@@ -24,7 +24,7 @@ const GROUPS: [&str; 6] = ["base", "security", "log", "cluster", "processing", "
 const CORE: [&str; 4] = ["base", "security", "log", "cluster"];
 
 /// The dependencies that only these crates may have, outside of their tests.
-const HOMES: [(&str, &str); 11] = [
+const HOMES: [(&str, &str); 12] = [
     ("axum", "http"),
     ("boon", "schema"),
     ("kafka-protocol", "protocol"),
@@ -34,6 +34,7 @@ const HOMES: [(&str, &str); 11] = [
     ("prost-reflect", "schema"),
     ("protox", "schema"),
     ("redb", "follow"),
+    ("sqlparser", "sql"),
     ("toml", "files"),
     ("wasmtime", "plugin-host"),
 ];

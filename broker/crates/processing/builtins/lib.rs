@@ -75,6 +75,8 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("sample"),
         builtin!("set-key"),
         builtin!("split"),
+        builtin!("sql"),
+        builtin!("sql-aggregate"),
         builtin!("syslog-source"),
         builtin!("timestamp"),
         builtin!("unwrap-debezium"),

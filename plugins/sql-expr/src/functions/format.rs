@@ -2,7 +2,7 @@
 
 use super::call::{Call, Compiled, Outcome, append, check_size, text};
 use crate::cast::to_text;
-use crate::{Decimal, Error, Rounding, Value};
+use crate::{Error, Rounding, Value};
 
 pub(super) fn format(call: &Call) -> Outcome {
     let Some(mut rest) = call.value(0).as_text() else { return Ok(Value::Null) };
@@ -67,14 +67,18 @@ impl NumberFormat {
 
     pub fn to_char(call: &Call) -> Outcome {
         let Some(Compiled::NumberFormat(format)) = call.compiled else { return Err(Error::mismatch()) };
-        let number =
-            if let Value::Double(number) = call.value(0) { Decimal::from_f64(*number)? } else { call.numeric(0) };
-        text(&format.print(&number.round(format.fraction.len() as i32, Rounding::HalfUp)?))
+        let places = format.fraction.len();
+        text(&format.print(&match call.value(0) {
+            Value::Double(number) if number.is_finite() => format!("{number:.places$}"),
+            Value::Double(_) => return Err(Error::new("to_char cannot format NaN or infinity; use a cast to TEXT")),
+            _ => call.numeric(0).round(places as i32, Rounding::HalfUp)?.to_string(),
+        }))
     }
 
-    fn print(&self, number: &Decimal) -> String {
-        let digits = number.abs().to_string();
-        let (whole, fraction) = digits.split_once('.').map_or((&*digits, ""), |(a, b)| (a.trim_start_matches('0'), b));
+    /// The number must have as many decimal places as the format.
+    fn print(&self, number: &str) -> String {
+        let digits = number.trim_start_matches('-');
+        let (whole, fraction) = digits.split_once('.').map_or((digits, ""), |(a, b)| (a.trim_start_matches('0'), b));
         let point = if self.fraction.is_empty() { "" } else { "." };
         let (mut out, mut digits) = (String::new(), whole.chars());
         for (index, place) in self.whole.char_indices().rev() {
@@ -90,7 +94,7 @@ impl NumberFormat {
         } else {
             out = [&self.whole, point, &self.fraction].concat().replace(['0', '9'], "#");
         }
-        if number.signum() < 0 {
+        if number.starts_with('-') {
             out.insert(0, '-');
         }
         let width = if self.padded { 1 + self.whole.len() + point.len() + self.fraction.len() } else { 0 };

@@ -188,7 +188,13 @@ impl Function {
         if let Some((positions, compile)) = self.compiler
             && !positions.iter().filter_map(|position| arguments.get(*position)).any(Value::is_null)
         {
-            prepared.compiled = Some(compile(&Call { arguments: &arguments, zone: &zone, compiled: None })?);
+            // Unlike the data of a record, a constant may appear in an error.
+            let texts = positions.iter().filter_map(|position| arguments.get(*position)?.as_text());
+            let quoted = Vec::from_iter(texts.map(|text| format!("'{text:.60}'"))).join(" with ");
+            let explain =
+                |error| if quoted.is_empty() { error } else { Error::new(format!("cannot use {quoted}: {error}")) };
+            let call = Call { arguments: &arguments, zone: &zone, compiled: None };
+            prepared.compiled = Some(compile(&call).map_err(explain)?);
         }
         Ok(prepared)
     }

@@ -210,7 +210,9 @@ impl<'a> Scanner<'a> {
         }
         if fraction == 0.0 && self.eat(b'-') {
             let months = whole.checked_mul(12)?.checked_add(self.digits(1, 2).filter(|months| *months < 12)?)?;
-            return Some((amount(sign, (months, 0.0), Unit::Month)?, bit(Unit::Month)));
+            // A date must not pass as years, months and negative days.
+            let has_ended = matches!(self.0, [] | [b' ', ..]);
+            return has_ended.then_some((amount(sign, (months, 0.0), Unit::Month)?, bit(Unit::Month)));
         }
         self.skip_spaces();
         let unit = match self.take_while(u8::is_ascii_alphabetic) {

@@ -1,0 +1,193 @@
+//! Turns records into rows.
+
+use crate::Outcome;
+use crate::operators::Operators;
+use crate::rows::{self, Row, RowChange};
+use millrace::{Caller, Reads, Record};
+use sql_expr::json::{self, Reader, Shape};
+use sql_expr::{Type, Value};
+use sql_plan::{Encoding, Input, RecordPart};
+use std::cell::RefCell;
+
+/// The header in which rows pass a function plugin. Each has a last column that says whether the function is called for it.
+pub const ROWS_HEADER: &str = "millrace.sql.rows";
+pub const ARGUMENTS_HEADER: &str = "millrace.arguments";
+pub const RESULTS_HEADER: &str = "millrace.results";
+
+/// An [`Input`] that is ready to run.
+pub enum RowSource {
+    Record(Scan),
+    Rows,
+    Returned(Shape),
+}
+
+/// The changes that one record makes.
+#[derive(Default)]
+pub struct Delta {
+    pub port: u8,
+    pub changes: Vec<RowChange>,
+    /// The timestamp, if an operator has set it.
+    pub timestamp: Option<i64>,
+}
+
+impl RowSource {
+    pub fn new(input: &Input) -> Self {
+        match input {
+            Input::Record(parts) => Self::Record(Scan::new(parts)),
+            Input::Rows => Self::Rows,
+            Input::Returned(shape) => Self::Returned(shape.clone()),
+        }
+    }
+
+    /// Returns the changes of a record after they have passed some operators.
+    pub fn read(&self, record: &Record, operators: &Operators) -> Outcome<Delta> {
+        let mut delta = Delta::default();
+        let changes = match self {
+            Self::Record(_) if record.value().is_none() => return Ok(delta),
+            Self::Record(scan) => {
+                return scan.with_row(record, &mut |row| delta.add(row, true, operators)).map(|()| delta);
+            }
+            Self::Rows => {
+                let (port, changes) = rows::open(record.value())?;
+                delta.port = port;
+                rows::read_changes(changes)?
+            }
+            Self::Returned(shape) => returned(record, shape)?,
+        };
+        delta.add_all(changes, operators)?;
+        Ok(delta)
+    }
+
+    /// Returns the parts of a record that a stateful step needs.
+    pub fn reads(&self) -> Reads {
+        let Self::Record(scan) = self else { return Reads::ALL };
+        let value = scan.fields.is_some() || scan.has(|part| matches!(part, RecordPart::Value(_)));
+        Reads { key: true, value, headers: scan.has(|part| *part == RecordPart::Headers) }
+    }
+}
+
+impl Delta {
+    pub fn add_all(&mut self, changes: Vec<RowChange>, operators: &Operators) -> Outcome {
+        if operators.is_empty() {
+            self.changes = changes;
+            return Ok(());
+        }
+        changes.into_iter().try_for_each(|mut change| self.add(&mut change.row, change.is_insertion, operators))
+    }
+
+    fn add(&mut self, row: &mut Row, is_insertion: bool, operators: &Operators) -> Outcome {
+        let before = self.changes.len();
+        let outcome = operators.run(row, &mut |row, timestamp| {
+            self.changes.push(RowChange { row: row.clone(), is_insertion });
+            self.timestamp = timestamp;
+            Ok(())
+        });
+        // The insertion of this row has failed in the same way, so there is nothing to retract.
+        if outcome.is_err() && !is_insertion {
+            self.changes.truncate(before);
+            return Ok(());
+        }
+        outcome
+    }
+}
+
+/// Returns the rows that have passed a function, each with its result.
+fn returned(record: &Record, shape: &Shape) -> Outcome<Vec<RowChange>> {
+    let header = |name| record.header(name).and_then(|header| header.value);
+    let mut changes = rows::read_changes(header(ROWS_HEADER).unwrap_or_default())?;
+    let results = json::read(header(RESULTS_HEADER).unwrap_or(b"[]"), &Shape::Array(Box::new(shape.clone())))
+        .map_err(|error| format!("the result of the function does not have the type in `returns`: {error}"))?;
+    let mut results = results.as_array().unwrap_or_default().iter();
+    for last in changes.iter_mut().filter_map(|change| change.row.last_mut()) {
+        let result = if rows::is_true(last) { results.next().cloned() } else { Some(Value::Null) };
+        *last = result.ok_or("the function has returned no result for this record")?;
+    }
+    Ok(changes)
+}
+
+/// Reads the records of a user's topic.
+pub struct Scan {
+    fields: Option<Reader>,
+    others: Vec<(usize, RecordPart)>,
+    width: usize,
+    /// The row of the last record. The next one uses its memory.
+    row: RefCell<Row>,
+}
+
+impl Scan {
+    fn new(parts: &[RecordPart]) -> Self {
+        let (mut fields, mut others) = (Vec::new(), Vec::new());
+        for (column, part) in parts.iter().cloned().enumerate() {
+            match part {
+                RecordPart::Field(field) => fields.push((column, field)),
+                other => others.push((column, other)),
+            }
+        }
+        let fields = (!fields.is_empty()).then(|| Reader::new(fields));
+        Self { fields, others, width: parts.len(), row: RefCell::default() }
+    }
+
+    pub fn has(&self, is_wanted: fn(&RecordPart) -> bool) -> bool {
+        self.others.iter().any(|(_, part)| is_wanted(part))
+    }
+
+    /// Lends the row of a record to a function. The fields of a tombstone are null.
+    pub fn with_row(&self, record: &Record, receive: &mut dyn FnMut(&mut Row) -> Outcome) -> Outcome {
+        let row = &mut *self.row.borrow_mut();
+        if row.len() != self.width {
+            row.resize(self.width, Value::Null);
+        }
+        match (&self.fields, record.value()) {
+            (Some(fields), Some(value)) => fields.read(value, row)?,
+            (Some(_), None) => row.fill(Value::Null),
+            (None, _) => {}
+        }
+        for (column, part) in &self.others {
+            row[*column] = read_part(part, record)?;
+        }
+        receive(row)
+    }
+}
+
+pub const fn is_of_caller(part: &RecordPart) -> bool {
+    matches!(part, RecordPart::CallerName | RecordPart::CallerPrincipal | RecordPart::CallerGroups)
+}
+
+fn read_part(part: &RecordPart, record: &Record) -> Outcome<Value> {
+    Ok(match part {
+        RecordPart::Key(encoding) => decode(record.key(), encoding).map_err(|error| format!("_key: {error}"))?,
+        RecordPart::Value(encoding) => decode(record.value(), encoding).map_err(|error| format!("_value: {error}"))?,
+        RecordPart::Headers => headers(record)?,
+        RecordPart::Timestamp if record.timestamp() < 0 => Value::Null,
+        RecordPart::Timestamp => {
+            let too_large = || format!("the timestamp {} is no time in milliseconds", record.timestamp());
+            Value::TimestampTz(record.timestamp().checked_mul(1000).ok_or_else(too_large)?)
+        }
+        RecordPart::Partition => record.origin().map_or(Value::Null, |origin| Value::Integer(origin.partition.into())),
+        RecordPart::Offset => record.origin().map_or(Value::Null, |origin| Value::Integer(origin.offset)),
+        RecordPart::CallerName => Value::text(&caller()?.name),
+        RecordPart::CallerPrincipal => Value::text(&caller()?.principal),
+        RecordPart::CallerGroups => Value::array(caller()?.groups.iter().map(|group| Value::text(group)).collect()),
+        RecordPart::Field(_) => unreachable!("a scan reads all fields in one pass"),
+    })
+}
+
+fn caller() -> Result<&'static Caller, &'static str> {
+    millrace::caller().ok_or("the query uses the caller, but this record is from a plugin, a connector or a redrive")
+}
+
+fn decode(bytes: Option<&[u8]>, encoding: &Encoding) -> Outcome<Value> {
+    let Some(bytes) = bytes else { return Ok(Value::Null) };
+    Ok(match encoding {
+        Encoding::Bytes => Value::bytes(bytes),
+        Encoding::Text => Value::text(str::from_utf8(bytes).map_err(|_| "it is not text in UTF-8; cast it to BYTEA")?),
+        Encoding::Json(shape) => json::read(bytes, shape)?,
+    })
+}
+
+fn headers(record: &Record) -> Outcome<Value> {
+    let text = |value: Option<&[u8]>| value.map(String::from_utf8_lossy).into();
+    let all = record.headers().map(|header| (header.name.to_owned(), text(header.value)));
+    let object = serde_json::Value::Object(all.collect()).to_string();
+    Ok(json::read(object.as_bytes(), &Shape::plain(&Type::Json))?)
+}

@@ -1,0 +1,40 @@
+//! Runs the steps of queries, for the plugins `sql` and `sql-aggregate`. It uses the SDK as any other plugin does.
+//!
+//! Invariants:
+//! - A retraction takes the same way as the insertion of its row, so it never arrives first.
+//! - The results depend on the records and their order, but not on how they are divided into batches.
+//! - An instance keeps nothing between two records but memory to use again.
+
+mod input;
+mod operators;
+mod output;
+mod results;
+mod rows;
+mod stateful;
+mod stateless;
+mod tombstones;
+
+pub use output::Written;
+pub use stateful::StatefulStep;
+pub use stateless::StatelessStep;
+
+use serde::Deserialize;
+use sql_plan::StepConfig;
+
+/// A result, or the reason why a record or a config is rejected.
+pub type Outcome<T = ()> = Result<T, String>;
+
+/// The config of either plugin. Its other keys are for people.
+#[derive(Deserialize)]
+pub struct PluginConfig {
+    /// It is not a [`StepConfig`] yet, or each plugin would compile the deserializer of that again.
+    step: Option<serde_json::Value>,
+}
+
+impl PluginConfig {
+    /// Returns the step.
+    pub fn step(self) -> Outcome<StepConfig> {
+        let advice = "the broker writes the config of this plugin; replace `use` and `config` by query = \"SELECT …\"";
+        serde_json::from_value(self.step.ok_or(advice)?).map_err(|error| format!("`step`: {error}"))
+    }
+}

@@ -1,0 +1,176 @@
+//! Turns rows into records.
+
+use crate::Outcome;
+use crate::input::{ARGUMENTS_HEADER, Delta, RESULTS_HEADER, ROWS_HEADER};
+use crate::results::ResultWriter;
+use crate::rows::{self, FORMAT, RowChange};
+use millrace::{NewRecord, Record};
+use sql_expr::Value;
+use sql_expr::json::{self, Shape};
+use sql_plan::Output;
+
+/// No change is added to an internal record of this size.
+const ENOUGH: usize = 64 << 10;
+
+/// The names and values of headers.
+pub type HeaderList = Vec<(String, Option<Vec<u8>>)>;
+
+/// A record that a step writes. A part that is `None` stays as in the record that the step has read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Written {
+    /// The key, which can be null.
+    pub key: Option<Option<Vec<u8>>>,
+    /// The value, which can be null.
+    pub value: Option<Option<Vec<u8>>>,
+    /// All headers.
+    pub headers: Option<HeaderList>,
+    /// The timestamp.
+    pub timestamp: Option<i64>,
+}
+
+impl From<Written> for NewRecord {
+    fn from(Written { key, value, headers, timestamp }: Written) -> Self {
+        let record = key.into_iter().fold(Self::new(), Self::key);
+        let record = value.into_iter().fold(record, Self::value);
+        let record = timestamp.into_iter().fold(record, Self::timestamp);
+        let Some(headers) = headers else { return record };
+        headers.iter().fold(record.without_headers(), |record, (name, value)| record.header(name, value.as_deref()))
+    }
+}
+
+/// The headers with which a written record begins.
+#[derive(Clone, Copy)]
+pub enum Inherited<'a> {
+    Nothing,
+    All(&'a Record<'a>),
+    /// All but those with which rows pass a function.
+    WithoutCall(&'a Record<'a>),
+}
+
+impl Inherited<'_> {
+    pub fn list(self) -> HeaderList {
+        let (Self::All(record) | Self::WithoutCall(record)) = self else { return Vec::new() };
+        let kept =
+            record.headers().filter(|header| ![ROWS_HEADER, ARGUMENTS_HEADER, RESULTS_HEADER].contains(&header.name));
+        kept.map(|header| (header.name.to_owned(), header.value.map(<[u8]>::to_vec))).collect()
+    }
+
+    /// Returns the headers, unless they are those of the record.
+    pub fn if_changed(self) -> Option<HeaderList> {
+        (!matches!(self, Self::All(_))).then(|| self.list())
+    }
+}
+
+/// An [`Output`] that is ready to run.
+pub enum Writer {
+    Rows {
+        port: u8,
+        key: Option<Vec<usize>>,
+        splits: bool,
+    },
+    Call {
+        arguments: Vec<(usize, Shape)>,
+        guard: Option<usize>,
+    },
+    /// The stateful operator writes the records itself.
+    Table,
+    Results(ResultWriter),
+}
+
+impl Writer {
+    pub fn new(output: Output) -> Self {
+        match output {
+            Output::Rows { port, key, splits } => Self::Rows { port, key, splits },
+            Output::Call { arguments, guard, .. } => Self::Call { arguments, guard },
+            Output::Table => Self::Table,
+            Output::Results(results) => Self::Results(ResultWriter::new(results)),
+        }
+    }
+
+    /// Returns the record that inserts one row.
+    pub fn insertion(&self, row: &[Value], timestamp: Option<i64>, headers: Inherited) -> Outcome<Written> {
+        let written = match self {
+            Self::Results(results) => results.record(row, headers)?,
+            Self::Call { arguments, guard } => {
+                call(arguments, *guard, &[RowChange { row: row.to_vec(), is_insertion: true }], headers)?
+            }
+            Self::Rows { port, key, .. } => internal(*port, key_of(key.as_deref(), row), (row, true), headers),
+            Self::Table => return Err("only a step that collects rows can write a table".to_owned()),
+        };
+        Ok(Written { timestamp: written.timestamp.or(timestamp), ..written })
+    }
+
+    /// Appends the records of changes. An update stays in one record if its key does not change, so that nobody sees half of it.
+    pub fn write(&self, delta: Delta, headers: Inherited, out: &mut Vec<Written>) -> Outcome {
+        let (Delta { mut changes, timestamp, .. }, start) = (delta, out.len());
+        rows::consolidate(&mut changes);
+        let has_retractions = changes.first().is_some_and(|first| !first.is_insertion);
+        match self {
+            Self::Results(results) if has_retractions => results.update(&changes, headers, out)?,
+            Self::Call { arguments, guard } if has_retractions => out.push(call(arguments, *guard, &changes, headers)?),
+            Self::Rows { port, key, splits } if has_retractions => {
+                for RowChange { row, is_insertion } in &changes {
+                    let key = key_of(key.as_deref(), row);
+                    let last =
+                        out[start..].iter_mut().rfind(|it| it.key == key).and_then(|it| it.value.as_mut()?.as_mut());
+                    match last.filter(|value| !splits && value.len() < ENOUGH) {
+                        Some(value) => rows::write_change(row, *is_insertion, value),
+                        None => out.push(internal(*port, key, (row, *is_insertion), headers)),
+                    }
+                }
+            }
+            _ => {
+                for change in &changes {
+                    out.push(self.insertion(&change.row, None, headers)?);
+                }
+            }
+        }
+        out[start..].iter_mut().for_each(|written| written.timestamp = written.timestamp.or(timestamp));
+        Ok(())
+    }
+}
+
+fn key_of(columns: Option<&[usize]>, row: &[Value]) -> Option<Option<Vec<u8>>> {
+    columns.map(|columns| Some(rows::key_bytes(&[FORMAT], columns.iter().map(|column| &row[*column]))))
+}
+
+fn internal(
+    port: u8,
+    key: Option<Option<Vec<u8>>>,
+    (row, is_insertion): (&[Value], bool),
+    headers: Inherited,
+) -> Written {
+    let mut value = Vec::with_capacity(128);
+    value.extend([FORMAT, port]);
+    rows::write_change(row, is_insertion, &mut value);
+    let headers = if key.is_some() { Some(Vec::new()) } else { headers.if_changed() };
+    Written { key, value: Some(Some(value)), headers, timestamp: None }
+}
+
+fn call(
+    arguments: &[(usize, Shape)],
+    guard: Option<usize>,
+    changes: &[RowChange],
+    headers: Inherited,
+) -> Outcome<Written> {
+    let (mut carried, mut calls) = (Vec::new(), Vec::new());
+    for RowChange { row, is_insertion } in changes {
+        let is_called = guard.is_none_or(|guard| rows::is_true(&row[guard]));
+        rows::write_change(&[row, &[Value::Boolean(is_called)][..]].concat(), *is_insertion, &mut carried);
+        if is_called {
+            calls.extend_from_slice(if calls.is_empty() { b"[[" } else { b",[" });
+            for (position, (column, shape)) in arguments.iter().enumerate() {
+                calls.extend((position > 0).then_some(b','));
+                json::write(&row[*column], shape, &mut calls)?;
+            }
+            calls.push(b']');
+        }
+    }
+    let mut headers = headers.list();
+    headers.push((ROWS_HEADER.to_owned(), Some(carried)));
+    if !calls.is_empty() {
+        calls.push(b']');
+        headers.push((ARGUMENTS_HEADER.to_owned(), Some(calls)));
+    }
+    Ok(Written { headers: Some(headers), ..Written::default() })
+}

@@ -1,0 +1,206 @@
+//! Writes the records that the readers of a query get.
+
+use crate::Outcome;
+use crate::output::{HeaderList, Inherited, Written};
+use crate::rows::{self, RowChange};
+use sql_expr::json::{self, Shape};
+use sql_expr::{Type, Value};
+use sql_plan::{Encoding, Member, ORDER_HEADER, ResultPart, Results, SortKey};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// [`Results`] that are ready to be written.
+pub struct ResultWriter {
+    key: PartWriter,
+    value: PartWriter,
+    headers: Option<usize>,
+    timestamp: Option<usize>,
+    order: Vec<SortKey>,
+}
+
+impl ResultWriter {
+    pub fn new(Results { key, value, headers, timestamp, order, .. }: Results) -> Self {
+        Self { key: PartWriter::new(key, true), value: PartWriter::new(value, false), headers, timestamp, order }
+    }
+
+    pub fn key(&self, row: &[Value]) -> Outcome<Option<Option<Vec<u8>>>> {
+        self.key.write(row)
+    }
+
+    pub fn record(&self, row: &[Value], inherited: Inherited) -> Outcome<Written> {
+        let timestamp = self.timestamp.map(|column| {
+            let time = rows::millis(&row[column]).ok().filter(|time| *time >= 0);
+            time.ok_or("the column `_timestamp` is null or before 1970, which the timestamp of a record cannot be")
+        });
+        let (timestamp, headers) = (timestamp.transpose()?, self.headers(row, inherited)?);
+        Ok(Written { key: self.key(row)?, value: self.value.write(row)?, headers, timestamp })
+    }
+
+    /// Appends a record for each insertion, and a tombstone for each retracted key that gets no new row.
+    pub fn update(&self, changes: &[RowChange], inherited: Inherited, out: &mut Vec<Written>) -> Outcome {
+        let tombstone = |key| Written { key, value: Some(None), headers: inherited.if_changed(), timestamp: None };
+        if let [old, RowChange { row, is_insertion: true }] = changes
+            && self.key.columns().all(|column| old.row[column] == row[column])
+        {
+            out.push(self.record(row, inherited)?);
+            return Ok(());
+        }
+        let (retractions, insertions) = changes.split_at(changes.partition_point(|change| !change.is_insertion));
+        let inserted =
+            insertions.iter().map(|change| self.record(&change.row, inherited)).collect::<Outcome<Vec<_>>>()?;
+        let mut replaced = BTreeSet::new();
+        replaced.extend(inserted.iter().map(|written| &written.key));
+        for change in retractions {
+            out.extend(Some(self.key(&change.row)?).filter(|key| !replaced.contains(key)).map(tombstone));
+        }
+        out.extend(inserted);
+        Ok(())
+    }
+
+    fn headers(&self, row: &[Value], inherited: Inherited) -> Outcome<Option<HeaderList>> {
+        let changes = self.headers.map(|column| &row[column]).filter(|changes| !changes.is_null());
+        if changes.is_none() && self.order.is_empty() {
+            return Ok(inherited.if_changed());
+        }
+        let mut headers = inherited.list();
+        let mut set = |name: &str, value: Option<Vec<u8>>| {
+            headers.retain(|(other, _)| other != name);
+            headers.extend(value.map(|value| (name.to_owned(), Some(value))));
+        };
+        if let Some(changes) = changes {
+            let mut object = Vec::new();
+            json::write(changes, &Shape::plain(&Type::Json), &mut object)?;
+            let content = |raw: &[u8]| serde_json::from_slice(raw).map_or_else(|_| raw.to_vec(), String::into_bytes);
+            json::members(&object, &mut |name, raw| set(name, (raw != b"null").then(|| content(raw))))
+                .map_err(|error| format!("the column `_headers`: {error}"))?;
+        }
+        if !self.order.is_empty() {
+            let mut order = Vec::new();
+            rows::write_order(row, &self.order, &mut order);
+            set(ORDER_HEADER, Some(order));
+        }
+        Ok(Some(headers))
+    }
+}
+
+/// Writes a key or a value.
+struct PartWriter {
+    part: ResultPart,
+    /// The JSON before the value of each field.
+    labels: Vec<Vec<u8>>,
+    /// Equal keys must have equal bytes, however their numbers are spelled.
+    is_key: bool,
+    /// The size of the last result, which the next one reserves.
+    size: Cell<usize>,
+}
+
+/// Returns the columns that a key or a value has.
+pub fn columns_of(part: &ResultPart) -> impl Iterator<Item = usize> {
+    let whole = if let ResultPart::Column(column, _) = part { Some(*column) } else { None };
+    members_of(part).iter().map(|(Member::Field(column, _) | Member::All { column, .. })| *column).chain(whole)
+}
+
+fn members_of(part: &ResultPart) -> &[Member] {
+    if let ResultPart::Object(members) = part { members } else { &[] }
+}
+
+fn write_label(name: &str, out: &mut Vec<u8>) {
+    out.push(b',');
+    serde_json::to_writer(&mut *out, name).expect("a text can be written to memory");
+    out.push(b':');
+}
+
+impl PartWriter {
+    fn new(part: ResultPart, is_key: bool) -> Self {
+        let label = |member: &Member| {
+            let mut label = Vec::new();
+            if let Member::Field(_, field) = member {
+                write_label(&field.name, &mut label);
+            }
+            label
+        };
+        Self { labels: members_of(&part).iter().map(label).collect(), part, is_key, size: Cell::new(0) }
+    }
+
+    fn columns(&self) -> impl Iterator<Item = usize> {
+        columns_of(&self.part)
+    }
+
+    fn write(&self, row: &[Value]) -> Outcome<Option<Option<Vec<u8>>>> {
+        Ok(Some(match &self.part {
+            ResultPart::Unchanged => return Ok(None),
+            ResultPart::Null => None,
+            ResultPart::Column(column, _) if row[*column].is_null() => None,
+            ResultPart::Column(column, Encoding::Bytes) => row[*column].as_bytes().map(<[u8]>::to_vec),
+            ResultPart::Column(column, Encoding::Text) => row[*column].as_text().map(|text| text.as_bytes().to_vec()),
+            ResultPart::Column(column, Encoding::Json(shape)) => {
+                let mut out = Vec::new();
+                self.write_value(&row[*column], shape, &mut out)?;
+                Some(out)
+            }
+            ResultPart::Object(members) => Some(self.object(members, row)?),
+        }))
+    }
+
+    fn write_value(&self, value: &Value, shape: &Shape, out: &mut Vec<u8>) -> Result<(), sql_expr::Error> {
+        if self.is_key { json::write(&value.canonical(), shape, out) } else { json::write(value, shape, out) }
+    }
+
+    fn object(&self, members: &[Member], row: &[Value]) -> Outcome<Vec<u8>> {
+        let (mut out, mut copied) = (Vec::with_capacity(self.size.get().min(4096) + 32), Vec::new());
+        for (member, label) in members.iter().zip(&self.labels) {
+            match member {
+                Member::Field(column, field) if matches!(field.shape, Shape::Optional(_)) && row[*column].is_null() => {}
+                Member::Field(column, field) => {
+                    out.extend_from_slice(label);
+                    self.write_value(&row[*column], &field.shape, &mut out)
+                        .map_err(|error| format!("the column `{}`: {error}", field.name))?;
+                }
+                Member::All { column, except } => {
+                    self.copy_fields(row[*column].as_bytes().unwrap_or(b"{}"), except, &mut copied, &mut out)?;
+                }
+            }
+        }
+        // Each field begins with a comma.
+        match out.first_mut() {
+            Some(first) => *first = b'{',
+            None => out.push(b'{'),
+        }
+        out.push(b'}');
+        self.size.set(out.len());
+        Ok(out)
+    }
+
+    /// Appends the fields of an object. `copied` has the places in `out` of the labels and values from earlier objects.
+    fn copy_fields(
+        &self,
+        object: &[u8],
+        except: &[String],
+        copied: &mut Vec<[Range<usize>; 2]>,
+        out: &mut Vec<u8>,
+    ) -> Outcome {
+        let (earlier, mut conflict) = (copied.len(), None);
+        json::members(object, &mut |name, raw| {
+            let start = out.len();
+            write_label(name, out);
+            let label = start..out.len();
+            if except.iter().any(|other| other == name) || self.labels.iter().any(|other| *other == out[start..]) {
+                out.truncate(start);
+            } else if let Some([_, value]) =
+                copied[..earlier].iter().find(|[other, _]| out[other.clone()] == out[start..])
+            {
+                if out[value.clone()] != *raw {
+                    conflict = Some(format!(
+                        "`*` has two different fields {name:?}; select the columns by name, or use EXCEPT"
+                    ));
+                }
+                out.truncate(start);
+            } else {
+                out.extend_from_slice(raw);
+                copied.push([label.clone(), label.end..out.len()]);
+            }
+        })?;
+        conflict.map_or(Ok(()), Err)
+    }
+}

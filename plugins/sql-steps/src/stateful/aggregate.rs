@@ -1,0 +1,201 @@
+//! `GROUP BY`.
+//!
+//! The head of a group has the number of its rows, its accumulators, and its key as its first row has spelled it. A call that is
+//! distinct, or that must find the next extreme after a retraction, has a member for each argument, with its count and its value.
+
+use super::entries::{self, MEMBER, Waiting};
+use super::{Context, StatefulOperator};
+use crate::Outcome;
+use crate::input::Delta;
+use crate::rows::{self, FOREIGN, Row, RowChange, number_bytes, read_number};
+use millrace::Record;
+use sql_expr::aggregate::Accumulator;
+use sql_expr::{Value, codec};
+use sql_plan::{Aggregate, AggregateCall};
+use std::cmp::Ordering;
+
+/// The time for which the groups of [`Aggregate::waits_for_end`] wait.
+const END_OF_INPUT: i64 = 1;
+
+/// Returns the argument of a call, unless its filter leaves the row out.
+pub fn argument<'a>(call: &AggregateCall, row: &'a [Value]) -> Option<&'a Value> {
+    let counts = call.filter.is_none_or(|filter| rows::is_true(&row[filter]));
+    counts.then(|| call.argument.map_or(&Value::Boolean(true), |column| &row[column]))
+}
+
+pub fn read_accumulators(calls: &[AggregateCall], bytes: &mut &[u8]) -> Outcome<Vec<Accumulator>> {
+    let mut accumulators = Vec::with_capacity(calls.len());
+    for call in calls {
+        accumulators.push(call.function.read(bytes)?);
+    }
+    Ok(accumulators)
+}
+
+pub fn append_results(calls: &[AggregateCall], accumulators: &[Accumulator], row: &mut Row) {
+    row.extend(calls.iter().zip(accumulators).map(|(call, accumulator)| call.function.finish(accumulator)));
+}
+
+struct Group<'a> {
+    rows: i64,
+    accumulators: Vec<Accumulator>,
+    key: &'a [u8],
+}
+
+impl<'a> Group<'a> {
+    fn read(calls: &[AggregateCall], mut bytes: &'a [u8]) -> Outcome<Self> {
+        Ok(Self { rows: read_number(&mut bytes)?, accumulators: read_accumulators(calls, &mut bytes)?, key: bytes })
+    }
+
+    fn bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(8 + 32 * self.accumulators.len() + self.key.len());
+        bytes.extend_from_slice(&number_bytes(self.rows));
+        self.accumulators.iter().for_each(|accumulator| accumulator.write(&mut bytes));
+        bytes.extend_from_slice(self.key);
+        bytes
+    }
+
+    fn result(&self, calls: &[AggregateCall]) -> Outcome<Row> {
+        let mut row = rows::read_row(&mut { self.key })?;
+        append_results(calls, &self.accumulators, &mut row);
+        Ok(row)
+    }
+}
+
+impl StatefulOperator for Aggregate {
+    fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
+        entries::runs(&delta.changes, self.keys)
+            .try_for_each(|run| update(self, &run[0].row[..self.keys], run, context))
+    }
+
+    fn close(&self, entry: &Waiting, context: &mut Context) -> Outcome {
+        context.state.delete(&entry.name);
+        context.emit(Group::read(&self.calls, &entry.value)?.result(&self.calls)?, true);
+        context.flush(Some(entry.time - 1))
+    }
+
+    fn resume(&self, context: &mut Context) -> Outcome {
+        let has_ended = self.waits_for_end && context.state.time() >= END_OF_INPUT;
+        if self.keys == 0 && !has_ended && context.state.get([entries::GROUP]).is_none() {
+            update(self, &[], &[], context)?;
+        }
+        context.flush(None)
+    }
+
+    fn delay(&self) -> Option<i64> {
+        self.window_end.map(|_| 0)
+    }
+}
+
+/// Returns the key of the head of a group, unless its window has closed.
+fn head(aggregate: &Aggregate, key: &[Value], context: &mut Context) -> Outcome<Option<Vec<u8>>> {
+    if aggregate.waits_for_end {
+        context.wake_for(END_OF_INPUT);
+        return Ok(Some(entries::waiting(END_OF_INPUT, key)));
+    }
+    context.open_group(key, aggregate.window_end)
+}
+
+fn update(aggregate: &Aggregate, key: &[Value], changes: &[RowChange], context: &mut Context) -> Outcome {
+    let (calls, is_updating) = (&aggregate.calls, aggregate.window_end.is_none() && !aggregate.waits_for_end);
+    let Some(head) = head(aggregate, key, context)? else { return Ok(()) };
+    let (stored, spelled);
+    let mut group = if let Some(found) = context.state.get(&head) {
+        stored = found;
+        let group = Group::read(calls, &stored)?;
+        if is_updating {
+            context.emit(group.result(calls)?, false);
+        }
+        group
+    } else {
+        spelled = rows::row_bytes(key);
+        Group { rows: 0, accumulators: calls.iter().map(|call| call.function.start()).collect(), key: &spelled }
+    };
+    for change in changes {
+        // An empty group gets a retraction only after it has expired.
+        if change.is_insertion || group.rows > 0 {
+            group.rows += change.weight();
+            accumulate(aggregate, &head, &mut group.accumulators, change, context)?;
+        }
+    }
+    if group.rows == 0 && !key.is_empty() {
+        context.delete_group(&head);
+        return Ok(());
+    }
+    context.state.put(head, group.bytes());
+    if is_updating {
+        context.emit(group.result(calls)?, true);
+    }
+    Ok(())
+}
+
+fn accumulate(
+    aggregate: &Aggregate,
+    head: &[u8],
+    accumulators: &mut [Accumulator],
+    change: &RowChange,
+    context: &mut Context,
+) -> Outcome {
+    for ((position, call), accumulator) in (0_u16..).zip(&aggregate.calls).zip(accumulators) {
+        let Some(value) = argument(call, &change.row) else { continue };
+        let extreme = call.function.extreme();
+        if !extreme.map_or(call.is_distinct, |_| aggregate.retracts) {
+            if change.is_insertion {
+                accumulator.add(value)?
+            } else {
+                accumulator.retract(value)?
+            }
+            continue;
+        }
+        if extreme.is_some() && value.is_null() {
+            continue;
+        }
+        let mut member = [&[MEMBER], &head[1..], &position.to_be_bytes()].concat();
+        let prefix = member.len();
+        rows::write_sorted(value, extreme == Some(Ordering::Greater), &mut member);
+        let Some(value) = count_member(aggregate, &member, value, change, context)? else { continue };
+        if change.is_insertion {
+            accumulator.add(&value)?;
+        } else if extreme.is_none() {
+            accumulator.retract(&value)?;
+        } else {
+            *accumulator = call.function.start();
+            if let Some(next) = context.state.first_key(&member[..prefix], &entries::after(&member[..prefix])) {
+                accumulator.add(&read_member(&context.state.get(next).ok_or(FOREIGN)?)?.1)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn read_member(mut bytes: &[u8]) -> Outcome<(i64, Value)> {
+    Ok((read_number(&mut bytes)?, codec::read(&mut bytes)?))
+}
+
+/// Counts an argument. Returns it, as it was first spelled, if it is new to its group or has left it.
+fn count_member(
+    aggregate: &Aggregate,
+    member: &[u8],
+    value: &Value,
+    change: &RowChange,
+    context: &mut Context,
+) -> Outcome<Option<Value>> {
+    let stored = context.state.get(member);
+    if !aggregate.retracts {
+        match aggregate.window_end {
+            _ if stored.is_some() => return Ok(None),
+            Some(end) => context.state.keep_until(member, [], rows::millis(&change.row[end])? + context.step.grace),
+            None => context.state.put(member, []),
+        }
+        return Ok(Some(value.clone()));
+    }
+    let (before, value) = stored.as_deref().map_or_else(|| Ok((0, value.clone())), read_member)?;
+    let count = before + change.weight();
+    if count > 0 {
+        let mut bytes = number_bytes(count).to_vec();
+        codec::write(&value, &mut bytes);
+        context.state.put(member, bytes);
+    } else {
+        context.state.delete(member);
+    }
+    Ok(((before > 0) != (count > 0)).then_some(value))
+}

@@ -1,0 +1,175 @@
+//! The entries of a state. A *group* is a key, or a window of a key. Numbers are as [`rows::number_bytes`] has them.
+//!
+//! | key | value |
+//! |---|---|
+//! | `g KEY` | the head of a group without a window |
+//! | `w TIME NAME` | what waits until the watermark reaches the time, such as the head of a window with this end |
+//! | `m [TIME] KEY NAME` | a member of a group |
+//! | `t KEY` | with an expiry, the time of the key's last row |
+//! | `x TIME KEY` | nothing. The key had a row at this time, so it is checked one expiry later |
+//! | `n` | the last number that was given to a waiting row |
+//!
+//! Joins and sessions have further entries.
+
+use super::{Context, ROWS_PER_CALL};
+use crate::Outcome;
+use crate::rows::{self, RowChange, number_bytes, read_number};
+use sql_expr::Value;
+
+pub const GROUP: u8 = b'g';
+pub const WAITING: u8 = b'w';
+pub const MEMBER: u8 = b'm';
+const LAST_ROW: u8 = b't';
+const EXPIRING: u8 = b'x';
+const SEQUENCE: &[u8] = b"n";
+
+/// A page of entries ends with the one that gives it this size.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// An entry whose time has come.
+pub struct Waiting {
+    pub name: Vec<u8>,
+    pub time: i64,
+    pub value: Vec<u8>,
+}
+
+/// Returns the key of an entry that waits for a time, which the caller completes.
+pub fn waiting(time: i64, key: &[Value]) -> Vec<u8> {
+    let mut prefix = [WAITING; 9];
+    prefix[1..].copy_from_slice(&number_bytes(time));
+    rows::key_bytes(&prefix, key)
+}
+
+/// Returns the key of an entry with another first byte.
+pub fn retagged(tag: u8, name: &[u8]) -> Vec<u8> {
+    [&[tag], &name[1..]].concat()
+}
+
+/// Returns the first key after all that have a prefix.
+pub fn after(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    while end.pop_if(|last| *last == u8::MAX).is_some() {}
+    *end.last_mut().expect("a key begins with a letter") += 1;
+    end
+}
+
+/// Returns the runs of changes that agree in their first columns.
+pub fn runs(changes: &[RowChange], keys: usize) -> impl Iterator<Item = &[RowChange]> {
+    changes.chunk_by(move |a, b| a.row[..keys] == b.row[..keys])
+}
+
+impl Context<'_> {
+    /// Returns the key of the head of a group, unless its window has closed.
+    pub(super) fn open_group(&mut self, key: &[Value], window_end: Option<usize>) -> Outcome<Option<Vec<u8>>> {
+        let Some(column) = window_end else { return self.group(key, self.state.record_time()).map(Some) };
+        let end = rows::millis(&key[column])?;
+        if !self.admits(end) {
+            return Ok(None);
+        }
+        self.wake_for(end);
+        Ok(Some(waiting(end, key)))
+    }
+
+    /// Returns the key of the head of a group without a window, which gets a row at a time. An expired group is empty again.
+    pub(super) fn group(&mut self, key: &[Value], time: i64) -> Outcome<Vec<u8>> {
+        let head = rows::key_bytes(&[GROUP], key);
+        let Some(expiry) = self.step.expiry else { return Ok(head) };
+        // Each row can add one key, so checking two keeps up.
+        for _ in 0..2 {
+            self.expire_one(time.min(self.state.time()) - expiry)?;
+        }
+        let name = retagged(LAST_ROW, &head);
+        let last = self.number(&name)?;
+        match last {
+            None => self.state.put([&[EXPIRING][..], &number_bytes(time), &head[1..]].concat(), []),
+            Some(last) if last <= time - expiry => self.delete_group(&head),
+            Some(_) => {}
+        }
+        self.state.put(name, number_bytes(time.max(last.unwrap_or(time))));
+        Ok(head)
+    }
+
+    /// Deletes the next group that is to be checked, if it has had no row after a time.
+    fn expire_one(&mut self, time: i64) -> Outcome {
+        let end = [&[EXPIRING][..], &number_bytes(time + 1)].concat();
+        let Some(check) = self.state.first_key(&[EXPIRING], &end) else { return Ok(()) };
+        self.state.delete(&check);
+        let name = [&[LAST_ROW], &check[end.len()..]].concat();
+        if let Some(last) = self.number(&name)?.filter(|last| *last > time) {
+            self.state.put([&[EXPIRING][..], &number_bytes(last), &name[1..]].concat(), []);
+        } else {
+            self.delete_group(&retagged(GROUP, &name));
+            self.state.delete(name);
+        }
+        Ok(())
+    }
+
+    pub(super) fn delete_group(&mut self, head: &[u8]) {
+        self.state.delete(head);
+        let members = retagged(MEMBER, head);
+        let end = after(&members);
+        while let Some(member) = self.state.first_key(&members, &end) {
+            self.state.delete(member);
+        }
+    }
+
+    /// Returns the number with which the value of an entry begins.
+    pub(super) fn number(&self, name: &[u8]) -> Outcome<Option<i64>> {
+        self.state.get(name).map(|value| read_number(&mut &*value)).transpose()
+    }
+
+    /// Changes the count in an entry, which exists only while that is positive. Returns the new count.
+    pub(super) fn count(&mut self, name: &[u8], weight: i64) -> Outcome<i64> {
+        let count = self.number(name)?.unwrap_or(0) + weight;
+        if count > 0 {
+            self.state.put(name, number_bytes(count))
+        } else {
+            self.state.delete(name)
+        }
+        Ok(count)
+    }
+
+    /// Returns the first entries of a range, and the key of the next one.
+    pub(super) fn page(&self, start: &[u8], end: &[u8]) -> (Vec<[Vec<u8>; 2]>, Option<Vec<u8>>) {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        for (name, value) in self.state.scan(start, Some(end)) {
+            if page.len() == ROWS_PER_CALL || bytes >= PAGE_BYTES {
+                return (page, Some(name));
+            }
+            bytes += name.len() + value.len();
+            page.push([name, value]);
+        }
+        (page, None)
+    }
+
+    pub(super) fn next_sequence(&mut self) -> Outcome<[u8; 8]> {
+        self.count(SEQUENCE, 1).map(number_bytes)
+    }
+
+    /// Keeps a value until no row can arrive that is not after a time in microseconds. Values of one time come back in the order
+    /// of `order`, and then of their arrival.
+    pub(super) fn hold(&mut self, micros: i64, order: &[u8], value: &[u8]) -> Outcome {
+        let due = micros.div_euclid(1000) + 1;
+        let name = [&waiting(due, &[])[..], &number_bytes(micros), order, &self.next_sequence()?].concat();
+        self.state.put(name, value);
+        self.wake_for(due);
+        Ok(())
+    }
+
+    /// Asks for a call when the watermark has reached a time.
+    pub(super) fn wake_for(&mut self, time: i64) {
+        self.state.wake_at(time + self.step.grace);
+    }
+
+    pub(super) fn due_entries(&self) -> Outcome<Vec<Waiting>> {
+        let (page, _) = self.page(&[WAITING], &waiting(self.watermark() + 1, &[]));
+        page.into_iter().map(|[name, value]| Ok(Waiting { time: read_number(&mut &name[1..])?, name, value })).collect()
+    }
+
+    pub(super) fn wake_for_next_entry(&mut self) -> Outcome {
+        if let Some(next) = self.state.first_key(&[WAITING], &[WAITING + 1]) {
+            self.wake_for(read_number(&mut &next[1..])?);
+        }
+        Ok(())
+    }
+}

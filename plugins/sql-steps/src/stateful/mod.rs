@@ -1,0 +1,183 @@
+//! A step with state.
+//!
+//! An operator that waits for the stream time yields its results only in calls without records, and judges by the time alone
+//! whether a row is late. So it does not matter how long after its time a result is taken from the state.
+
+mod aggregate;
+mod entries;
+mod join;
+mod over;
+mod rank;
+mod sessions;
+mod tables;
+mod temporal;
+#[cfg(test)]
+mod tests;
+
+use crate::Outcome;
+use crate::input::{Delta, RowSource};
+use crate::operators::Operators;
+use crate::output::{Inherited, Writer, Written};
+use crate::rows::{Row, RowChange};
+use millrace::{Reads, Record, State, inputs};
+use sql_plan::{Stateful, StepConfig};
+use std::time::Duration;
+
+/// A call without records ends after this many rows, and asks for another one.
+const ROWS_PER_CALL: usize = 1000;
+
+/// An operator with state.
+trait StatefulOperator {
+    /// Takes the changes of one record.
+    fn process(&self, record: &Record, delta: Delta, context: &mut Context) -> Outcome;
+
+    /// Handles the entry `WAITING TIME NAME` once its time has come, and deletes it unless work remains.
+    fn close(&self, _entry: &entries::Waiting, _context: &mut Context) -> Outcome {
+        Err(crate::rows::FOREIGN.to_owned())
+    }
+
+    /// Does other work in a call without records.
+    fn resume(&self, _context: &mut Context) -> Outcome {
+        Ok(())
+    }
+
+    /// Returns how much longer than a window it holds results back, if it uses the stream time.
+    fn delay(&self) -> Option<i64> {
+        None
+    }
+}
+
+/// What the plugin `sql-aggregate` runs.
+pub struct StatefulStep {
+    source: RowSource,
+    before: Operators,
+    operator: Box<dyn StatefulOperator>,
+    after: Operators,
+    writer: Writer,
+    grace: i64,
+    expiry: Option<i64>,
+}
+
+impl StatefulStep {
+    /// Prepares a step, and tells the broker how its results depend on the time.
+    pub fn new(config: StepConfig) -> Outcome<Self> {
+        let StepConfig { input, before, stateful, after, output, grace, expiry, any_order } = config;
+        let stateful = stateful.ok_or("this step has no state, so the plugin `sql` must run it")?;
+        let operator: Box<dyn StatefulOperator> = match stateful {
+            Stateful::Latest => Box::new(tables::Latest),
+            Stateful::Collect { keys } => Box::new(tables::Collect { keys }),
+            Stateful::Upsert { keys } => Box::new(tables::Upsert { keys }),
+            Stateful::Identify => Box::new(tables::Identify),
+            Stateful::Aggregate(aggregate) => Box::new(aggregate),
+            Stateful::Sessions(sessions) => Box::new(sessions),
+            Stateful::Rank(rank) => Box::new(rank),
+            Stateful::Over(over) => Box::new(over),
+            Stateful::Join(join) => Box::new(join::Joiner::new(join)?),
+            Stateful::TemporalJoin(join) => Box::new(temporal::TemporalJoiner::new(join)?),
+        };
+        if any_order && expiry.is_none() && operator.delay().is_none() {
+            inputs::declare_any_order();
+        }
+        if let Some(delay) = operator.delay() {
+            inputs::declare_delay(Duration::from_millis((grace + delay + 1).unsigned_abs()));
+        }
+        let (before, after) = (Operators::new(&before)?, Operators::new(&after)?);
+        Ok(Self { source: RowSource::new(&input), before, operator, after, writer: Writer::new(output), grace, expiry })
+    }
+
+    /// Returns the parts of records that the step reads.
+    pub fn reads(&self) -> Reads {
+        self.source.reads()
+    }
+
+    /// Returns the results of a record.
+    pub fn process(&self, record: &Record, state: &mut State) -> Outcome<Vec<Written>> {
+        let delta = self.source.read(record, &self.before)?;
+        if matches!(self.source, RowSource::Record(_)) && record.key().is_none() && !delta.changes.is_empty() {
+            return Err("the record has no key, but the query relies on the topic being partitioned by key; \
+                        add WHERE _key IS NOT NULL, or set repartition = true in [query]"
+                .to_owned());
+        }
+        let mut context = Context::new(self, state);
+        self.operator.process(record, delta, &mut context)?;
+        context.flush(None)?;
+        if context.has_late_rows && !context.has_timely_rows {
+            context.state.report_late();
+        }
+        Ok(context.written)
+    }
+
+    /// Returns the results that are due, and asks for a call when the next ones are.
+    pub fn wake(&self, state: &mut State) -> Outcome<Vec<Written>> {
+        let mut context = Context::new(self, state);
+        self.operator.resume(&mut context)?;
+        for entry in context.due_entries()? {
+            if context.rows < ROWS_PER_CALL {
+                self.operator.close(&entry, &mut context)?;
+            }
+        }
+        context.wake_for_next_entry()?;
+        Ok(context.written)
+    }
+}
+
+/// The state and the results of one record, or of one call without records.
+struct Context<'a> {
+    step: &'a StatefulStep,
+    state: &'a mut State,
+    /// The changes that the operator has yielded since the last flush.
+    changes: Vec<RowChange>,
+    /// The number of all that it has yielded.
+    rows: usize,
+    written: Vec<Written>,
+    has_late_rows: bool,
+    has_timely_rows: bool,
+}
+
+impl<'a> Context<'a> {
+    const fn new(step: &'a StatefulStep, state: &'a mut State) -> Self {
+        Self {
+            step,
+            state,
+            changes: Vec::new(),
+            rows: 0,
+            written: Vec::new(),
+            has_late_rows: false,
+            has_timely_rows: false,
+        }
+    }
+
+    fn emit(&mut self, row: Row, is_insertion: bool) {
+        self.changes.push(RowChange { row, is_insertion });
+        self.rows += 1;
+    }
+
+    /// Inserts a row this many times, or retracts it if the number is negative.
+    fn emit_times(&mut self, row: Row, weight: i64) {
+        std::iter::repeat_n(row, weight.unsigned_abs() as usize).for_each(|row| self.emit(row, weight > 0));
+    }
+
+    /// Writes the yielded changes as one update.
+    fn flush(&mut self, timestamp: Option<i64>) -> Outcome {
+        if self.changes.is_empty() {
+            return Ok(());
+        }
+        let mut delta = Delta::default();
+        delta.add_all(std::mem::take(&mut self.changes), &self.step.after)?;
+        delta.timestamp = timestamp.map(|timestamp| timestamp.max(0));
+        self.step.writer.write(delta, Inherited::Nothing, &mut self.written)
+    }
+
+    /// Returns the earliest time of a row that is not late.
+    const fn watermark(&self) -> i64 {
+        self.state.time() - self.step.grace
+    }
+
+    /// Returns true unless a row is late that must arrive before the watermark reaches a time. A record is late if all its rows are.
+    const fn admits(&mut self, deadline: i64) -> bool {
+        let is_timely = self.watermark() < deadline;
+        self.has_timely_rows |= is_timely;
+        self.has_late_rows |= !is_timely;
+        is_timely
+    }
+}

@@ -1,0 +1,76 @@
+//! Functions of the earlier rows of a key. Rows wait until they can be taken in the order of their times.
+//!
+//! The head of a key has, for each call, the number of rows, an accumulator, or the last values as a row.
+
+use super::aggregate::argument;
+use super::entries::Waiting;
+use super::{Context, StatefulOperator};
+use crate::Outcome;
+use crate::input::Delta;
+use crate::rows::{self, RowChange};
+use millrace::Record;
+use sql_expr::Value;
+use sql_plan::{Over, OverCall};
+
+impl StatefulOperator for Over {
+    fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
+        for RowChange { row, .. } in &delta.changes {
+            if context.admits(rows::millis(&row[self.time])? + 1) {
+                let mut order = Vec::new();
+                rows::write_order(row, &self.order, &mut order);
+                context.hold(rows::micros(&row[self.time])?, &order, &rows::row_bytes(row))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn close(&self, entry: &Waiting, context: &mut Context) -> Outcome {
+        context.state.delete(&entry.name);
+        let mut row = rows::read_row(&mut &*entry.value)?;
+        let head = context.group(&row[..self.keys], entry.time - 1)?;
+        let (stored, mut updated) = (context.state.get(&head), Vec::new());
+        let mut stored = stored.as_deref();
+        for call in &self.calls {
+            row.push(advance(call, &row, stored.as_mut(), &mut updated)?);
+        }
+        context.state.put(head, updated);
+        context.emit(row, true);
+        context.flush(Some(entry.time - 1))
+    }
+
+    fn delay(&self) -> Option<i64> {
+        Some(0)
+    }
+}
+
+/// Returns the result of a call for the next row. It reads its part of the head, and appends the new one.
+fn advance(call: &OverCall, row: &[Value], stored: Option<&mut &[u8]>, updated: &mut Vec<u8>) -> Outcome<Value> {
+    match call {
+        OverCall::RowNumber => {
+            let number = stored.map_or(Ok(0), rows::read_number)? + 1;
+            updated.extend_from_slice(&rows::number_bytes(number));
+            Ok(Value::Integer(number))
+        }
+        OverCall::Lag { column, offset, default } => {
+            let mut values = stored.map_or(Ok(Vec::new()), rows::read_row)?;
+            values.push(row[*column].clone());
+            let found = (values.len() > *offset).then(|| values.remove(0));
+            rows::write_row(&values, updated);
+            Ok(found.or_else(|| default.map(|column| row[column].clone())).unwrap_or_default())
+        }
+        OverCall::Aggregate { call, preceding: None } => {
+            let mut accumulator =
+                stored.map_or_else(|| Ok(call.function.start()), |bytes| call.function.read(bytes))?;
+            argument(call, row).map(|value| accumulator.add(value)).transpose()?;
+            accumulator.write(updated);
+            Ok(call.function.finish(&accumulator))
+        }
+        OverCall::Aggregate { call, preceding: Some(preceding) } => {
+            let (mut values, mut accumulator) = (stored.map_or(Ok(Vec::new()), rows::read_row)?, call.function.start());
+            values.push(argument(call, row).cloned().unwrap_or_default());
+            values.iter().try_for_each(|value| accumulator.add(value))?;
+            rows::write_row(&values[values.len().saturating_sub(*preceding)..], updated);
+            Ok(call.function.finish(&accumulator))
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The operators that convert between the changes of rows and the records of compacted topics.
+
+use super::{Context, StatefulOperator, entries};
+use crate::Outcome;
+use crate::input::Delta;
+use crate::output::Written;
+use crate::rows::{self, FORMAT, RowChange};
+use millrace::Record;
+use sha2::{Digest, Sha256};
+use sql_expr::Value;
+
+/// The most bytes of the rows that one entry holds.
+const LARGEST_LIST: usize = 480 << 10;
+
+impl Context<'_> {
+    pub(super) fn list(&self, head: &[u8]) -> Outcome<Vec<RowChange>> {
+        rows::read_changes(&self.state.get(head).unwrap_or_default())
+    }
+
+    /// Stores the rows of a key in one entry, and returns their bytes.
+    pub(super) fn set_list(&mut self, head: &[u8], list: &[RowChange]) -> Outcome<Vec<u8>> {
+        let mut bytes = Vec::new();
+        rows::write_changes(list, &mut bytes);
+        if bytes.len() > LARGEST_LIST {
+            return Err(format!(
+                "the {} rows of one key of a table have more than {} KiB; select fewer columns, or join by a key with fewer rows",
+                list.len(),
+                LARGEST_LIST >> 10
+            ));
+        }
+        if list.is_empty() {
+            self.state.delete(head)
+        } else {
+            self.state.put(head, &bytes)
+        }
+        Ok(bytes)
+    }
+}
+
+/// Applies changes to a list of rows, in which the newest one is the last.
+fn apply(list: &mut Vec<RowChange>, changes: impl Iterator<Item = RowChange>) {
+    for change in changes {
+        if change.is_insertion {
+            list.push(change);
+        } else if let Some(position) = list.iter().position(|other| other.row == change.row) {
+            list.remove(position);
+        }
+    }
+}
+
+/// See [`sql_plan::Stateful::Latest`].
+pub struct Latest;
+
+impl StatefulOperator for Latest {
+    fn process(&self, record: &Record, delta: Delta, context: &mut Context) -> Outcome {
+        let Some(key) = record.key() else { return Ok(()) };
+        let head = [&[entries::GROUP], key].concat();
+        context.list(&head)?.into_iter().for_each(|old| context.emit(old.row, false));
+        context.set_list(&head, &delta.changes)?;
+        delta.changes.into_iter().for_each(|new| context.emit(new.row, true));
+        context.flush(delta.timestamp)
+    }
+}
+
+/// See [`sql_plan::Stateful::Collect`].
+pub struct Collect {
+    pub keys: usize,
+}
+
+impl StatefulOperator for Collect {
+    fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
+        for run in entries::runs(&delta.changes, self.keys) {
+            let key = &run[0].row[..self.keys];
+            if key.iter().any(Value::is_null) {
+                continue;
+            }
+            let head = rows::key_bytes(&[entries::GROUP], key);
+            let mut list = context.list(&head)?;
+            apply(&mut list, run.iter().map(|change| RowChange { row: change.row[self.keys..].to_vec(), ..*change }));
+            let bytes = context.set_list(&head, &list)?;
+            context.written.push(Written {
+                key: Some(Some(entries::retagged(FORMAT, &head))),
+                value: Some((!list.is_empty()).then(|| [&[FORMAT, 0], &bytes[..]].concat())),
+                headers: Some(Vec::new()),
+                timestamp: None,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// See [`sql_plan::Stateful::Upsert`].
+pub struct Upsert {
+    pub keys: usize,
+}
+
+impl StatefulOperator for Upsert {
+    fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
+        for run in entries::runs(&delta.changes, self.keys) {
+            let head = context.group(&run[0].row[..self.keys], context.state.record_time())?;
+            let mut list = context.list(&head)?;
+            list.last().into_iter().for_each(|old| context.emit(old.row.clone(), false));
+            apply(&mut list, run.iter().cloned());
+            context.set_list(&head, &list)?;
+            list.pop().into_iter().for_each(|new| context.emit(new.row, true));
+        }
+        Ok(())
+    }
+}
+
+/// See [`sql_plan::Stateful::Identify`].
+pub struct Identify;
+
+impl StatefulOperator for Identify {
+    fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
+        for mut change in delta.changes {
+            let hash: [u8; 16] = rows::take(&mut &Sha256::digest(rows::row_bytes(&change.row))[..])?;
+            let head = context.group(&[Value::bytes(&hash)], context.state.record_time())?;
+            let count = context.count(&head, change.weight())?;
+            // The count of an expired row is lost, but it had at least the number 1.
+            let number = if change.is_insertion { count } else { count.max(0) + 1 };
+            change.row.push(Value::text(&format!("{:032x}-{number}", u128::from_be_bytes(hash))));
+            context.emit(change.row, change.is_insertion);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,90 @@
+//! Joins each left row with the right rows of its time.
+//!
+//! The rows of both sides wait until they can be taken in the order of their times, the right ones first. So the head of a key needs
+//! only the present right rows. If each replaces the last one, it has its timestamp as a further column.
+
+use super::entries::Waiting;
+use super::{Context, StatefulOperator};
+use crate::Outcome;
+use crate::input::Delta;
+use crate::operators::Condition;
+use crate::rows::{self, FORMAT, Row, RowChange};
+use millrace::Record;
+use sql_expr::Value;
+use sql_plan::{JoinKind, TemporalJoin};
+
+/// A [`TemporalJoin`] that is ready to run.
+pub struct TemporalJoiner {
+    join: TemporalJoin,
+    condition: Condition,
+}
+
+impl TemporalJoiner {
+    pub fn new(join: TemporalJoin) -> Outcome<Self> {
+        Ok(Self { condition: Condition::new(join.condition.as_ref())?, join })
+    }
+
+    fn change_version(&self, change: RowChange, time: i64, context: &mut Context) -> Outcome {
+        let head = context.group(&change.row[..self.join.keys], time)?;
+        let mut list = context.list(&head)?;
+        let written_at = |change: &RowChange| rows::micros(&change.row[self.join.width]);
+        if self.join.retracts {
+            // A retraction with an earlier timestamp than its row stays in the list until that arrives.
+            list.push(change);
+            rows::consolidate(&mut list);
+        } else if list.first().map(written_at).transpose()? <= Some(written_at(&change)?) {
+            list = vec![change];
+        }
+        context.set_list(&head, &list).map(drop)
+    }
+
+    fn look_up(&self, mut row: Row, time: i64, context: &mut Context) -> Outcome {
+        let TemporalJoin { keys, width, kind, .. } = self.join;
+        let head = context.group(&row[..keys], time)?;
+        for partner in context.list(&head)?.iter().filter(|partner| partner.is_insertion) {
+            let joined = [&row, &partner.row[..width]].concat();
+            if self.condition.holds(&joined)? {
+                context.emit(joined, true);
+            }
+        }
+        if context.changes.is_empty() && kind == JoinKind::Left {
+            row.resize(row.len() + width, Value::Null);
+            context.emit(row, true);
+        }
+        context.flush(Some(time))
+    }
+}
+
+impl StatefulOperator for TemporalJoiner {
+    fn process(&self, record: &Record, Delta { port, changes, .. }: Delta, context: &mut Context) -> Outcome {
+        for RowChange { mut row, is_insertion } in changes {
+            let micros = if port == 0 {
+                if !context.admits(rows::millis(&row[self.join.time])? + 1) {
+                    continue;
+                }
+                rows::micros(&row[self.join.time])?
+            } else if row[..self.join.keys].iter().any(Value::is_null) {
+                continue;
+            } else {
+                row.extend((!self.join.retracts).then(|| Value::TimestampTz(record.timestamp().saturating_mul(1000))));
+                // A late version is not dropped, because it still holds for later rows.
+                record.timestamp().max(context.watermark()).saturating_mul(1000)
+            };
+            let mut value = vec![FORMAT, port];
+            rows::write_change(&row, is_insertion, &mut value);
+            context.hold(micros, &[1 - port], &value)?;
+        }
+        Ok(())
+    }
+
+    fn close(&self, entry: &Waiting, context: &mut Context) -> Outcome {
+        context.state.delete(&entry.name);
+        let (port, mut change) = rows::open(Some(&entry.value))?;
+        let (change, time) = (rows::read_change(&mut change)?, entry.time - 1);
+        if port == 0 { self.look_up(change.row, time, context) } else { self.change_version(change, time, context) }
+    }
+
+    fn delay(&self) -> Option<i64> {
+        Some(0)
+    }
+}
