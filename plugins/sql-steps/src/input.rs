@@ -1,12 +1,13 @@
 //! Turns records into rows.
 
-use crate::Outcome;
 use crate::operators::Operators;
 use crate::rows::{self, Row, RowChange};
+use crate::undeclared::UndeclaredNames;
+use crate::{Outcome, results};
 use millrace::{Caller, Reads, Record};
 use sql_expr::json::{self, Reader, Shape};
 use sql_expr::{Type, Value};
-use sql_plan::{Encoding, Input, RecordPart};
+use sql_plan::{Encoding, Input, Output, RecordPart};
 use std::cell::RefCell;
 
 /// The header in which rows pass a function plugin. Each has a last column that says whether the function is called for it.
@@ -31,9 +32,9 @@ pub struct Delta {
 }
 
 impl RowSource {
-    pub fn new(input: &Input) -> Self {
+    pub fn new(input: &Input, output: &Output) -> Self {
         match input {
-            Input::Record(parts) => Self::Record(Scan::new(parts)),
+            Input::Record(parts) => Self::Record(Scan::new(parts, output)),
             Input::Rows => Self::Rows,
             Input::Returned(shape) => Self::Returned(shape.clone()),
         }
@@ -109,13 +110,14 @@ fn returned(record: &Record, shape: &Shape) -> Outcome<Vec<RowChange>> {
 pub struct Scan {
     fields: Option<Reader>,
     others: Vec<(usize, RecordPart)>,
+    undeclared: UndeclaredNames,
     width: usize,
     /// The row of the last record. The next one uses its memory.
     row: RefCell<Row>,
 }
 
 impl Scan {
-    fn new(parts: &[RecordPart]) -> Self {
+    fn new(parts: &[RecordPart], output: &Output) -> Self {
         let (mut fields, mut others) = (Vec::new(), Vec::new());
         for (column, part) in parts.iter().cloned().enumerate() {
             match part {
@@ -123,8 +125,9 @@ impl Scan {
                 other => others.push((column, other)),
             }
         }
+        let undeclared = UndeclaredNames::new(&fields, results::excepted(output));
         let fields = (!fields.is_empty()).then(|| Reader::new(fields));
-        Self { fields, others, width: parts.len(), row: RefCell::default() }
+        Self { fields, others, undeclared, width: parts.len(), row: RefCell::default() }
     }
 
     pub fn has(&self, is_wanted: fn(&RecordPart) -> bool) -> bool {
@@ -145,6 +148,7 @@ impl Scan {
         for (column, part) in &self.others {
             row[*column] = read_part(part, record)?;
         }
+        record.value().inspect(|value| self.undeclared.note(value, row));
         receive(row)
     }
 }

@@ -13,6 +13,7 @@ mod rows;
 mod stateful;
 mod stateless;
 mod tombstones;
+mod undeclared;
 
 pub use output::Written;
 pub use stateful::StatefulStep;

@@ -5,7 +5,7 @@ use crate::output::{HeaderList, Inherited, Written};
 use crate::rows::{self, RowChange};
 use sql_expr::json::{self, Shape};
 use sql_expr::{Type, Value};
-use sql_plan::{Encoding, Member, ORDER_HEADER, ResultPart, Results, SortKey};
+use sql_plan::{Encoding, Member, ORDER_HEADER, Output, ResultPart, Results, SortKey};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -101,6 +101,16 @@ pub fn columns_of(part: &ResultPart) -> impl Iterator<Item = usize> {
     members_of(part).iter().map(|(Member::Field(column, _) | Member::All { column, .. })| *column).chain(whole)
 }
 
+/// Returns the names that `* EXCEPT` leaves out of the results, if they have only one `*`.
+pub fn excepted(output: &Output) -> &[String] {
+    let Output::Results(Results { value, .. }) = output else { return &[] };
+    let mut lists = members_of(value).iter().filter_map(|member| match member {
+        Member::All { except, .. } => Some(except.as_slice()),
+        Member::Field(..) => None,
+    });
+    lists.next().filter(|_| lists.next().is_none()).unwrap_or_default()
+}
+
 fn members_of(part: &ResultPart) -> &[Member] {
     if let ResultPart::Object(members) = part { members } else { &[] }
 }
@@ -151,7 +161,8 @@ impl PartWriter {
         let (mut out, mut copied) = (Vec::with_capacity(self.size.get().min(4096) + 32), Vec::new());
         for (member, label) in members.iter().zip(&self.labels) {
             match member {
-                Member::Field(column, field) if matches!(field.shape, Shape::Optional(_)) && row[*column].is_null() => {}
+                Member::Field(column, field) if matches!(field.shape, Shape::Optional(_)) && row[*column].is_null() => {
+                }
                 Member::Field(column, field) => {
                     out.extend_from_slice(label);
                     self.write_value(&row[*column], &field.shape, &mut out)

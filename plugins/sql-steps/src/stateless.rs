@@ -42,7 +42,7 @@ impl StatelessStep {
                 if members.iter().all(|member| matches!(member, Member::Field(..)))),
             sets_time,
             ticks: has_own_times && has_later_steps && !config.any_order,
-            source: RowSource::new(&config.input),
+            source: RowSource::new(&config.input, &config.output),
             operators: Operators::new(&config.before)?,
             tombstones: Tombstones::new(&config)?,
             writer: Writer::new(config.output),

@@ -82,7 +82,15 @@ impl StatefulStep {
             inputs::declare_delay(Duration::from_millis((grace + delay + 1).unsigned_abs()));
         }
         let (before, after) = (Operators::new(&before)?, Operators::new(&after)?);
-        Ok(Self { source: RowSource::new(&input), before, operator, after, writer: Writer::new(output), grace, expiry })
+        Ok(Self {
+            source: RowSource::new(&input, &output),
+            before,
+            operator,
+            after,
+            writer: Writer::new(output),
+            grace,
+            expiry,
+        })
     }
 
     /// Returns the parts of records that the step reads.

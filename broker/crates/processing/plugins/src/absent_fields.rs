@@ -1,4 +1,5 @@
 //! The problem of a plugin that is to hide a field which none of its records has. The data is then probably in another field, in clear text.
+//! A query has the same problem for a name that no declaration lets `plan` check.
 
 use super::CONNECTOR_SUBJECT;
 use super::pipeline::Pipeline;
@@ -9,28 +10,37 @@ use std::sync::Arc;
 /// The most fields that a cause names.
 const NAMED: usize = 10;
 
-/// The problems of the attachments of one pipeline, in their order. They end with it.
+/// The problems of the attachments of one pipeline, in their order, and whether each runs a query. They end with it.
 #[derive(Debug)]
-pub(super) struct AbsentFields(Vec<Slot>);
+pub(super) struct AbsentFields(Vec<(Slot, bool)>);
 
 impl AbsentFields {
     pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment]) -> Arc<Self> {
         let slot = |attachment: &Attachment| {
-            let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
+            let plugin = attachment.plugin.name.as_str();
+            let (topic, name) = attachment.follow.as_ref().map_or((topic, plugin), |follow| follow.known_as(topic));
             let subject = match topic.strip_prefix(CONNECTOR_SUBJECT) {
                 Some(connector) => format!("connector {connector}"),
                 None => format!("topic {topic}, plugin {name}"),
             };
-            problems.slot(Code::FieldNotFound, subject)
+            (problems.slot(Code::FieldNotFound, subject), matches!(plugin, "sql" | "sql-aggregate"))
         };
         Arc::new(Self(attachments.iter().map(slot).collect()))
     }
 
     /// Lists or removes the problems after a batch.
     pub fn update(&self, pipeline: &Pipeline) {
-        for ((attached, _), slot) in pipeline.attachments.iter().zip(&self.0) {
+        for ((attached, _), (slot, is_query)) in pipeline.attachments.iter().zip(&self.0) {
             attached.field_reports().if_changed(|fields| match fields {
                 [] => slot.clear(),
+                fields if *is_query => slot.report(
+                    format!(
+                        "the query has not found {} in any record. Such a name is null, and leaves nothing out after EXCEPT",
+                        named(fields)
+                    ),
+                    "compare a record with the query, in which names are case-sensitive. If the field is merely rare, \
+                     declare it in [columns], or wait for a record that contains it",
+                ),
                 fields => slot.report(
                     format!(
                         "the plugin {} has not found {} in any record, so the data that it should \

@@ -150,7 +150,7 @@ impl Resolver<'_, '_> {
     fn undeclared_field(&mut self, objects: &[Entry], name: &Ident) -> Result<Typed, SqlError> {
         let mut values = Vec::new();
         for object in objects {
-            let id = self.planner.field(object.id, &name.value);
+            let id = self.planner.field(object.id, &name.value, objects.len() > 1);
             values.push(self.known_column(id, name)?.expr);
         }
         let expr = match <[Expr; 1]>::try_from(values) {

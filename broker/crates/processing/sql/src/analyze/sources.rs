@@ -145,8 +145,11 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns an undeclared field of the JSON object whose bytes are in the column `object`.
-    pub(super) fn field(&mut self, object: Id, name: &str) -> Id {
-        let field = Field { name: name.to_owned(), shape: Shape::plain(&Type::Any) };
+    pub(super) fn field(&mut self, object: Id, name: &str, is_optional: bool) -> Id {
+        // Unless it is optional, a field that no record has becomes a listed problem.
+        let shape = Shape::plain(&Type::Any);
+        let field =
+            Field { name: name.to_owned(), shape: if is_optional { Shape::Optional(shape.into()) } else { shape } };
         self.further_part(object, name, &Type::Any, &RecordPart::Field(field))
     }
 

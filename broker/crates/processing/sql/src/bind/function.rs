@@ -10,6 +10,19 @@ use sqlparser::ast::{
 
 /// The scalar functions that are not in the registry.
 const BUILT_IN: [&str; 7] = ["coalesce", "greatest", "if", "ifnull", "least", "nullif", "row"];
+/// Functions of Flink and ksqlDB, and what replaces them. Their arguments or results differ, so they cannot be aliases.
+const OF_OTHER_DIALECTS: [(&[&str], &str); 10] = [
+    (&["date_format", "format_timestamp", "timestamptostring"], "to_char(time, 'YYYY-MM-DD HH24:MI')"),
+    (&["year", "month", "day", "dayofmonth", "hour", "minute", "second"], "a call such as extract(hour FROM time)"),
+    (&["from_unixtime", "to_timestamp_ltz"], "to_timestamp(seconds)"),
+    (&["unix_timestamp"], "extract(epoch FROM time)"),
+    (&["timestampadd", "timestampdiff", "datediff"], "time + INTERVAL '1' HOUR, or later - earlier"),
+    (&["regexp_extract"], "(regexp_match(text, pattern))[group]"),
+    (&["split_index"], "split_part(text, separator, number), which counts from 1"),
+    (&["extractjsonfield", "json_value"], "text::json ->> 'field'"),
+    (&["explode"], "unnest(array)"),
+    (&["latest_by_offset", "topk"], "QUALIFY row_number() OVER (PARTITION BY … ORDER BY … DESC) <= 1"),
+];
 
 /// Returns the name of a called function in lower case.
 pub(super) fn name(call: &ast::Function) -> String {
@@ -74,7 +87,11 @@ impl Binder<'_> {
             let mut names = Vec::from_iter(of_scope.iter().map(String::as_str));
             names.extend(functions::all().map(|function| function.name));
             names.extend(functions::ALIASES.iter().map(|(alias, _)| *alias).chain(BUILT_IN).chain(aggregate::NAMES));
-            return Err(format!("there is no function `{name}`{}", suggestion(&name, names)).into());
+            let advice = match OF_OTHER_DIALECTS.iter().find(|(foreign, _)| foreign.contains(&name.as_str())) {
+                Some((_, ours)) => format!("; the functions are PostgreSQL's, so write {ours}"),
+                None => suggestion(&name, names),
+            };
+            return Err(format!("there is no function `{name}`{advice}").into());
         }
         match (name.as_str(), scalar_arguments(call)?.as_slice()) {
             ("coalesce" | "ifnull", arguments) => self.coalesce(&name, arguments),
