@@ -71,6 +71,9 @@ __attribute__((weak)) bool plugin_filter(const millrace_record *record) { fail("
 __attribute__((weak)) void plugin_transform(const millrace_record *record) { fail("plugin_transform is not defined"); }
 __attribute__((weak)) void plugin_route(const millrace_record *record) { fail("plugin_route is not defined"); }
 __attribute__((weak)) void plugin_aggregate(const millrace_record *record) { fail("plugin_aggregate is not defined"); }
+__attribute__((weak)) void plugin_function(const millrace_value *arguments, size_t count) { fail("plugin_function is not defined"); }
+// A build of another kind of plugin may leave out that file.
+__attribute__((weak)) void millrace_call_function(millrace_value call) { fail("millrace_function.c is not linked"); }
 
 static void *checked(void *memory) {
     if (!memory) abort();
@@ -228,6 +231,27 @@ EXPORT("route", "route") list *millrace_route(char *batch, size_t length, uint32
     }
     result[0] = (list){words.data, words.length / sizeof(uint32_t)};
     return end(batch, index, 1);
+}
+
+// For millrace_function.c. The result of the current call is at the end of `data`.
+static size_t result_start;
+void millrace_clear_result(void) { data.length = result_start; }
+void millrace_append_result(const char *bytes, size_t length) { append(&data, bytes, length); }
+
+EXPORT("evaluate", "evaluate") list *millrace_evaluate(char *calls, size_t length) {
+    begin();
+    current.index = 0;
+    for (char *line = calls, *stop; (stop = memchr(line, '\n', calls + length - line)); line = stop + 1, current.index++) {
+        *stop = 0;
+        current.is_rejected = false;
+        result_start = data.length;
+        millrace_call_function((millrace_value){line, stop - line});
+        if (current.is_rejected) millrace_clear_result();
+        if (data.length == result_start) append(&data, "null", 4);
+        append(&data, "\n", 1);
+    }
+    result[0] = (list){data.data, data.length};
+    return end(calls, NULL, 1);
 }
 
 // For the other files of the SDK. They set these functions, so that a plugin imports only what it uses.

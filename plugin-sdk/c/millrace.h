@@ -1,5 +1,5 @@
-// The SDK for Millrace plugins in C. A plugin defines plugin_configure, and the one of plugin_filter, plugin_transform, plugin_route and
-// plugin_aggregate that the world in wit/world.wit demands. Output to stderr goes to the broker's log.
+// The SDK for Millrace plugins in C. A plugin defines plugin_configure, and the one of plugin_filter, plugin_transform, plugin_route,
+// plugin_aggregate and plugin_function that the world in wit/world.wit demands. Output to stderr goes to the broker's log.
 
 #ifndef MILLRACE_H
 #define MILLRACE_H
@@ -175,5 +175,36 @@ void millrace_declare_delay(int64_t milliseconds);
 int millrace_output(const char *topic);
 // Writes the record to an output. Other partitions than the two above are taken modulo the number of partitions.
 void millrace_write(int output, uint32_t partition);
+
+// For functions, which queries can call.
+
+// An argument as JSON, without a terminating zero. That of a number has all its digits. Times are texts in ISO 8601, and bytes in Base64.
+typedef struct {
+    const char *json;
+    size_t length;
+} millrace_value;
+
+// Computes the result of one call, which is null unless it is set. millrace_reject rejects the record that has made the call.
+void plugin_function(const millrace_value *arguments, size_t count);
+
+bool millrace_is_null(millrace_value value);
+// These convert an argument or an element of one. If it is null or does not fit the type, they reject the record, and return zero or an empty
+// value. What they return is valid until plugin_function returns.
+bool millrace_boolean(millrace_value value);
+int64_t millrace_integer(millrace_value value);
+// Returns the nearest double.
+double millrace_double(millrace_value value);
+// Returns UTF-8, which is followed by a zero.
+millrace_bytes millrace_text(millrace_value value);
+const millrace_value *millrace_elements(millrace_value array, size_t *count);
+
+// These set the result. They copy their argument.
+void millrace_return_boolean(bool value);
+void millrace_return_integer(int64_t value);
+void millrace_return_double(double value);
+// The text must be UTF-8, or null.
+void millrace_return_text(millrace_bytes text);
+// For decimals, arrays and rows. Invalid JSON is a fault of the plugin.
+void millrace_return_json(millrace_value value);
 
 #endif

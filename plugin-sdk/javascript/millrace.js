@@ -421,7 +421,7 @@ const PLACE = /([\w.-]+\.[cm]?[jt]s:\d+)[:\d]*\)?$/;
  */
 function frames(error) {
   const lines = String(error.stack).split("\n");
-  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|http|state|timers|windows)\.js:/.test(line));
+  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|function|http|state|timers|windows)\.js:/.test(line));
 }
 
 /**

@@ -28,7 +28,7 @@ _BY_KEY, _SAME_PARTITION = 0xFFFFFFFF, 0xFFFFFFFE
 
 _RETURNED = "the plugin must yield its results or return a list of them, and must not be async"
 # The modules that call the functions of a plugin.
-_SDK = (__name__, "millrace_timers")
+_SDK = (__name__, "millrace_function", "millrace_timers")
 # The default of a part that may be None.
 _AS_IT_IS: Any = object()
 
@@ -521,6 +521,10 @@ def _lifecycle(configure: Configure) -> type:
 
 
 def _rejection(record: Record, error: Exception) -> Rejection:
+    return _rejection_at(record._at, error)
+
+
+def _rejection_at(index: int, error: Exception) -> Rejection:
     reason = str(error) if isinstance(error, Reject) else type(error).__name__
     # The frames of the SDK are followed by that of the plugin's function. Its last line in that file is the most useful one.
     frame = error.__traceback__
@@ -532,8 +536,8 @@ def _rejection(record: Record, error: Exception) -> Rejection:
             line = frame.tb_lineno if frame.tb_frame.f_code.co_filename == file else line
         reason += f" at {file.rpartition('/')[2]}:{line}"
     if _shows_exceptions and not isinstance(error, Reject):
-        logging.log(logging.Level.TRACE, f"exception {record._at} {_describe(error)}")
-    return Rejection(record._at, reason)
+        logging.log(logging.Level.TRACE, f"exception {index} {_describe(error)}")
+    return Rejection(index, reason)
 
 
 def _describe(error: BaseException, causes: int = 3) -> str:

@@ -59,6 +59,10 @@
 //! # }
 //! ```
 //!
+//! # Functions
+//!
+//! A [`mod@function`] computes a value from its arguments. Queries can call it.
+//!
 //! # Services
 //!
 //! At the stage follow, a filter, a transform or a router can be an `async fn` that awaits [`http`] requests.
@@ -97,6 +101,7 @@ pub mod bindings;
 mod caller;
 pub mod connector;
 pub mod examples;
+pub mod function;
 mod host;
 pub mod http;
 pub mod inputs;
@@ -117,7 +122,7 @@ pub use aggregate::IntoEmitted;
 pub use answer::{Change, Changes, IntoChange, IntoKeep, Keep, NewRecord};
 pub use caller::{Caller, caller};
 pub use host::{Level, log, now, random, stage};
-pub use millrace_macros::{aggregate, filter, route, transform};
+pub use millrace_macros::{aggregate, filter, function, route, transform};
 pub use reads::Reads;
 pub use record::{Batch, Header, Headers, Record};
 pub use route::{IntoRoute, Output, Routes};

@@ -7,7 +7,7 @@ use wit_bindgen_core::{Files, WorldGenerator};
 use wit_bindgen_rust::Opts;
 
 /// The worlds that a component can implement.
-const WORLDS: [&str; 8] = [
+const WORLDS: [&str; 9] = [
     "filter-plugin",
     "transform-plugin",
     "router-plugin",
@@ -16,6 +16,7 @@ const WORLDS: [&str; 8] = [
     "sink-connector",
     "caller-aware",
     "file-watching",
+    "function-plugin",
 ];
 
 #[test]

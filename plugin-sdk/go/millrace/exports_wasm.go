@@ -4,6 +4,7 @@
 package millrace
 
 import (
+	"bytes"
 	"errors"
 	"strings"
 	"unsafe"
@@ -59,7 +60,7 @@ func configure(config, configLength, context, contextLength uint32) unsafe.Point
 		}
 		noteInputs(string(lift[byte](entry[0])), string(lift[byte](entry[1])))
 	}
-	err := errors.New("the plugin must call Filter, Transform, Route or Aggregate from init, not from main")
+	err := errors.New("the plugin must call Filter, Transform, Route, Aggregate or Function from init, not from main")
 	if plugin.configure != nil {
 		err = plugin.configure(lift[byte](list{config, configLength}))
 	}
@@ -190,6 +191,22 @@ func aggregate(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 		plugin.chooseOutputs(answer.outputs)
 	}
 	answer.result = [4]list{lower(answer.data), lower(answer.words), lower(answer.rejected)}
+	return unsafe.Pointer(&answer.result)
+}
+
+//go:wasmexport millrace:plugin/evaluate@0.1.0#evaluate
+func evaluate(calls, length uint32) unsafe.Pointer {
+	defer explainPanic(true)
+	defer release(0)
+	lines, _ := open(plugin.evaluate != nil, list{calls, length - 1}, list{})
+	for i, call := range bytes.Split(lines, []byte{'\n'}) {
+		result, err := plugin.evaluate(call)
+		if err != nil {
+			reject(i, err)
+		}
+		answer.data = append(append(answer.data, result...), '\n')
+	}
+	answer.result = [4]list{lower(answer.data), lower(answer.rejected)}
 	return unsafe.Pointer(&answer.result)
 }
 

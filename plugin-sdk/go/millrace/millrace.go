@@ -1,5 +1,5 @@
-// Package millrace is the SDK for Millrace plugins in Go. A plugin calls [Filter], [Transform], [Route] or [Aggregate] from its init function, as the
-// world in wit/world.wit demands.
+// Package millrace is the SDK for Millrace plugins in Go. A plugin calls [Filter], [Transform], [Route], [Aggregate] or [Function] from its init
+// function, as the world in wit/world.wit demands.
 //
 // The config of the topic file is decoded with encoding/json, and unknown keys are refused. If the config has a method Validate() error, its
 // error refuses the topic file, too. An error for a record rejects the record with this reason. A panic fails the whole call.
@@ -25,6 +25,8 @@ var plugin struct {
 	transform func(*Record) error
 	route     func(*Record) ([]Output, error)
 	aggregate func(*Record) error
+	// evaluate returns the JSON of the result for the JSON of one call.
+	evaluate func([]byte) ([]byte, error)
 	// prepare gets all records of a call before the function above does. It is nil unless the plugin sends requests.
 	prepare func([]Record)
 	// wake answers a call without records.

@@ -1,8 +1,11 @@
-//! The attributes `#[millrace::filter]`, `#[millrace::transform]`, `#[millrace::route]` and `#[millrace::aggregate]`, which make a component of a function.
+//! The attributes `#[millrace::filter]`, `#[millrace::transform]`, `#[millrace::route]`, `#[millrace::aggregate]` and
+//! `#[millrace::function]`, which make a component of a function.
 //!
 //! The function of a filter, a transform or a router may be `async`, to await the requests of `millrace::http`.
 //!
 //! The attributes leave the function unchanged, so that unit tests can call it, and add the exports of the component to the crate.
+
+mod function;
 
 use proc_macro::TokenStream;
 use proc_macro2::TokenStream as Tokens;
@@ -67,6 +70,14 @@ pub fn route(arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn aggregate(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand(&AGGREGATE, arguments.into(), item.into()).unwrap_or_else(|error| error.to_compile_error()).into()
+}
+
+/// Exports a function that queries can call. The module `millrace::function` lists the types of its parameters and of its result.
+///
+/// With `#[millrace::function(config)]`, the last parameter is `&Config`.
+#[proc_macro_attribute]
+pub fn function(arguments: TokenStream, item: TokenStream) -> TokenStream {
+    function::expand(arguments.into(), item.into()).unwrap_or_else(|error| error.to_compile_error()).into()
 }
 
 /// The names that a kind of plugin has in `wit/` and in the SDK.
@@ -325,17 +336,7 @@ struct Signature {
 impl Signature {
     /// Reads the signature of a function that has `before` parameters before its config. `wanted` describes them.
     fn of(function: &ItemFn, before: usize, wanted: &str) -> syn::Result<Self> {
-        let types: Vec<&Type> = function
-            .sig
-            .inputs
-            .iter()
-            .map(|input| match input {
-                FnArg::Typed(typed) => Ok(&*typed.ty),
-                FnArg::Receiver(receiver) => {
-                    Err(syn::Error::new(receiver.span(), "a plugin is a free function, not a method"))
-                }
-            })
-            .collect::<syn::Result<_>>()?;
+        let types = parameter_types(function)?;
         let borrows_record = matches!(types.first(), Some(Type::Reference(_)));
         let (config, wants_config) = match types.get(before) {
             None if types.len() == before => (quote!(::millrace::NoConfig), false),
@@ -353,6 +354,20 @@ impl Signature {
         };
         Ok(Self { config, wants_config, borrows_record })
     }
+}
+
+fn parameter_types(function: &ItemFn) -> syn::Result<Vec<&Type>> {
+    function
+        .sig
+        .inputs
+        .iter()
+        .map(|input| match input {
+            FnArg::Typed(typed) => Ok(&*typed.ty),
+            FnArg::Receiver(receiver) => {
+                Err(syn::Error::new(receiver.span(), "a plugin is a free function, not a method"))
+            }
+        })
+        .collect()
 }
 
 fn ident(name: &str) -> Ident {

@@ -6224,6 +6224,177 @@ pub mod exports {
                         * ::core::mem::size_of::<*const u8>()],
                 );
             }
+            /// A function: a plugin that computes a value from arguments, for a query or for a transform. It sees no records.
+            ///
+            /// The step before it gives a record the header `millrace.arguments`, which is a JSON array of calls. The broker passes
+            /// the calls of many records at once, and replaces the header by `millrace.results`, which is a JSON array with one
+            /// result for each call. A failed call rejects its record. A record without the header stays unchanged.
+            #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+            pub mod evaluate {
+                #[used]
+                #[doc(hidden)]
+                static __FORCE_SECTION_REF: fn() = super::super::super::super::__link_custom_section_describing_imports;
+                use super::super::super::super::_rt;
+                pub type Rejection = super::super::super::super::millrace::plugin::types::Rejection;
+                /// The answer for a batch of calls.
+                #[derive(Clone)]
+                pub struct Results {
+                    /// One line for each call, which ends with a line feed and has the result as JSON. The line of a failed call is
+                    /// ignored, and may be empty.
+                    pub values: _rt::String,
+                    /// The failed calls, in ascending order. An index is that of the call, from 0.
+                    pub rejected: _rt::Vec<Rejection>,
+                }
+                impl ::core::fmt::Debug for Results {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Results")
+                            .field("values", &self.values)
+                            .field("rejected", &self.rejected)
+                            .finish()
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_evaluate_cabi<T_: Guest>(
+                    arg0: *mut u8,
+                    arg1: usize,
+                ) -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")] _rt::run_ctors_once();
+                        let result1 = {
+                            let len0 = arg1;
+                            let bytes0 = _rt::Vec::from_raw_parts(
+                                arg0.cast(),
+                                len0,
+                                len0,
+                            );
+                            T_::evaluate(_rt::string_lift(bytes0))
+                        };
+                        let ptr2 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        let Results { values: values3, rejected: rejected3 } = result1;
+                        let vec4 = (values3.into_bytes()).into_boxed_slice();
+                        let ptr4 = vec4.as_ptr().cast::<u8>();
+                        let len4 = vec4.len();
+                        ::core::mem::forget(vec4);
+                        *ptr2.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len4;
+                        *ptr2.add(0).cast::<*mut u8>() = ptr4.cast_mut();
+                        let vec7 = rejected3;
+                        let len7 = vec7.len();
+                        let layout7 = _rt::alloc::Layout::from_size_align(
+                                vec7.len() * (3 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result7, _cleanup7) = wit_bindgen::rt::Cleanup::new(
+                            layout7,
+                        );
+                        if let Some(cleanup) = _cleanup7 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec7.into_iter().enumerate() {
+                            let base = result7
+                                .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let super::super::super::super::millrace::plugin::types::Rejection {
+                                    index: index5,
+                                    reason: reason5,
+                                } = e;
+                                *base.add(0).cast::<i32>() = _rt::as_i32(index5);
+                                let vec6 = (reason5.into_bytes()).into_boxed_slice();
+                                let ptr6 = vec6.as_ptr().cast::<u8>();
+                                let len6 = vec6.len();
+                                ::core::mem::forget(vec6);
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len6;
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr6.cast_mut();
+                            }
+                        }
+                        *ptr2
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len7;
+                        *ptr2
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result7;
+                        ptr2
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_evaluate<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = *arg0.add(0).cast::<*mut u8>();
+                        let l1 = *arg0
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        _rt::cabi_dealloc(l0, l1, 1);
+                        let l2 = *arg0
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l3 = *arg0
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base6 = l2;
+                        let len6 = l3;
+                        for i in 0..len6 {
+                            let base = base6
+                                .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l4 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l5 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l4, l5, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base6,
+                            len6 * (3 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                    }
+                }
+                pub trait Guest {
+                    /// Computes the results of at least one call. Each line of `calls` ends with a line feed, and is a valid JSON array
+                    /// with the arguments of one call. A number may have more digits than a float holds.
+                    #[allow(async_fn_in_trait)]
+                    fn evaluate(calls: _rt::String) -> Results;
+                }
+                #[doc(hidden)]
+                #[macro_export]
+                macro_rules! __export_millrace_plugin_evaluate_0_1_0_cabi {
+                    ($ty:ident with_types_in $($path_to_types:tt)*) => {
+                        const _ : () = { #[unsafe (export_name =
+                        "millrace:plugin/evaluate@0.1.0#evaluate")] unsafe extern "C" fn
+                        export_evaluate(arg0 : * mut u8, arg1 : usize,) -> * mut u8 {
+                        unsafe { $($path_to_types)*:: _export_evaluate_cabi::<$ty >
+                        (arg0, arg1) } } #[unsafe (export_name =
+                        "cabi_post_millrace:plugin/evaluate@0.1.0#evaluate")] unsafe
+                        extern "C" fn _post_return_evaluate(arg0 : * mut u8,) { unsafe {
+                        $($path_to_types)*:: __post_return_evaluate::<$ty > (arg0) } } };
+                    };
+                }
+                #[doc(hidden)]
+                pub use __export_millrace_plugin_evaluate_0_1_0_cabi;
+                #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                struct _RetArea(
+                    [::core::mem::MaybeUninit<
+                        u8,
+                    >; 4 * ::core::mem::size_of::<*const u8>()],
+                );
+                static mut _RET_AREA: _RetArea = _RetArea(
+                    [::core::mem::MaybeUninit::uninit(); 4
+                        * ::core::mem::size_of::<*const u8>()],
+                );
+            }
         }
     }
 }

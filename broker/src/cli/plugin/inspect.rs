@@ -54,6 +54,7 @@ pub fn inspect(options: &InspectPluginOptions, output: &mut Output) -> Result<()
         Some(Kind::Transform) => "transform-plugin",
         Some(Kind::Router) => "router-plugin",
         Some(Kind::Aggregate) => "aggregate-plugin",
+        Some(Kind::Function) => "function-plugin",
         None if plugin.direction() == Some(Direction::Source) => "source-connector",
         None => "sink-connector",
     });

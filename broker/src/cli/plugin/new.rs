@@ -68,6 +68,8 @@ pub enum Kind {
     Route,
     /// Keeps state, and writes its results to another topic.
     Aggregate,
+    /// Computes a value for queries.
+    Function,
     /// A connector that reads from another system (Rust only).
     Source,
     /// A connector that writes to another system (Rust only).
@@ -83,6 +85,7 @@ impl Kind {
             Self::Validate => "validate",
             Self::Route => "route",
             Self::Aggregate => "aggregate",
+            Self::Function => "function",
             Self::Source => "source",
             Self::Sink => "sink",
         }
@@ -128,7 +131,7 @@ fn files(language: Language, kind: Kind, name: &str) -> BTreeMap<PathBuf, String
         let text = if source.starts_with("examples/") {
             text.replace(NAME, name)
                 .replace("`SOURCE`", &format!("`{}`", language.source()))
-                .replace("`REFERENCE`", &format!("`{}`", language.reference()))
+                .replace("`REFERENCE`", &format!("`{}`", reference(language, kind)))
                 .replace("../../../plugin-sdk", "sdk")
         } else {
             (*text).to_owned()
@@ -143,6 +146,17 @@ fn files(language: Language, kind: Kind, name: &str) -> BTreeMap<PathBuf, String
         topic.push_str("# The runtime of the language needs these grants.\nclock = true\nrandom = true\n");
     }
     files
+}
+
+/// Returns the file of a project that documents the SDK for a kind.
+fn reference(language: Language, kind: Kind) -> &'static str {
+    match (kind, language) {
+        (Kind::Function, Language::Rust) => "sdk/src/function.rs",
+        (Kind::Function, Language::Js) => "function.d.ts",
+        (Kind::Function, Language::Python) => "millrace_function.py",
+        (Kind::Function, Language::Go) => "millrace/function.go",
+        _ => language.reference(),
+    }
 }
 
 /// Returns the path in a project of a file of the repository, or `None` if projects of this language and kind do not have it.
@@ -175,7 +189,7 @@ fn place(source: &Path, language: Language, kind: Kind) -> Option<PathBuf> {
     match path.file_stem()?.to_str()? {
         stem if stem == kind.name() => Some(language.source().into()),
         // The source of another kind, or that of the package which contains all kinds.
-        "filter" | "transform" | "validate" | "route" | "aggregate" | "source" | "sink" | "lib" => None,
+        "filter" | "transform" | "validate" | "route" | "aggregate" | "function" | "source" | "sink" | "lib" => None,
         _ => Some(path.to_owned()),
     }
 }

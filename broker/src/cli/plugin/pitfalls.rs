@@ -29,7 +29,7 @@ pub(super) fn warnings(project: &Project, kind: Kind, records: &[JsonRecord], re
             let outputs = project.plugin.follow.as_ref().map(|follow| follow.outputs.value.as_slice());
             lost_deletion(&cases, outputs.unwrap_or_default()).into_iter().collect()
         }
-        Kind::Aggregate => Vec::new(),
+        Kind::Aggregate | Kind::Function => Vec::new(),
     }
 }
 

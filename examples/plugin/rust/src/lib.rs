@@ -2,6 +2,7 @@
 
 mod aggregate;
 mod filter;
+mod function;
 mod route;
 mod sink;
 mod source;

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 /// The length word of a key, value or headers that do not change.
-const AS_IT_WAS: u32 = u32::MAX - 1;
+pub(crate) const AS_IT_WAS: u32 = u32::MAX - 1;
 
 /// The partition word of a router that stands for the number of the record's own partition.
 const SAME_PARTITION: u32 = u32::MAX - 1;
@@ -24,11 +24,11 @@ const LARGEST_RESULT: usize = 64 << 20;
 /// The bytes of a large result after which other threads may run.
 const AT_ONCE: usize = 512 << 10;
 
-const KEEP: u8 = 0;
+pub(crate) const KEEP: u8 = 0;
 const DROP: u8 = 1;
-const REJECT: u8 = 2;
+pub(crate) const REJECT: u8 = 2;
 const VALUE: u8 = 3;
-const RECORD: u8 = 4;
+pub(crate) const RECORD: u8 = 4;
 const RECORDS: u8 = 5;
 
 /// What happens to a record that the plugin refuses. If the whole batch must fail, the caller discards the result.

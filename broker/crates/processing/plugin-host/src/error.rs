@@ -114,10 +114,12 @@ pub enum LoadError {
         name: String,
     },
     /// The component does not export the interface of any kind of plugin.
-    #[error("it exports none of millrace:plugin/filter, transform, route, aggregate, source and sink")]
+    #[error("it exports none of millrace:plugin/filter, transform, route, aggregate, evaluate, source and sink")]
     NoKind,
     /// The component exports the interfaces of several kinds.
-    #[error("it exports several of millrace:plugin/filter, transform, route and aggregate; a plugin is of one kind")]
+    #[error(
+        "it exports several of millrace:plugin/filter, transform, route, aggregate and evaluate; a plugin is of one kind"
+    )]
     SeveralKinds,
     /// The component does not export `lifecycle`.
     #[error("it does not export millrace:plugin/lifecycle")]

@@ -86,6 +86,13 @@ impl KeyedStore {
         }
     }
 
+    /// Makes a call without records due at the present stream time.
+    pub fn request_wake(&self) {
+        let mut entries = self.lock();
+        let time = entries.time;
+        entries.wake_at(time);
+    }
+
     /// Returns true if the guest has asked to be woken up to this time, or up to the stream time.
     pub fn is_due(&self, until: i64) -> bool {
         let entries = self.lock();

@@ -32,6 +32,16 @@ impl Exceptions {
         true
     }
 
+    /// Moves the texts of a function from the positions of its calls to those of their records. The first text of a record stays.
+    pub(crate) fn renumber(&self, record_of: impl Fn(usize) -> Option<usize>) {
+        let mut texts = lock(&self.0);
+        for (call, text) in std::mem::take(&mut *texts) {
+            if let Some(record) = record_of(call) {
+                texts.entry(record).or_insert(text);
+            }
+        }
+    }
+
     pub(crate) fn take(&self) -> BTreeMap<usize, String> {
         std::mem::take(&mut lock(&self.0))
     }

@@ -6,6 +6,7 @@ use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
 use crate::connector::store::ConnectorState;
 use crate::error::AttachError;
+use crate::function::{Calls, Results};
 use crate::host::Host;
 use crate::inline::{self, RunMode};
 use crate::inputs::{CallProgress, ResultOrdering};
@@ -61,7 +62,7 @@ enum AnyStore {
 pub(crate) struct Instance {
     store: AnyStore,
     kind: Kind,
-    /// The exported function `filter`, `transform`, `route` or `aggregate`. Its type was checked when the instance was created.
+    /// The exported function of its kind. Its type was checked when the instance was created.
     func: Func,
     /// The memory after `configure`, in bytes.
     baseline: u64,
@@ -131,7 +132,7 @@ impl Instance {
             entries.event_time.is_waking
         });
         let (data, index) = if is_waking { Default::default() } else { (data, index) };
-        let packed = self.state().is_packed.then(|| pack(data, index));
+        let packed = (self.state().is_packed && self.kind != Kind::Function).then(|| pack(data, index));
         let argument =
             packed.as_ref().map_or(BatchArgument { data, index }, |(data, index)| BatchArgument { data, index });
         let (function, setting) =
@@ -159,7 +160,8 @@ impl Instance {
 
     /// Returns whether the guest reads keys, values and headers.
     pub(crate) fn reads(&self) -> [bool; 3] {
-        self.state().reads
+        // The host reads the records for a function.
+        if self.kind == Kind::Function { [true; 3] } else { self.state().reads }
     }
 
     /// Returns whether the guest accepts calls without records.
@@ -226,6 +228,7 @@ fn start<T: Mode>(
         Kind::Transform => func.typed::<(BatchArgument<'_>,), (Changes,)>(&store).map(drop),
         Kind::Router => func.typed::<(BatchArgument<'_>,), (Routes,)>(&store).map(drop),
         Kind::Aggregate => func.typed::<(BatchArgument<'_>,), (Emitted,)>(&store).map(drop),
+        Kind::Function => func.typed::<(&str,), (Results,)>(&store).map(drop),
     }
     .map_err(|error| signature(name, &error))?;
     let topics = [("outputs", &options.outputs), ("inputs", &options.inputs), ("broadcast", &options.broadcast)];
@@ -281,6 +284,9 @@ fn call<T: Mode>(
             Kind::Aggregate => {
                 T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Emitted,)| it.into())
             }
+            Kind::Function => {
+                evaluate(store, batch, |store, lines| T::call(TypedFunc::new_unchecked(func), store, (lines,)))
+            }
         }
     };
     let state = store.data_mut().as_mut();
@@ -291,6 +297,21 @@ fn call<T: Mode>(
     // A guest that survives a failed allocation may have rejected a valid record because of it.
     state.memory.check_budget()?;
     Ok(answer.with_outputs(outputs).map_reasons(|reason| state.without_secrets(reason)))
+}
+
+/// Passes the calls in the headers of a batch to a function. The error for an invalid answer is a [`Fault`].
+fn evaluate<T: Mode>(
+    store: &mut Store<T>,
+    batch: BatchArgument<'_>,
+    guest: impl FnOnce(&mut Store<T>, &str) -> wasmtime::Result<(Results,)>,
+) -> wasmtime::Result<Answer> {
+    let calls = Calls::gather(batch.data, batch.index);
+    let results = if calls.lines.is_empty() { Results::default() } else { guest(store, &calls.lines)?.0 };
+    let answer = calls.answer(&results)?;
+    if !answer.rejected().is_empty() {
+        store.data_mut().as_mut().shared_log.exceptions.renumber(|call| calls.record_of(call));
+    }
+    Ok(answer)
 }
 
 /// Sets the limits of the next call.

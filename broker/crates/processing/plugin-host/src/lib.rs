@@ -59,6 +59,7 @@ mod error;
 mod event_time;
 mod exceptions;
 mod field_reports;
+mod function;
 mod host;
 mod idle;
 mod imports;

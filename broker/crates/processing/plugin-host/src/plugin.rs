@@ -23,10 +23,12 @@ pub enum Kind {
     Router,
     /// Keeps state and emits any number of records.
     Aggregate,
+    /// Computes the results of the calls that records have in a header.
+    Function,
 }
 
 impl Kind {
-    const ALL: [Self; 4] = [Self::Filter, Self::Transform, Self::Router, Self::Aggregate];
+    const ALL: [Self; 5] = [Self::Filter, Self::Transform, Self::Router, Self::Aggregate, Self::Function];
 
     /// Returns the name of the interface that such a plugin exports. Its function has the same name.
     pub const fn name(self) -> &'static str {
@@ -35,6 +37,7 @@ impl Kind {
             Self::Transform => "transform",
             Self::Router => "route",
             Self::Aggregate => "aggregate",
+            Self::Function => "evaluate",
         }
     }
 }

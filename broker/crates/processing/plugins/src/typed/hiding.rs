@@ -15,10 +15,10 @@ use std::sync::{Arc, Mutex};
 /// The number of schemas for which the tagged fields are kept.
 const KEPT: usize = 32;
 
-/// Returns what a plugin does to fields, if that is known. A filter and a router cannot change a record.
+/// Returns what a plugin does to fields, if that is known. A filter, a router and a function cannot change one.
 pub(crate) fn effects_of(attached: &Attached) -> Option<Effects> {
     match attached.kind() {
-        Kind::Filter | Kind::Router => Some(Effects::in_place()),
+        Kind::Filter | Kind::Router | Kind::Function => Some(Effects::in_place()),
         _ => attached.effects().and_then(Effects::of_line),
     }
 }
