@@ -159,6 +159,7 @@ pub enum Output {
         /// The columns that choose the partition. Without a list, the record keeps its key and its headers.
         key: Option<Vec<usize>>,
         /// Whether each row gets a record of its own, so that a fault policy that skips one does not skip others.
+        /// Without a key, the next step must have no state, and still applies an update as a whole.
         splits: bool,
     },
     /// For a function plugin. The rows travel in a header, and the other parts of the record stay.

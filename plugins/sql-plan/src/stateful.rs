@@ -96,6 +96,9 @@ pub struct Join {
     pub condition: Option<Expr>,
     /// With an interval, the results have no retractions: a row without a partner waits until it can get none.
     pub interval: Option<Interval>,
+    /// The side whose rows do not expire, such as a table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lasting_side: Option<usize>,
 }
 
 /// Which rows a join yields.

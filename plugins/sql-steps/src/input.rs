@@ -93,7 +93,7 @@ impl Delta {
 }
 
 /// Returns the rows that have passed a function, each with its result.
-fn returned(record: &Record, shape: &Shape) -> Outcome<Vec<RowChange>> {
+pub fn returned(record: &Record, shape: &Shape) -> Outcome<Vec<RowChange>> {
     let header = |name| record.header(name).and_then(|header| header.value);
     let mut changes = rows::read_changes(header(ROWS_HEADER).unwrap_or_default())?;
     let results = json::read(header(RESULTS_HEADER).unwrap_or(b"[]"), &Shape::Array(Box::new(shape.clone())))

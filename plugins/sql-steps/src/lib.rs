@@ -10,8 +10,11 @@ mod operators;
 mod output;
 mod results;
 mod rows;
+mod split;
 mod stateful;
 mod stateless;
+#[cfg(test)]
+mod tests;
 mod tombstones;
 mod undeclared;
 

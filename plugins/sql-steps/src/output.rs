@@ -1,9 +1,9 @@
 //! Turns rows into records.
 
-use crate::Outcome;
 use crate::input::{ARGUMENTS_HEADER, Delta, RESULTS_HEADER, ROWS_HEADER};
 use crate::results::ResultWriter;
 use crate::rows::{self, FORMAT, RowChange};
+use crate::{Outcome, split};
 use millrace::{NewRecord, Record};
 use sql_expr::Value;
 use sql_expr::json::{self, Shape};
@@ -108,6 +108,11 @@ impl Writer {
         match self {
             Self::Results(results) if has_retractions => results.update(&changes, headers, out)?,
             Self::Call { arguments, guard } if has_retractions => out.push(call(arguments, *guard, &changes, headers)?),
+            Self::Rows { key: None, splits: true, .. }
+                if has_retractions && let Some(records) = split::records(&changes, headers) =>
+            {
+                out.extend(records)
+            }
             Self::Rows { port, key, splits } if has_retractions => {
                 for RowChange { row, is_insertion } in &changes {
                     let key = key_of(key.as_deref(), row);
@@ -147,7 +152,8 @@ fn internal(
     Written { key, value: Some(Some(value)), headers, timestamp: None }
 }
 
-fn call(
+/// Returns the record with which rows pass a function.
+pub fn call(
     arguments: &[(usize, Shape)],
     guard: Option<usize>,
     changes: &[RowChange],

@@ -10,6 +10,9 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+const NO_KEY: &str = "the record is a tombstone, so the query cannot compute its new key; \
+                      compute the key from `_key` alone, or set on-fault = \"drop\"";
+
 /// [`Results`] that are ready to be written.
 pub struct ResultWriter {
     key: PartWriter,
@@ -24,17 +27,24 @@ impl ResultWriter {
         Self { key: PartWriter::new(key, true), value: PartWriter::new(value, false), headers, timestamp, order }
     }
 
-    pub fn key(&self, row: &[Value]) -> Outcome<Option<Option<Vec<u8>>>> {
+    fn key(&self, row: &[Value]) -> Outcome<Option<Option<Vec<u8>>>> {
         self.key.write(row)
     }
 
     pub fn record(&self, row: &[Value], inherited: Inherited) -> Outcome<Written> {
-        let timestamp = self.timestamp.map(|column| {
-            let time = rows::millis(&row[column]).ok().filter(|time| *time >= 0);
-            time.ok_or("the column `_timestamp` is null or before 1970, which the timestamp of a record cannot be")
-        });
-        let (timestamp, headers) = (timestamp.transpose()?, self.headers(row, inherited)?);
+        let (timestamp, headers) = (timestamp(self.timestamp, row)?, self.headers(row, inherited)?);
         Ok(Written { key: self.key(row)?, value: self.value.write(row)?, headers, timestamp })
+    }
+
+    /// Returns the result of a tombstone, for which only some columns are known.
+    pub fn tombstone(&self, row: &[Value], is_known: &dyn Fn(usize) -> bool, inherited: Inherited) -> Outcome<Written> {
+        if !self.key.columns().all(is_known) {
+            return Err(NO_KEY.to_owned());
+        }
+        // Unknown changes might remove or replace any header.
+        let headers = if self.headers.is_none_or(is_known) { self.headers(row, inherited)? } else { Some(Vec::new()) };
+        let timestamp = timestamp(self.timestamp.filter(|column| is_known(*column)), row)?;
+        Ok(Written { key: self.key(row)?, value: None, headers, timestamp })
     }
 
     /// Appends a record for each insertion, and a tombstone for each retracted key that gets no new row.
@@ -84,6 +94,12 @@ impl ResultWriter {
     }
 }
 
+fn timestamp(column: Option<usize>, row: &[Value]) -> Outcome<Option<i64>> {
+    let Some(column) = column else { return Ok(None) };
+    let time = rows::millis(&row[column]).ok().filter(|time| *time >= 0);
+    Ok(Some(time.ok_or("the column `_timestamp` is null or before 1970, which the timestamp of a record cannot be")?))
+}
+
 /// Writes a key or a value.
 struct PartWriter {
     part: ResultPart,
@@ -96,7 +112,7 @@ struct PartWriter {
 }
 
 /// Returns the columns that a key or a value has.
-pub fn columns_of(part: &ResultPart) -> impl Iterator<Item = usize> {
+fn columns_of(part: &ResultPart) -> impl Iterator<Item = usize> {
     let whole = if let ResultPart::Column(column, _) = part { Some(*column) } else { None };
     members_of(part).iter().map(|(Member::Field(column, _) | Member::All { column, .. })| *column).chain(whole)
 }

@@ -1,10 +1,10 @@
 //! A step without state.
 
-use crate::Outcome;
-use crate::input::{ROWS_HEADER, RowSource, is_of_caller};
+use crate::input::{RowSource, is_of_caller};
 use crate::operators::Operators;
 use crate::output::{Inherited, Writer, Written};
 use crate::tombstones::Tombstones;
+use crate::{Outcome, split};
 use millrace::{Batch, Changes, NewRecord, Record};
 use sql_plan::{Input, Member, Operator, Output, ResultPart, Results, StepConfig};
 
@@ -44,7 +44,7 @@ impl StatelessStep {
             ticks: has_own_times && has_later_steps && !config.any_order,
             source: RowSource::new(&config.input, &config.output),
             operators: Operators::new(&config.before)?,
-            tombstones: Tombstones::new(&config)?,
+            tombstones: Tombstones::new(&config),
             writer: Writer::new(config.output),
             is_filter: changes_nothing && keeps_rows,
         })
@@ -69,14 +69,14 @@ impl StatelessStep {
     pub fn process(&self, record: &Record, out: &mut Vec<Written>) -> Outcome {
         let Self { source, operators, writer, .. } = self;
         match (source, self.tombstones.as_ref().filter(|_| record.value().is_none())) {
-            (RowSource::Record(scan), Some(tombstones)) => tombstones.pass(record, Some(scan), writer, out),
+            (_, Some(tombstones)) => tombstones.pass(record, source, writer, out),
             (RowSource::Record(_), None) if record.value().is_none() => Ok(()),
             (RowSource::Record(scan), None) => scan.with_row(record, &mut |row| {
                 operators.run(row, &mut |row, timestamp| {
                     writer.insertion(row, timestamp, Inherited::All(record)).map(|written| out.push(written))
                 })
             }),
-            (_, Some(tombstones)) if record.header(ROWS_HEADER).is_none() => tombstones.pass(record, None, writer, out),
+            (RowSource::Rows, _) if split::is_part(record) => split::process(record, operators, writer, out),
             (RowSource::Rows, _) => writer.write(source.read(record, operators)?, Inherited::All(record), out),
             (RowSource::Returned(_), _) => {
                 writer.write(source.read(record, operators)?, Inherited::WithoutCall(record), out)

@@ -2,88 +2,97 @@
 //!
 //! A tombstone must reach every topic that may have its key, so conditions on the value do not apply to it. Conditions on the
 //! caller do, with null for each field, because it would otherwise show or delete the key of another tenant.
+//!
+//! Its row passes a function plugin like any other, with a further column that has the [`Sources`] of all columns for the next step.
 
-use crate::input::{Scan, is_of_caller};
+use crate::Outcome;
+use crate::input::{self, RowSource, is_of_caller};
 use crate::operators::Operators;
-use crate::output::{Inherited, Writer, Written};
-use crate::{Outcome, results};
+use crate::output::{self, Inherited, Writer, Written};
+use crate::rows::{FOREIGN, Row, RowChange};
 use millrace::Record;
 use sql_expr::{Expr, Value};
-use sql_plan::{Input, Operator, Output, RecordPart, ResultPart, Results, StepConfig};
+use sql_plan::{Input, Operator, Output, RecordPart, Results, StepConfig};
+use std::cell::OnceCell;
 
-const NO_KEY: &str = "the record is a tombstone, so the query cannot compute its new key; \
-                      compute the key from `_key` alone, or set on-fault = \"drop\"";
-
-/// What a column is computed from.
-#[derive(Clone, Copy, Default)]
-struct Sources {
-    value: bool,
-    caller: bool,
-}
+/// What a column is computed from, as bits.
+type Sources = u8;
+const VALUE: Sources = 1;
+const CALLER: Sources = 2;
 
 /// The part of a step that applies to tombstones.
 pub struct Tombstones {
-    operators: Operators,
-    /// Whether the key of the result does not depend on the value.
-    has_key: bool,
-    /// Whether a later step may compare the caller. It gets no row for a tombstone, so none may pass.
-    is_undecided: bool,
+    /// The sources of the columns of a scan.
+    scanned: Vec<Sources>,
+    all_operators: Vec<Operator>,
+    /// The operators that apply, and the sources of their results. They are the same for each tombstone.
+    prepared: OnceCell<Outcome<(Operators, Vec<Sources>)>>,
 }
 
 impl Tombstones {
     /// Returns `None` if the step is not of an attached query.
-    pub fn new(config: &StepConfig) -> Outcome<Option<Self>> {
-        let key = match &config.output {
-            Output::Results(Results { is_attached: true, key, .. }) => Some(key),
-            Output::Call { is_attached: true, .. } => None,
-            _ => return Ok(None),
+    pub fn new(config: &StepConfig) -> Option<Self> {
+        let (Output::Results(Results { is_attached: true, .. }) | Output::Call { is_attached: true, .. }) =
+            config.output
+        else {
+            return None;
         };
-        let (operators, columns) = match &config.input {
-            Input::Record(parts) => without_value(parts, &config.before),
-            Input::Rows | Input::Returned(_) => Default::default(),
+        let of_part = |part: &RecordPart| match part {
+            RecordPart::Field(_) | RecordPart::Value(_) => VALUE,
+            _ if is_of_caller(part) => CALLER,
+            _ => 0,
         };
-        let is_known = |column: usize| columns.get(column).is_some_and(|sources| !sources.value);
-        Ok(Some(Self {
-            operators: Operators::new(&operators)?,
-            has_key: results::columns_of(key.unwrap_or(&ResultPart::Unchanged)).all(is_known),
-            is_undecided: key.is_none() && columns.iter().any(|sources| sources.caller),
-        }))
+        let scanned =
+            if let Input::Record(parts) = &config.input { parts.iter().map(of_part).collect() } else { Vec::new() };
+        Some(Self { scanned, all_operators: config.before.clone(), prepared: OnceCell::new() })
     }
 
-    pub fn pass(&self, record: &Record, scan: Option<&Scan>, writer: &Writer, out: &mut Vec<Written>) -> Outcome {
-        let mut write = |row: &[Value]| {
-            match writer {
-                Writer::Results(_) if !self.has_key => return Err(NO_KEY.to_owned()),
-                Writer::Results(results) => out.push(Written { key: results.key(row)?, ..Written::default() }),
-                _ if self.is_undecided => {}
-                _ => out.push(Written { headers: Inherited::WithoutCall(record).if_changed(), ..Written::default() }),
-            }
-            Ok(())
+    pub fn pass(&self, record: &Record, source: &RowSource, writer: &Writer, out: &mut Vec<Written>) -> Outcome {
+        let mut run = |row: &mut Row, sources: &[Sources], headers| {
+            let (operators, sources) =
+                self.prepared.get_or_init(|| without_value(sources, &self.all_operators)).as_ref()?;
+            operators.run(row, &mut |row, _| result(row, sources, writer, headers).map(|written| out.push(written)))
         };
-        match scan {
-            Some(scan) => scan.with_row(record, &mut |row| self.operators.run(row, &mut |row, _| write(row))),
-            None => write(&[]),
+        match source {
+            RowSource::Record(scan) => {
+                scan.with_row(record, &mut |row| run(row, &self.scanned, Inherited::All(record)))
+            }
+            RowSource::Returned(shape) => {
+                input::returned(record, shape)?.into_iter().try_for_each(|RowChange { mut row, .. }| {
+                    let sources = row.remove(row.len().checked_sub(2).ok_or(FOREIGN)?);
+                    run(&mut row, sources.as_bytes().ok_or(FOREIGN)?, Inherited::WithoutCall(record))
+                })
+            }
+            RowSource::Rows => Err(FOREIGN.to_owned()),
         }
     }
 }
 
+fn result(row: &[Value], sources: &[Sources], writer: &Writer, headers: Inherited) -> Outcome<Written> {
+    match writer {
+        Writer::Results(results) => results.tombstone(row, &|column| sources[column] & VALUE == 0, headers),
+        Writer::Call { arguments, guard } => {
+            let inputs = arguments.iter().map(|(column, _)| column).chain(guard);
+            let of_result = inputs.fold(0, |all, column| all | sources[*column]);
+            // A function that needs the value is not called, because the column of the sources is not true.
+            let guard = if of_result & VALUE == 0 { *guard } else { Some(row.len()) };
+            let row = [row, &[Value::bytes(&[sources, &[of_result]].concat())]].concat();
+            output::call(arguments, guard, &[RowChange { row, is_insertion: true }], headers)
+        }
+        Writer::Rows { .. } | Writer::Table => Err(FOREIGN.to_owned()),
+    }
+}
+
 /// Returns the operators that apply to a record without a value, and the sources of their columns.
-fn without_value(parts: &[RecordPart], operators: &[Operator]) -> (Vec<Operator>, Vec<Sources>) {
-    let of_part = |part| Sources {
-        caller: is_of_caller(part),
-        value: matches!(part, RecordPart::Field(_) | RecordPart::Value(_)),
-    };
-    let (mut kept, mut columns) = (Vec::new(), Vec::from_iter(parts.iter().map(of_part)));
+fn without_value(sources: &[Sources], operators: &[Operator]) -> Outcome<(Operators, Vec<Sources>)> {
+    let (mut kept, mut columns) = (Vec::new(), sources.to_vec());
     for operator in operators {
         let of = |expression: &Expr| {
-            let mut all = Sources::default();
-            expression.columns(&mut |column| {
-                all.value |= columns[column].value;
-                all.caller |= columns[column].caller;
-            });
+            let mut all = 0;
+            expression.columns(&mut |column| all |= columns[column]);
             all
         };
-        let applies = |expression: &Expr| of(expression).caller || !of(expression).value;
+        let applies = |expression: &Expr| of(expression) != VALUE;
         match operator {
             Operator::Filter(condition) if !applies(condition) => {}
             Operator::Project(list) => {
@@ -99,11 +108,11 @@ fn without_value(parts: &[RecordPart], operators: &[Operator]) -> (Vec<Operator>
             }
             Operator::Windows { time, .. } => {
                 kept.push(Operator::Unnest { array: Expr::Constant(Value::Null), is_outer: true });
-                columns.extend([Sources { value: true, ..columns[*time] }; 2]);
+                columns.extend([columns[*time] | VALUE; 2]);
             }
             Operator::Filter(_) => kept.push(operator.clone()),
             Operator::SetTime(_) | Operator::LookUp { .. } => {}
         }
     }
-    (kept, columns)
+    Ok((Operators::new(&kept)?, columns))
 }

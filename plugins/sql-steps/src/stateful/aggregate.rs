@@ -4,7 +4,7 @@
 //! distinct, or that must find the next extreme after a retraction, has a member for each argument, with its count and its value.
 
 use super::entries::{self, MEMBER, Waiting};
-use super::{Context, StatefulOperator};
+use super::{Context, ROWS_PER_CALL, StatefulOperator};
 use crate::Outcome;
 use crate::input::Delta;
 use crate::rows::{self, FOREIGN, Row, RowChange, number_bytes, read_number};
@@ -68,6 +68,12 @@ impl StatefulOperator for Aggregate {
     }
 
     fn close(&self, entry: &Waiting, context: &mut Context) -> Outcome {
+        if self.window_end.is_some() && self.calls.iter().any(|call| call.is_distinct) {
+            context.rows += context.delete_members(&entry.name, ROWS_PER_CALL);
+            if context.rows >= ROWS_PER_CALL {
+                return Ok(());
+            }
+        }
         context.state.delete(&entry.name);
         context.emit(Group::read(&self.calls, &entry.value)?.result(&self.calls)?, true);
         context.flush(Some(entry.time - 1))
@@ -181,11 +187,10 @@ fn count_member(
 ) -> Outcome<Option<Value>> {
     let stored = context.state.get(member);
     if !aggregate.retracts {
-        match aggregate.window_end {
-            _ if stored.is_some() => return Ok(None),
-            Some(end) => context.state.keep_until(member, [], rows::millis(&change.row[end])? + context.step.grace),
-            None => context.state.put(member, []),
+        if stored.is_some() {
+            return Ok(None);
         }
+        context.state.put(member, []);
         return Ok(Some(value.clone()));
     }
     let (before, value) = stored.as_deref().map_or_else(|| Ok((0, value.clone())), read_member)?;

@@ -8,6 +8,7 @@
 //! | `t KEY` | with an expiry, the time of the key's last row |
 //! | `x TIME KEY` | nothing. The key had a row at this time, so it is checked one expiry later |
 //! | `n` | the last number that was given to a waiting row |
+//! | `c` | the time of the last entry that has ended its wait |
 //!
 //! Joins and sessions have further entries.
 
@@ -22,6 +23,13 @@ pub const MEMBER: u8 = b'm';
 const LAST_ROW: u8 = b't';
 const EXPIRING: u8 = b'x';
 const SEQUENCE: &[u8] = b"n";
+pub const CLOSED: &[u8] = b"c";
+
+/// The most members of an expired group that one check deletes.
+const MEMBERS_PER_CHECK: usize = 32;
+
+/// The time of the last row of a group that is partly deleted. It has expired even if the expiry is raised.
+const LONG_AGO: i64 = i64::MIN;
 
 /// A page of entries ends with the one that gives it this size.
 const PAGE_BYTES: usize = 1 << 20;
@@ -93,24 +101,32 @@ impl Context<'_> {
     fn expire_one(&mut self, time: i64) -> Outcome {
         let end = [&[EXPIRING][..], &number_bytes(time + 1)].concat();
         let Some(check) = self.state.first_key(&[EXPIRING], &end) else { return Ok(()) };
-        self.state.delete(&check);
         let name = [&[LAST_ROW], &check[end.len()..]].concat();
         if let Some(last) = self.number(&name)?.filter(|last| *last > time) {
             self.state.put([&[EXPIRING][..], &number_bytes(last), &name[1..]].concat(), []);
         } else {
-            self.delete_group(&retagged(GROUP, &name));
+            self.state.delete(retagged(GROUP, &name));
+            if self.delete_members(&name, MEMBERS_PER_CHECK) == MEMBERS_PER_CHECK {
+                self.state.put(name, number_bytes(LONG_AGO));
+                return Ok(());
+            }
             self.state.delete(name);
         }
+        self.state.delete(check);
         Ok(())
     }
 
     pub(super) fn delete_group(&mut self, head: &[u8]) {
         self.state.delete(head);
-        let members = retagged(MEMBER, head);
-        let end = after(&members);
-        while let Some(member) = self.state.first_key(&members, &end) {
-            self.state.delete(member);
-        }
+        while self.delete_members(head, ROWS_PER_CALL) == ROWS_PER_CALL {}
+    }
+
+    /// Deletes at most `limit` members of a group, and returns their number.
+    pub(super) fn delete_members(&mut self, head: &[u8], limit: usize) -> usize {
+        let start = retagged(MEMBER, head);
+        let names = Vec::from_iter(self.state.scan(&start, Some(&after(&start))).take(limit).map(|(name, _)| name));
+        names.iter().for_each(|name| self.state.delete(name));
+        names.len()
     }
 
     /// Returns the number with which the value of an entry begins.

@@ -3,6 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | `SIDE KEY [TIME] ROW`, where the side is `0` or `1` | a [`Stored`]. Only an interval join has the time |
+//! | `SIDE KEY ROW NUMBER` | in a regular join, a [`Stored`] for earlier equal rows |
 //! | `w TIME SIDE ROW` | in an interval join, a [`Stored`] for a row that is a result unless it gets a partner |
 //! | `w TIME d NUMBER` | the timestamp and the changes of results that must not overtake such rows |
 //! | `q NUMBER` | a [`Job`] of a regular join |
@@ -42,6 +43,29 @@ impl Stored {
 
     fn get(name: &[u8], context: &Context) -> Outcome<Self> {
         context.state.get(name).map_or(Ok(Self::default()), |bytes| Self::read(&bytes))
+    }
+
+    /// Returns an entry of a regular join that has a row.
+    fn find(name: Vec<u8>, context: &Context) -> Outcome<Option<(Vec<u8>, Self)>> {
+        let latest = Self::get(&name, context)?;
+        if latest.count > 0 {
+            return Ok(Some((name, latest)));
+        }
+        let earlier = context.state.first_key(&name, &entries::after(&name));
+        earlier.map(|name| Self::get(&name, context).map(|stored| (name, stored))).transpose()
+    }
+
+    /// Adds a row to a regular join. Equal rows share an entry if they have the same fate, and if one call can yield them all.
+    fn insert(mut self, name: &[u8], context: &mut Context) -> Outcome {
+        let earlier = Self::get(name, context)?;
+        if (earlier.partners, earlier.expires) == (self.partners, self.expires) && earlier.count < ROWS_PER_CALL as i64
+        {
+            self.count += earlier.count;
+        } else if earlier.count > 0 {
+            earlier.put(&[name, &context.next_sequence()?].concat(), context);
+        }
+        self.put(name, context);
+        Ok(())
     }
 
     fn put(self, name: &[u8], context: &mut Context) {
@@ -103,7 +127,8 @@ impl StatefulOperator for Joiner {
                 .iter()
                 .try_for_each(|it| self.add_in_interval(interval, (side, &it.row), timestamp, context));
         }
-        let expires = context.step.expiry.map_or(NEVER, |expiry| context.state.record_time().saturating_add(expiry));
+        let expiry = context.step.expiry.filter(|_| self.join.lasting_side != Some(side));
+        let expires = expiry.map_or(NEVER, |expiry| context.state.record_time().saturating_add(expiry));
         for run in entries::runs(&delta.changes, self.join.keys) {
             let changes = run.iter().map(|change| (change.clone(), 0)).collect();
             let mut job = Job { side, timestamp, expires, next: Vec::new(), changes };
@@ -236,12 +261,9 @@ impl Joiner {
             return Ok(false);
         }
         for (change, partners) in job.changes.iter().filter(|(change, _)| change.is_insertion) {
-            let name = entry_name(own.clone(), &change.row);
-            let stored = Stored::get(&name, context)?;
-            // Equal rows share an entry, and the partners of the earlier ones may have expired since.
-            let partners = if stored.count > 0 { stored.partners } else { *partners };
-            Stored { count: stored.count + 1, partners, timestamp: job.timestamp, expires: job.expires }
-                .put(&name, context);
+            let partners = if self.counts_partners(side) { *partners } else { 0 };
+            let added = Stored { count: 1, partners, timestamp: job.timestamp, expires: job.expires };
+            added.insert(&entry_name(own.clone(), &change.row), context)?;
             self.emit_alone((side, &change.row), partners > 0, 1, context);
         }
         Ok(true)
@@ -252,10 +274,7 @@ impl Joiner {
         for (change, partners) in std::mem::take(&mut job.changes) {
             if !change.is_insertion {
                 let name = entry_name(own.to_vec(), &change.row);
-                let stored = Stored::get(&name, context)?;
-                if stored.count == 0 {
-                    continue;
-                }
+                let Some((name, stored)) = Stored::find(name, context)? else { continue };
                 Stored { count: stored.count - 1, ..stored }.put(&name, context);
                 self.emit_alone((job.side, &change.row), stored.partners > 0, -1, context);
             }

@@ -18,7 +18,7 @@ use crate::Outcome;
 use crate::input::{Delta, RowSource};
 use crate::operators::Operators;
 use crate::output::{Inherited, Writer, Written};
-use crate::rows::{Row, RowChange};
+use crate::rows::{Row, RowChange, number_bytes};
 use millrace::{Reads, Record, State, inputs};
 use sql_plan::{Stateful, StepConfig};
 use std::time::Duration;
@@ -119,10 +119,15 @@ impl StatefulStep {
     pub fn wake(&self, state: &mut State) -> Outcome<Vec<Written>> {
         let mut context = Context::new(self, state);
         self.operator.resume(&mut context)?;
+        let mut closed = None;
         for entry in context.due_entries()? {
             if context.rows < ROWS_PER_CALL {
                 self.operator.close(&entry, &mut context)?;
+                closed = Some(entry.time);
             }
+        }
+        if let Some(time) = closed.filter(|time| !context.has_closed(*time)) {
+            context.state.put(entries::CLOSED, number_bytes(time));
         }
         context.wake_for_next_entry()?;
         Ok(context.written)
@@ -135,7 +140,7 @@ struct Context<'a> {
     state: &'a mut State,
     /// The changes that the operator has yielded since the last flush.
     changes: Vec<RowChange>,
-    /// The number of all that it has yielded.
+    /// The number of all that it has yielded, and of other work that counts as much.
     rows: usize,
     written: Vec<Written>,
     has_late_rows: bool,
@@ -181,9 +186,14 @@ impl<'a> Context<'a> {
         self.state.time() - self.step.grace
     }
 
+    /// Returns true if results up to a time are written. The watermark does not tell, because a longer grace period sets it back.
+    fn has_closed(&self, time: i64) -> bool {
+        time <= self.state.time() && self.state.get(entries::CLOSED).is_some_and(|last| *last >= number_bytes(time)[..])
+    }
+
     /// Returns true unless a row is late that must arrive before the watermark reaches a time. A record is late if all its rows are.
-    const fn admits(&mut self, deadline: i64) -> bool {
-        let is_timely = self.watermark() < deadline;
+    fn admits(&mut self, deadline: i64) -> bool {
+        let is_timely = self.watermark() < deadline && !self.has_closed(deadline);
         self.has_timely_rows |= is_timely;
         self.has_late_rows |= !is_timely;
         is_timely

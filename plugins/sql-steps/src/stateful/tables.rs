@@ -90,6 +90,8 @@ impl StatefulOperator for Collect {
 }
 
 /// See [`sql_plan::Stateful::Upsert`].
+///
+/// The head of a key has its latest row. Each earlier one has the members `a AGE ROW` and `r ROW AGE`, without values.
 pub struct Upsert {
     pub keys: usize,
 }
@@ -98,13 +100,68 @@ impl StatefulOperator for Upsert {
     fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
         for run in entries::runs(&delta.changes, self.keys) {
             let head = context.group(&run[0].row[..self.keys], context.state.record_time())?;
-            let mut list = context.list(&head)?;
-            list.last().into_iter().for_each(|old| context.emit(old.row.clone(), false));
-            apply(&mut list, run.iter().cloned());
-            context.set_list(&head, &list)?;
-            list.pop().into_iter().for_each(|new| context.emit(new.row, true));
+            let (earlier, mut latest) = (EarlierRows::of(&head), context.state.get(&head));
+            match &latest {
+                Some(old) => context.emit(rows::read_row(&mut &**old)?, false),
+                // The key has expired here, but the results still have it.
+                None if run.iter().all(|it| !it.is_insertion) => context.emit(run[0].row.clone(), false),
+                None => {}
+            }
+            for change in run {
+                let row = rows::row_bytes(&change.row);
+                if change.is_insertion {
+                    latest.replace(row).map(|old| earlier.push(&old, context)).transpose()?;
+                } else if latest.as_ref() == Some(&row) {
+                    latest = earlier.pop(context);
+                } else {
+                    earlier.remove(&row, context);
+                }
+            }
+            if let Some(new) = latest {
+                context.emit(rows::read_row(&mut &*new)?, true);
+                context.state.put(head, new);
+            } else {
+                context.state.delete(head);
+            }
         }
         Ok(())
+    }
+}
+
+/// The beginnings of the members of one key of [`Upsert`].
+struct EarlierRows {
+    by_age: Vec<u8>,
+    by_row: Vec<u8>,
+}
+
+impl EarlierRows {
+    fn of(head: &[u8]) -> Self {
+        let [by_age, by_row] = [b"a", b"r"].map(|tag| [&[entries::MEMBER], &head[1..], tag].concat());
+        Self { by_age, by_row }
+    }
+
+    fn names(&self, age: &[u8], row: &[u8]) -> [Vec<u8>; 2] {
+        [[&self.by_age, age, row].concat(), [&self.by_row, row, age].concat()]
+    }
+
+    fn push(&self, row: &[u8], context: &mut Context) -> Outcome {
+        let age = context.next_sequence()?.map(|byte| !byte);
+        self.names(&age, row).iter().for_each(|name| context.state.put(name, []));
+        Ok(())
+    }
+
+    fn pop(&self, context: &mut Context) -> Option<Vec<u8>> {
+        let youngest = context.state.first_key(&self.by_age, &entries::after(&self.by_age))?;
+        let (age, row) = youngest[self.by_age.len()..].split_at(8);
+        self.names(age, row).iter().for_each(|name| context.state.delete(name));
+        Some(row.to_vec())
+    }
+
+    fn remove(&self, row: &[u8], context: &mut Context) {
+        let start = [&self.by_row, row].concat();
+        if let Some(found) = context.state.first_key(&start, &entries::after(&start)) {
+            self.names(&found[start.len()..], row).iter().for_each(|name| context.state.delete(name));
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Joins each left row with the right rows of its time.
 //!
 //! The rows of both sides wait until they can be taken in the order of their times, the right ones first. So the head of a key needs
-//! only the present right rows. If each replaces the last one, it has its timestamp as a further column.
+//! only the present right rows. If each replaces the last one, it has its timestamp as a further column. Otherwise the entry
+//! `v ROW` has the time of a right row that waits, and an update of that row does not take effect before this time.
 
 use super::entries::Waiting;
 use super::{Context, StatefulOperator};
@@ -12,6 +13,23 @@ use crate::rows::{self, FORMAT, Row, RowChange};
 use millrace::Record;
 use sql_expr::Value;
 use sql_plan::{JoinKind, TemporalJoin};
+
+const VERSION: u8 = b'v';
+
+/// Returns the time from which an update of the right side holds, and notes it for the new rows.
+fn time_of_update(mut time: i64, changes: &[RowChange], context: &mut Context) -> Outcome<i64> {
+    // The retractions come first.
+    for RowChange { row, is_insertion } in changes {
+        let mut name = vec![VERSION];
+        rows::write_row(row, &mut name);
+        if *is_insertion {
+            context.state.keep_until(name, rows::number_bytes(time), time.saturating_add(context.step.grace + 1));
+        } else {
+            time = time.max(context.number(&name)?.unwrap_or(time));
+        }
+    }
+    Ok(time)
+}
 
 /// A [`TemporalJoin`] that is ready to run.
 pub struct TemporalJoiner {
@@ -57,6 +75,11 @@ impl TemporalJoiner {
 
 impl StatefulOperator for TemporalJoiner {
     fn process(&self, record: &Record, Delta { port, changes, .. }: Delta, context: &mut Context) -> Outcome {
+        // A late version is not dropped, because it still holds for later rows.
+        let mut since = record.timestamp().max(context.watermark());
+        if port == 1 && self.join.retracts {
+            since = time_of_update(since, &changes, context)?;
+        }
         for RowChange { mut row, is_insertion } in changes {
             let micros = if port == 0 {
                 if !context.admits(rows::millis(&row[self.join.time])? + 1) {
@@ -67,8 +90,7 @@ impl StatefulOperator for TemporalJoiner {
                 continue;
             } else {
                 row.extend((!self.join.retracts).then(|| Value::TimestampTz(record.timestamp().saturating_mul(1000))));
-                // A late version is not dropped, because it still holds for later rows.
-                record.timestamp().max(context.watermark()).saturating_mul(1000)
+                since.saturating_mul(1000)
             };
             let mut value = vec![FORMAT, port];
             rows::write_change(&row, is_insertion, &mut value);

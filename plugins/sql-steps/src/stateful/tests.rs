@@ -5,7 +5,10 @@ use crate::rows::{self, FORMAT};
 use millrace::NewRecord;
 use millrace::testing::{self, TestBatch, TestRecord};
 use sql_expr::Value;
-use sql_plan::{Aggregate, Input, Interval, Join, JoinKind, Output, Rank, Sessions, SortKey};
+use sql_expr::aggregate::AggregateFunction;
+use sql_plan::{
+    Aggregate, AggregateCall, Input, Interval, Join, JoinKind, Output, Rank, Sessions, SortKey, TemporalJoin,
+};
 
 /// A step, and the changes that it has written. A time is its milliseconds there, and null is -1.
 struct Run {
@@ -17,7 +20,7 @@ struct Run {
 impl Run {
     fn new(stateful: Stateful, expiry: Option<i64>) -> Self {
         testing::clear_state();
-        let (input, output) = (Input::Rows, Output::Rows { port: 0, key: None, splits: true });
+        let (input, output) = (Input::Rows, Output::Rows { port: 0, key: Some(Vec::new()), splits: true });
         let (before, after, stateful) = (Vec::new(), Vec::new(), Some(stateful));
         let config = StepConfig { input, before, stateful, after, output, grace: 0, expiry, any_order: false };
         Self { step: StatefulStep::new(config).unwrap(), changes: Vec::new(), largest_call: 0 }
@@ -37,9 +40,15 @@ impl Run {
 
     /// Passes a row of a key and a time, which is also its timestamp.
     fn send(&mut self, port: u8, [key, time]: [i64; 2], is_insertion: bool) {
+        self.send_at(time, port, &[([key, time], is_insertion)]);
+    }
+
+    fn send_at(&mut self, timestamp: i64, port: u8, changes: &[([i64; 2], bool)]) {
         let mut value = vec![FORMAT, port];
-        rows::write_change(&[Value::Integer(key), Value::TimestampTz(time * 1000)], is_insertion, &mut value);
-        let batch = TestBatch::from([TestRecord::new().value(value).timestamp(time)]);
+        for &([key, time], is_insertion) in changes {
+            rows::write_change(&[Value::Integer(key), Value::TimestampTz(time * 1000)], is_insertion, &mut value);
+        }
+        let batch = TestBatch::from([TestRecord::new().value(value).timestamp(timestamp)]);
         batch.aggregate(|record, state| self.note(self.step.process(record, state)));
     }
 
@@ -58,11 +67,11 @@ impl Run {
 }
 
 fn entries() -> usize {
-    testing::state().scan(b"", None).filter(|(name, _)| name != b"n").count()
+    testing::state().scan(b"", None).filter(|(name, _)| name != b"n" && name != b"c").count()
 }
 
 fn join(kind: JoinKind, interval: Option<Interval>) -> Stateful {
-    Stateful::Join(Join { keys: 1, widths: [2, 2], kind, condition: None, interval })
+    Stateful::Join(Join { keys: 1, widths: [2, 2], kind, condition: None, interval, lasting_side: None })
 }
 
 #[test]
@@ -139,4 +148,95 @@ fn a_long_session_takes_several_calls_and_a_straggler_counts_only_within_an_open
     let expected: Vec<_> = first.chain([2520, 2520, 2521].map(|time| vec![1, time, 2520, 2526])).collect();
     assert_eq!(run.rows(3000), expected);
     assert_eq!((run.largest_call, testing::late_records(), entries()), (ROWS_PER_CALL, 2, 0));
+}
+
+#[test]
+fn many_equal_partners_take_several_calls() {
+    let mut run = Run::new(join(JoinKind::Inner, None), None);
+    (0..5000).for_each(|_| run.send(0, [1, 0], true));
+    run.send(1, [1, 7], true);
+    (0..1500).for_each(|_| run.send(0, [1, 0], false));
+    assert_eq!(run.rows(10), vec![[1, 0, 1, 7]; 3500]);
+    assert_eq!(run.largest_call, 2 * ROWS_PER_CALL);
+}
+
+#[test]
+fn equal_rows_of_a_join_expire_one_by_one() {
+    let mut run = Run::new(join(JoinKind::Left, None), Some(100));
+    run.send(1, [1, 1], true);
+    run.send_at(90, 0, &[([1, 0], true)]);
+    run.send_at(150, 0, &[([1, 0], true)]);
+    assert_eq!(run.rows(150), [[1, 0, -1, -1], [1, 0, 1, 1]]);
+    run.send(1, [1, 200], true);
+    assert_eq!(run.rows(200), [[1, 0, 1, 1], [1, 0, 1, 200]]);
+}
+
+#[test]
+fn the_lasting_side_of_a_join_does_not_expire() {
+    let Stateful::Join(join) = join(JoinKind::Inner, None) else { unreachable!() };
+    let mut run = Run::new(Stateful::Join(Join { lasting_side: Some(1), ..join }), Some(100));
+    for (port, time) in [(1, 1), (0, 500), (1, 900)] {
+        run.send(port, [1, time], true);
+    }
+    assert_eq!(run.rows(900), [[1, 500, 1, 1]]);
+}
+
+#[test]
+fn a_large_group_expires_in_portions() {
+    let rank = Rank { keys: 1, order: Vec::new(), limit: 1, numbers: false, retracts: true, window_end: None };
+    let mut run = Run::new(Stateful::Rank(rank), Some(2000));
+    (0..1000).for_each(|time| run.send(0, [1, time], true));
+    run.send(0, [2, 5000], true);
+    assert!((900..1000).contains(&entries()), "{} entries", entries());
+    (0..20).for_each(|_| run.send(0, [2, 5000], true));
+    assert_eq!(entries(), 4);
+}
+
+#[test]
+fn a_longer_grace_period_reopens_no_window_and_counts_no_value_again() {
+    let call = AggregateCall { function: AggregateFunction::Count, argument: Some(0), filter: None, is_distinct: true };
+    let count = Aggregate { keys: 2, calls: vec![call], retracts: false, window_end: Some(1), waits_for_end: false };
+    let mut run = Run::new(Stateful::Aggregate(count), None);
+    let rows = [([1, 10], true), ([1, 20], true)];
+    run.send_at(5, 0, &rows);
+    run.rows(15);
+    run.step.grace = 100;
+    run.send_at(25, 0, &rows);
+    assert_eq!(run.rows(200), [[1, 10, 1], [1, 20, 1]]);
+    assert_eq!(entries(), 0);
+}
+
+#[test]
+fn a_version_does_not_begin_before_the_one_that_it_replaces() {
+    let join = TemporalJoin { keys: 1, time: 1, width: 2, kind: JoinKind::Inner, condition: None, retracts: true };
+    let mut run = Run::new(Stateful::TemporalJoin(join), None);
+    run.step.grace = 100;
+    run.send(1, [1, 0], true);
+    run.send_at(10, 1, &[([1, 0], false), ([1, 10], true)]);
+    run.send_at(5, 1, &[([1, 10], false), ([1, 5], true)]);
+    run.send(0, [1, 7], true);
+    run.send(0, [1, 10], true);
+    assert_eq!(run.rows(200), [[1, 7, 1, 0], [1, 10, 1, 5]]);
+    assert_eq!(entries(), 1);
+}
+
+#[test]
+fn many_results_can_share_a_key_and_the_latest_one_shows() {
+    let mut run = Run::new(Stateful::Upsert { keys: 1 }, None);
+    (0..100).chain([3, 100]).for_each(|time| run.send(0, [1, time], true));
+    assert!(testing::state().scan(b"", None).all(|(_, value)| value.len() < 64), "an entry grows with the rows");
+    for (retracted, shown) in [(99, 100), (100, 3), (3, 98), (3, 98)] {
+        run.send(0, [1, retracted], false);
+        assert_eq!(run.rows(100), [[1, shown]]);
+    }
+    (0..99).filter(|time| *time != 3).for_each(|time| run.send(0, [1, time], false));
+    assert_eq!((run.rows(100).len(), entries()), (0, 0));
+}
+
+#[test]
+fn a_result_is_deleted_even_if_its_key_has_expired() {
+    let mut run = Run::new(Stateful::Upsert { keys: 1 }, Some(10));
+    run.send(0, [1, 0], true);
+    run.send_at(50, 0, &[([1, 0], false)]);
+    assert_eq!(run.rows(50).len(), 0);
 }

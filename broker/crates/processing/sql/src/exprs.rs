@@ -112,6 +112,34 @@ fn type_of<'a>(expr: &'a Expr, columns: &'a Columns) -> Option<&'a Type> {
     }
 }
 
+/// Returns the names and the values of its fields, if `row` is a row.
+pub(crate) fn row_fields(row: Typed) -> Vec<(String, Typed)> {
+    let Typed { expr, ty: Type::Row(fields), tags: all } = row else { return Vec::new() };
+    let values = fields.into_iter().enumerate().map(|(at, (name, ty))| {
+        let mut tags = Tags::new();
+        for (path, names) in all.iter().filter(|(path, _)| path.first().is_none_or(|first| *first == name)) {
+            tags.entry(path.iter().skip(1).cloned().collect()).or_default().extend(names.iter().cloned());
+        }
+        (name, Typed { expr: Expr::Call(Operation::Field(at), vec![expr.clone()]), ty, tags })
+    });
+    values.collect()
+}
+
+/// Returns the name of a column or a field with tags from which an expression is computed, and those tags.
+pub(crate) fn tagged_input(expr: &Expr, columns: &Columns) -> Option<(String, Tags)> {
+    fn named(expr: &Expr, columns: &Columns) -> Option<(String, Typed)> {
+        match (expr, expr.operands()) {
+            (Expr::Column(id), _) => Some((columns[*id].name.clone(), columns.typed(*id))),
+            (Expr::Call(Operation::Field(at), _), [row]) => row_fields(named(row, columns)?.1).into_iter().nth(*at),
+            _ => None,
+        }
+    }
+    match named(expr, columns) {
+        Some((name, value)) => (!value.tags.is_empty()).then_some((name, value.tags)),
+        None => expr.operands().iter().find_map(|operand| tagged_input(operand, columns)),
+    }
+}
+
 /// Makes each function and each array or row null, which bounds the cost of an evaluation. Their operands can still
 /// fail.
 pub(crate) fn without_functions(expr: Expr) -> Expr {

@@ -3,6 +3,7 @@
 use crate::analyze::{Entry, Relation, Role};
 use crate::bind::{self, Tags};
 use crate::columns::{Id, derived_tags};
+use crate::exprs::tagged_input;
 use crate::lower::{self, Sink, output_columns};
 use crate::tree::{Core, KeyedKind, Node, Op, Scan};
 use crate::{Column, Place, Plan, Planner, ResultKey, SqlError};
@@ -40,6 +41,11 @@ impl Planner<'_> {
         let mut results = Results { key: ResultPart::Null, value, headers, timestamp, order, is_attached };
         let (key_part, key) = self.result_key(&mut node, &parts, &columns_of(&results))?;
         results.key = key_part;
+        if let Some((name, tags)) = node.times().into_iter().find_map(|time| tagged_input(time, &self.columns))
+            && (timestamp.is_none() || is_updating)
+        {
+            self.refuse_tags(&name, &tags, "timestamp", Span::empty())?;
+        }
 
         let keys = if is_updating { self.key_identity(&node, &results.key) } else { String::new() };
         let can_fail = headers.or(timestamp).is_some() || can_fail(&results.value);
@@ -205,10 +211,13 @@ impl Planner<'_> {
 
     fn check_tags(&self, id: Id, part: &str, span: Span) -> Result<(), SqlError> {
         let is_kept = part == "key" && self.key_topic(id).is_some();
-        let is_allowed = is_kept || self.is_ad_hoc() || self.request.settings.allows_tags_in_key;
-        let Some(tag) = self.columns[id].tags.values().flatten().next().filter(|_| !is_allowed) else { return Ok(()) };
-        let problem =
-            format!("`{}` has the tag `{tag}`, and would be in the {part} of the results", self.columns[id].name);
+        if is_kept { Ok(()) } else { self.refuse_tags(&self.columns[id].name, &self.columns[id].tags, part, span) }
+    }
+
+    fn refuse_tags(&self, name: &str, tags: &Tags, part: &str, span: Span) -> Result<(), SqlError> {
+        let is_allowed = self.is_ad_hoc() || self.request.settings.allows_tags_in_key;
+        let Some(tag) = tags.values().flatten().next().filter(|_| !is_allowed) else { return Ok(()) };
+        let problem = format!("`{name}` has the tag `{tag}`, and would be in the {part} of the results");
         Err(SqlError::at(
             span,
             format!("{problem}, where tags do not protect it; to allow that, set allow-in-key = true"),

@@ -18,6 +18,7 @@ fn catalog() -> Catalog {
         ("customers", true, "name TEXT, city TEXT"),
         ("cities", true, "country TEXT"),
         ("people", false, "email TEXT, born DATE, home ROW<street TEXT, city TEXT>"),
+        ("visits", false, "id INT, stay ROW<began TIMESTAMPTZ, noted TIMESTAMPTZ>"),
         ("bid", false, "auction BIGINT, bidder BIGINT, price BIGINT, dateTime TIMESTAMP"),
         ("auction", false, "id BIGINT, category BIGINT, dateTime TIMESTAMP, expires TIMESTAMP"),
     ] {
@@ -28,6 +29,8 @@ fn catalog() -> Catalog {
     people[0].tags.insert(vec![], ["pii".to_owned()].into());
     people[1].field.shape = Shape::DateMessage;
     people[2].tags.insert(vec!["street".to_owned()], ["address".to_owned()].into());
+    let visits = catalog.sources.get_mut("visits").unwrap().columns.as_mut().unwrap();
+    visits[1].tags.insert(vec!["began".to_owned()], ["health".to_owned()].into());
     let slug = Signature { arguments: parse_types("TEXT").unwrap(), result: Shape::plain(&Type::Text) };
     catalog.functions.insert("slug".to_owned(), slug);
     catalog
@@ -79,6 +82,7 @@ fn details(config: &StepConfig) -> Vec<String> {
     details.extend((config.stateful.is_some() && !config.any_order).then(|| "ordered".to_owned()));
     if let Some(Stateful::Join(join)) = &config.stateful {
         details.extend(join.interval.map(|it| format!("{}..={}", it.lower, it.upper)));
+        details.extend(config.expiry.and(join.lasting_side).map(|side| format!("side {side} lasts")));
     }
     match &config.output {
         Output::Rows { splits: true, .. } => details.push("splits".to_owned()),
@@ -177,6 +181,37 @@ fn the_state_is_kept_unless_its_content_or_the_keys_of_the_results_change() {
     assert_ne!(id("", "SELECT id FROM orders"), id("", "SELECT id FROM payments"));
     // A release that changes this id makes the next `apply` rebuild the states of running queries.
     assert_eq!(id("", query), "3e33014022592ff1");
+}
+
+fn configs(plan: &Plan) -> impl Iterator<Item = (&str, &StepConfig)> {
+    plan.tasks.iter().flat_map(|task| &task.steps).filter_map(|step| match &step.program {
+        Program::Sql(config) => Some((step.name.as_str(), &**config)),
+        Program::Function(_) => None,
+    })
+}
+
+#[test]
+fn no_sum_expires_while_its_rows_can_be_retracted() {
+    for (text, expiring) in [
+        ("SELECT city, count(*) FROM customers GROUP BY city", ""),
+        ("SELECT count(*) FROM orders", ""),
+        ("SELECT name, country FROM customers JOIN cities ON city = cities._key", ""),
+        ("SELECT n, count(*) FROM (SELECT max(price) n FROM orders GROUP BY id) GROUP BY n", "group-1"),
+        ("SELECT city, count(*) FROM customers JOIN orders ON customer = name GROUP BY city", "join-1 group-1"),
+        ("SELECT city, count(*) FROM customers LEFT JOIN orders ON customer = name GROUP BY city", "join-1"),
+    ] {
+        let plan = planned("expires", text).unwrap();
+        let names = configs(&plan).filter_map(|(name, config)| config.expiry.map(|_| name));
+        assert_eq!(Vec::from_iter(names).join(" "), expiring, "{text}");
+        assert_eq!(plan.state_id, planned("", text).unwrap().state_id);
+    }
+}
+
+#[test]
+fn both_bounds_of_a_join_compare_undeclared_fields_as_times() {
+    let text = "SELECT a.id FROM flights a JOIN flights b ON b.at >= a.at AND b.at < a.at + INTERVAL '1' HOUR";
+    let cast = text.replace(".at", ".at::timestamptz");
+    assert_eq!(planned("", text).unwrap().state_id, planned("", &cast).unwrap().state_id);
 }
 
 #[test]

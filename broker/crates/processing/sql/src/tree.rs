@@ -286,6 +286,17 @@ impl Node {
             }
     }
 
+    /// Returns the times of its scans that can become the timestamps of its results.
+    pub fn times(&self) -> Vec<&Expr> {
+        match &self.core {
+            Core::Scan(scan) => scan.time.iter().collect(),
+            Core::Union(_, branches) => branches.iter().flat_map(Self::times).collect(),
+            Core::Keyed(keyed) => keyed.input.times(),
+            Core::Join(join) if matches!(join.method, Method::Temporal { .. }) => join.left.times(),
+            Core::Join(join) => [join.left.times(), join.right.times()].concat(),
+        }
+    }
+
     /// Returns its scans if it has no operator with state.
     pub fn scans(&self) -> Option<Vec<&Scan>> {
         match &self.core {

@@ -4,7 +4,7 @@ use super::scope::{Clause, Frame};
 use super::{Entry, Names, Purpose, Relation, Role, refuse, span_of, start_of};
 use crate::bind::{self, Scope, Tags, Typed};
 use crate::columns::{Id, derived_tags, merged_tags};
-use crate::exprs::used;
+use crate::exprs::{row_fields, used};
 use crate::syntax::single;
 use crate::tree::{Clock, Core, Join, Method, Node, Op, Timing};
 use crate::{OPERATOR_COST, Place, Planner, SqlError};
@@ -315,16 +315,8 @@ impl<'a> Planner<'a> {
 
     /// Adds a column for each field, if `row` is a row.
     pub(crate) fn fields_of(&mut self, node: &mut Node, row: Id) -> Vec<Id> {
-        let Typed { expr, ty: Type::Row(fields), tags: all } = self.columns.typed(row) else { return Vec::new() };
-        let columns = fields.into_iter().enumerate().map(|(at, (name, ty))| {
-            let mut tags = Tags::new();
-            for (path, names) in all.iter().filter(|(path, _)| path.first().is_none_or(|first| *first == name)) {
-                tags.entry(path.iter().skip(1).cloned().collect()).or_default().extend(names.iter().cloned());
-            }
-            let expr = Expr::Call(Operation::Field(at), vec![expr.clone()]);
-            node.compute(Typed { expr, ty, tags }, Some(&name), &mut self.columns)
-        });
-        columns.collect()
+        let fields = row_fields(self.columns.typed(row)).into_iter();
+        fields.map(|(name, value)| node.compute(value, Some(&name), &mut self.columns)).collect()
     }
 
     /// Applies the `ON` that follows `UNNEST`.

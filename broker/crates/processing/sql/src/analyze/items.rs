@@ -52,6 +52,18 @@ fn implied_name(expr: &ast::Expr, frame: &Frame) -> Option<String> {
     }
 }
 
+/// Gives a named result the place and the spelling of the column of `*` that its name means.
+fn replace_in_star(items: &mut Vec<Item>, alias: &Ident) {
+    let meant = items.iter().enumerate().filter(|(_, item)| item.is_from_star && means(alias, &item.name));
+    let Some((replaced, column)) = meant.min_by_key(|(_, item)| item.name != alias.value) else { return };
+    let name = column.name.clone();
+    let is_named = |item: &Item| item.role == Role::Aliased && item.name == alias.value;
+    let Some((named, result)) = items.iter_mut().enumerate().find(|(_, item)| is_named(item)) else { return };
+    result.name.clone_from(&name);
+    items.swap(replaced.min(named), named);
+    items.retain(|item| !(item.is_from_star && item.name == name));
+}
+
 impl<'a> Planner<'a> {
     pub(super) fn items(
         &mut self,
@@ -84,13 +96,9 @@ impl<'a> Planner<'a> {
                 SelectItem::ExprWithAliases { .. } => return Err(SqlError::unsupported(span, "a list after AS")),
             }
         }
-        // A named result takes the place of the column of `*` with its name.
-        for (name, _) in &frame.aliases {
-            let is_replaced = |item: &Item| item.is_from_star && item.name == *name;
-            let named = items.iter().position(|item| item.role == Role::Aliased && item.name == *name);
-            if let Some((replaced, named)) = items.iter().position(is_replaced).zip(named) {
-                items.swap(replaced.min(named), named);
-                items.retain(|item| !is_replaced(item));
+        for item in list {
+            if let SelectItem::ExprWithAlias { alias, .. } = item {
+                replace_in_star(&mut items, alias);
             }
         }
         if items.is_empty() { Err(SqlError::at(span, "SELECT has no columns left")) } else { Ok(items) }

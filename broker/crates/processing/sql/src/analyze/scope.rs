@@ -4,6 +4,7 @@ use super::deferred::Deferred;
 use super::{Entry, Names, span_of};
 use crate::bind::{self, Scope, Tags, Typed};
 use crate::columns::{Id, Window};
+use crate::exprs::without_implicit_cast;
 use crate::syntax::means;
 use crate::{Place, Planner, SqlError, Stage};
 use sql_expr::{Expr, Operation, Type};
@@ -211,10 +212,16 @@ impl Scope for Resolver<'_, '_> {
         let alias = self.frame.aliases.iter().find(|(name, _)| declared.is_none() && means(first, name));
         if let Some((name, value)) = alias {
             self.planner.spend(0, value.expr.size(), first.span)?;
+            let inputs = self.frame.inputs(&value.expr);
+            let is_from_field = inputs.iter().any(|id| self.planner.columns[*id].name == *name);
             if self.sees_aliases {
+                let is_scalar = inputs.iter().all(|id| !self.frame.deferred.contains_key(id));
+                if is_from_field && is_scalar && matches!(without_implicit_cast(&value.expr), Expr::Call(..)) {
+                    let advice = "for the field of the record, give the result another name";
+                    self.planner.warn(first.span, format!("`{name}` is the result of SELECT here; {advice}"));
+                }
                 return Ok((value.clone(), 1));
             }
-            let is_from_field = self.frame.inputs(&value.expr).iter().any(|id| self.planner.columns[*id].name == *name);
             let advice = "repeat its expression, or use a subquery";
             if objects.is_empty() && self.planner.outer.is_empty() {
                 return Err(SqlError::at(

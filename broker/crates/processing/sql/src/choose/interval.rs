@@ -4,7 +4,7 @@ use crate::Planner;
 use crate::columns::WindowKind;
 use crate::exprs::{comparison, flipped, is_not_null, is_timestamp, shifted, untyped, used, without_implicit_cast};
 use crate::tree::{Clock, Join, Method, Node, Op};
-use sql_expr::{Comparison, Expr, Interval};
+use sql_expr::{Comparison, Expr, Interval, Operation};
 
 /// Maximum number of pairs of times that are tried for a join
 const MAX_CANDIDATES: usize = 8;
@@ -16,12 +16,24 @@ struct Bounds {
     upper: Option<i64>,
 }
 
+/// Casts two undeclared fields where they are compared directly. As JSON, `…:00.5Z` would be before `…:00Z`.
+fn compare_as_times(conditions: &mut [Expr], [one, other]: [&Expr; 2]) {
+    for condition in conditions {
+        let Expr::Call(Operation::Compare(_), operands) = condition else { continue };
+        let are_compared = |times: &[&Expr; 2]| operands.iter().eq(times.map(without_implicit_cast));
+        if let Some(times) = [[one, other], [other, one]].into_iter().find(are_compared) {
+            *operands = times.map(Expr::clone).into();
+        }
+    }
+}
+
 impl Planner<'_> {
     /// Makes the join an interval join if it can be one.
     pub(super) fn choose_interval(&mut self, join: &mut Join) {
         let mut failure = None;
         for Bounds { times: [left_time, right_time], lower, upper } in self.candidates(join) {
             let (Some(lower), Some(upper)) = (lower, upper) else { continue };
+            compare_as_times(&mut join.conditions, [&left_time, &right_time]);
             let (mut left, mut right) = (join.left.clone(), join.right.clone());
             let [keeps_left, keeps_right] = join.preserves();
             match (

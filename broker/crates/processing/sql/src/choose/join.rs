@@ -18,6 +18,13 @@ impl Planner<'_> {
             self.choose_interval(&mut join);
         }
         self.extract_keys(&mut join);
+        if matches!(join.method, Method::LookUp)
+            && !join.right.traits.retracts
+            && join.right.traits.unique_key.is_none()
+        {
+            let advice = "for only the latest, compact its topic, or write AS OF a time of the left side";
+            self.warn(join.span, format!("the look-up is in a stream, so it finds all records of a key; {advice}"));
+        }
         let ops = match join.method {
             Method::LookUp => return look_up(join),
             Method::Temporal { clock, version } => self.choose_temporal(&mut join, clock.time, version)?,

@@ -163,7 +163,9 @@ impl Planner<'_> {
             node.traits.unique_key = key;
             return Ok(node);
         }
-        order.extend(by_time.and_then(|first| tie_breaker(&keyed.input, first)));
+        // The latest row by an undeclared time must be the last of those with that time, too.
+        let undeclared = order.first().copied().filter(|first| rows == 1 && self.columns[first.column].ty == Type::Any);
+        order.extend(by_time.or(undeclared).and_then(|first| tie_breaker(&keyed.input, first)));
         keyed.kind = KeyedKind::Rank { order, number, limit, can_wait: false };
         let traits =
             Traits { retracts: keyed.clock.is_none(), unique_key: key.clone(), is_racy: false, record_key: key };
@@ -186,6 +188,10 @@ impl Planner<'_> {
             };
             return Err(SqlError::at(keyed.span, message));
         };
+        if is_rank && self.columns[first.column].ty == Type::Any {
+            let (name, advice) = (&self.columns[first.column].name, "add a limit such as QUALIFY rn <= 10, or cast it");
+            self.warn(keyed.span, format!("ROW_NUMBER without a limit takes `{name}` for a time; {advice}"));
+        }
         let time = self.time_column(&mut keyed.input, self.columns.typed(first.column), keyed.span)?;
         keyed.clock = Some(self.require_clock(&mut keyed.input, time, "OVER", keyed.span)?);
         order.remove(0);

@@ -1,5 +1,6 @@
 //! Begins a task for each operator with state, and ends the tasks of its inputs.
 
+use super::expiry::{expires, lasting_sides};
 use super::operators::{bug, condition, place, position};
 use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
 use crate::columns::{Id, Window};
@@ -36,7 +37,7 @@ impl Lowering<'_> {
                 summary.push(reads);
                 (task.input, input)
             } else {
-                self.send(inputs, &sent, &partition, 0, &name)?;
+                self.send(inputs, &rows(&sent, &partition, 0, false), &name)?;
                 (TaskInput::Merged { is_single: partition.is_empty() }, Input::Rows)
             };
         let before = self.operators(&mut sent, &ops, &row, true)?;
@@ -79,10 +80,8 @@ impl Lowering<'_> {
             && !task.ops.iter().any(|op| matches!(op, Op::SetTime(_) | Op::Call(_) | Op::LookUp(_)))
     }
 
-    fn send(&mut self, tasks: Vec<OpenTask>, row: &[Id], key: &[Id], port: u8, to: &str) -> Result<(), SqlError> {
-        let output = Output::Rows { port, key: Some(key.to_vec()), splits: false };
-        let sink = Sink { columns: row.to_vec(), output, can_fail: false };
-        tasks.into_iter().try_for_each(|task| self.finish(task, &sink, TaskOutput::Task(to.to_owned())))
+    fn send(&mut self, tasks: Vec<OpenTask>, sink: &Sink, to: &str) -> Result<(), SqlError> {
+        tasks.into_iter().try_for_each(|task| self.finish(task, sink, TaskOutput::Task(to.to_owned())))
     }
 
     fn expiry(&self) -> StateBound {
@@ -130,8 +129,8 @@ impl Lowering<'_> {
         let bound = match (&keyed.kind, window) {
             (KeyedKind::Sessions(window, _), _) => StateBound::Window(window.description.clone()),
             (_, Some(window)) => StateBound::Window(window.description.clone()),
-            (KeyedKind::Collect, None) => StateBound::Size,
-            (_, None) => self.expiry(),
+            (_, None) if expires(keyed) => self.expiry(),
+            (_, None) => StateBound::Size,
         };
         (kind, phrase, StepState { content: content.to_owned(), bound, uses_time: keyed.clock.is_some() })
     }
@@ -150,12 +149,16 @@ impl Lowering<'_> {
         let stateful = join_operator(&join, &left, &right)?;
         let (phrase, state) = self.describe_join(&join, &left_keys);
 
+        // The old row of an update must leave the join even if the condition fails for the new one.
+        let skips = self.request.settings.skips_faults && join.conditions.iter().any(sql_expr::Expr::can_fail);
+        let left_sink = rows(&left, &left_keys, 0, skips && join.left.traits.retracts);
+        let right_sink = rows(&right, &right_keys, 1, skips && join.right.traits.retracts);
         let is_timed = is_timed || state.uses_time;
         let (left_tasks, right_tasks) =
             (self.node(join.left, &left, is_timed)?, self.node(join.right, &right, is_timed)?);
         let name = self.name("join")?;
-        self.send(left_tasks, &left, &left_keys, 0, &name)?;
-        self.send(right_tasks, &right, &right_keys, 1, &name)?;
+        self.send(left_tasks, &left_sink, &name)?;
+        self.send(right_tasks, &right_sink, &name)?;
         let results = if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) { left } else { [left, right].concat() };
         let grace = clocks.iter().map(|clock| clock.timing.lag).max().unwrap_or(0);
         let head = StatefulHead {
@@ -191,11 +194,25 @@ impl Lowering<'_> {
             Method::Temporal { .. } => {
                 ("the latest versions of each key, and the rows that wait for them", StateBound::Size)
             }
-            Method::Regular | Method::LookUp => ("all rows of both sides", self.expiry()),
+            Method::Regular | Method::LookUp => match (lasting_sides(join), self.expiry()) {
+                ([true, true], _) => ("all rows of both sides", StateBound::Size),
+                ([true, _], bound @ StateBound::Expiry(_)) => {
+                    ("all left rows without an expiry, and the right rows", bound)
+                }
+                ([_, true], bound @ StateBound::Expiry(_)) => {
+                    ("all right rows without an expiry, and the left rows", bound)
+                }
+                (_, bound) => ("all rows of both sides", bound),
+            },
         };
         let uses_time = !matches!(join.method, Method::Regular);
         (format!("{verb} by {by}"), StepState { content: content.to_owned(), bound, uses_time })
     }
+}
+
+/// Returns the end of a task that sends rows to an operator with state.
+fn rows(row: &[Id], key: &[Id], port: u8, splits: bool) -> Sink {
+    Sink { columns: row.to_vec(), output: Output::Rows { port, key: Some(key.to_vec()), splits }, can_fail: false }
 }
 
 /// Takes the assignment of windows from the end of `input`, so that a row is sent once and not for each of its windows.
@@ -291,5 +308,6 @@ fn join_operator(join: &Join, left: &[Id], right: &[Id]) -> Result<Stateful, Sql
         }
         Method::Regular | Method::LookUp => None,
     };
-    Ok(Stateful::Join(plan::Join { keys, widths: [left.len(), right.len()], kind, condition, interval }))
+    let lasting_side = lasting_sides(join).iter().position(|lasts| *lasts);
+    Ok(Stateful::Join(plan::Join { keys, widths: [left.len(), right.len()], kind, condition, interval, lasting_side }))
 }

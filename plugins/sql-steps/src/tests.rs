@@ -1,0 +1,132 @@
+//! Chains of steps without state: tombstones, the caller, function plugins, and updates of which a part fails.
+
+use crate::input::{ARGUMENTS_HEADER, Delta, RESULTS_HEADER};
+use crate::output::{Inherited, Writer};
+use crate::rows::{self, RowChange};
+use crate::{Outcome, StatelessStep, Written};
+use millrace::testing::{self, TestBatch, TestRecord};
+use sql_expr::Expr::Column;
+use sql_expr::json::{self, Field, Shape};
+use sql_expr::{Comparison, Expr, Operation, Type, Value};
+use sql_plan::{Encoding, Input, Operator, Output, RecordPart, ResultPart, Results, StepConfig};
+
+const TEXT: Shape = Shape::Plain(Type::Text);
+const KEY: usize = 0;
+const TENANT: usize = 1;
+const CALLER: usize = 2;
+const RETURNED: usize = 3;
+
+/// Returns the results of a record, with all their parts.
+fn run(input: Input, before: &[Operator], output: Output, record: &Written) -> Outcome<Vec<Written>> {
+    let (before, after) = (before.to_vec(), Vec::new());
+    let config = StepConfig { input, before, stateful: None, after, output, grace: 0, expiry: None, any_order: true };
+    let read = record.key.iter().flatten().fold(TestRecord::new(), TestRecord::key);
+    let read = record.value.iter().flatten().fold(read, TestRecord::value);
+    let read = record.headers.iter().flatten().fold(read, |read, (name, value)| {
+        read.header(name, value.as_deref().map(|value| str::from_utf8(value).unwrap()))
+    });
+    let mut results = Vec::new();
+    StatelessStep::new(config)?.process(&TestBatch::from([read]).record(0), &mut results)?;
+    let complete = |Written { key, value, headers, timestamp }| {
+        let old = record.clone();
+        Written { key: key.or(old.key), value: value.or(old.value), headers: headers.or(old.headers), timestamp }
+    };
+    Ok(results.into_iter().map(complete).collect())
+}
+
+fn record(key: &str, value: Option<&str>) -> Written {
+    Written { key: Some(Some(key.into())), value: Some(value.map(Vec::from)), headers: Some(vec![]), timestamp: None }
+}
+
+fn scan() -> Input {
+    testing::set_caller("ann", &[]);
+    let tenant = Field { name: "tenant".to_owned(), shape: TEXT };
+    Input::Record(vec![RecordPart::Key(Encoding::Text), RecordPart::Field(tenant), RecordPart::CallerName])
+}
+
+fn results(key: usize) -> Results {
+    let (key, value) = (ResultPart::Column(key, Encoding::Text), ResultPart::Unchanged);
+    Results { key, value, headers: None, timestamp: None, order: Vec::new(), is_attached: true }
+}
+
+fn equal(one: usize, other: usize) -> [Operator; 1] {
+    [Operator::Filter(Expr::Call(Operation::Compare(Comparison::Equal), vec![Column(one), Column(other)]))]
+}
+
+/// Runs the two steps around a function that returns its argument.
+fn with_function(argument: usize, after: &[Operator], key: usize, record: &Written) -> Outcome<Vec<Written>> {
+    let call = Output::Call { arguments: vec![(argument, TEXT)], guard: None, is_attached: true };
+    let Some(mut record) = run(scan(), &[], call, record)?.pop() else { return Ok(Vec::new()) };
+    for (name, calls) in record.headers.iter_mut().flatten().filter(|(name, _)| name == ARGUMENTS_HEADER) {
+        (*name, *calls) = (RESULTS_HEADER.to_owned(), calls.as_ref().map(|calls| calls[1..calls.len() - 1].to_vec()));
+    }
+    run(Input::Returned(TEXT), after, Output::Results(results(key)), &record)
+}
+
+#[test]
+fn conditions_on_the_key_or_the_caller_apply_to_tombstones_also_after_a_function() {
+    let records = [record("ann", None), record("bob", None), record("bob", Some(r#"{"tenant":"ann"}"#))];
+    for (one, other, expected) in [
+        (TENANT, KEY, [true, true, false]),
+        (TENANT, CALLER, [false, false, true]),
+        (KEY, CALLER, [true, false, false]),
+    ] {
+        for (record, passes) in records.iter().zip(expected) {
+            let expected = Ok(Vec::from_iter(passes.then(|| record.clone())));
+            assert_eq!(run(scan(), &equal(one, other), Output::Results(results(KEY)), record), expected);
+            assert_eq!(with_function(one, &equal(RETURNED, other), KEY, record), expected);
+        }
+    }
+}
+
+#[test]
+fn a_tombstone_gets_a_new_key_unless_that_needs_the_value() {
+    let tombstone = record("bob", None);
+    assert_eq!(with_function(CALLER, &[], RETURNED, &tombstone), Ok(vec![record("ann", None)]));
+    assert!(with_function(TENANT, &[], RETURNED, &tombstone).unwrap_err().contains("its new key"));
+    assert!(run(scan(), &[], Output::Results(results(TENANT)), &tombstone).unwrap_err().contains("its new key"));
+}
+
+#[test]
+fn a_tombstone_keeps_no_header_that_the_query_replaces() {
+    let signed = |by: &str| Written { headers: Some(vec![("by".into(), Some(by.into()))]), ..record("k", None) };
+    let constant = Expr::Constant(json::read(br#"{"by":"ann"}"#, &Shape::plain(&Type::Json)).unwrap());
+    for (headers, expected) in [(constant, signed("ann")), (Column(TENANT), record("k", None))] {
+        let output = Output::Results(Results { headers: Some(1), ..results(KEY) });
+        let project = [Operator::Project(vec![Column(KEY), headers])];
+        assert_eq!(run(scan(), &project, output, &signed("forged")), Ok(vec![expected]));
+    }
+}
+
+#[test]
+fn a_query_that_uses_the_caller_rejects_a_record_without_one() {
+    let input = scan();
+    testing::clear_caller();
+    let outcome = run(input, &equal(KEY, CALLER), Output::Results(results(KEY)), &record("ann", None));
+    assert!(outcome.unwrap_err().contains("uses the caller"));
+}
+
+/// Splits the update of a row, for a step that fails if the new time is null. Returns its results and its number of faults.
+fn update(time: Value, output: &Output) -> (Vec<Written>, usize) {
+    let change =
+        |text, time, is_insertion| RowChange { row: vec![Value::text("k"), Value::text(text), time], is_insertion };
+    let (changes, mut parts) = (vec![change("old", Value::Timestamp(0), false), change("new", time, true)], Vec::new());
+    let writer = Writer::new(Output::Rows { port: 0, key: None, splits: true });
+    writer.write(Delta { changes, ..Delta::default() }, Inherited::Nothing, &mut parts).unwrap();
+    let outcomes = parts.iter().map(|part| run(Input::Rows, &[Operator::SetTime(2)], output.clone(), part));
+    (outcomes.clone().flatten().flatten().collect(), outcomes.filter(Result::is_err).count())
+}
+
+#[test]
+fn a_split_update_deletes_its_row_only_if_the_new_one_fails() {
+    let value = ResultPart::Column(1, Encoding::Text);
+    let to_readers = Output::Results(Results { value, is_attached: false, ..results(KEY) });
+    let to_task = Output::Rows { port: 0, key: Some(vec![KEY]), splits: false };
+    for (time, value, faults) in [(Value::Timestamp(0), Some("new"), 0), (Value::Null, None, 1)] {
+        let expected = Written { timestamp: Some(0), ..record("k", value) };
+        assert_eq!(update(time.clone(), &to_readers), (vec![expected], faults));
+        let (sent, failed) = update(time, &to_task);
+        let changes = rows::read_changes(rows::open(sent[0].value.clone().unwrap().as_deref()).unwrap().1).unwrap();
+        assert_eq!((sent.len(), changes.len(), failed), (1, 2 - faults, faults));
+    }
+}
