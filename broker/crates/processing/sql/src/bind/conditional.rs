@@ -1,6 +1,7 @@
 //! Predicates, and the expressions that evaluate only some of their operands.
 
 use super::builder::check_repeats;
+use super::coercion::operand_type;
 use super::walk::BindError;
 use super::{Binder, Typed, function, operator};
 use sql_expr::{Comparison, Operation, Type};
@@ -56,10 +57,19 @@ impl Binder<'_> {
 
     fn between(&mut self, value: &Ast, low: &Ast, high: &Ast) -> Result<Typed, BindError> {
         let (value, low) = (self.bind(value)?, self.bind(low)?);
-        let is_above = self.builder().compare(Comparison::GreaterOrEqual, value.clone(), low)?;
-        self.guard.push(self.builder().is_not(false, is_above.clone())?.expr);
-        let high = self.bind(high)?;
-        let is_below = self.builder().compare(Comparison::LessOrEqual, value, high)?;
+        if low.ty != Type::Any {
+            let is_above = self.builder().compare(Comparison::GreaterOrEqual, value.clone(), low.clone())?;
+            self.guard.push(self.builder().is_not(false, is_above)?.expr);
+        }
+        let bounds = [low, self.bind(high)?];
+        // Two `ANY` would be compared as JSON, although the other bound shows that they are times or numbers.
+        let common = operand_type(&bounds).filter(|_| value.ty == Type::Any);
+        let [low, high] = bounds.map(|bound| match &common {
+            Some(ty) if bound.ty == Type::Any => self.builder().cast(bound, ty),
+            _ => Ok(bound),
+        });
+        let is_above = self.builder().compare(Comparison::GreaterOrEqual, value.clone(), low?)?;
+        let is_below = self.builder().compare(Comparison::LessOrEqual, value, high?)?;
         Ok(self.builder().test(Operation::And, vec![is_above, is_below])?)
     }
 

@@ -35,7 +35,12 @@ struct Score {
 }
 
 impl Builder<'_> {
-    pub fn call_overload(self, name: &str, arguments: Vec<Typed>) -> Result<Typed, String> {
+    pub fn call_overload(self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed, String> {
+        if let Some(ty) = type_of_undeclared(name, &arguments) {
+            for argument in arguments.iter_mut().filter(|argument| argument.ty == Type::Any) {
+                *argument = self.cast(argument.clone(), &ty)?;
+            }
+        }
         let candidates = functions::overloads(name).filter_map(|function| Candidate::new(function, &arguments));
         let best = candidates.min_by_key(|candidate| std::cmp::Reverse(candidate.score));
         let Candidate { function, parameters, result, .. } = best.ok_or_else(|| no_overload(name, &arguments))?;
@@ -93,6 +98,20 @@ impl Score {
             _ if argument.unconstrained() == *parameter => self.exact += 1,
             _ => self.preferred += usize::from(is_preferred),
         }
+    }
+}
+
+/// Returns the type for `ANY` arguments where the best overload would narrow a number, or take it for a time.
+fn type_of_undeclared(name: &str, arguments: &[Typed]) -> Option<Type> {
+    match name {
+        "mod" => Some(Type::NUMERIC),
+        "&" | "|" | "#" => Some(Type::BigInt),
+        "to_char" => {
+            let format = arguments.get(1)?.expr.as_constant()?.as_text()?.to_uppercase();
+            let has_time = ["YY", "MM", "MON", "DD", "HH"].iter().any(|pattern| format.contains(pattern));
+            (format.contains(['0', '9']) && !has_time).then_some(Type::NUMERIC)
+        }
+        _ => None,
     }
 }
 

@@ -102,8 +102,13 @@ fn an_undeclared_field_gets_the_type_that_its_context_needs() {
         at + INTERVAL (doc.i) HOUR => 2026-02-01 01:30:00+00 TIMESTAMPTZ
         date_trunc('day', at) => 2026-01-31 23:00:00+00 TIMESTAMPTZ
         at > DATE '2026-02-01' => t BOOLEAN
+        '2026-01-31T23:30:00.5Z'::ANY BETWEEN at AND at + INTERVAL '1' HOUR => t BOOLEAN
+        doc.a.b[2] BETWEEN 0 AND price => f BOOLEAN
         at::DATE => 2026-02-01 DATE
         to_char(doc.ms, 'DD HH24') => 02 01 TEXT
+        to_char(price, 'FM990.000') => 2.500 TEXT
+        mod(price, 2) => 0.50 NUMERIC
+        doc.i & 3 => 2 BIGINT
         at > 1 => fault: the text is not a valid NUMERIC
         doc + 1 => fault: an object cannot be read as NUMERIC"#,
     );
