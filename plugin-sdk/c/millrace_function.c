@@ -2,7 +2,6 @@
 
 #include "millrace.h"
 
-#include <errno.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -74,9 +73,10 @@ bool millrace_boolean(millrace_value value) {
 
 int64_t millrace_integer(millrace_value value) {
     char *end;
-    errno = 0;
     int64_t number = strtoll(value.json, &end, 10);
-    return expect(!errno && end == value.json + value.length, "an argument is not an integer of 64 bits") ? number : 0;
+    // An overflow gives a limit. Clang 14 cannot compile a use of errno with -mbulk-memory.
+    bool fits = (number != INT64_MAX && number != INT64_MIN) || is(value, "9223372036854775807") || is(value, "-9223372036854775808");
+    return expect(fits && end == value.json + value.length, "an argument is not an integer of 64 bits") ? number : 0;
 }
 
 double millrace_double(millrace_value value) {
