@@ -6,6 +6,7 @@
 //! - An instance keeps nothing between two records but memory to use again.
 
 mod input;
+mod nested;
 mod operators;
 mod output;
 mod results;

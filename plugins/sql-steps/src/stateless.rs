@@ -4,7 +4,7 @@ use crate::input::{RowSource, is_of_caller};
 use crate::operators::Operators;
 use crate::output::{Inherited, Writer, Written};
 use crate::tombstones::Tombstones;
-use crate::{Outcome, split};
+use crate::{Outcome, nested, split};
 use millrace::{Batch, Changes, NewRecord, Record};
 use sql_plan::{Input, Member, Operator, Output, ResultPart, Results, StepConfig};
 
@@ -33,6 +33,7 @@ impl StatelessStep {
             Output::Results(Results { key: ResultPart::Unchanged, value: ResultPart::Unchanged, headers: None, timestamp: None, order, .. })
                 if order.is_empty()
         );
+        nested::narrow(&mut config.input, &mut config.before, !changes_nothing);
         let keeps_rows = config.before.iter().all(|it| matches!(it, Operator::Filter(_) | Operator::Project(_)));
         let sets_time = config.before.iter().any(|it| matches!(it, Operator::SetTime(_)));
         let has_own_times = sets_time || !matches!(config.input, Input::Record(_));

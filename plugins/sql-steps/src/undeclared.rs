@@ -21,7 +21,8 @@ pub struct UndeclaredNames {
 impl UndeclaredNames {
     /// Watches the fields of the type `ANY` that are not optional, and the names after `EXCEPT`.
     pub fn new(fields: &[(usize, Field)], excepted: &[String]) -> Self {
-        let undeclared = fields.iter().filter(|(_, field)| field.shape == Shape::Plain(Type::Any));
+        let undeclared =
+            fields.iter().filter(|(_, field)| matches!(field.shape, Shape::Plain(Type::Any) | Shape::Member(..)));
         let names = undeclared
             .map(|(column, field)| (&field.name, Some(*column)))
             .chain(excepted.iter().map(|name| (name, None)));

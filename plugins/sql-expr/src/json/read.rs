@@ -113,7 +113,8 @@ pub(super) fn text_of(raw: Raw) -> Text {
 
 fn scan(scanner: &mut Scanner, shape: &Shape) -> Result<Value, Error> {
     match (scanner.kind()?, shape) {
-        (Kind::Null, _) => Ok(scanner.skip().map(|()| Value::Null)?),
+        (Kind::Object, Shape::Member(name, shape)) => scan_member(scanner, name, shape),
+        (Kind::Null, _) | (_, Shape::Member(..)) => Ok(scanner.skip().map(|()| Value::Null)?),
         (Kind::String, Shape::Plain(Type::Any)) => Ok(Value::Json(Json::String(text_of(scanner.value()?)))),
         (kind @ (Kind::True | Kind::False), Shape::Plain(Type::Any)) => {
             Ok(scanner.skip().map(|()| Value::Json(Json::Boolean(kind == Kind::True)))?)
@@ -134,6 +135,20 @@ fn scan(scanner: &mut Scanner, shape: &Shape) -> Result<Value, Error> {
         (Kind::Array, _) => Err(wrong_kind("an array", shape)),
         (Kind::True | Kind::False, _) => Err(wrong_kind("a boolean", shape)),
     }
+}
+
+#[inline(never)]
+fn scan_member(scanner: &mut Scanner, wanted: &str, shape: &Shape) -> Result<Value, Error> {
+    let mut value = Value::Null;
+    scanner.enter()?;
+    while let Some(name) = scanner.next_field()? {
+        if *name.plain == *wanted.as_bytes() {
+            value = scan(scanner, shape).map_err(|error| error.in_field(wanted))?;
+        } else {
+            scanner.skip()?;
+        }
+    }
+    Ok(value)
 }
 
 #[inline(never)]

@@ -37,6 +37,8 @@ pub enum Shape {
     Renamed(Vec<String>, Box<Shape>),
     /// The shape of a field that is not written if it is null.
     Optional(Box<Shape>),
+    /// The field with this name in an object, and null for any other JSON. It is only for reading.
+    Member(String, Box<Shape>),
 }
 
 /// The unit of a time that is a number. What is finer than the unit or than a microsecond is cut off.
@@ -114,7 +116,7 @@ impl Shape {
             Self::Array(element) => Type::array(element.sql_type()),
             Self::Row(fields) => Type::Row(fields.iter().map(|it| (it.name.clone(), it.shape.sql_type())).collect()),
             Self::Map(value) => Type::Map(Box::new(value.sql_type())),
-            Self::Renamed(_, shape) | Self::Optional(shape) => shape.sql_type(),
+            Self::Renamed(_, shape) | Self::Optional(shape) | Self::Member(_, shape) => shape.sql_type(),
         }
     }
 }
