@@ -29,8 +29,19 @@ pub(super) enum ReaderTrouble {
 #[derive(Debug)]
 pub(super) struct ReaderProgress {
     trend: LagTrend,
-    /// For each partition with waiting records: the number of finished offsets, and since when it has not risen.
-    standing: BTreeMap<i32, (i64, Instant)>,
+    /// For each partition with waiting records: its last account, and since when the reader has not advanced.
+    standing: BTreeMap<i32, (PartitionAccount, Instant)>,
+}
+
+/// Returns true if a standstill, which would now have this length, has continued between two accounts.
+fn stands_still(earlier: &PartitionAccount, later: &PartitionAccount, length: Duration) -> bool {
+    let passed = |account: &PartitionAccount| account.end.saturating_sub(account.lag);
+    // A queue passes scheduled jobs, markers and aborted records without any consumer.
+    let is_abandoned = later.backlog.holds.contains(&Hold::NoConsumers) && later.lag >= earlier.lag;
+    // A worker can come and go between two accounts.
+    let age_ms = later.backlog.oldest_ms.filter(|age| Some(*age) > earlier.backlog.oldest_ms);
+    let has_same_oldest = age_ms.is_some_and(|age| Duration::from_millis(age.unsigned_abs()) >= length);
+    passed(earlier) == passed(later) || (is_abandoned && has_same_oldest)
 }
 
 /// Returns true if records certainly wait, and the reader itself has to get them.
@@ -55,8 +66,8 @@ impl ReaderProgress {
         let (mut ends, mut lag, now, before) = (0_i64, 0_i64, Instant::now(), std::mem::take(&mut self.standing));
         for account in accounts {
             ends = ends.saturating_add(account.end);
-            let finished = account.end.saturating_sub(account.lag);
-            let unchanged = before.get(&account.partition).filter(|(earlier, _)| *earlier == finished);
+            let unchanged =
+                before.get(&account.partition).filter(|(earlier, since)| stands_still(earlier, account, now - *since));
             // Records that have waited at the same offset still do, also if the leader has not confirmed it this time.
             let still_waits = account.is_undecided && unchanged.is_some();
             if !(has_work(account) || still_waits) {
@@ -66,7 +77,8 @@ impl ReaderProgress {
             let is_explained =
                 account.backlog.holds.iter().any(|it| !matches!(it, Hold::NoConsumers | Hold::PendingOffsets { .. }));
             if !is_explained && !account.is_in_flight {
-                self.standing.insert(account.partition, unchanged.copied().unwrap_or((finished, now)));
+                let since = unchanged.map_or(now, |(_, since)| *since);
+                self.standing.insert(account.partition, (account.clone(), since));
             }
         }
         if let Some(lag) = self.trend.observe(ends.saturating_sub(lag), ends) {
@@ -103,6 +115,20 @@ mod tests {
         let growing = after_five_minutes(|minute| account(100 * minute, 1, vec![Hold::NoConsumers])).await;
         assert_eq!(growing, Some(ReaderTrouble::Growing(500)));
         assert_eq!(after_five_minutes(|_| account(3, 3, Vec::new())).await, Some(ReaderTrouble::Stalled(vec![2])));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scheduled_jobs_that_arrive_are_no_progress_of_a_queue_without_consumers() {
+        let queue = |minute: i64, lag: i64, oldest_ms: i64| {
+            let mut queue = PartitionAccount { end: 100 * minute, ..account(lag, 3, vec![Hold::NoConsumers]) };
+            queue.backlog.oldest_ms = Some(oldest_ms);
+            queue
+        };
+        let abandoned = after_five_minutes(|minute| queue(minute, 3, 60_000 * minute)).await;
+        assert_eq!(abandoned, Some(ReaderTrouble::Stalled(vec![2])));
+        assert_eq!(after_five_minutes(|minute| queue(minute, 9 - minute, 60_000 * minute)).await, None);
+        assert_eq!(after_five_minutes(|minute| queue(minute, 3, 1_000 * minute)).await, None);
+        assert_eq!(after_five_minutes(|minute| queue(minute, 3, 900_000)).await, None);
     }
 
     #[tokio::test(start_paused = true)]
