@@ -30,6 +30,7 @@ def parser() -> argparse.ArgumentParser:
     p.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     p.add_argument("--scale", type=float, default=1.0, help="multiplies the amounts of data")
     p.add_argument("--warm-passes", type=int, default=3, help="unmeasured runs of the loads (default: %(default)s)")
+    p.add_argument("--seed", type=int, default=1, help="of the events of nexmark and sql (default: %(default)s)")
     ours = p.add_mutually_exclusive_group()
     ours.add_argument(
         "--ours",
@@ -91,7 +92,7 @@ def contenders(o: argparse.Namespace, scratch: Path, nodes: int, with_kafka: boo
 
 
 def measure(o: argparse.Namespace, run: Run) -> None:
-    with_kafka = run.wanted(*workloads.ANY_BROKER, *workloads.ON_DISK, *workloads.PIPELINES) and not o.no_kafka
+    with_kafka = run.wanted(*workloads.BESIDE_KAFKA) and not o.no_kafka
     singles = contenders(o, run.scratch, 1, with_kafka)
     clusters = contenders(o, run.scratch, 3, o.kafka_cluster) if run.wanted(*workloads.ON_CLUSTERS) else []
     try:
@@ -120,7 +121,7 @@ def main() -> None:
     if o.scratch:
         o.scratch.mkdir(parents=True, exist_ok=True)
     scratch = Path(tempfile.mkdtemp(prefix="compare-", dir=o.scratch)).resolve()
-    run = Run(o.workloads, o.rounds, o.scale, o.warm_passes, scratch)
+    run = Run(o.workloads, o.rounds, o.scale, o.warm_passes, scratch, o.seed)
     try:
         measure(o, run)
         status = int(any(result.failed for result in run.results))

@@ -1,6 +1,8 @@
-"""The goals for small batches, replication, loads that reach the disk, pipelines, idle nodes, the start and the stop."""
+"""The goals for small batches, replication, loads that reach the disk, pipelines, SQL, idle nodes, start and stop."""
 
 from typing import NamedTuple
+
+from .workloads.nexmark import QUERIES
 
 
 class Goal(NamedTuple):
@@ -51,6 +53,13 @@ GOALS = [
     Goal("sustained-cluster", "leader_changes", "kafka", 0, is_absolute=True, in_every_round=True),
     Goal("sustained-cluster", "shrinks", "kafka", 0, is_absolute=True, in_every_round=True),
     *(Goal(name, "cpu_mrec", "kafka", 0.2) for name in ("chain", "interval-join", "foreign-key-join")),
+    Goal("nexmark", "equal", "", 18, is_absolute=True, is_minimum=True, in_every_round=True),
+    Goal("nexmark", "cpu_s", "kafka", 0.2),
+    Goal("nexmark", "peak_mb", "kafka", 0.1),
+    *(Goal(query, "wall_s", "kafka", 1) for query in QUERIES),
+    Goal("where-produce", "cpu_mrec", "filter-produce", 1.2),
+    Goal("where-follow", "cpu_mrec", "filter-follow", 1.2),
+    Goal("group-by-window", "cpu_mrec", "count-by-window", 1.2),
     Goal("idle", "idle_cores", "", 0.02, is_absolute=True),
     Goal("idle-connectors", "idle_cores", "", 0.02, is_absolute=True),
     Goal("large-stop", "wall_s", "", 10, is_absolute=True),

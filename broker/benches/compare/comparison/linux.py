@@ -45,6 +45,13 @@ def memory_bytes(pids: list[int], field: str) -> int:
     return total
 
 
+def reset_peak_memory(pids: list[int]) -> None:
+    """Sets VmHWM to VmRSS."""
+    for pid in pids:
+        with suppress(FileNotFoundError):  # The process has ended meanwhile.
+            Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+
 def read_bytes(pids: list[int]) -> int:
     """Returns the bytes that were read from a disk, and not from the page cache."""
     total = 0

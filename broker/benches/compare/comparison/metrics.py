@@ -38,6 +38,7 @@ METRICS = {
     "write_ms": Metric("longest write", "ms", False, 2),
     "stopped_ms": Metric("machine stopped", "ms", False, 2),
     "leader_changes": Metric("leader changes", "", False, 2),
+    "equal": Metric("same as Flink", "queries", True, 1),
     "shrinks": Metric("in-sync shrinks", "", False, 2),
 }
 

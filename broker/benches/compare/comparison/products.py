@@ -84,11 +84,15 @@ class Millrace(Broker):
 
     def apply(self, topic_file: str) -> None:
         """Applies a topic file, and waits until its plugins are compiled."""
+        self.submit(topic_file)
+        self.settle()
+
+    def submit(self, topic_file: str) -> None:
+        """Applies a topic file."""
         command = [str(self.binary), "apply", str(self.write_topic_file(topic_file)), "--broker", self.address(1000)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
         if done.returncode != 0:
             raise Failure(f"millrace apply: {done.stderr.strip()[-300:]}")
-        self.settle()
 
     def deploy(self, name: str, plugin: str, settings: Mapping[str, object]) -> None:
         """Creates a connector through Kafka Connect's REST API."""

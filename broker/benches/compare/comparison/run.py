@@ -22,6 +22,7 @@ class Run:
     scale: float
     warm_passes: int
     scratch: Path
+    seed: int
     results: list[Result] = field(default_factory=list)
     round: int = 0
 

@@ -8,18 +8,34 @@ from ..broker import Broker
 from ..products import Millrace
 from ..programs import note
 from ..run import Run
-from . import capacity, connectors, growth, latency, pipelines, plugins, replication, starts, streams, sustained, synced
+from . import (
+    capacity,
+    connectors,
+    growth,
+    latency,
+    nexmark,
+    pipelines,
+    plugins,
+    replication,
+    sql,
+    starts,
+    streams,
+    sustained,
+    synced,
+)
 
 ON_WARM_BROKERS = ["produce", "consume", "fanout", "latency", "latency-load", "partitions", "connections"]
 ANY_BROKER = ["startup", "restart", *ON_WARM_BROKERS]
 MILLRACE_ONLY = ["headers", "view", "replication", "large-start", "first-start", "growth"]
-MILLRACE_ONLY += ["idle", "idle-connectors", "large-stop"]
+MILLRACE_ONLY += ["idle", "idle-connectors", "large-stop", "sql"]
 ON_DISK = [*sustained.VARIANTS, "synced"]
 PIPELINES = list(pipelines.PIPELINES)
+NEXMARK = ["nexmark", *nexmark.QUERIES]
+BESIDE_KAFKA = [*ANY_BROKER, *ON_DISK, *PIPELINES, *NEXMARK]
 ON_CLUSTERS = ["replication", "sustained-cluster"]
-FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, *MILLRACE_ONLY]
+FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, *MILLRACE_ONLY, *NEXMARK]
 GOALS = ["headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
-GOALS += [*ON_DISK, "sustained-cluster", *PIPELINES, "idle", "idle-connectors", "large-stop"]
+GOALS += [*ON_DISK, "sustained-cluster", *PIPELINES, "nexmark", "sql", "idle", "idle-connectors", "large-stop"]
 
 
 def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
@@ -39,6 +55,10 @@ def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
             run.each(millraces, "idle-connectors", partial(connectors.idle, run))
     if run.wanted(*PIPELINES):
         pipelines.measure(run, singles)
+    if run.wanted(*NEXMARK):
+        nexmark.measure(run, singles)
+    if run.wanted("sql"):
+        run.each(millraces, "sql", partial(sql.measure, run))
     if run.wanted("replication"):
         replication.measure(run, clusters)
     if run.wanted("growth"):
