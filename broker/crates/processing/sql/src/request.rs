@@ -89,6 +89,8 @@ pub struct Source {
     pub key: Option<Column>,
     /// Whether it is compacted, and so has one row for each key.
     pub is_table: bool,
+    /// Whether compaction may remove a row as soon as it is replaced.
+    pub loses_versions: bool,
 }
 
 /// A column of a topic or of a result.

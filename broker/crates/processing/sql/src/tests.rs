@@ -17,13 +17,16 @@ fn catalog() -> Catalog {
         ("payments", false, "id INT, at TIMESTAMPTZ"),
         ("customers", true, "name TEXT, city TEXT"),
         ("cities", true, "country TEXT"),
+        ("rates", true, "id INT"),
         ("people", false, "email TEXT, born DATE, home ROW<street TEXT, city TEXT>"),
         ("visits", false, "id INT, stay ROW<began TIMESTAMPTZ, noted TIMESTAMPTZ>"),
         ("bid", false, "auction BIGINT, bidder BIGINT, price BIGINT, dateTime TIMESTAMP"),
         ("auction", false, "id BIGINT, category BIGINT, dateTime TIMESTAMP, expires TIMESTAMP"),
     ] {
         let columns = (!columns.is_empty()).then(|| parse_columns(columns).unwrap());
-        catalog.sources.insert(name.to_owned(), Source { columns, key: None, is_table });
+        catalog
+            .sources
+            .insert(name.to_owned(), Source { columns, key: None, is_table, loses_versions: name == "rates" });
     }
     let people = catalog.sources.get_mut("people").unwrap().columns.as_mut().unwrap();
     people[0].tags.insert(vec![], ["pii".to_owned()].into());

@@ -10,6 +10,9 @@ use sqlparser::ast::{
 
 /// The scalar functions that are not in the registry.
 const BUILT_IN: [&str; 7] = ["coalesce", "greatest", "if", "ifnull", "least", "nullif", "row"];
+/// Aggregates whose results grow with their groups.
+const UNSUPPORTED_AGGREGATES: [&str; 7] =
+    ["array_agg", "collect_list", "collect_set", "json_agg", "jsonb_agg", "listagg", "string_agg"];
 /// Functions of Flink and ksqlDB, and what replaces them. Their arguments or results differ, so they cannot be aliases.
 const OF_OTHER_DIALECTS: [(&[&str], &str); 10] = [
     (&["date_format", "format_timestamp", "timestamptostring"], "to_char(time, 'YYYY-MM-DD HH24:MI')"),
@@ -87,6 +90,9 @@ impl Binder<'_> {
             let mut names = Vec::from_iter(of_scope.iter().map(String::as_str));
             names.extend(functions::all().map(|function| function.name));
             names.extend(functions::ALIASES.iter().map(|(alias, _)| *alias).chain(BUILT_IN).chain(aggregate::NAMES));
+            if UNSUPPORTED_AGGREGATES.contains(&name.as_str()) {
+                return Err(format!("the aggregate `{name}` is not supported; keep one row for each value").into());
+            }
             let advice = match OF_OTHER_DIALECTS.iter().find(|(foreign, _)| foreign.contains(&name.as_str())) {
                 Some((_, ours)) => format!("; the functions are PostgreSQL's, so write {ours}"),
                 None => suggestion(&name, names),

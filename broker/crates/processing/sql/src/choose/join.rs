@@ -3,7 +3,7 @@
 use crate::columns::Id;
 use crate::exprs::{untyped, used};
 use crate::tree::{Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits};
-use crate::{Planner, SqlError};
+use crate::{Place, Planner, SqlError};
 use sql_expr::{Comparison, Expr, Operation};
 use sql_plan::JoinKind;
 use std::rc::Rc;
@@ -78,6 +78,7 @@ impl Planner<'_> {
     /// Returns the filters that must follow the join, whose own condition must not be able to fail.
     fn choose_temporal(&mut self, join: &mut Join, time: Id, version: Option<Id>) -> Result<Vec<Op>, SqlError> {
         let mut clock = self.require_clock(&mut join.left, time, AS_OF, join.span)?;
+        self.require_versions(join)?;
         if let Some((rows, time)) = self.versions(&mut join.right, version) {
             let time = self.time_column(rows, self.columns.typed(time), join.span)?;
             let timing = self.trace(rows, &Expr::Column(time));
@@ -97,6 +98,24 @@ impl Planner<'_> {
         }
         join.conditions = conditions;
         Ok(Vec::new())
+    }
+
+    /// Refuses a table whose versions can be gone before the query has read them. An ad hoc query takes what is there.
+    fn require_versions(&mut self, join: &Join) -> Result<(), SqlError> {
+        let Core::Scan(scan) = &join.right.core else { return Ok(()) };
+        if !self.request.catalog.sources.get(&scan.topic).is_some_and(|source| source.loses_versions) {
+            return Ok(());
+        }
+        let message = format!(
+            "{AS_OF} needs the earlier rows of {}, which compaction removes; give that topic a min.compaction.lag.ms \
+             that covers the oldest rows of the left side, or write AS OF PROCTIME()",
+            scan.topic
+        );
+        if *self.request.place == Place::Topic {
+            return Err(SqlError::at(join.span, message));
+        }
+        self.warn(join.span, message);
+        Ok(())
     }
 
     /// Returns the rows that are the versions of a right side, and their time, unless that is the timestamp of their
