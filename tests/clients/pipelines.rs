@@ -25,6 +25,12 @@ fn generated_pipelines_equal_duckdb_also_on_three_nodes_and_with_kills() {
     compare(1, &[]);
 }
 
+#[needs(python)]
+#[test]
+fn generated_queries_equal_duckdb_also_on_three_nodes_and_with_kills() {
+    compare(if std::env::var_os("MILLRACE_CASES").is_some() { 1 } else { 2 }, &["--sql"]);
+}
+
 #[test]
 #[ignore = "a campaign: .ci/campaign pipelines"]
 fn generated_steps_with_repartition_between_them_equal_duckdb() {

@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
+import query_cases
 from batch import Batch
 from cases import generate
 from cluster import Cluster
@@ -53,6 +54,7 @@ def parse() -> argparse.Namespace:
     add("--at-once", type=int, default=25, help="the cases that share a cluster (default: %(default)s)")
     add("--patience", type=float, default=60, help="the seconds without progress after which a case fails")
     add("--repartition", action="store_true", help="put `repartition = N` between the steps, and leave out joins")
+    add("--sql", action="store_true", help="generate queries instead of chains of plugins")
     add("--keep-going", action="store_true", help="go on after a cluster on which a case has failed")
     options = parser.parse_args()
     if options.cases < 1 or not 1 <= options.at_once <= 50:
@@ -67,15 +69,20 @@ def main() -> int:
     totals, kinds = collections.Counter[str](), collections.Counter[str]()
     with tempfile.TemporaryDirectory(prefix="millrace-pipelines-") as home:
         for setting, seeds in batches(range(options.seed, options.seed + options.cases), options.at_once):
-            cases = [generate(seed, repartitions=options.repartition) for seed in seeds]
+            cases = [
+                query_cases.generate(seed) if options.sql else generate(seed, repartitions=options.repartition)
+                for seed in seeds
+            ]
             print(f"{time.monotonic() - began:.0f} s: {setting}, seeds {' '.join(map(str, seeds))}", flush=True)
             with contextlib.closing(Cluster(options.binary, pathlib.Path(home), setting.nodes)) as cluster:
                 cluster.start()
                 with contextlib.closing(Batch(cluster, cases, options.patience)) as batch:
                     batch.run(kills=setting.kills)
                     # The shortest chains are the easiest to understand.
-                    for case in sorted((it for it in cases if it.seed in batch.failures), key=lambda it: len(it.steps)):
-                        chain = ", ".join(step.kind for step in case.steps)
+                    for case in sorted(
+                        (it for it in cases if it.seed in batch.failures), key=lambda it: len(it.kinds())
+                    ):
+                        chain = ", ".join(case.kinds())
                         print(
                             f"=== FAILED seed {case.seed}, {'live' if case.is_live else 'backlog'}, {setting}: {chain}"
                         )
@@ -83,7 +90,7 @@ def main() -> int:
                         if len(failed) <= DESCRIBED:
                             print(batch.describe(case), flush=True)
             totals.update(cases=len(cases), results=sum(case.expected.total() for case in cases), kills=batch.kills)
-            kinds.update(step.kind for step in itertools.chain.from_iterable(case.steps for case in cases))
+            kinds.update(itertools.chain.from_iterable(case.kinds() for case in cases))
             if failed and not options.keep_going:
                 break
     print(", ".join(f"{count} {name}" for name, count in totals.items()))

@@ -84,6 +84,11 @@ class Batch:
                 return
             for case in cases:
                 self.attach([case])
+            return
+        for case in cases:
+            config = self.cluster.request("GET", f"/v1/topics/{case.output.name}")["info"]["config"]
+            if reason := case.note_output(is_compacted=config.get("cleanup.policy") == "compact"):
+                self.failures[case.seed] = reason
 
     def send(self, cases: list[Case], number: int) -> None:
         """Sends one round of time to all inputs. The markers come after the last one."""
@@ -142,6 +147,9 @@ class Batch:
             return False
         results, markers = case.results(self.outputs[case.output.name])
         if case.expected_markers - markers:
+            return False
+        # Without results of markers, only the lags show that no further result is on its way.
+        if not case.expected_markers and any(lag != 0 for group, lag in self.lags.items() if is_about(case, group)):
             return False
         return results == case.expected or (not case.is_table() and bool(results - case.expected))
 

@@ -63,6 +63,13 @@ class Case:
             files[f"{self.inputs[0].name}.toml"] += self.plugins
         return files
 
+    def kinds(self) -> list[str]:
+        return [step.kind for step in self.steps]
+
+    def note_output(self, *, is_compacted: bool) -> str | None:
+        """Takes what `apply` has made of the output, and returns what is wrong with that."""
+        return "its output has become compacted" if is_compacted else None
+
     def is_table(self) -> bool:
         return self.steps[-1].shape.is_table
 

@@ -1,0 +1,222 @@
+"""Generates queries, each in Millrace's SQL and in DuckDB's.
+
+Every relation has the columns `k TEXT, g BIGINT, v BIGINT, d NUMERIC, t TIMESTAMPTZ`, so any can follow any other. Each
+order ends with all columns, so the rows of a tie are equal.
+"""
+
+import dataclasses
+import random
+from collections.abc import Callable
+
+ALL = "k, g, v, d, t"
+CONDITIONS = ["v > 0", "v % 3 <> 1", "g IS NOT NULL", "k <> 'a' OR d < 0", "NOT (g IN (1, 2))", "d IS DISTINCT FROM 0"]
+PROJECTIONS = [
+    "k, v % 4 AS g, v, d, t",
+    "CAST(g AS TEXT) AS k, g, v, -d AS d, t",
+    "coalesce(k, 'none') AS k, g % 2 AS g, v % 1000 + g AS v, d, t",
+    "CASE WHEN v < 0 THEN 'a' ELSE k END AS k, g, nullif(v, 1) AS v, abs(d) AS d, t",
+]
+COUNTS = ["count(*)", "count(v)", "count(DISTINCT v)", "count(*) FILTER (WHERE v > 0)", "count(DISTINCT k)"]
+INTEGERS = [*COUNTS, "min(v)", "max(v)", "sum(v) % 100000", "sum(DISTINCT g)", "floor(avg(g))"]
+DECIMALS = ["sum(d)", "min(d)", "max(d)", "max(d) FILTER (WHERE g > 0)"]
+
+
+@dataclasses.dataclass
+class Relation:
+    """A name that WITH defines."""
+
+    name: str
+    # Whether it has no updates, and whether `t` also advances with the stream time.
+    appends: bool
+    has_time: bool
+
+    def __str__(self) -> str:
+        return self.name
+
+
+class Query:
+    """`unit` is the milliseconds of the shortest window. `source` adds a stream or a table."""
+
+    def __init__(self, rng: random.Random, unit: int, zone: str, source: Callable[["Query", str], Relation]) -> None:
+        self.rng, self.unit, self.zone, self.source = rng, unit, zone, source
+        self.ours: list[str] = []
+        self.duckdb: list[str] = []
+        self.kinds: list[str] = []
+        self.relations: list[Relation] = []
+
+    def define(self, kind: str, ours: str, duckdb: str = "", *, appends: bool, has_time: bool = False) -> Relation:
+        relation = Relation(f"r{len(self.relations)}", appends, has_time)
+        self.ours.append(f"{relation} AS ({ours})")
+        self.duckdb.append(duckdb or ours)
+        self.kinds.append(kind)
+        self.relations.append(relation)
+        return relation
+
+    def interval(self, units: int) -> str:
+        return f"INTERVAL '{units * self.unit // 1000}' SECOND"
+
+    def keys(self) -> list[str]:
+        return self.rng.choice([["k"], ["k"], ["g"], ["k", "g"], []])
+
+    def over(self, keys: list[str], first: str) -> str:
+        rest = [it for it in "vdgkt" if it not in keys and it != first[0]]
+        order = [f"{it} {self.rng.choice(['ASC', 'DESC'])} NULLS {self.rng.choice(['FIRST', 'LAST'])}" for it in rest]
+        return (f"PARTITION BY {', '.join(keys)} " if keys else "") + f"ORDER BY {', '.join([first, *order])}"
+
+    def aggregates(self, keys: list[str]) -> str:
+        k = "k" if "k" in keys else self.rng.choice(["min(k)", "max(k)"])
+        g = "g" if "g" in keys else self.rng.choice(COUNTS)
+        return f"{k} AS k, {g} AS g, CAST({self.rng.choice(INTEGERS)} AS BIGINT) AS v, {self.rng.choice(DECIMALS)} AS d"
+
+    def having(self) -> str:
+        return self.rng.choice(["", "", " HAVING count(*) > 1", " HAVING count(*) % 3 <> 0"])
+
+    def other(self, *, has_time: bool) -> Relation:
+        """Returns the second input of a join or a union."""
+        if self.rng.random() < 0.3:
+            return self.rng.choice([it for it in self.relations if it.has_time or not has_time])
+        other = self.source(self, "stream" if has_time else self.rng.choice(["stream", "table"]))
+        return self.rng.choice([self.filter, self.project, self.window if has_time else self.group])(other)
+
+    def filter(self, it: Relation) -> Relation:
+        text = f"SELECT * FROM {it} WHERE {self.rng.choice(CONDITIONS)}"
+        return self.define("filter", text, appends=it.appends, has_time=it.has_time)
+
+    def project(self, it: Relation) -> Relation:
+        text = f"SELECT {self.rng.choice(PROJECTIONS)} FROM {it}"
+        return self.define("projection", text, appends=it.appends, has_time=it.has_time)
+
+    def unnest(self, it: Relation) -> Relation:
+        text = f"SELECT k, e AS g, v, d, t FROM {it} CROSS JOIN UNNEST(ARRAY[g, v % 3]) AS u (e)"
+        return self.define("unnest", text, appends=it.appends, has_time=it.has_time)
+
+    def union(self, it: Relation) -> Relation:
+        other = self.other(has_time=it.has_time)
+        text = f"SELECT {ALL} FROM {it} UNION ALL SELECT {ALL} FROM {other}"
+        return self.define("union", text, appends=it.appends and other.appends, has_time=it.has_time)
+
+    def group(self, it: Relation) -> Relation:
+        keys = self.keys()
+        grouped = f" GROUP BY {', '.join(keys)}" if keys else ""
+        text = f"SELECT {self.aggregates(keys)}, max(t) AS t FROM {it}{grouped}{self.having()}"
+        return self.define("group", text, appends=False)
+
+    def distinct(self, it: Relation) -> Relation:
+        text = f"SELECT DISTINCT k, g, v % 2 AS v, d * 0 AS d, date_trunc('hour', t) AS t FROM {it}"
+        return self.define("distinct", text, appends=False)
+
+    def ranked(self, columns: str, source: str, over: str, limit: int) -> str:
+        numbered = f"SELECT *, ROW_NUMBER() OVER ({over}) AS n FROM {source}"
+        return f"SELECT {columns} FROM ({numbered}) AS x WHERE n {'=' if limit == 1 else '<='} {limit}"
+
+    def top(self, it: Relation) -> Relation:
+        over = self.over(self.keys(), self.rng.choice(["v DESC NULLS LAST", "d", "t DESC NULLS FIRST"]))
+        text = self.ranked(self.rng.choice([ALL, "k, n AS g, v, d, t"]), it.name, over, self.rng.choice([1, 2, 5]))
+        return self.define("top", text, appends=False)
+
+    def first(self, it: Relation) -> Relation:
+        text = self.ranked(ALL, it.name, self.over(self.keys(), "t"), 1)
+        return self.define("first", text, appends=True, has_time=True)
+
+    def lag(self, it: Relation) -> Relation:
+        over, frame = self.over(self.keys(), "t"), self.rng.choice(["2", "UNBOUNDED"])
+        call = self.rng.choice(["lag(v)", "lag(v, 2)", "lag(v, 1, g)", "row_number()", "max(v)", "count(v)"])
+        over += f" ROWS BETWEEN {frame} PRECEDING AND CURRENT ROW" if call.startswith(("max", "count")) else ""
+        return self.define(
+            "over", f"SELECT k, g, {call} OVER ({over}) AS v, d, t FROM {it}", appends=True, has_time=True
+        )
+
+    def windows(self, kind: str, it: Relation, keys: list[str], step: int, steps: int = 3) -> tuple[str, str]:
+        """Returns the rows with their windows, for each of the two systems."""
+        one, all_, ms = self.interval(step), self.interval(step * steps), step * self.unit
+        by = f"PARTITION BY {', '.join(keys)}" if keys else ""
+        start, first = (f"epoch_ms(epoch_ms(t) // {size} * {size})" for size in (ms, ms * steps))
+        source, rest = it.name, ""
+        if kind == "tumble":
+            ours, bounds = f"TUMBLE({it}, t, {one})", (start, f"{start} + {one}")
+        elif kind == "day":
+            ours = f"TUMBLE({it}, t, INTERVAL '1' DAY, '{self.zone}')"
+            day = f"date_trunc('day', t AT TIME ZONE 'UTC' AT TIME ZONE '{self.zone}')"
+            to_utc = f"AT TIME ZONE '{self.zone}' AT TIME ZONE 'UTC'"
+            bounds = (f"{day} {to_utc}", f"({day} + INTERVAL 1 DAY) {to_utc}")
+        elif kind == "session":
+            ours = f"TABLE(SESSION(TABLE {it} {by}, DESCRIPTOR(t), {one}))"
+            begins = f"SELECT *, coalesce(t - lag(t) OVER ({by} ORDER BY t) > {one}, true) AS begins FROM {it}"
+            source = f"(SELECT *, sum(begins::INT) OVER ({by} ORDER BY t) AS session FROM ({begins}))"
+            session = f"OVER (PARTITION BY {', '.join([*keys, 'session'])})"
+            bounds = (f"min(t) {session}", f"max(t) {session} + {one}")
+        else:
+            ours = f"TABLE({kind.upper()}(TABLE {it}, DESCRIPTOR(t), {one}, {all_}))"
+            hop = (f"{start} - i * {one}", f"{start} - i * {one} + {all_}")
+            bounds = hop if kind == "hop" else (first, f"{first} + (i + 1) * {one}")
+            rest = f", range({steps}) AS _(i) WHERE t < window_end"
+        columns = f"{bounds[0]} AS window_start, {bounds[1]} AS window_end, window_end - INTERVAL 1 MILLISECOND"
+        return ours, f"(SELECT {ALL}, {columns} AS window_time FROM {source}{rest})"
+
+    def window(self, it: Relation) -> Relation:
+        kind, keys = self.rng.choice(["tumble", "tumble", "hop", "cumulate", "session", "day"]), self.keys()
+        sources = self.windows(kind, it, keys, self.rng.choice([1, 2, 5, 10]), self.rng.randint(2, 4))
+        groups = [*keys, "window_start", "window_end"]
+        if self.rng.random() < 0.25:
+            over = self.over(groups, "v DESC NULLS LAST")
+            kind, text = (
+                f"top in {kind}",
+                self.ranked("k, n AS g, v, d, window_time AS t", "{}", over, self.rng.choice([1, 3])),
+            )
+        else:
+            text = (
+                f"SELECT {self.aggregates(keys)}, window_time AS t FROM {{}} GROUP BY {', '.join(groups)}, window_time"
+            )
+            text += self.having()
+        return self.define(kind, *map(text.format, sources), appends=True, has_time=True)
+
+    def joined(self, kind: str, condition: str) -> str:
+        """Returns a join with places for its two sides."""
+        key = self.rng.choice(["a.k = b.k", "a.g = b.g", "a.k = b.k AND b.g = a.g"])
+        on = key + condition + self.rng.choice(["", "", " AND a.v <= b.v", " AND b.v > 0", " AND a.d <> 0"])
+        if "EXISTS" in kind:
+            return f"SELECT {ALL} FROM {{}} AS a WHERE {kind} (SELECT 1 FROM {{}} AS b WHERE {on})"
+        time = {"RIGHT": "b.t", "FULL": "coalesce(a.t, b.t)"}.get(kind, "a.t")
+        where = self.rng.choice(["", "", "", " WHERE b.d IS NULL OR a.v > 0", " WHERE a.g <> 1"])
+        return f"SELECT a.k, b.g, a.v, b.d, {time} AS t FROM {{}} AS a {kind} JOIN {{}} AS b ON {on}{where}"
+
+    def join_kind(self) -> str:
+        return self.rng.choice(["INNER", "INNER", "LEFT", "LEFT", "RIGHT", "FULL", "EXISTS", "NOT EXISTS"])
+
+    def join(self, it: Relation) -> Relation:
+        text = self.joined(self.join_kind(), "").format(it, self.other(has_time=False))
+        return self.define("regular join", text, appends=False)
+
+    def interval_join(self, it: Relation) -> Relation:
+        kind, (low, high) = self.join_kind(), (self.interval(self.rng.choice([0, 1, 5])) for _ in range(2))
+        bounds = [f"b.t BETWEEN a.t - {low} AND a.t + {high}", f"b.t > a.t + {low} AND b.t - {self.interval(9)} < a.t"]
+        text = self.joined(kind, f" AND {self.rng.choice(bounds)}").format(it, self.other(has_time=True))
+        return self.define("interval join", text, appends=True, has_time=kind != "FULL")
+
+    def window_join(self, it: Relation) -> Relation:
+        kind, step = self.rng.choice(["tumble", "hop"]), self.rng.choice([2, 5])
+        left, right = (self.windows(kind, side, [], step) for side in (it, self.other(has_time=True)))
+        text = self.joined(self.join_kind(), " AND a.window_start = b.window_start AND a.window_end = b.window_end")
+        return self.define("window join", *map(text.format, left, right), appends=True)
+
+    def look_up(self, it: Relation) -> Relation:
+        table, text = self.source(self, "table"), self.joined(self.rng.choice(["INNER", "LEFT"]), "")
+        ours = text.format(it, f"{table} FOR SYSTEM_TIME AS OF PROCTIME()")
+        return self.define("look-up", ours, text.format(it, table), appends=True, has_time=it.has_time)
+
+    def temporal_join(self, it: Relation) -> Relation:
+        table, kind = self.source(self, "versions"), self.rng.choice(["INNER", "LEFT"])
+        text = f"SELECT a.k, b.g, a.v, b.d, a.t FROM {it} AS a {kind} JOIN {{}} AS b ON a.k = b.k"
+        duckdb = text.format(f"{table}_versions") + " AND b.t <= a.t AND a.t < b.replaced"
+        ours = text.format(f"{table} FOR SYSTEM_TIME AS OF a.t")
+        return self.define("temporal join", ours, duckdb, appends=True, has_time=True)
+
+    def draw(self) -> str:
+        """Defines up to four relations on top of each other, and returns the final SELECT."""
+        relation = self.source(self, self.rng.choice(["stream"] * 4 + ["table"]))
+        for _ in range(self.rng.randint(1, 4)):
+            kinds = [self.filter, self.project, self.unnest, self.union, self.distinct]
+            kinds += [self.group, self.top, self.join] * 2 + [self.look_up] * relation.appends
+            timed = [self.window] * 6 + [self.interval_join] * 3 + [self.lag, self.temporal_join] * 2
+            relation = self.rng.choice(kinds + [*timed, self.first, self.window_join] * relation.has_time)(relation)
+        return f"SELECT {self.rng.choice(['*', '*', 'v, d', 'k, t', 'g'])} FROM {relation}"
