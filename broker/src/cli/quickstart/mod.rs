@@ -24,6 +24,10 @@ use std::path::Path;
 const TOPIC_FILE: (&str, &str) =
     ("examples/quickstart/flights.toml", include_str!("../../../../examples/quickstart/flights.toml"));
 
+/// The query that it suggests.
+const QUERY: &str =
+    "SELECT carrier, round(avg(dep_delay), 1) AS delay FROM flights GROUP BY carrier ORDER BY delay DESC LIMIT 3";
+
 /// Returns the quickstart's topic file.
 pub fn bundle() -> Bundle {
     let (file, text) = TOPIC_FILE;
@@ -65,6 +69,8 @@ pub fn invite(
         let millrace = std::env::args().next().unwrap_or_else(|| "millrace".to_owned());
         output.line(format!("  {millrace} topics --broker {http}"));
         output.line(format!("  curl http://{http}/metrics"));
+        output.heading("Ask which airlines have the longest delays");
+        output.line(format!("  {millrace} sql --broker {http} '{QUERY}'"));
         if let Some(file) = bucket {
             output.heading("Look at its backup");
             output.line(format!("  {millrace} bucket status --broker {http}"));

@@ -49,6 +49,7 @@ const BUILT_IN = {
 	sample: ["Keeps a fraction of the records.", "fraction = 0.1", "random = true"],
 	"set-key": ["Makes the key from a field.", 'field = "FIELD"'],
 	split: ["Makes a record of each element of an array.", 'field = "FIELD"'],
+	sql: ["Runs a query on each record.", 'SELECT * WHERE "FIELD" IS NOT NULL'],
 	timestamp: ["Converts times.", 'field = "FIELD", from = "unix-ms", to = "rfc3339"'],
 	"unwrap-debezium": ["Replaces a change event by its row.", 'deletes = "rewrite"'],
 	"validate-json": ["Rejects records that do not match a JSON Schema.", 'schema = { required = ["FIELD"] }'],
@@ -92,7 +93,9 @@ function snippetOf(name, stage, output, sample) {
 	/** @type {Record<string, string>} */
 	const words = { OUTPUT: quoted, ...sample };
 	const outputs = stage === "follow" ? [`outputs = [${quoted}]`] : [];
-	const table = config ? `{ ${config.replace(/OUTPUT|FIELD|VALUE/g, (it) => words[it] ?? it)} }` : "{}";
+	const text = config?.replace(/OUTPUT|FIELD|VALUE/g, (it) => words[it] ?? it);
+	if (name === "sql") return ["[[plugin]]", `stage = "${stage}"`, ...outputs, `query = '${text}'\n`].join("\n");
+	const table = text ? `{ ${text} }` : "{}";
 	return ["[[plugin]]", `use = "${name}"`, `stage = "${stage}"`, ...outputs, ...keys, `config = ${table}\n`].join("\n");
 }
 
@@ -110,7 +113,7 @@ export function AddDialog({ isView, values, onAdd }) {
 	const { data, error } = ui.useQuery("names", loadNames);
 	// Whoever may attach plugins can use those of the plugin store, also without the right to list them.
 	const names = [...new Set([...Object.keys(BUILT_IN), ...(data ?? [])])]
-		.filter((it) => !isView || !ONLY_FOLLOW.includes(it))
+		.filter((it) => it !== "sql-aggregate" && (!isView || !ONLY_FOLLOW.includes(it)))
 		.sort();
 	const [{ name, output, ...chosen }, bind] = ui.useFields({ name: "mask-fields", stage: "", output: "", field: "" });
 	const fields = ui.useMemo(() => fieldsOf(values), [values]);
