@@ -48,6 +48,8 @@ mod outbound;
 mod owners;
 mod provenance;
 mod providers;
+mod queries;
+mod query_files;
 mod quotas;
 mod sasl;
 mod sasl_libraries;

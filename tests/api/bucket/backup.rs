@@ -51,6 +51,23 @@ fn a_lost_cluster_comes_back_with_its_groups_queues_users_acls_schemas_and_the_s
 }
 
 #[test]
+fn a_query_continues_with_its_state_in_a_restored_cluster() {
+    let store = Store::new();
+    let old = store.start(&[PLAIN, "[topic]\nname = 'total'\nquery = 'SELECT count(*) AS n FROM orders'"]);
+    let await_count = |node: &Node, count: &str| {
+        until(|| crate::admin::run(http(node), "lookup total").1, |said| said.contains(&format!("{{\"n\":{count}}}")))
+    };
+    await_count(&old, "0");
+    produce(&old, &records(0..10));
+    await_count(&old, "10");
+    wait_for_point(&old);
+    drop(old);
+    let new = restore(&store, "--take-over");
+    produce(&new, &records(10..15));
+    await_count(&new, "15");
+}
+
+#[test]
 fn an_orderly_stop_makes_a_last_restore_point() {
     let store = Store::new();
     let mut old = Node::with(&store.file().replace("'100ms'", "'1h'").replace("'200ms'", "'1h'"));

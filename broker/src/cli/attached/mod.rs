@@ -46,6 +46,14 @@ impl FollowerName {
         })
     }
 
+    /// Returns a step of the topic's query, if that is meant. `topics` are those of its file.
+    fn query_step(&self, topics: &[TopicInfo]) -> Option<String> {
+        let topic = topics.iter().find(|topic| topic.name == self.topic)?;
+        let is_plugin = |name: &String| topic.plugins.iter().flat_map(|it| &it.follow).any(|it| it.name == *name);
+        let mut names = topic.query.as_ref()?.steps.iter().map(|step| &step.name);
+        names.find(|name| !is_plugin(name) && self.name.as_ref().is_none_or(|chosen| chosen == *name)).cloned()
+    }
+
     /// Returns the topic to which the plugin is attached, and its name. `steps` are those of its file. If that has one
     /// pipeline, its first step needs no name.
     fn locate(&self, steps: &[FileStep]) -> Result<(String, String), CliError> {

@@ -8,7 +8,7 @@ use crate::cli::output::Output;
 use crate::cli::preview::{DryRun, warn_if_changed};
 use crate::cli::time::moment;
 use clap::{Args, Subcommand};
-use millrace_api::{ErrorKind, PlanAnswer, PreviewRequest};
+use millrace_api::{ErrorKind, PlanAnswer, PreviewRequest, TopicInfo};
 use millrace_files::follow::start_at;
 use millrace_metadata::{FollowAction, StartAt, is_merged, topic_of_file};
 use serde_json::{Value, json};
@@ -77,8 +77,16 @@ pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError
     })
 }
 
+/// Returns the topic and the name under which the broker takes commands for a plugin, or for the topic's query.
+fn locate(plugin: &FollowerName, topics: &[TopicInfo]) -> Result<(String, String), CliError> {
+    match plugin.query_step(topics) {
+        Some(step) => Ok((plugin.topic.clone(), step)),
+        None => plugin.locate(&FileStep::all(topics)),
+    }
+}
+
 fn reset(of: &FollowerOptions, to: StartAt, preview: DryRun, output: &mut Output) -> Result<(), CliError> {
-    let (topic, name) = of.plugin.locate(&FileStep::all(&topics_of_file(&of.plugin.topic, &of.connection)?))?;
+    let (topic, name) = locate(&of.plugin, &topics_of_file(&of.plugin.topic, &of.connection)?)?;
     let request = PreviewRequest::Reset { topic, name, to };
     let Some(impacts) = preview.count(&request, &of.connection, output)? else { return Ok(()) };
     let outcome = control(of, FollowAction::Reset(to), &format!("is reset to {to}"), output);
@@ -87,15 +95,16 @@ fn reset(of: &FollowerOptions, to: StartAt, preview: DryRun, output: &mut Output
 }
 
 fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mut Output) -> Result<(), CliError> {
-    let steps = FileStep::all(&topics_of_file(&of.plugin.topic, &of.connection)?);
-    let (topic, name) = of.plugin.locate(&steps)?;
+    let topics = topics_of_file(&of.plugin.topic, &of.connection)?;
+    let (topic, name) = locate(&of.plugin, &topics)?;
     let answer: Value = Client::new(&of.connection)?.post(&format!("/v1/topics/{topic}/plugins/{name}"), &action)?;
     if of.connection.json {
         return output.json(&answer);
     }
-    output.line(format!("the plugin {name} of {} {result}", of.plugin.topic));
+    let subject = of.plugin.query_step(&topics).map_or_else(|| format!("plugin {name}"), |_| "query".to_owned());
+    output.line(format!("the {subject} of {} {result}", of.plugin.topic));
     if let FollowAction::Reset(_) = action {
-        note_other_steps(&steps, (&topic, &name), output);
+        note_other_steps(&FileStep::all(&topics), (&topic, &name), output);
     }
     Ok(())
 }

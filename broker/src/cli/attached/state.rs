@@ -169,6 +169,10 @@ fn find_aggregate(client: &Client, plugin: &FollowerName) -> Result<(String, Str
     let own = topics.first().filter(|topic| topic.name == wanted).ok_or_else(|| {
         CliError::not_found(format!("there is no topic {wanted}")).next("list topics with `millrace topics`")
     })?;
+    if own.query.is_some() && !topics.iter().any(|topic| has_it(&topic)) {
+        let error = CliError::new(format!("the state of the query of {wanted} has a binary form of its own"));
+        return Err(error.next(format!("read its results with `millrace consume {wanted}`")));
+    }
     // The aggregates of the topic itself come first, so that a later step does not make its name necessary.
     let searched = if has_it(&own) { std::slice::from_ref(own) } else { topics.as_slice() };
     let plugins = Vec::from_iter(searched.iter().flat_map(|topic| topic.plugins.iter().cloned()));

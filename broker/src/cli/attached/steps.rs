@@ -3,7 +3,7 @@
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use millrace_api::{AttachmentInfo, TopicInfo};
-use millrace_metadata::{Follow, REPARTITION_PREFIX, topic_of_file};
+use millrace_metadata::{Follow, REPARTITION_PREFIX, query_of_internal, topic_of_file};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A plugin of a topic file.
@@ -64,6 +64,8 @@ pub fn topics_of_file(name: &str, connection: &Connection) -> Result<Vec<TopicIn
 /// Returns the name of a topic, and then those of its internal topics.
 pub fn with_internal_topics(name: &str, connection: &Connection) -> Result<Vec<String>, CliError> {
     let names = topics_of_file(name, connection)?.into_iter().map(|topic| topic.name);
+    // The steps of a query report under its own topic.
+    let names = names.filter(|other| other == name || query_of_internal(other).is_none());
     Ok(names.filter(|other| other == name || topic_of_file(other) == name).collect())
 }
 
@@ -78,6 +80,11 @@ pub fn behind_internal_topics(topics: &[TopicInfo]) -> BTreeMap<String, Vec<Stri
         let paused = internal.iter().filter(|topic| topic_of_file(&topic.name) == file).flat_map(|topic| &topic.paused);
         let shown = of_file.map(|step| step.plugin.plugin).chain(paused.map(|name| format!("({name} is paused)")));
         all.insert(file.to_owned(), Vec::from_iter(shown));
+    }
+    for (topic, query) in topics.iter().filter_map(|topic| Some((topic, topic.query.as_ref()?))) {
+        all.entry(topic.name.clone())
+            .or_default()
+            .push(if query.paused { "query (paused)" } else { "query" }.to_owned());
     }
     all
 }

@@ -102,6 +102,10 @@ fn row(one: PluginUsage, topics: &[TopicInfo]) -> Vec<String> {
 /// Returns the follow stage with the name of the attachment, which the other commands need, and whether it is paused.
 fn follower(usage: &PluginUsage, topics: &[TopicInfo]) -> Option<String> {
     let topic = topics.iter().find(|topic| topic.name == usage.topic)?;
+    if let Some(query) = topic.query.as_ref().filter(|_| usage.stage == millrace_metadata::QUERY_STAGE) {
+        let name = &query.steps.get(usage.attachment.checked_sub(1)? as usize)?.name;
+        return Some(format!("{} ({name}{})", usage.stage, if query.paused { ", paused" } else { "" }));
+    }
     let same = topic.plugins.iter().filter(|it| it.plugin == usage.plugin && it.stage.name() == usage.stage);
     let name = &same.filter_map(|it| it.follow.as_ref()).nth(usage.attachment.checked_sub(1)? as usize)?.name;
     Some(format!("{} ({name}{})", usage.stage, if topic.paused.contains(name) { ", paused" } else { "" }))

@@ -7,10 +7,10 @@ use crate::cli::error::CliError;
 use crate::cli::kafka::{self, EARLIEST, LATEST};
 use crate::cli::output::{Output, Paint, cell, joined, printable};
 use crate::cli::{problems, transactions};
-use millrace_api::{JoinInfo, PartitionInfo, TopicInfo};
+use millrace_api::{JoinInfo, PartitionInfo, QueryInfo, TopicDetail, TopicInfo, UsageAnswer};
 use millrace_config::client::path_segment;
-use millrace_config::units::show_bytes;
-use millrace_metadata::topic_of_file;
+use millrace_config::units::{show_bytes, timestamp_text};
+use millrace_metadata::{QUERY_STAGE, query_of_internal, topic_of_file};
 use millrace_model::Offset;
 use millrace_protocol::messages::BrokerId;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
@@ -24,6 +24,12 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
     let topics: Vec<TopicInfo> = client.get("/v1/topics")?;
     let archived = archived_partitions(&client, name);
     let topic = topics.iter().find(|topic| topic.name == name);
+    // Only the description of a single topic has the time of its query.
+    let path = topic.filter(|it| it.query.is_some()).map(|_| format!("/v1/topics/{}", path_segment(name)));
+    let detail = path.and_then(|path| client.get::<TopicDetail>(&path).ok());
+    let topic = detail.as_ref().map(|detail| &detail.info).or(topic);
+    let query = topic.and_then(|topic| topic.query.as_ref());
+    let lags = query.map(|query| lags_of_steps(&client, name, query)).unwrap_or_default();
     let is_replica = topic.and_then(|it| it.mirror_of.as_ref()).is_some_and(|source| source.incarnation.is_some());
     options.connection.run(async |mut kafka| {
         let partitions = kafka.partitions(name).await?;
@@ -55,10 +61,17 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
                 })
             };
             let partitions = Vec::from_iter(partitions.iter().map(partition));
-            return output.json(&json!({"topic": topic, "partitions": partitions, "open_transactions": open}));
+            let mut all = json!({"topic": topic, "partitions": partitions, "open_transactions": open});
+            if let Some(fields) = all.as_object_mut().filter(|_| query.is_some()) {
+                fields.insert("query_lags".to_owned(), json!(lags));
+            }
+            return output.json(&all);
         }
         if let Some(topic) = topic {
             head(topic, &topics, output);
+        }
+        if let Some(query) = query {
+            show_query(query, &lags, output);
         }
         let rows = partitions.iter().map(|one| {
             let index = one.partition_index;
@@ -83,6 +96,39 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
         problems::note_of_topic(http, name, output);
         Ok(())
     })
+}
+
+/// Returns the offsets that the steps of a query have yet to process, if all brokers answer.
+fn lags_of_steps<'a>(client: &Client, topic: &str, query: &'a QueryInfo) -> BTreeMap<&'a str, u64> {
+    let usage = client.get::<UsageAnswer>("/v1/usage").ok().filter(|usage| usage.unanswered.is_empty());
+    let own = usage.into_iter().flat_map(|it| it.attachments).filter(|it| it.topic == topic && it.stage == QUERY_STAGE);
+    own.filter_map(|it| Some((query.steps.get(it.attachment.checked_sub(1)? as usize)?.name.as_str(), it.lag?)))
+        .collect()
+}
+
+fn show_query(query: &QueryInfo, lags: &BTreeMap<&str, u64>, output: &mut Output) {
+    let mut facts =
+        vec![if query.updating { "updating" } else { "append-only" }.to_owned(), format!("from {}", query.from)];
+    facts.extend(query.owner.iter().map(|owner| format!("owner {owner}")));
+    facts.extend(query.closed_until_ms.map(|time| format!("windows closed until {}", timestamp_text(time))));
+    facts.extend(query.paused.then(|| "paused".to_owned()));
+    facts.extend(query.clearing.then(|| "deleting its earlier rows".to_owned()));
+    output.line(printable(&format!("query ({}):", facts.join(", "))));
+    for line in query.text.trim().lines() {
+        output.line(format!("  {}", printable(line)));
+    }
+    output.line("");
+    let rows = query.steps.iter().map(|step| {
+        let state = step.state.as_ref().map(|state| format!("; state: {state}")).unwrap_or_default();
+        vec![
+            step.name.clone(),
+            step.reads.join(", "),
+            cell(lags.get(step.name.as_str())),
+            format!("{}{state}", step.summary),
+        ]
+    });
+    output.table(&["step", "reads", "lag", "work"], rows);
+    output.line("");
 }
 
 /// Returns the partitions with their sizes, if a bucket has the topic. Kafka's requests report an unknown topic.
@@ -113,10 +159,14 @@ fn head(topic: &TopicInfo, all: &[TopicInfo], output: &mut Output) {
     let position = |internal: &str| order.iter().position(|step| step.topic == internal).unwrap_or(usize::MAX);
     let mut own =
         Vec::from_iter(all.iter().filter(|it| it.name != topic.name && topic_of_file(&it.name) == topic.name));
+    own.retain(|internal| query_of_internal(&internal.name).is_none());
     own.sort_by_key(|internal| position(&internal.name));
     for internal in own {
         output.line(format!("  on the internal topic {}:", internal.name));
         plugins(internal, "    ", output);
+    }
+    for results in &topic.queried_by {
+        output.line(format!("  the query of {results} reads it"));
     }
     let mut joins = Vec::from_iter(&topic.joins);
     joins.sort_by_key(|join| position(&join.internal_topic));
@@ -141,9 +191,12 @@ fn plugins(topic: &TopicInfo, indent: &str, output: &mut Output) {
     for (at, plugin) in topic.plugins.iter().enumerate() {
         let (stage, policy) = (plugin.stage, plugin.on_fault);
         let owner = plugin.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
+        // The config of a query's step is its plan, which is not for people.
+        let of_query = plugin.config.pointer("/query/text").or_else(|| plugin.config.get("summary"));
         output.line(format!(
             "{indent}plugin[{at}] = {} (stage {stage}, on-fault {policy}{owner}) {}",
-            plugin.plugin, plugin.config
+            plugin.plugin,
+            of_query.filter(|_| plugin.plugin.starts_with("sql@")).unwrap_or(&plugin.config)
         ));
     }
 }

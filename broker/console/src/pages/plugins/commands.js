@@ -8,17 +8,22 @@ import * as ui from "../../ui.js";
 const { Button, html, path, send } = ui;
 
 /** @param {Attachment} plugin @param {unknown} action @param {string} result */
-const command = ({ topic, name }, action, result) =>
-	send("POST", path`/v1/topics/${topic}/plugins/${name}`, action).then(() => ui.done(`${name} is ${result}.`));
+const command = ({ topic, name, info }, action, result) =>
+	send("POST", path`/v1/topics/${topic}/plugins/${name}`, action).then(() =>
+		ui.done(`${info.follow?.query ? "The query" : name} is ${result}.`),
+	);
 
 /** @param {Attachment} plugin @param {unknown} to */
 function confirmReset(plugin, to) {
 	const { topic, name, info } = plugin;
 	const state = info.follow?.state_bytes ? ", and its state is deleted" : "";
 	const others = " The other steps of its chain start over with it, and lose their states.";
+	const ofQuery = "The whole query starts over without its state. If it updates its rows, it first deletes them all.";
 	ui.confirmChange({
 		title: `Reset ${name}`,
-		effect: `The plugin moves in all partitions${state}. Its outputs keep their records.${others}`,
+		effect: info.follow?.query
+			? ofQuery
+			: `The plugin moves in all partitions${state}. Its outputs keep their records.${others}`,
 		preview: (signal) => send("POST", "/v1/preview", { reset: { topic, name, to } }, { signal }),
 		name,
 		submit: "Reset",

@@ -69,13 +69,32 @@ function Step({ plugin, may }) {
 		</li>`;
 }
 
+/** Its steps stop and start together. @param {{query: NonNullable<TopicInfo["query"]>, plugins: Attachment[], may: May}} props */
+function TopicQuery({ query, plugins, may }) {
+	const steps = plugins.filter((it) => it.info.follow?.query);
+	const stepOf = (/** @type {Attachment} */ plugin) => query.steps.find((it) => it.name === plugin.name);
+	/** @type {Column<Attachment>[]} */
+	const columns = [
+		{ title: "Step", cell: (it) => it.name },
+		{ title: "Status", cell: stateOf },
+		{ title: "Reads", cell: (it) => stepOf(it)?.reads.join(", ") },
+		{ title: "Work", cell: (it) => html`<${Text} value=${stepOf(it)?.summary ?? ""} />` },
+		...FIGURES,
+	];
+	return html`
+		<${Card} flush title="Query" actions=${steps[0] && may("alter") && html`<${Commands} plugin=${steps[0]} />`}>
+			<${ui.Code} text=${query.text.trim()} />
+			<${ui.Table} label="Steps" columns=${columns} rows=${steps} />
+		<//>`;
+}
+
 /** @param {{plugins: Attachment[], may: May}} props */
 function Pipeline({ plugins, may }) {
 	if (plugins.length === 0)
 		return html`<${ui.Empty} icon="plugin" title="This topic has no plugins">Add one in the workbench, and try it on the stored records.<//>`;
 	return Object.entries(STAGES).map(([stage, about]) => {
 		const steps = plugins
-			.filter((it) => it.info.stage === stage)
+			.filter((it) => it.info.stage === stage && !it.info.follow?.query)
 			.map((it) => html`<${Step} key=${idOf(it)} plugin=${it} may=${may} />`);
 		return (
 			steps.length > 0 &&
@@ -130,7 +149,7 @@ function Details({ name, info, list, may }) {
 	const maySource = ui.useRights("topic", info.view_of ?? name);
 	const mayRead = may("read") && maySource("read") && plugins.length > 0;
 	const topics = [...new Set([name, ...plugins.map((it) => it.topic)])];
-	const aggregates = plugins.filter((it) => it.info.follow?.state_bytes);
+	const aggregates = plugins.filter((it) => it.info.follow?.state_bytes && !it.info.follow.query);
 	const samples = [
 		ui.useSamples(list, () => plugins.map((it) => it.rates?.records ?? null)),
 		ui.useSamples(list, () => plugins.map((it) => it.rates?.load ?? null)),
@@ -138,8 +157,9 @@ function Details({ name, info, list, may }) {
 	/** @type {(view: (topic: string) => unknown) => () => unknown} */
 	const ofTopic = (view) => () => html`<${OfTopic} topics=${topics}>${view}<//>`;
 	const cost = () => html`<${Cost} plugins=${plugins} series=${plugins.map((it) => it.name)} samples=${samples} />`;
+	const query = info.query && html`<${TopicQuery} query=${info.query} plugins=${plugins} may=${may} />`;
 	const tabs = [
-		{ id: "pipeline", title: "Pipeline", view: () => html`<${Pipeline} plugins=${plugins} may=${may} />` },
+		{ id: "pipeline", title: "Pipeline", view: () => html`${query}<${Pipeline} plugins=${plugins} may=${may} />` },
 		plugins.length > 0 && { id: "cost", title: "Cost", view: cost },
 		mayRead && { id: "refusals", title: "Refusals", view: ofTopic((it) => html`<${Refusals} topic=${it} />`) },
 		mayRead && {

@@ -11,7 +11,7 @@ export interface Settings {
 	config: unknown;
 	limits: { memory_bytes: number; time_ms: number; failures?: number };
 	outputs?: string[];
-	follow?: { state_bytes?: number; rate?: number; table?: { topic: string } };
+	follow?: { state_bytes?: number; rate?: number; table?: { topic: string }; query?: { source: string | null } };
 	dead_letter_topic?: string;
 	owner?: string;
 }
@@ -43,6 +43,7 @@ export type Attachments = ListPage<Attachment> & { unanswered: Unanswered };
 
 export interface TopicInfo {
 	view_of?: string;
+	query?: { text: string; steps: { name: string; reads: string[]; summary: string }[] };
 	generation: number;
 	plugins: Settings[];
 	previous_plugins?: Settings[];

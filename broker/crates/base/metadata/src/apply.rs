@@ -41,6 +41,7 @@ impl Image {
             Command::CreatePartitions { topics } => self.create_partitions(topics),
             Command::SetTopicConfig { topic, set, replace } => self.set_topic_config(*topic, set, *replace),
             Command::SetAttachments { topic, attachments } => self.set_attachments(*topic, attachments),
+            Command::Query { topic, change } => self.change_query(*topic, change),
             Command::Connector { name, change } => self.change_connector(name, change),
             Command::SetMirror { topic, source } => self.set_mirror(*topic, source),
             Command::SetClusterConfig { set, replace } => self.set_cluster_config(set, *replace),
@@ -151,23 +152,31 @@ impl Image {
         }
         // This comes first, because a view may be deleted after its source.
         let deleted = topics.iter().filter(|id| !used.contains_key(id)).filter_map(|id| self.topic_by_id(*id));
+        let queries = Vec::from_iter(deleted.clone().filter(|topic| topic.build.is_some()).cloned());
         let links = deleted.flat_map(|topic| self.links_of_topic(topic)).collect();
         self.keep_links(links, &BTreeSet::new());
         let inputs = Vec::from_iter(topics.iter().filter_map(|id| self.topic_by_id(*id)).flat_map(|it| it.fed_by()));
         let delete = |id: &TopicId| used.get(id).cloned().map_or_else(|| self.delete_topic(*id), Err);
         let deleted = topics.iter().map(delete).collect();
         self.derive_feeds(inputs);
+        queries.iter().for_each(|topic| self.derive_steps(&topic.name, topic.build.as_ref(), None));
         Response::Deleted(deleted)
     }
 
     fn delete_topic(&mut self, id: TopicId) -> Result<DeletedTopic, ApplyError> {
-        let topic = self.take_topic(id).ok_or(ApplyError::UnknownTopicId { id })?;
-        self.remember_deleted(id);
-        self.forget_archives(&topic);
+        let topic = self.topic_by_id(id).cloned().ok_or(ApplyError::UnknownTopicId { id })?;
+        self.discard_topic(&topic);
         if !topic.attachments.is_empty() {
             Arc::make_mut(&mut self.guarded).insert(topic.name.clone());
         }
         Ok(DeletedTopic { id, name: topic.name.clone() })
+    }
+
+    /// Deletes a topic, whatever uses it.
+    pub(crate) fn discard_topic(&mut self, topic: &Topic) {
+        self.take_topic(topic.id);
+        self.remember_deleted(topic.id);
+        self.forget_archives(topic);
     }
 
     fn set_topic_config(
@@ -280,7 +289,7 @@ impl Image {
     fn remove_plugin(&mut self, name: &str, version: &str) -> Result<Response, ApplyError> {
         let plugin = format!("{name}@{version}");
         let is_it = |other: &PluginReference| other.name == name && other.version == version;
-        if let Some(topic) = self.topics().find(|topic| topic.attachments.iter().any(|it| is_it(&it.plugin))) {
+        if let Some(topic) = self.topics().find(|topic| topic.plugins().any(|it| is_it(&it.plugin))) {
             return Err(ApplyError::PluginInUse { plugin, topic: topic.name.clone() });
         }
         if let Some(connector) = self.connectors().find(|connector| connector.spec.plugins().any(is_it)) {

@@ -3,7 +3,7 @@
 
 use crate::names::CHANGELOGS;
 use crate::security::Owner;
-use crate::{Feed, Image, Input, MetadataVersion, Predecessor, is_merged};
+use crate::{Feed, Image, Input, MetadataVersion, Predecessor, QueryMark, is_merged};
 use millrace_model::ContentHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -288,6 +288,9 @@ pub struct Follow {
     /// The attachment at whose offsets its chain begins, if it is the last step of a chain that has replaced another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continues: Option<Predecessor>,
+    /// It is there if the attachment is a step of the query that defines a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query: Option<Box<QueryMark>>,
 }
 
 /// The options of an aggregate for its stream time and for late records.
@@ -344,6 +347,7 @@ impl Follow {
             inputs: Vec::new(),
             feed: None,
             continues: None,
+            query: None,
         }
     }
 

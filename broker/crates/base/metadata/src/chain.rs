@@ -43,7 +43,7 @@ pub fn chain_of<'a>(attachments: impl IntoIterator<Item = &'a Attachment>, name:
 }
 
 impl Topic {
-    /// Returns its chains. Each feed is one.
+    /// Returns its chains. Each copy for an aggregate is one, and so is each task of a query.
     pub fn chains(&self) -> Vec<Chain<'_>> {
         chains(self.attachments.iter().chain(&self.feeds))
     }

@@ -70,6 +70,13 @@ pub enum Command {
         /// What happens to it.
         action: crate::FollowAction,
     },
+    /// Changes the query that defines a topic. Needs metadata version 12.
+    Query {
+        /// The topic.
+        topic: TopicId,
+        /// What happens to its query.
+        change: crate::QueryChange,
+    },
     /// Changes a connector. Needs metadata version 6.
     Connector {
         /// Its name.
@@ -308,6 +315,7 @@ impl Command {
             | Self::SetGroupConfig { set, .. } => set.values().any(Option::is_some),
             Self::SetSubscription { configs, .. } => !configs.is_empty(),
             Self::SetAttachments { attachments, .. } => !attachments.is_empty(),
+            Self::Query { change, .. } => matches!(change, crate::QueryChange::Set(_)),
             Self::Connector { change, .. } => match change {
                 ConnectorChange::SetTasks(_, tasks) => !tasks.is_empty(),
                 _ => matches!(

@@ -52,7 +52,9 @@ impl Image {
     ) -> Result<Response, ApplyError> {
         let mut topic = Topic::clone(self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?);
         // The steps of a chain share their transactions, so they stop and begin anew together.
-        let steps = topic.chain_of(name).into_iter().filter_map(|step| Some(step.follow.as_ref()?.name.clone()));
+        // Those of a query obey only the commands for its topic.
+        let steps = topic.chain_of(name).into_iter().filter(|step| step.query_mark().is_none());
+        let steps = steps.filter_map(|step| Some(step.follow.as_ref()?.name.clone()));
         let steps = Vec::from_iter(steps.filter(|step| step == name || !matches!(action, FollowAction::Continue(_))));
         if steps.is_empty() {
             return Err(ApplyError::Request {

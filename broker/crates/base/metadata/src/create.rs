@@ -54,6 +54,11 @@ impl Image {
         check_keys(wanted.config.keys())?;
         if self.version >= MetadataVersion::V12 {
             self.check_tiering(name, &wanted.config)?;
+            if matches!(wanted.placement, Placement::Spread { .. } | Placement::Assigned(_))
+                && self.is_changelog_of_ended_build(name)
+            {
+                return Err(ApplyError::Request { reason: format!("the query of {name} was rebuilt or removed") });
+            }
         }
         self.check_attachments(&wanted.attachments)?;
         let mut topic = Topic {
@@ -72,6 +77,7 @@ impl Image {
             followed_since: BTreeMap::new(),
             controls: BTreeMap::new(),
             feeds: Vec::new(),
+            build: None,
             previous_attachments: Vec::new(),
             internal: is_internal_topic(name),
         };
@@ -232,6 +238,7 @@ impl Image {
     fn more_partitions(&self, wanted: &NewPartitions) -> Result<Topic, ApplyError> {
         if let Some(topic) = self.topic_by_id(wanted.topic) {
             topic.check_not_a_replica("it gets new partitions only from there")?;
+            topic.check_keys_may_move()?;
         }
         self.with_partitions(wanted)
     }

@@ -7,7 +7,7 @@ use crate::names::{
 };
 use crate::replicas::MIN_INSYNC_REPLICAS;
 use crate::spread::{Layout, Placed};
-use crate::{Command, Image, MetadataVersion, Move, Topic, topic_of_file};
+use crate::{Command, Image, MetadataVersion, Move, Topic, query_of_internal, topic_of_file};
 use std::collections::BTreeMap;
 
 /// The replicas of the internal topics that have no config for it.
@@ -88,7 +88,11 @@ impl Image {
                 names.filter(move |name| name.starts_with(REPARTITION_PREFIX) && topic_of_file(name) == file);
             internal.filter_map(|name| Some((&**self.topic(name)?, source.replication_factor())))
         });
-        let short: Vec<_> = outputs.filter(is_short).collect();
+        let outputs = outputs.filter(|(topic, _)| query_of_internal(&topic.name).is_none());
+        let of_queries = self
+            .topics()
+            .filter_map(|it| Some((&**it, self.topic(query_of_internal(&it.name)?)?.replication_factor())));
+        let short: Vec<_> = outputs.chain(of_queries).filter(is_short).collect();
         if short.is_empty() || self.version < MetadataVersion::V2 {
             return None;
         }

@@ -122,7 +122,9 @@ impl Image {
                 }
             }
         }
-        for (name, feeds) in wanted {
+        for (name, mut feeds) in wanted {
+            let of_queries = self.topic(&name).into_iter().flat_map(|it| &it.feeds).filter(|it| !it.is_feed());
+            feeds.extend(of_queries.cloned());
             if let Some(topic) = self.topic(&name).filter(|it| it.feeds != feeds && it.view_of.is_none()) {
                 let mut topic = Topic { feeds, ..Topic::clone(topic) };
                 topic.note_followers(self.index);

@@ -33,6 +33,8 @@ pub enum InternalTopic {
     Changelog,
     /// `__repartition.TOPIC.NAME`
     Repartition,
+    /// `__repartition.TOPIC.table_NAME_BUILD`
+    QueryTable,
     /// `__redrive.TOPIC.NAME.HASH`
     Inbox,
 }
@@ -128,6 +130,7 @@ impl InternalTopic {
             PLUGIN_LOGS => Self::PluginLogs,
             AUDIT_TOPIC => Self::Audit,
             _ if name.starts_with(CHANGELOGS) => Self::Changelog,
+            _ if crate::is_query_table(name) => Self::QueryTable,
             _ if name.starts_with(REPARTITION_PREFIX) => Self::Repartition,
             _ if name.starts_with(INBOXES) => Self::Inbox,
             _ => return None,
@@ -154,7 +157,7 @@ impl InternalTopic {
                 ("retention.ms", AtLeast(24 * HOUR_MS)),
                 ("retention.bytes", AtLeast(16 << 20)),
             ],
-            Self::Changelog => &[COMPACTED, TOMBSTONES, USUAL_BATCHES, USUAL_SEGMENTS],
+            Self::Changelog | Self::QueryTable => &[COMPACTED, TOMBSTONES, USUAL_BATCHES, USUAL_SEGMENTS],
             // It has the `max.message.bytes` of its topic file.
             Self::Repartition => &[NOT_COMPACTED, ANY_AGE, ANY_SIZE, ("segment.bytes", AtLeast(50 << 20))],
             Self::Inbox => &[
@@ -178,6 +181,7 @@ impl InternalTopic {
             Self::Audit => "the audit log",
             Self::Changelog => "the state of a plugin",
             Self::Repartition => "the records between two plugins",
+            Self::QueryTable => "a table of a query",
             Self::Inbox => "the records of a redrive",
         };
         format!("{name} is an internal topic with {content}, so {reason}")
@@ -245,7 +249,7 @@ impl Image {
                 source.map(|_| " while there are sources".to_owned())
             }
             InternalTopic::PluginLogs => {
-                let has_plugins = remaining.iter().any(|topic| !topic.attachments.is_empty());
+                let has_plugins = remaining.iter().any(|topic| topic.plugins().next().is_some());
                 (has_plugins || !self.connectors.is_empty())
                     .then(|| " while there are plugins or connectors".to_owned())
             }
@@ -253,7 +257,7 @@ impl Image {
                 .iter()
                 .any(|topic| self.reads_inbox(topic, name))
                 .then(|| " while its reader runs; first pause the plugin, or stop the sink".to_owned()),
-            InternalTopic::Changelog | InternalTopic::Repartition => None,
+            InternalTopic::Changelog | InternalTopic::Repartition | InternalTopic::QueryTable => None,
         }
     }
 

@@ -73,6 +73,7 @@ mod links;
 mod losses;
 mod mirror;
 mod names;
+mod query;
 mod queues;
 mod reassign;
 mod recover;
@@ -129,6 +130,10 @@ pub use names::{
     AUDIT_TOPIC, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS,
     REPARTITION_PREFIX, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name, is_changelog, is_internal_topic,
     is_plugin_topic, is_plugin_transaction, is_redrive_group, redrive_group, topic_of_changelog,
+};
+pub use query::{
+    QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask,
+    is_query_table, query_of_internal, query_of_step,
 };
 pub use queues::{HOLD_RETENTION, QUEUE_CONFIGS_OF_V12, QueueChange};
 pub use recover::RecoveryCost;

@@ -8,7 +8,7 @@
 //! - Links have names and no ids, as ACLs and the keys of log lines do. They outlast the deletion of a topic or a connector.
 
 use crate::names::compare_loosely;
-use crate::{Attachment, Connector, Image, MetadataVersion, Order, REPARTITION_PREFIX, Stage, Topic};
+use crate::{Attachment, Connector, Image, MetadataVersion, Order, Query, REPARTITION_PREFIX, Stage, Topic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +26,8 @@ pub enum Relation {
     TableOf(String),
     /// They are the source of this view.
     SourceOf(String),
+    /// The query of this topic reads them.
+    QueriedBy(String),
     /// This connector has read or written them.
     UsedByConnector(String),
     /// This share group has given up some of their records.
@@ -65,7 +67,8 @@ pub fn topic_of_file(name: &str) -> &str {
 impl Attachment {
     /// Returns the outputs of this attachment to a topic that are repartition topics of the same file, or that it feeds. They need no right of their own.
     pub fn next_steps<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a str> {
-        let is_own = move |it: &str| self.is_feed() || topic_of_file(it) == topic_of_file(topic);
+        let is_own =
+            move |it: &str| self.is_feed() || self.query_mark().is_some() || topic_of_file(it) == topic_of_file(topic);
         let is_step = move |it: &&str| it.starts_with(REPARTITION_PREFIX) && is_own(it);
         self.outputs.iter().map(String::as_str).filter(is_step)
     }
@@ -111,6 +114,18 @@ fn links_of_chains(topic: &str, attachments: &[Attachment]) -> Vec<Link> {
     links
 }
 
+/// Returns the sources of the query of a topic, and the dead-letter topics of the queries that read it.
+fn links_of_queries(topic: &Topic) -> impl Iterator<Item = Link> {
+    let sources = topic.query().into_iter().flat_map(Query::sources);
+    let letters = topic.followers().filter(|(_, follow)| follow.query.is_some()).filter_map(|(step, follow)| {
+        Some((
+            Relation::LettersOfFollow(topic.name.clone(), Some(follow.name.clone())),
+            step.dead_letters()?.to_owned(),
+        ))
+    });
+    sources.map(|source| (Relation::QueriedBy(topic.name.clone()), source.to_owned())).chain(letters)
+}
+
 impl Connector {
     pub(crate) fn links(&self) -> BTreeSet<Link> {
         let used = self.topics.iter().map(|topic| (Relation::UsedByConnector(self.name.clone()), topic.clone()));
@@ -129,8 +144,15 @@ impl Image {
     pub fn linked(&self, relation: &Relation) -> BTreeSet<String> {
         let of_name = |name: &str| self.topic(name).map(|topic| self.links_of_topic(topic)).unwrap_or_default();
         let present = match relation {
-            Relation::CopiedInto(name) => self.writers_of(name).flat_map(|topic| self.links_of_topic(topic)).collect(),
+            Relation::CopiedInto(name) => match self.query_owning(name) {
+                Some(results) => {
+                    let sources = results.query().into_iter().flat_map(Query::sources).chain([results.name.as_str()]);
+                    sources.map(|source| (relation.clone(), source.to_owned())).collect()
+                }
+                None => self.writers_of(name).flat_map(|topic| self.links_of_topic(topic)).collect(),
+            },
             Relation::TableOf(name)
+            | Relation::QueriedBy(name)
             | Relation::SourceOf(name)
             | Relation::LettersOfProduce(name)
             | Relation::LettersOfFollow(name, _) => of_name(name),
@@ -163,7 +185,7 @@ impl Image {
         let attachments = topic.attachments.iter().chain(&topic.previous_attachments);
         let of_chains = [&topic.attachments, &topic.previous_attachments].map(|it| links_of_chains(&topic.name, it));
         let links = attachments.flat_map(|attachment| attachment.links(&topic.name));
-        links.chain(of_chains.into_iter().flatten()).chain(source).collect()
+        links.chain(of_chains.into_iter().flatten()).chain(source).chain(links_of_queries(topic)).collect()
     }
 
     pub(crate) fn links_of_group(&self, group: &str) -> BTreeSet<Link> {

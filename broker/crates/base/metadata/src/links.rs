@@ -3,7 +3,7 @@
 //! The planner runs these checks to name the place of a mistake. The state machine runs them again as [`Precondition`]s, because another node
 //! can change the metadata in between.
 
-use crate::{ApplyError, Attachment, Follow, Image, LookupTable, Response, Stage, Topic};
+use crate::{ApplyError, Attachment, Follow, Image, LookupTable, Query, Response, Stage, Topic};
 use millrace_model::TopicId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -195,7 +195,7 @@ impl Image {
                     Some((topic, ApplyError::Request { reason }))
                 })
             });
-            for (topic, error) in source.into_iter().chain(linked) {
+            for (topic, error) in source.into_iter().chain(linked).chain(self.used_by_query(user)) {
                 if deleted.contains(&topic.id) && used.insert(topic.id, error).is_none() {
                     remaining.push(topic);
                 }
@@ -224,14 +224,22 @@ impl Image {
     }
 
     /// Returns true if plugins copy records of the topic `from` to `to`, directly or through other topics.
-    fn leads_to(&self, from: &str, to: &str) -> bool {
+    pub(crate) fn leads_to(&self, from: &str, to: &str) -> bool {
         let (mut reached, mut next) = (BTreeSet::from([from]), vec![from]);
         while let Some(name) = next.pop() {
             if name == to {
                 return true;
             }
             let attachments = self.topic(name).into_iter().flat_map(|it| it.attachments.iter().chain(&it.feeds));
-            next.extend(attachments.flat_map(Attachment::targets).filter(|output| reached.insert(output)));
+            // A source can reach the results and the dead letters of a query through a table.
+            let queries = attachments.clone().filter_map(|it| self.topic(&it.query_mark()?.topic));
+            let of_queries = queries.flat_map(|it| {
+                let steps = it.query().into_iter().flat_map(Query::attachments);
+                steps.filter_map(Attachment::dead_letters).chain([it.name.as_str()])
+            });
+            next.extend(
+                attachments.flat_map(Attachment::targets).chain(of_queries).filter(|output| reached.insert(output)),
+            );
         }
         false
     }

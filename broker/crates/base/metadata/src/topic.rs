@@ -1,6 +1,6 @@
 //! Topics and their partitions.
 
-use crate::{Attachment, Follow, FollowControl, LogEnd, MirrorSource};
+use crate::{Attachment, Follow, FollowControl, LogEnd, MirrorSource, QueryBuild};
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,10 +70,14 @@ pub struct Topic {
     /// Its attachments, in the order in which they run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attachments: Vec<Attachment>,
-    /// The attachments that copy it for aggregates which have it among their `inputs`. From metadata version 12 on.
+    /// The attachments that the state machine derives: those that copy it for aggregates which have it among their
+    /// `inputs`, and the steps of the queries that read it. From metadata version 12 on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub feeds: Vec<Attachment>,
-    /// The generation of its pipeline: the index of the command that set the attachments.
+    /// The query that defines it. From metadata version 12 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build: Option<QueryBuild>,
+    /// The generation of its pipeline: the index of the command that set the attachments or the query.
     #[serde(default)]
     pub generation: u64,
     /// The index of the command that added or reset an attachment at the follow stage, by its name. If an attachment is removed and added again, it begins

@@ -54,7 +54,7 @@ pub enum MetadataVersion {
     /// Tables can have a history, and plugins at every stage can have one. Sources report when they have caught up.
     /// The image keeps the recent losses of readers. Queues can hold back retention.
     /// Queues can keep the order of each key, and their jobs can expire and be cancelled.
-    /// The cluster can have a bucket, in which partitions have archives.
+    /// The cluster can have a bucket, in which partitions have archives. A query can define a topic.
     V12 = 12,
 }
 
@@ -115,7 +115,11 @@ impl Command {
             Self::SetReplicasOffline { .. } => MetadataVersion::V4,
             Self::RetireNode { .. } => MetadataVersion::V6,
             Self::YieldReplicas { .. } | Self::Expect(_) => MetadataVersion::V9,
-            Self::Queue { .. } | Self::RecordLosses { .. } | Self::Bucket(_) | Self::Restore(_) => MetadataVersion::V12,
+            Self::Query { .. }
+            | Self::Queue { .. }
+            | Self::RecordLosses { .. }
+            | Self::Bucket(_)
+            | Self::Restore(_) => MetadataVersion::V12,
             Self::Security(_) => MetadataVersion::V10,
             Self::Schemas(_) | Self::SetFeature { .. } | Self::SetSubscription { .. } | Self::SetCordoned { .. } => {
                 MetadataVersion::V11

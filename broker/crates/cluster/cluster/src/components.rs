@@ -154,7 +154,12 @@ impl ClusterHandle {
     pub async fn refusals(&self, topic: &str) -> Vec<(NodeId, Result<Vec<RefusalInfo>, String>)> {
         let image = self.image();
         let partitions = image.topic(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
-        let brokers: BTreeSet<_> = partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect();
+        // The steps of a query run where the topics are that they read.
+        let steps = image.topic(topic).map(|topic| image.query_steps(topic)).unwrap_or_default();
+        let mut brokers = BTreeSet::new();
+        for partition in partitions.iter().chain(steps.iter().flat_map(|(input, ..)| &input.partitions)) {
+            brokers.extend(partition.replicas.iter().copied());
+        }
         self.reports(brokers, &NodeRequest::Plugins(PluginRequest::Refusals { topic: topic.to_owned() })).await
     }
 

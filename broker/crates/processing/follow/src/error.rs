@@ -47,6 +47,10 @@ pub enum FollowError {
     TakenOver(LeaderEpoch),
     #[error("the plugin was reset while this node had no controller")]
     ResetWithoutController,
+    #[error("the query was rebuilt or removed")]
+    BuildEnded,
+    #[error("the partition cannot be synced: {0}")]
+    NotSynced(String),
     #[error("the state needs cleanup.policy=compact for the topic {0}")]
     ChangelogNotCompacted(String),
     #[error("the state in {0} exceeds its limit; raise `state`")]

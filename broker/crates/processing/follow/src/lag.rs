@@ -103,10 +103,10 @@ impl LagWatch {
 
     /// Returns the reason for which the task has stopped, if that happened after a time.
     fn reason(&self, since: Timestamp) -> Option<String> {
-        let Task { plugins, keys, chain, .. } = &*self.task;
-        let steps = Vec::from_iter(chain.steps.iter().map(|step| step.follow.name.as_str()));
-        let (step, mut halt) = plugins.last_halt(&keys.main.topic, keys.main.partition, &steps)?;
-        if step != chain.main.follow.name {
+        let (Task { plugins, chain, .. }, (topic, main, partition)) = (&*self.task, self.task.names());
+        let steps = Vec::from_iter(chain.steps.iter().map(|step| step.follow.known_as(topic).1));
+        let (step, mut halt) = plugins.last_halt(topic, partition, &steps)?;
+        if step != main {
             halt.reason = format!("the step {step} of its chain has stopped: {}", halt.reason);
         }
         // The task can have stopped between two checks, just after it had moved.
@@ -120,15 +120,16 @@ impl LagWatch {
     /// Returns the next step if the task has named the reason for which it stands.
     fn remedy(&self) -> String {
         let (topic, name, _) = self.task.names();
+        let changed = if self.task.chain.main.follow.query.is_some() { "the query" } else { "the plugin's config" };
         format!(
-            "fix the cause, or change the plugin's config or its `on-fault` policy in the topic file; \
+            "fix the cause, or change {changed} or its `on-fault` policy in the topic file; \
              {name} then continues automatically. `millrace plugin refusals {topic}` shows the details"
         )
     }
 
     /// Reports what holds up a task although no committed record waits at its offset.
     fn report_without_backlog(&self, seen: &Seen, end: Offset) {
-        let (topic, _, partition) = self.task.names();
+        let (topic, partition) = (&self.task.keys.main.topic, self.task.at.partition);
         let is_blocked =
             !self.task.control.paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= STANDSTILL.1);
         match &seen.failure {

@@ -51,6 +51,12 @@
 //! with its origin and with the time that their own partition has reached (`follow/stamp.rs`). The task of the aggregate takes the records in the
 //! order of these times, as soon as no writer can write an earlier one (`follow/merge.rs`). So its results do not depend on which writer was faster.
 //!
+//! # Queries
+//!
+//! The tasks of a topic's query are chains like any other (`metadata/query.rs`). They share one stream time: each passes
+//! on the time that it has reached, with or without results, and its plan allows for rows that are behind that
+//! (`follow/stamp.rs`). The leaders of an updating result delete its old rows before a new build writes (`follow/query.rs`).
+//!
 //! # Stream time
 //!
 //! With its offset, each task commits the times that it has read and written (`follow/progress.rs`). If other plugins
@@ -79,6 +85,7 @@ mod lineage;
 mod merge;
 mod portion;
 mod progress;
+mod query;
 mod retraction;
 mod stamp;
 mod state_file;
@@ -95,6 +102,7 @@ pub use claim::commit_as_leader;
 pub use error::FollowError;
 pub use history::VersionHistory;
 pub use index::{IndexEntry, IndexError, IndexKind, IndexPage, IndexQuery, IndexedPartition, Indexes};
+pub use progress::committed_time;
 pub use stamp::origin_in_header;
 pub use state_file::StateFiles;
 pub use task_starts::TaskStarts;
@@ -108,6 +116,7 @@ use millrace_metadata::{Attachment, Change, Delta, Follow, FollowControl, Image,
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
+use query::Clearing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -146,14 +155,16 @@ impl FollowStage {
             let mut images = self.io.cluster.watch();
             let mut known = Arc::<Image>::default();
             let mut topics = BTreeMap::<TopicId, FollowedTopic>::new();
-            let mut deletion = Instant::now();
+            let (mut deletion, mut retiring) = (Instant::now(), JoinSet::new());
             loop {
                 let image = Arc::clone(&images.borrow_and_update());
                 // A task tries again if its partition has not changed yet.
                 self.io.partitions.nearly_in_line_with(image.index()).await;
                 for change in Delta::between(&known, &image).topics {
+                    self.retire_steps(&change, &mut retiring);
                     self.apply(&mut topics, &change);
                 }
+                while retiring.try_join_next().is_some() {}
                 self.task_starts.advance(image.index());
                 known = image;
                 tokio::select! {
@@ -204,17 +215,30 @@ impl FollowStage {
         }
     }
 
+    /// Cleans up after the steps of queries that a topic has lost, in the partitions that this node has led.
+    fn retire_steps(&self, change: &Change<Arc<Topic>>, retiring: &mut JoinSet<()>) {
+        let Some(topic) = change.before() else { return };
+        let remains = |name: &String| change.after().is_some_and(|after| after.followed_since.contains_key(name));
+        for (_, follow) in topic.followers().filter(|(_, it)| it.query.is_some() && !remains(&it.name)) {
+            for (index, _) in topic.numbered().filter(|(_, it)| it.leader == self.io.cluster.node_id()) {
+                retiring.spawn(query::retire(Arc::clone(&self.io), follow.group(&topic.name), index));
+            }
+        }
+    }
+
     fn apply(&self, topics: &mut BTreeMap<TopicId, FollowedTopic>, change: &Change<Arc<Topic>>) {
         let Some(id) = change.after().or(change.before()).map(|topic| topic.id) else { return };
         let before = topics.remove(&id).unwrap_or_default();
-        if let Some(topic) = change.after().filter(|topic| topic.followers().next().is_some()) {
+        if let Some(topic) = change.after().filter(|topic| topic.followers().next().is_some() || topic.build.is_some())
+        {
             topics.insert(id, self.follow(topic, before));
         }
     }
 
     /// Returns the tasks for a topic. Tasks that have not changed continue; the others end.
     fn follow(&self, topic: &Arc<Topic>, mut before: FollowedTopic) -> FollowedTopic {
-        let mut now = FollowedTopic::default();
+        let clearing = Clearing::of(&self.io, topic, before.clearing.take());
+        let mut now = FollowedTopic { clearing, ..FollowedTopic::default() };
         let node = self.io.cluster.node_id();
         for steps in topic.chains() {
             let Some(chain) = self.chain(topic, &steps, &before) else { continue };
@@ -304,6 +328,7 @@ impl FollowStage {
 struct FollowedTopic {
     chains: Vec<Arc<Chain>>,
     tasks: BTreeMap<TaskKey, RunningTask>,
+    clearing: Option<Clearing>,
 }
 
 impl FollowedTopic {

@@ -1,7 +1,9 @@
 //! The place of an attachment among the plugins at the follow stage: which of them write to its topic, and which depend on its time.
 
 use crate::progress::Progress;
-use millrace_metadata::{Follow, Image, MetadataVersion, REPARTITION_PREFIX, Stage, Topic, is_merged};
+use millrace_metadata::{
+    Follow, Image, MetadataVersion, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal,
+};
 use millrace_model::TopicId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -117,6 +119,10 @@ fn is_mixed(image: &Image, topic: &Topic) -> bool {
     if ancestors.is_empty() {
         // It may still have the records of a plugin that was removed.
         return topic.name.starts_with(REPARTITION_PREFIX);
+    }
+    // The time of a query also advances without results.
+    if ancestors.iter().any(|(source, _)| query_of_internal(&source.name).is_some()) {
+        return true;
     }
     let mut chain = ancestors.into_iter().map(|(source, _)| source).chain([topic]);
     chain.any(|topic| topic.partitions.len() > 1 || writers(image, topic).count() > 1)

@@ -105,6 +105,11 @@ impl Progress {
     }
 }
 
+/// Returns the stream time that a task has committed with the metadata of its offset, if it has one.
+pub fn committed_time(metadata: &str) -> Option<i64> {
+    Some(Progress::parse(metadata).time).filter(|time| *time > 0)
+}
+
 /// Returns the timestamps of the records in an uncompressed batch.
 pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
     let (header, section) = (records.header(), records.records_section());

@@ -7,6 +7,8 @@
 //! `TOPIC` is the topic of the writer's file. `TIME` is the largest timestamp that the writer had seen in its partition, so it never decreases,
 //! and the records of one writer keep their order. It depends on nothing but the writer's records, unless several plugins write those in no
 //! particular order. The header is the last one of its record, so a producer's header of the same name has no effect.
+//!
+//! In a query, `TOPIC` is the name of the writer's main step, because several of its tasks can read one topic.
 
 use crate::FollowError;
 use crate::progress::Progress;
@@ -83,6 +85,22 @@ pub(crate) struct Cause {
     pub reached: i64,
 }
 
+/// What gives the stamps of a query's task their times. They never decrease, so no retraction overtakes its row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum QueryClock {
+    /// The records of its source, including those that it drops.
+    Records,
+    /// A column. A result without a value only has the time of a dropped record, and is not written.
+    Column,
+    /// Its results, as far as the stream time has reached them.
+    Results {
+        /// The stream time, for results without a record.
+        now: i64,
+        /// Whether earlier results are due, which those of records must not make late.
+        owes_earlier: bool,
+    },
+}
+
 /// Makes the stamps of one task's results.
 #[derive(Clone, Debug)]
 pub(crate) struct Stamper {
@@ -94,6 +112,8 @@ pub(crate) struct Stamper {
     /// Whether the timestamps of the records that it reads can be ahead of the time of their partition.
     pub is_mixed: bool,
     pub ordering: ResultOrdering,
+    /// It is there for the task of a query.
+    pub clock: Option<QueryClock>,
     /// Its progress, including the results that have got their stamps.
     pub progress: Progress,
 }
@@ -102,6 +122,17 @@ impl Stamper {
     /// Returns the time in the stamp of the next result. There is no cause if the plugin was called without a record.
     fn time(&mut self, timestamp: i64, cause: Option<&Cause>) -> i64 {
         let progress = &mut self.progress;
+        if let Some(clock) = self.clock {
+            let time = match (clock, cause) {
+                (QueryClock::Records, Some(cause)) => cause.reached,
+                (QueryClock::Column, _) if !self.is_mixed => timestamp,
+                (QueryClock::Results { now, .. }, None) => timestamp.min(now),
+                (QueryClock::Results { owes_earlier: true, .. }, _) | (_, None) => 0,
+                (_, Some(cause)) => timestamp.min(cause.reached),
+            };
+            progress.stamp = progress.stamp.max(progress.time).max(time);
+            return progress.stamp;
+        }
         let time = match (self.ordering, cause) {
             // Such results come in no particular order, and the reader sorts them.
             (ResultOrdering { is_any_order: true, .. }, _) => return timestamp.max(0),
@@ -140,6 +171,9 @@ impl Stamper {
             let (position, result) = (record.offset_delta(), NewRecord::of(header, &record));
             let cause = cause_of(position);
             let (time, offset) = (self.time(result.timestamp.get(), cause.as_ref()), cause.map_or(now, |it| it.offset));
+            if self.clock.is_some() && result.value.is_none() {
+                continue;
+            }
             let stamp = Stamp { time, partition: from.get(), offset: offset.get(), topic: &topic };
             let choice = |copy| if self.is_broadcast { RoutePartition::Number(copy) } else { RoutePartition::ByKey };
             stamp.lend(result, &mut text, |stamped| {
@@ -159,7 +193,7 @@ mod tests {
 
     fn stamper_with(ordering: ResultOrdering) -> Stamper {
         let (topic, partition, progress) = ("in".into(), PartitionId::new(0), Progress::default());
-        Stamper { topic, partition, is_broadcast: false, is_mixed: false, ordering, progress }
+        Stamper { topic, partition, is_broadcast: false, is_mixed: false, ordering, clock: None, progress }
     }
 
     fn times(ordering: ResultOrdering, results: &[(i64, i64, i64)]) -> Vec<i64> {

@@ -81,6 +81,7 @@ impl Task {
             let (began, mut attempt) = (Instant::now(), Attempt::default());
             let Err(error) = self.follow(&started, stopped_at, &mut attempt, &mut timekeeper, &mut portion).await;
             attempt.has_advanced &= !std::mem::take(&mut timekeeper.has_failed);
+            timekeeper.has_halted = matches!(error, FollowError::Halted { .. });
             stopped_at = error.record().or(stopped_at);
             let (pause, is_stuck) = backoff.after(attempt, began.elapsed());
             if is_stuck {
@@ -98,14 +99,16 @@ impl Task {
         }
     }
 
-    /// Returns its topic, the name of its attachment, and its partition.
+    /// Returns its topic, the name of its attachment, and its partition, as people know them.
     pub fn names(&self) -> (&str, &str, i32) {
-        (&self.keys.main.topic, &self.chain.main.follow.name, self.keys.main.partition)
+        let (topic, name) = self.chain.main.follow.known_as(&self.keys.main.topic);
+        (topic, name, self.keys.main.partition)
     }
 
     /// Returns its subject in the list of problems.
     pub fn subject(&self) -> String {
-        format!("topic {}, plugin {}", self.keys.main.topic, self.chain.main.follow.name)
+        let (topic, name, _) = self.names();
+        format!("topic {topic}, plugin {name}")
     }
 
     /// Keeps the copy of the state up to date until it is dropped, so that little is left to read if this node becomes the leader.
@@ -152,8 +155,13 @@ impl Task {
             drop(changelog);
             return std::future::pending().await;
         }
+        self.await_cleared(std::mem::take(&mut timekeeper.has_halted)).await?;
         // After an error the whole state has to be restored, so it is better to wait for new leaders of the outputs and the coordinators.
-        if changelog.is_some() {
+        if let Some(changelog) = &changelog {
+            // A query can have a result without any record, such as a count of 0.
+            if self.chain.main.follow.query.is_some() {
+                changelog.state.request_wake();
+            }
             claim.producer.set_retry(Producer::DURING_FAILOVER);
             self.await_rights().await;
             timekeeper.ordering = self.chain.main.stage.ordering().await.map_err(windows::stopped)?;
@@ -401,7 +409,7 @@ impl Task {
     }
 
     fn context(&self, offsets: RecordOffsets) -> StageContext {
-        let topic = Arc::clone(&self.keys.main.topic);
+        let topic = self.names().0.into();
         StageContext { topic, partition: self.at.partition, now: self.io.clock.now(), offsets, caller: None }
     }
 }

@@ -7,6 +7,8 @@
 //! - A task that owes the results of open windows is never idle, because those results have the times of their windows.
 //! - The results of closed windows are committed with the state from which they are removed.
 
+mod query;
+
 use crate::FollowError;
 use crate::chain::Step;
 use crate::lineage::Lineage;
@@ -21,6 +23,7 @@ use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::{KeyedStore, Processed, ResultOrdering, window_lifetime};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::chunk::{self, Chunk};
+use query::QueryRole;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -53,9 +56,9 @@ impl SharedTime {
         Arc::clone(&known.1)
     }
 
-    fn watcher(&self, task: &Task) -> Arc<Watcher> {
+    fn watcher(&self, task: &Task, lists_holders: bool) -> Arc<Watcher> {
         let mut known = lock(&self.watcher);
-        let watcher = known.upgrade().unwrap_or_else(|| Arc::new(Watcher::start(task)));
+        let watcher = known.upgrade().unwrap_or_else(|| Arc::new(Watcher::start(task, lists_holders)));
         *known = Arc::downgrade(&watcher);
         watcher
     }
@@ -104,6 +107,9 @@ pub(crate) struct Timekeeper {
     halted: Slot,
     /// Whether the plugin has failed in a call without records, since the task has last begun.
     pub has_failed: bool,
+    /// Whether a plugin has stopped the last attempt of the task.
+    pub has_halted: bool,
+    query: Option<QueryRole>,
 }
 
 impl Timekeeper {
@@ -112,6 +118,7 @@ impl Timekeeper {
         let slot = |code| task.io.cluster.problems().slot(code, task.subject());
         Self {
             window_lifetime: follow.state_bytes.and_then(|_| window_lifetime(&attachment.config)),
+            query: QueryRole::of(&task.chain),
             ..Self::without_windows(attachment.plugin.clone(), Arc::clone(&task.io.clock), slot)
         }
     }
@@ -138,6 +145,8 @@ impl Timekeeper {
             late_records: 0,
             halted: slot(Code::PluginHalted),
             has_failed: false,
+            has_halted: false,
+            query: None,
         }
     }
 
@@ -197,13 +206,14 @@ impl Timekeeper {
         }
         let anew = Progress { lineage: lineage.since, stamp: committed.stamp, ..Progress::default() };
         self.progress = if committed.lineage >= lineage.since { committed } else { anew };
+        self.progress.sets_times |= self.query.is_some_and(|role| role.sets_time);
         state.inspect(|state| state.hold_time(lineage.is_mixed));
         let needs_time = lineage.is_mixed && (state.is_some() || lineage.feeds_aggregate);
         let needs_idleness = lineage.feeds_aggregate || follow.time.idle_timeout_ms.is_some();
         if !needs_time && (lineage.feeders.is_empty() || !needs_idleness) {
             self.watcher = None;
         } else if self.watcher.is_none() {
-            let watcher = task.chain.time.watcher(task);
+            let watcher = task.chain.time.watcher(task, !self.ignores_time() || lineage.feeds_aggregate);
             self.watcher = Some((Arc::clone(&watcher), watcher.surveys.clone()));
         }
         self.lineage = lineage;
@@ -230,7 +240,11 @@ impl Timekeeper {
                 let idle = self.lineage.upstream_idle;
                 let time = self.watermark.expected(survey, idle, [merge.latest, i64::MAX]);
                 watcher.note_read(merge.latest);
-                self.releases.update(survey, (time, idle), self.ordering.is_any_order, partition.log_end());
+                let (is_any_order, end) = (self.ordering.is_any_order, partition.log_end());
+                match self.query {
+                    Some(_) => self.releases.update_in_query(survey, time, is_any_order, end),
+                    None => self.releases.update(survey, (time, idle), is_any_order, end),
+                }
                 self.releases.pass(merge.cursor().scanned);
             }
             return Ok(());
@@ -294,7 +308,7 @@ impl Timekeeper {
 
     /// Returns the time before which the records of a merged topic need not wait any longer.
     pub const fn released_before(&self) -> i64 {
-        self.releases.current.before
+        if self.ignores_time() { i64::MAX } else { self.releases.current.before }
     }
 
     /// Returns the most that the stamps of released records may make the stream time. Those of a plugin that takes any order do not wait for it.
@@ -401,6 +415,7 @@ impl Timekeeper {
             _ if state.is_some_and(|state| state.is_due(input)) => time,
             // A task that has begun again has no release yet.
             _ if self.merge.is_some() && input == 0 => time,
+            _ if self.query.is_some_and(|role| role.feeds_task && !role.sets_time) => time.max(input),
             _ if delay.is_some() && first_end.is_none() => input.saturating_sub(delay.unwrap_or(0)).max(0),
             _ if self.window_lifetime.is_some() || first_end.is_some() => {
                 self.progress.time_of_windows(input, self.window_lifetime, first_end)
@@ -414,7 +429,8 @@ impl Timekeeper {
         let owes_results = delay.is_some() && state.is_some_and(|state| state.is_due(i64::MAX))
             || first_end.is_some() && self.progress.owes_window_times(&self.plugin);
         let has_open_windows = !is_fed && owes_results;
-        Progress { time, waits: is_fed || has_open_windows, has_open_windows, ..self.progress }
+        let progress = Progress { time, waits: is_fed || has_open_windows, has_open_windows, ..self.progress };
+        self.query.map_or(progress, |role| role.announce(progress))
     }
 
     /// Lists a failure in a call without records, and returns it as the error of the task. No lag shows it, because no record waits.
@@ -435,7 +451,7 @@ impl Timekeeper {
         }
         self.late_records += records;
         let total = self.late_records;
-        let (topic, partition, follow) = (&task.keys.main.topic, task.at.partition, &task.chain.main.follow);
+        let (topic, partition, follow) = (task.names().0, task.at.partition, &task.chain.main.follow);
         let fate = match follow.dead_letter_topic.as_ref().filter(|_| follow.time.keeps_late) {
             Some(dead_letter_topic) => format!("they were written to the dead-letter topic {dead_letter_topic}"),
             None => "they were dropped, because the topic file does not set late = \"dead-letter\" for the plugin"
@@ -444,6 +460,7 @@ impl Timekeeper {
         let cause =
             format!("records of partition {partition} arrived after their windows had closed ({total} so far); {fate}");
         let keys = match (self.lineage.since, self.lineage.is_mixed) {
+            _ if self.query.is_some() => "`grace` or `upstream-idle` under [query] in the topic file",
             (0, _) => {
                 "the grace period of the windows. If other plugins write to this topic, raise the \
                  cluster's metadata version instead, so that windows wait for those plugins"

@@ -156,15 +156,16 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Starts to watch the upstream partitions of the attachment of a task.
-    pub fn start(of: &Task) -> Self {
+    /// Starts to watch the upstream partitions of the attachment of a task. Unless it `lists_holders`, one that holds
+    /// back the time is no problem.
+    pub fn start(of: &Task, lists_holders: bool) -> Self {
         let (io, topic, follow) = (Arc::clone(&of.io), of.at.topic, of.chain.main.follow.clone());
         let ((sender, surveys), held) =
             (watch::channel(None), io.cluster.problems().slot(Code::TimeHeld, of.subject()));
         let read = Arc::<AtomicI64>::default();
         let shared = Arc::clone(&read);
         let mut task = JoinSet::new();
-        task.spawn(async move { run(&io, (topic, &follow), &sender, &held, &shared).await });
+        task.spawn(async move { run(&io, (topic, &follow), &sender, lists_holders.then_some(&held), &shared).await });
         Self { surveys, read, _task: task }
     }
 
@@ -178,7 +179,7 @@ async fn run(
     io: &TopicIo,
     (topic, follow): (TopicId, &Follow),
     surveys: &watch::Sender<Option<Arc<Survey>>>,
-    held: &Slot,
+    held: Option<&Slot>,
     read: &AtomicI64,
 ) {
     let (mut index, mut lineage, mut succeeded) = (0, Lineage::default(), Instant::now());
@@ -212,9 +213,10 @@ async fn run(
                 (cause, "fix the listed problems of the nodes and of the topic __consumer_offsets".to_owned())
             }),
         };
-        match problem {
-            Some((cause, next_step)) => held.report(cause, next_step),
-            None => held.clear(),
+        match (held, problem) {
+            (Some(held), Some((cause, next_step))) => held.report(cause, next_step),
+            (Some(held), None) => held.clear(),
+            (None, _) => {}
         }
         // A survey of thousands of partitions takes long, and must leave time for other work.
         let pause = if is_changed { PAUSE.0 } else { PAUSE.1 };

@@ -150,6 +150,16 @@ impl Releases {
             true => survey.slowest_reader().unwrap_or(i64::MAX),
             false => tied.unwrap_or(i64::MAX).min(time.saturating_add(1)).max(self.current.before),
         };
+        self.propose(time, before, end);
+    }
+
+    /// Does the same for the task of a query. Its results do not depend on the order of ties, so those do not wait.
+    pub fn update_in_query(&mut self, survey: &Survey, time: i64, is_any_order: bool, end: Offset) {
+        let last = if is_any_order { survey.slowest_reader().unwrap_or(i64::MAX) } else { time.max(self.current.time) };
+        self.propose(time, last.saturating_add(1), end);
+    }
+
+    fn propose(&mut self, time: i64, before: i64, end: Offset) {
         self.current.before = self.current.before.min(before);
         // With a new end for each survey, a task that is behind would never reach one.
         self.next.get_or_insert((Release { time: time.max(self.current.time), before }, end));

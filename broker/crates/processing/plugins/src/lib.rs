@@ -53,7 +53,7 @@ pub mod typed;
 pub use components::{ComponentError, Components};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use pipeline::Processed;
-pub use sandbox::{END_OF_INPUT, SANDBOX_MEMORY, Sandbox, SandboxOutput};
+pub use sandbox::{END_OF_INPUT, SANDBOX_MEMORY, Sandbox, SandboxOutput, SandboxStep, StepOutput, TracedRecords};
 pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
 pub use table::{Table, TableError, TableFiles};
@@ -314,8 +314,9 @@ impl Plugins {
     /// Returns the pipeline of a single attachment at the follow stage, and begins to start its plugin.
     pub fn follow_stage(&self, topic: &Topic, attachment: &Attachment) -> Arc<TopicStage> {
         let earlier = topic.followers().map(|(other, _)| other).take_while(|other| *other != attachment);
-        let earlier: Vec<_> = earlier.cloned().collect();
-        self.lone_stage(&topic.name, attachment, &earlier)
+        let earlier: Vec<_> = earlier.filter(|other| other.query_mark().is_none()).cloned().collect();
+        // What a step of a query reports can show all its sources, so it belongs to the topic of the query.
+        self.lone_stage(attachment.query_mark().map_or(&topic.name, |mark| &mark.topic), attachment, &earlier)
     }
 
     /// Like [`Self::follow_stage`], for a topic or a connector with this name. `earlier` are its attachments before this one.
@@ -379,7 +380,7 @@ fn used_components(image: &Image) -> BTreeSet<ContentHash> {
 
 /// Returns the components of all attachments and connectors.
 fn attached(image: &Image) -> impl Iterator<Item = ContentHash> {
-    let of_topics = image.topics().flat_map(|topic| topic.attachments.iter().map(|attachment| &attachment.plugin));
+    let of_topics = image.topics().flat_map(|topic| topic.plugins().map(|attachment| &attachment.plugin));
     of_topics.chain(image.connectors().flat_map(|connector| connector.spec.plugins())).map(|plugin| plugin.hash)
 }
 
@@ -424,13 +425,14 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
             Err("an aggregate has no fault policy pass, because its output has other records than its topic")
         }
         _ if has_state && kind != Kind::Aggregate => Err("only an aggregate has state"),
-        (Kind::Transform | Kind::Aggregate, _) if follow.is_some_and(|follow| follow.retracts) => {
+        (Kind::Transform | Kind::Aggregate | Kind::Function, _) if follow.is_some_and(|follow| follow.retracts) => {
             Err("only a filter or a router can retract, because other plugins may change keys")
         }
         _ if plugin.uses_table_history() && !has_history => {
             Err("this plugin looks up keys as of a time, which needs table = { topic = \"TOPIC\", history = \"7d\" }")
         }
-        _ if plugin.uses_table() && !has_table => {
+        // The planner gives a table to exactly those steps of a query that look up keys.
+        _ if plugin.uses_table() && !has_table && !millrace_secrets::is_query_step(&attachment.config) => {
             Err("this plugin looks up keys, which needs table = { topic = \"TOPIC\" }")
         }
         _ if has_table && !plugin.uses_table() => Err("this plugin does not look up keys in a table"),
@@ -457,7 +459,7 @@ fn check_outputs(plugin: &Plugin, attachment: &Attachment) -> Result<(), Attachm
         Some(Kind::Aggregate) if !plugin.chooses_outputs() => {
             "this aggregate does not choose the outputs of its results, so it can have only one"
         }
-        Some(Kind::Filter | Kind::Transform) => {
+        Some(Kind::Filter | Kind::Transform | Kind::Function) => {
             "only a router can have several outputs, or an aggregate that chooses among them"
         }
         _ => return Ok(()),
@@ -478,8 +480,17 @@ fn narrowed(wanted: Option<HostGrants>, allowed: HostGrants) -> Result<HostGrant
 }
 
 impl PluginsInner {
-    /// Compiles a plugin, then starts and configures an instance of it.
+    /// Like [`Self::start`], and refuses a plugin that uses the caller where it cannot rely on one.
     async fn attach(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
+        let attached = self.start(topic, attachment).await?;
+        if attached.uses_caller() {
+            caller::check(attachment).map_err(|cause| AttachmentError::new(&attachment.plugin, cause))?;
+        }
+        Ok(attached)
+    }
+
+    /// Compiles a plugin, then starts and configures an instance of it.
+    async fn start(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
         let failed = |cause| AttachmentError::new(&attachment.plugin, cause);
         let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
         check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
@@ -531,9 +542,6 @@ impl PluginsInner {
                 let reason =
                     "idle-timeout has no effect, because this plugin has no windows that close without a record";
                 Err(failed(AttachmentFault::Unsupported(reason.to_owned())))
-            }
-            Some(Ok(attached)) if attached.uses_caller() => {
-                caller::check(attachment).map(|()| attached).map_err(failed)
             }
             Some(attached) => attached.map_err(failed),
             None => Err(failed(ComponentError::Interrupted.into())),

@@ -24,8 +24,8 @@ impl Owners {
     pub fn new(authority: &Authority, problems: &Problems, topic: &str, all: &[Attachment]) -> Option<Arc<Self>> {
         let attachments: Vec<_> = all.iter().filter(|attachment| attachment.owner.is_some()).cloned().collect();
         let subject = match &attachments.first()?.follow {
-            Some(follow) => format!("topic {topic}, plugin {}", follow.name),
-            None => format!("topic {topic}"),
+            Some(follow) if follow.query.is_none() => format!("topic {topic}, plugin {}", follow.name),
+            _ => format!("topic {topic}"),
         };
         let owners = Arc::new(Self {
             authority: Arc::clone(authority),

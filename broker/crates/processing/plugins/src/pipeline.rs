@@ -11,13 +11,13 @@
 mod typed;
 
 use super::known_faults::{KnownFaults, Snapshot};
-use super::refusals::{KEPT, stored_origin};
+use super::refusals::{KEPT, origin_in_query, stored_origin};
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
 use super::tally::Tally;
 use super::typed::{Describer, Hiding, Session, Turn, Typing, TypingProblems, YieldPoint};
 use super::{AttachmentError, Halt, PluginsInner, Table};
 use bytes::Bytes;
-use millrace_metadata::{Attachment, FaultPolicy, Grants, Stage, is_merged};
+use millrace_metadata::{Attachment, FaultPolicy, Grants, QUERY_STAGE, Stage, is_merged};
 use millrace_metrics::{Metrics, PluginMetrics, RecordBalance};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
@@ -57,8 +57,9 @@ pub(super) struct Pipeline {
 /// The policy, metrics and log limits of an attachment. They remain when the pipeline is started again.
 #[derive(Debug)]
 pub(super) struct AttachmentState {
-    /// The plugin as `name@version`.
-    plugin: String,
+    /// The plugin as `name@version`, or the name of a query's step.
+    pub(super) plugin: String,
+    is_of_query: bool,
     /// The name of the attachment, if it is at the follow stage.
     pub(super) step: Option<String>,
     policy: FaultPolicy,
@@ -90,9 +91,11 @@ impl AttachmentState {
             let others = earlier.iter().chain(attachments.iter().take(at));
             let before = others.filter(|other| other.plugin == attachment.plugin).count();
             let plugin = attachment.plugin.to_string();
+            let mark = attachment.query_mark();
+            let (stage, nth) = mark.map_or((attachment.stage.name(), before + 1), |it| (QUERY_STAGE, it.position));
             let keeps_late = attachment.follow.as_ref().is_some_and(|follow| follow.time.keeps_late);
             Arc::new(Self {
-                step: attachment.follow.as_ref().map(|follow| follow.name.clone()),
+                step: attachment.follow.as_ref().map(|follow| follow.known_as(topic).1.to_owned()),
                 policy: attachment.on_fault,
                 breaker: attachment.limits.failures.map(Breaker::new),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
@@ -101,8 +104,9 @@ impl AttachmentState {
                 can_defer: attachment.stage != Stage::Produce,
                 defers_when_slow: attachment.follow.is_some() || attachment.stage == Stage::Fetch && at == 0,
                 call_size: CallSize::new(attachment.grants != Grants::default()),
-                metrics: metrics.plugin(&plugin, topic, attachment.stage.name(), before + 1),
-                plugin,
+                metrics: metrics.plugin(&plugin, topic, stage, nth),
+                plugin: mark.map_or(plugin, |mark| mark.step.clone()),
+                is_of_query: mark.is_some(),
                 refused: LogLimiter::default(),
             })
         };
@@ -161,9 +165,12 @@ impl AttachmentState {
         effect: Effect,
     ) {
         // The steps after the aggregate get its results, not the records of its inputs.
-        let origins = origins.filter(|_| self.has_state && is_merged(&context.topic));
+        let origins = origins.filter(|_| self.is_of_query || self.has_state && is_merged(&context.topic));
         let image = origins.and_then(|_| plugins.authority.get().map(|(_, cluster)| cluster.image()));
-        let origin_of = |index: i32| stored_origin(image.as_ref()?, &context.topic, origins?, index);
+        let origin_of = |index: i32| match self.is_of_query {
+            true => origin_in_query(image.as_ref()?.topic(&context.topic)?.query()?, &self.plugin, origins?, index),
+            false => stored_origin(image.as_ref()?, &context.topic, origins?, index),
+        };
         let refusal = |record: &RecordRejection| RefusalInfo {
             time_ms: context.now.get(),
             plugin: self.plugin.clone(),
@@ -322,21 +329,20 @@ impl Pipeline {
         for (attachment, state) in attachments.iter().zip(states).filter(|(attachment, _)| !attachment.is_feed()) {
             started.push((plugins.attach(Arc::clone(topic), attachment).await?, state));
         }
+        Ok(Self::of_started(plugins, stage, attachments, started))
+    }
+
+    pub(super) fn of_started(
+        plugins: Arc<PluginsInner>,
+        stage: Stage,
+        attachments: &[Attachment],
+        started: Vec<(Attached, Arc<AttachmentState>)>,
+    ) -> Self {
         let retracts = attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.retracts);
         let (buffers, inline) = Default::default();
         let describer = Describer::of(started.iter().map(|(attached, _)| attached));
         let hiding = Hiding::of(stage, attachments.iter().zip(started.iter().map(|(attached, _)| attached))).into();
-        Ok(Self {
-            plugins,
-            stage,
-            retracts,
-            attachments: started,
-            describer,
-            hiding,
-            buffers,
-            inline,
-            is_shadow: false,
-        })
+        Self { plugins, stage, retracts, attachments: started, describer, hiding, buffers, inline, is_shadow: false }
     }
 
     /// Makes it leave no trace of its records in logs and refusals.

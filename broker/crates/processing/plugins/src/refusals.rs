@@ -1,7 +1,7 @@
 //! The last records of each topic that its plugins refused or failed on, and batches that plugins cannot read. The reasons are kept for
 //! operators, because many producers show only an error code.
 
-use millrace_metadata::Image;
+use millrace_metadata::{Image, Query};
 use millrace_model::lock;
 use millrace_plugin_host::RecordOrigins;
 use millrace_plugin_types::{Effect, RefusalInfo};
@@ -73,6 +73,19 @@ pub(super) fn stored_origin(image: &Image, merged: &str, origins: &RecordOrigins
     let name: &str = origins.topics.get(usize::try_from(origin.topic).ok()?)?;
     let is_direct = image.topic(name)?.followers().any(|(writer, _)| writer.outputs.iter().any(|it| it == merged));
     is_direct.then(|| format!("{name}/{}@{}", origin.partition, origin.offset))
+}
+
+/// Returns the same for a step of a query, unless an earlier step with state has made the record.
+pub(super) fn origin_in_query(query: &Query, step: &str, origins: &RecordOrigins, index: i32) -> Option<String> {
+    let (origin, task) = (origins.records.get(usize::try_from(index).ok()?)?, query.task_of(step)?);
+    let source = match task.source() {
+        Some(source) => source,
+        None if task.steps.first()?.name() == step => {
+            query.task_of(origins.topics.get(origin.topic as usize)?)?.source()?
+        }
+        None => return None,
+    };
+    Some(format!("{source}/{}@{}", origin.partition, origin.offset))
 }
 
 #[cfg(test)]

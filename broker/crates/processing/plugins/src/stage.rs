@@ -377,7 +377,7 @@ impl TopicStage {
     pub fn keep_refusal(&self, context: &StageContext, reason: String, effect: Effect) {
         let (time_ms, partition) = (context.now.get(), context.partition.get());
         let offset = context.offsets.of(0).map(Offset::get);
-        let plugin = self.attachments.first().map(|attachment| attachment.plugin.to_string()).unwrap_or_default();
+        let plugin = self.states.first().map(|state| state.plugin.clone()).unwrap_or_default();
         let refusal = RefusalInfo { time_ms, plugin, partition, record: None, offset, reason, effect };
         let step = self.states.first().and_then(|state| state.step.as_deref());
         self.plugins.refusals.keep(&self.topic, step, vec![refusal]);

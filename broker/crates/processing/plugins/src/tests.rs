@@ -133,6 +133,7 @@ fn topic(attachments: Vec<Attachment>) -> Topic {
         followed_since: BTreeMap::new(),
         controls: BTreeMap::new(),
         feeds: Vec::new(),
+        build: None,
         previous_attachments: Vec::new(),
         internal: false,
     }

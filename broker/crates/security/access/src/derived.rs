@@ -31,7 +31,8 @@ impl Authorizer {
         }
         if operation != Operation::Read {
             let on_parent = |parent: &&str| by_acls(operation, Resource::topic(topic_of_file(parent)));
-            return parents.iter().all(on_parent) && by_acls(operation, resource);
+            let of_query = image.query_owning(name).map(|results| results.name.as_str());
+            return parents.iter().chain(&of_query).all(on_parent) && by_acls(operation, resource);
         }
         let may_read = |topic: &str| self.permits(image, identity, operation, Resource::topic(topic));
         // A sink reads its inbox beside its topic.

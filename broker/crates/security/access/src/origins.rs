@@ -68,7 +68,7 @@ fn inputs(image: &Image, holder: RecordHolder<'_>) -> Vec<String> {
             [Some(input.to_owned()), table, state].into_iter().flatten().collect()
         }
         RecordHolder::Reports(name) => {
-            let relations = [Relation::SourceOf(name.to_owned()), Relation::TableOf(name.to_owned())];
+            let relations = [Relation::SourceOf, Relation::TableOf, Relation::QueriedBy].map(|it| it(name.to_owned()));
             let is_view = image.topic(name).is_some_and(|topic| topic.view_of.is_some());
             relations.iter().flat_map(|it| image.linked(it)).chain((!is_view).then(|| name.to_owned())).collect()
         }

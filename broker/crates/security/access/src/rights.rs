@@ -3,7 +3,7 @@
 use crate::origins::named_topics;
 use crate::{Caller, Operation, RecordHolder, Resource, ResourceType, origins};
 use millrace_connector_config::{ConnectorSettings, CopiedAccess};
-use millrace_metadata::{Attachment, Connector, ConnectorKind, Image, Relation, Settings, Stage};
+use millrace_metadata::{Attachment, Connector, ConnectorKind, Image, Query, Relation, Settings, Stage};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -90,6 +90,14 @@ pub fn input<'a>(image: &'a Image, name: &'a str) -> &'a str {
 /// Returns the rights of an attachment to `topic`, whose [`input`] is `input`.
 pub fn of_attachment(image: &Image, topic: &str, input: &str, attachment: &Attachment) -> Vec<Right> {
     use Operation::{Delete, Read, Write};
+    if let Some(mark) = attachment.query_mark() {
+        let query = image.topic(&mark.topic).and_then(|results| results.query());
+        let mut rights = query.map(|query| of_query(&mark.topic, query)).unwrap_or_default();
+        // A step runs for a moment after its query has changed.
+        rights.extend(mark.source.iter().map(|source| Right::topic(Read, source)));
+        rights.push(Right::topic(Write, &mark.topic));
+        return rights;
+    }
     let mut rights = vec![Right::topic(Read, input).needed_for("the records that the plugin gets")];
     if attachment.stage == Stage::Produce {
         rights.push(Right::topic(Write, input).needed_for("a plugin at the produce stage"));
@@ -108,10 +116,31 @@ pub fn of_attachment(image: &Image, topic: &str, input: &str, attachment: &Attac
     let mut indirect = to_read(image, holder, "records that an earlier step or plugin has passed on");
     indirect.retain(|new| rights.iter().all(|it| (it.operation, &it.name) != (new.operation, &new.name)));
     rights.append(&mut indirect);
+    rights.append(&mut of_grants(attachment));
+    rights
+}
+
+/// Returns the rights of the query that defines a topic. Each of its steps needs all of them.
+pub fn of_query(topic: &str, query: &Query) -> Vec<Right> {
+    let source = |name| Right::topic(Operation::Read, name).needed_for("a source of the query");
+    let mut rights = Vec::from_iter(query.sources().into_iter().map(source));
+    rights.push(Right::topic(Operation::Write, topic).needed_for("the results of the query"));
+    let dead_letters = BTreeSet::from_iter(query.attachments().filter_map(Attachment::dead_letters));
+    rights.extend(dead_letters.into_iter().map(|it| Right::topic(Operation::Write, it).needed_for("dead letters")));
+    rights.extend(query.attachments().flat_map(of_grants));
+    rights
+}
+
+/// Returns the rights on the grants and the secrets of an attachment.
+fn of_grants(attachment: &Attachment) -> Vec<Right> {
+    let mut rights = Vec::new();
     rights.extend(attachment.grants.network.iter().map(|address| on_address("network", address)));
-    rights.extend(attachment.grants.dirs.iter().map(|dir| on_directory(Read, dir)));
+    rights.extend(attachment.grants.dirs.iter().map(|dir| on_directory(Operation::Read, dir)));
     rights.extend(attachment.grants.env.values().flat_map(|text| on_secrets(text)));
-    add_secrets(&serde_json::from_str(&attachment.config).unwrap_or_default(), &mut rights);
+    // A node reads secrets under the same condition. The step of a query escapes what looks like a reference.
+    if millrace_secrets::has_references(&attachment.config) {
+        add_secrets(&serde_json::from_str(&attachment.config).unwrap_or_default(), &mut rights);
+    }
     rights
 }
 

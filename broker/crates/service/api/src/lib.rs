@@ -29,7 +29,9 @@ pub mod reports;
 mod restore;
 mod schemas;
 mod session;
+mod sql;
 mod topic_admin;
+mod topic_query;
 mod topics;
 mod transactions;
 mod trial;
@@ -61,7 +63,8 @@ pub use overview::{
 };
 pub use page::{Page, PageQuery};
 pub use plan::{
-    Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, ShadowRequest, StartInfo, Upload,
+    Action, ApplyRequest, Difference, Impact, PlanAnswer, PlannedQuery, PreviewRequest, QueryStep, ShadowRequest,
+    StartInfo, Upload,
 };
 pub use plugins::{LogsAnswer, LogsQuery, PluginInfo, RefusalsAnswer, UsageAnswer};
 pub use readers::{Backlog, Hold, ReaderKind, TopicReader};
@@ -81,11 +84,13 @@ pub use session::{
     CallbackQuery, CredentialsAnswer, CredentialsRequest, LoginRequest, LoginWays, OidcQuery, RightsQuery,
     SessionAnswer,
 };
+pub use sql::{SqlChange, SqlColumn, SqlEvent, SqlFaultPolicy, SqlPlan, SqlProgress, SqlRequest, SqlRow};
 pub use topic_admin::{
     AddPartitionsRequest, AlterConfigsRequest, BrokerConfigsQuery, ConfigInfo, ConfigSource, CreateTopicRequest,
     CreatedTopic, PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicKind, TopicSummary, TrimAnswer,
     TrimPoint, TrimRequest, TrimmedPartition, is_topic_of_brokers,
 };
+pub use topic_query::{QueryInfo, QueryStepInfo};
 pub use topics::{AttachmentInfo, GenerationInfo, JoinInfo, TopicInfo};
 pub use transactions::{
     AbortAnswer, AbortRequest, OpenTransaction, TransactionClient, TransactionInfo, TransactionPartition,

@@ -31,7 +31,7 @@ impl PluginInfo {
         let is_it = |attachment: &Attachment| {
             (&attachment.plugin.name, &attachment.plugin.version) == (&plugin.name, &plugin.version)
         };
-        let runs = |topic: &Topic| topic.attachments.iter().any(is_it);
+        let runs = |topic: &Topic| topic.plugins().any(is_it);
         Self {
             name: plugin.name.clone(),
             version: plugin.version.clone(),

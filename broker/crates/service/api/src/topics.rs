@@ -1,11 +1,12 @@
 //! Topics and their plugins.
 
+use crate::QueryInfo;
 use millrace_metadata::{
     Attachment, FaultPolicy, Follow, HostGrants, Image, Limits, LookupTable, Stage, Topic, topic_of_file,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -45,6 +46,12 @@ pub struct TopicInfo {
     /// The aggregates with several inputs that are in its file, and then those of other files that read it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joins: Vec<JoinInfo>,
+    /// The query that defines it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query: Option<QueryInfo>,
+    /// The topics whose queries read it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub queried_by: BTreeSet<String>,
 }
 
 impl TopicInfo {
@@ -68,6 +75,8 @@ impl TopicInfo {
             paused: paused.map(|(name, _)| name.clone()).collect(),
             generations,
             joins: JoinInfo::all(topic, image),
+            query: QueryInfo::of(topic),
+            queried_by: topic.feeds.iter().filter_map(|step| Some(step.query_mark()?.topic.clone())).collect(),
         }
     }
 }

@@ -22,7 +22,7 @@ impl Node {
         for topic in image.topics() {
             for (attachment, follow) in topic.followers().filter(|(_, follow)| !topic.control(&follow.name).paused) {
                 if self.has_caught_up(topic, follow).await != Some(true) {
-                    let name = attachment.fed_aggregate().map_or(follow.name.as_str(), |(_, step)| step);
+                    let name = attachment.fed_aggregate().map_or(follow.known_as(&topic.name).1, |(_, step)| step);
                     behind.push(format!("{name} on {}", topic.name));
                 }
             }

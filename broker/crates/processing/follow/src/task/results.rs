@@ -85,8 +85,11 @@ impl Task {
             };
             return Ok(self.io.compute(distribute).await??);
         }
+        let mark = self.chain.main.attachment.query_mark();
+        let state = work.stores.get(self.chain.main_at).and_then(|stores| stores.state.as_ref());
         let mut stamper = Stamper {
-            topic: topic_of_file(&self.keys.main.topic).into(),
+            topic: mark.map_or_else(|| topic_of_file(&self.keys.main.topic), |mark| &mark.step).into(),
+            clock: work.timekeeper.query_clock(state),
             partition,
             is_broadcast: self.chain.last.follow.feed.is_some_and(|feed| feed.broadcast),
             is_mixed: work.timekeeper.is_mixed(),

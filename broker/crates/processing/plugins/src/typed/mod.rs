@@ -73,6 +73,16 @@ impl TypedTopic {
         Self::new(name, image.topic(name).map_or(&BTreeMap::new(), |topic| &topic.config))
     }
 
+    /// Returns it as the target of a query's step, whose results never take the schemas of their source.
+    fn without_inherited_schemas(mut self) -> Self {
+        for part in [&mut self.schemas.key, &mut self.schemas.value] {
+            if part.format != RecordFormat::Registry {
+                (part.format, part.is_declared) = (RecordFormat::Json, true);
+            }
+        }
+        self
+    }
+
     /// Returns its name.
     pub fn name(&self) -> &str {
         &self.name
@@ -116,7 +126,7 @@ impl TypedTopic {
 /// What matters about the plugins of a pipeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PipelineTraits {
-    /// Whether its plugin is an aggregate, whose results are new records.
+    /// Whether its plugin is an aggregate or a step of a topic's query, whose results are new records.
     pub is_aggregate: bool,
     /// Whether a record with an unknown schema can go to a dead-letter topic.
     pub has_dead_letters: bool,
@@ -124,6 +134,8 @@ pub struct PipelineTraits {
     pub has_plugins: bool,
     /// The tags in the configs of its plugins.
     pub tags: Vec<String>,
+    /// Whether its plugin at the follow stage has `new-values` in its config. A value that it changes then loses its schema.
+    pub has_new_values: bool,
 }
 
 impl PipelineTraits {
@@ -136,7 +148,15 @@ impl PipelineTraits {
             has_dead_letters: attachments.first().is_some_and(|it| it.on_fault == FaultPolicy::DeadLetter),
             has_plugins: !attachments.is_empty(),
             tags: tags.collect(),
+            has_new_values: attachments
+                .iter()
+                .any(|it| Self::has_new_values(it.stage, &serde_json::from_str(&it.config).unwrap_or_default())),
         }
+    }
+
+    /// Returns true if the values that a plugin with this config changes are not of the kind that it has got.
+    pub fn has_new_values(stage: Stage, config: &serde_json::Value) -> bool {
+        stage == Stage::Follow && config.get("new-values").is_some_and(|flag| flag == true)
     }
 
     /// Returns the tags by which the config of a plugin selects fields.
@@ -184,6 +204,9 @@ impl Typing {
 
     /// Returns the typing of these plugins of a topic or a view.
     pub fn in_image(image: &Image, topic: &str, stage: Stage, attachments: &[Attachment]) -> Arc<Self> {
+        if let Some(typing) = Self::of_query_step(image, attachments) {
+            return typing;
+        }
         let source = image.topic(topic).map_or(topic, |topic| &image.source(topic).name);
         let origin = origin_of(image, source).unwrap_or(source);
         let [mut source, origin] = [source, origin].map(|name| TypedTopic::in_image(image, name));
@@ -205,6 +228,19 @@ impl Typing {
         traits.tags.sort();
         traits.tags.dedup();
         Arc::new(Self { stage, source, origin, targets, traits, later, tagged: Default::default() })
+    }
+
+    /// Returns the typing of a step of a topic's query. Only its sources are decoded, and only its results are encoded.
+    fn of_query_step(image: &Image, attachments: &[Attachment]) -> Option<Arc<Self>> {
+        let (step, mark) = attachments.first().and_then(|step| Some((step, step.query_mark()?)))?;
+        let rows = TypedTopic::new(&mark.topic, &BTreeMap::new()).without_inherited_schemas();
+        let source = mark.source.as_ref().map_or_else(|| rows.clone(), |name| TypedTopic::in_image(image, name));
+        let target = match step.outputs.contains(&mark.topic) {
+            true => TypedTopic::in_image(image, &mark.topic).without_inherited_schemas(),
+            false => rows,
+        };
+        let traits = PipelineTraits { is_aggregate: true, tags: Vec::new(), ..PipelineTraits::of(attachments) };
+        Some(Self::new(Stage::Follow, source, vec![target], traits))
     }
 
     /// Returns true if records are decoded or encoded.

@@ -1,22 +1,44 @@
 //! Words the problems of feeds as a topic file does. A feed has a name that the broker has made up, and no command
 //! takes that name.
 
-use millrace_metadata::Image;
+use millrace_metadata::{Image, QueryMark};
 use millrace_problems::Problem;
 
-/// Replaces the names of feeds in problems with the aggregates for which they copy.
+/// Replaces the names of feeds in problems with the aggregates for which they copy, or with the steps of queries.
 pub(super) fn name_aggregates(image: &Image, problems: &mut [Problem]) {
     if problems.is_empty() {
         return;
     }
     for topic in image.topics() {
         for (attachment, follow) in topic.followers() {
+            if let Some(mark) = &follow.query {
+                problems.iter_mut().for_each(|problem| name_step(problem, (&topic.name, &follow.name), mark));
+            }
             let Some((file, step)) = attachment.fed_aggregate() else { continue };
             let (input, feed) = (topic.name.as_str(), follow.name.as_str());
             for problem in problems.iter_mut() {
                 reword(problem, (input, feed), (file, step));
             }
         }
+    }
+}
+
+/// Rewords a problem that a step of a query causes for another plugin. The step runs as `name` on `input`.
+fn name_step(problem: &mut Problem, (input, name): (&str, &str), QueryMark { topic, step, .. }: &QueryMark) {
+    if !problem.cause.contains(&format!(": {name} in partition ")) || !problem.cause.contains(&format!(" of {input} "))
+    {
+        return;
+    }
+    let wording = format!("the step {step} of the query of {topic}");
+    problem.cause = problem.cause.replacen(&format!(": {name} "), &format!(": {wording} "), 1);
+    let replaced = [
+        (format!("resume {input} --name {name}`"), format!("resume {topic}`")),
+        (format!("refusals {input}`"), format!("refusals {topic}`")),
+        (format!("for {name} in the topic file of {input}"), format!("under [query] in the topic file of {topic}")),
+        (format!(" {name}"), format!(" {wording}")),
+    ];
+    for (old, new) in replaced {
+        problem.next_step = problem.next_step.replace(&old, &new);
     }
 }
 

@@ -3,6 +3,7 @@
 mod feeds;
 mod files;
 mod owners;
+mod queries;
 mod visible;
 
 pub(crate) use visible::WITHHELD;

@@ -28,7 +28,9 @@ impl Guard {
         let mut info = TopicInfo::new(topic, image, self.metadata.generations(topic.id));
         if !has_configs {
             (info.plugins, info.previous_plugins, info.paused, info.generations) = Default::default();
+            info.query = None;
         }
+        info.queried_by.retain(|results| self.may_topic(caller, Operation::DescribeConfigs, results));
         info.joins.retain(|join| has_configs && self.may_topic(caller, Operation::DescribeConfigs, &join.topic));
         let source = &image.source(topic).name;
         if !has_configs || !self.may_topic(caller, Operation::DescribeConfigs, source) {
@@ -143,6 +145,7 @@ impl Guard {
         let topic = image.topic(subject.strip_prefix("topic ")?.split([',', ' ']).next()?)?;
         let names = [&topic.name, &image.source(topic).name];
         let is_visible = names.iter().all(|name| self.may_topic(caller, Operation::Describe, name))
+            || topic.query().is_some_and(|query| is_owner(caller, query.owner.as_ref()))
             || topic.attachments.iter().any(|attachment| is_owner(caller, attachment.owner.as_ref()));
         Some((is_visible, self.has(caller, &rights::to_see_plugins(image, &topic.name))))
     }

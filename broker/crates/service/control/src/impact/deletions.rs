@@ -269,7 +269,7 @@ impl Deletions<'_> {
 /// Adds the redrive to the readers of a dead-letter topic. Dead letters wait for it even before its group exists.
 fn with_redrive(mut readers: Vec<TopicReader>, image: &Image, topic: &Topic) -> Vec<TopicReader> {
     let name = topic.name.as_str();
-    let has_letters = image.topics().any(|of| of.attachments.iter().any(|it| it.dead_letters() == Some(name)))
+    let has_letters = image.topics().any(|of| of.plugins().any(|it| it.dead_letters() == Some(name)))
         || image.group_configs().any(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(|it| it.trim() == name))
         || has_letters_of_connector(image, name);
     let group = redrive_group(name);

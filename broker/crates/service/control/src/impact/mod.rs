@@ -4,6 +4,7 @@
 mod connectors;
 mod deletions;
 mod plugins;
+mod queries;
 
 pub(crate) use deletions::Deletions;
 
@@ -64,6 +65,7 @@ pub(crate) async fn of_plan(handles: Option<(&TopicIo, &Connectors)>, before: &I
     let (after, _) = before.apply(before.index() + 1, &Command::All(plan.commands.clone()));
     let counter = Counter::new(io, before);
     let mut impacts = counter.of_plugins(&after).await;
+    impacts.extend(counter.of_queries(&after).await);
     impacts.extend(counter.of_connectors(&after).await);
     impacts.extend(counter.of_promotions(connectors, &after).await);
     impacts

@@ -30,6 +30,7 @@ impl<'a> Attached<'a> {
         image
             .topics()
             .flat_map(|topic| Self::of(topic, &topic.attachments).chain(Self::of(topic, &topic.feeds)))
+            .filter(|it| it.follow.query.is_none())
             .collect()
     }
 

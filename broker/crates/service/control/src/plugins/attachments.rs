@@ -3,7 +3,7 @@
 use super::PluginService;
 use millrace_access::{Caller, Operation, rights};
 use millrace_api::{AttachmentFilter, AttachmentInfo, AttachmentStatus, Page, PageQuery};
-use millrace_metadata::{Attachment, Topic};
+use millrace_metadata::{Attachment, QUERY_STAGE, Topic};
 use millrace_metrics::PluginUsage;
 use millrace_problems::{Code, Problem};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ struct Listed<'a> {
 }
 
 fn name_of(attachment: &Attachment) -> &str {
-    attachment.follow.as_ref().map_or(attachment.plugin.name.as_str(), |follow| follow.name.as_str())
+    attachment.follow.as_ref().map_or(attachment.plugin.name.as_str(), |follow| follow.known_as("").1)
 }
 
 /// Returns true if the problem keeps a plugin from processing records.
@@ -31,7 +31,7 @@ pub(crate) fn halts(problem: &Problem) -> bool {
 fn problems_of<'a>(topic: &Topic, attachment: &Attachment, all: &BTreeMap<&str, Vec<&'a Problem>>) -> Vec<&'a Problem> {
     let (name, mut own) = (name_of(attachment), Vec::new());
     let with_subject = |subject: String| -> Vec<&'a Problem> { all.get(subject.as_str()).cloned().unwrap_or_default() };
-    if attachment.follow.is_none() {
+    if attachment.follow.is_none() || attachment.query_mark().is_some() {
         own.extend(with_subject(format!("topic {}", topic.name)).into_iter().filter(|problem| halts(problem)));
     }
     let names_a_follower = topic.attachments.iter().any(|other| other.follow.is_some() && name_of(other) == name);
@@ -42,12 +42,16 @@ fn problems_of<'a>(topic: &Topic, attachment: &Attachment, all: &BTreeMap<&str, 
 }
 
 /// Finds the usage of an attachment among those of its topic. Each stage numbers the attachments of a plugin on its own.
+/// The steps of its query follow its attachments.
 pub(crate) fn usage_of<'a>(
     topic: &Topic,
     position: usize,
     mut of_topic: impl Iterator<Item = &'a PluginUsage>,
 ) -> Option<&'a PluginUsage> {
-    let Attachment { plugin, stage, .. } = topic.attachments.get(position)?;
+    let Some(Attachment { plugin, stage, .. }) = topic.attachments.get(position) else {
+        let step = position + 1 - topic.attachments.len();
+        return of_topic.find(|it| it.stage == QUERY_STAGE && it.attachment as usize == step);
+    };
     let nth =
         topic.attachments.iter().take(position + 1).filter(|it| it.plugin == *plugin && it.stage == *stage).count();
     let plugin = plugin.to_string();
@@ -67,7 +71,10 @@ impl Listed<'_> {
             position: self.position,
             name: name_of(attachment).to_owned(),
             info: AttachmentInfo::from(attachment),
-            paused: attachment.follow.as_ref().is_some_and(|follow| topic.control(&follow.name).paused),
+            paused: attachment.follow.as_ref().is_some_and(|follow| match follow.query {
+                Some(_) => topic.build.as_ref().is_some_and(|build| build.paused),
+                None => topic.control(&follow.name).paused,
+            }),
             halted: self.is_halted(),
             problems: self.problems.iter().copied().cloned().collect(),
             usage: own.cloned(),
@@ -95,13 +102,14 @@ impl PluginService {
             by_topic.entry(figures.topic.as_str()).or_default().push(figures);
         }
         let mut all: Vec<Listed<'_>> = Vec::new();
-        for topic in image.topics().filter(|topic| !topic.attachments.is_empty()) {
+        for topic in image.topics().filter(|topic| topic.plugins().next().is_some()) {
             let of_file = rights::topic_of_file(&topic.name);
             let is_wanted = filter.topic.as_deref().is_none_or(|name| name == of_file || name == topic.name);
             if !is_wanted || !self.guard.may_topic(caller, Operation::DescribeConfigs, &topic.name) {
                 continue;
             }
-            for (position, attachment) in topic.attachments.iter().enumerate() {
+            let steps = image.query_steps(topic).into_iter().map(|(_, step, _)| step);
+            for (position, attachment) in topic.attachments.iter().chain(steps).enumerate() {
                 let problems = problems_of(topic, attachment, &by_subject);
                 let names = format!("{}\n{}\n{}", topic.name, attachment.plugin, name_of(attachment));
                 all.push(Listed { topic, position, attachment, problems, names });

@@ -41,6 +41,11 @@ impl PluginService {
             ("refusals", &self.metadata.topic(topic)?.name),
             place,
         );
-        Ok(self.store.refusals(&self.metadata.topic(topic)?.name).await)
+        let topic = self.metadata.topic(topic)?;
+        let mut answer = self.store.refusals(&topic.name).await;
+        // The offset of a step is not one of this topic. Its reason names the record of the source.
+        let is_step = |name: &str| topic.query().is_some_and(|query| query.task_of(name).is_some());
+        answer.refusals.iter_mut().filter(|refusal| is_step(&refusal.plugin)).for_each(|refusal| refusal.offset = None);
+        Ok(answer)
     }
 }

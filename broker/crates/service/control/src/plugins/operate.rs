@@ -37,6 +37,12 @@ impl PluginService {
         let (topic, image) = (self.metadata.topic(topic)?, self.metadata.image());
         let changed =
             || self.guard.changed(caller, "control-plugin", &format!("{}, plugin {name}: {action:?}", topic.name));
+        if let Some(command) = self.query_command(caller, (&topic, name), action)? {
+            self.metadata.propose(command).await?;
+            let change = changed();
+            tracing::info!(parent: &change, topic = topic.name, ?action, "command for a query");
+            return self.confirm_query(&topic.name).await;
+        }
         if let FollowAction::Reset(to) = action {
             let chains = self.chains_of_reset(caller, &image, (&*topic, name), to)?;
             if !chains.is_empty() {
@@ -121,7 +127,10 @@ impl PluginService {
         image: &Image,
     ) -> Result<Rollback, ControlError> {
         let named = image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?;
-        let found = Rollback::of(named, image, self.state_limits);
+        let found = match named.query() {
+            Some(_) => Err("a query defines the topic, and has no rollback; apply its earlier file".to_owned()),
+            None => Rollback::of(named, image, self.state_limits),
+        };
         let mut rollback = found.map_err(|reason| ControlError::Rollback { topic: name.to_owned(), reason })?;
         for Topic { name, previous_attachments, .. } in &mut rollback.topics {
             let name = name.as_str();
@@ -168,7 +177,12 @@ impl PluginService {
         self.guard.authorize_records(caller, name, RecordHolder::Topic(name))?;
         let (topic, image, ShadowRequest { bundle, time_ms }) =
             (self.metadata.topic(name)?, self.metadata.image(), request);
-        let desired = plan::resolve(parse_all(&bundle.files)?, &image, &bundle.components)?;
+        let desired = match parse_all(&bundle.files)? {
+            files if files.iter().flat_map(|file| &file.plugins).any(|plugin| plugin.query.is_some()) => {
+                self.files.desired(caller, bundle, &image).await?.0
+            }
+            files => plan::resolve(files, &image, &bundle.components)?,
+        };
         let file = desired.into_iter().find(|it| it.file.name.value == name);
         let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?.attachments;
         attachments.retain(|attachment| attachment.stage == Stage::Produce);

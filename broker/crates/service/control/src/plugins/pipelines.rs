@@ -32,7 +32,7 @@ impl<'a> TopicChain<'a> {
     fn all(image: &'a Image) -> Vec<Self> {
         let mut all = Vec::new();
         for topic in image.topics() {
-            let ends = topic.followers().filter(|(step, _)| !step.passes_on());
+            let ends = topic.followers().filter(|(step, _)| !step.passes_on() && step.query_mark().is_none());
             all.extend(ends.map(|(last, follow)| Self { topic, last, name: &follow.name }));
         }
         all

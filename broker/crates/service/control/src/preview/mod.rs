@@ -57,7 +57,9 @@ impl PreviewService {
             PreviewRequest::Reset { topic: of, name, to } => {
                 let of: &Topic = topic(&of)?;
                 let chains = self.plugins.chains_of_reset(caller, &image, (of, name.as_str()), to)?;
+                let of_query = self.plugins.query_command(caller, (of, name.as_str()), FollowAction::Reset(to))?;
                 match chains.is_empty() {
+                    _ if let Some(command) = of_query => only(command),
                     true => only(Command::ControlFollower { topic: of.id, name, action: FollowAction::Reset(to) }),
                     false => Plan { commands: chains.iter().map(|it| it.reset(to)).collect(), ..Plan::default() },
                 }

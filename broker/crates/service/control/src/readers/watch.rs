@@ -144,11 +144,10 @@ pub(super) fn describe(image: &Image, group: &GroupReport, topic: &str, backlog:
     let (subject, next_step) = match owner_of_group(image, name) {
         Some(GroupOwner::Plugin { .. }) => {
             let (owner, name) = step_of_group(image, name)?;
-            let (topic, chain) = (&owner.name, owner.chain_of(name));
+            let chain = owner.chain_of(name);
             let with_state = chain.iter().find(|step| step.follow.as_ref().is_some_and(|it| it.state_bytes.is_some()));
-            if !with_state.or(chain.last())?.is_step(name) {
-                return None;
-            }
+            let main = with_state.or(chain.last())?.follow.as_ref().filter(|main| main.name == name)?;
+            let (topic, name) = main.known_as(&owner.name);
             let next_step = match is_paused {
                 true => format!("resume the plugin with `millrace plugin resume {topic} --name {name}`"),
                 false => "raise the plugin's `rate` limit if it has one, or add partitions to the topic; \

@@ -98,6 +98,9 @@ impl<'a> Judge<'a> {
         if let Err(denied) = self.rights.for_dead_letter(&dead_letter) {
             return Ok(Verdict::blocked(denied.to_string(), GRANT));
         }
+        if let Some(verdict) = super::queries::of_ended_build(&image, &dead_letter, self.request.reprocess) {
+            return Ok(verdict);
+        }
         let topic = image.topic(name).filter(|_| !is_internal_topic(name) && !is_plugin_topic(name));
         let Some(topic) = topic.filter(|topic| image.source(topic).partition(partition).is_some()) else {
             let reason = format!("its record is for partition {partition} of {name:.250}, which does not exist");

@@ -21,6 +21,7 @@ mod judge;
 mod plan;
 pub(crate) mod progress;
 mod provenance;
+mod queries;
 mod rights;
 mod send;
 mod unmarked;

@@ -42,6 +42,7 @@ impl<'a> Provenance<'a> {
         let image = io.cluster.image();
         let writes_here = |attachment: &Attachment| attachment.outputs.iter().any(|output| output == dead_letter_topic);
         let is_output = image.topics().any(|it| it.attachments.iter().chain(&it.previous_attachments).any(writes_here));
+        let is_output = is_output || image.topic(dead_letter_topic).is_some_and(|topic| topic.build.is_some());
         Self { io, image, dead_letter_topic, trusted: &request.trust, is_output, linked: BTreeMap::new() }
     }
 

@@ -51,8 +51,13 @@ impl<'a> RightsCheck<'a> {
                 self.for_records(topic)
             }
             Reader::Plugin { name, .. } => {
+                let last = image.topic(topic).and_then(|it| it.chain_of(name).pop());
+                if let Some(mark) = last.and_then(|step| step.query_mark()) {
+                    self.require(Right::topic(Operation::Alter, &mark.topic))?;
+                    return self.require(Right::topic(Operation::Write, &mark.topic));
+                }
                 self.require(Right::topic(Operation::Alter, of_file))?;
-                let Some(attachment) = image.topic(topic).and_then(|it| it.chain_of(name).pop()) else { return Ok(()) };
+                let Some(attachment) = last else { return Ok(()) };
                 let own = rights::own_outputs(topic, attachment).map(|it| Right::topic(Operation::Write, it));
                 own.chain(rights::of_later_steps(&image, topic, attachment)).try_for_each(|it| self.require(it))
             }

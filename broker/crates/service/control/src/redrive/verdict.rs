@@ -2,7 +2,7 @@
 
 use millrace_api::RedriveReport;
 use millrace_dead_letters::inbox;
-use millrace_metadata::{Image, TargetState};
+use millrace_metadata::{Image, TargetState, query_of_internal, query_of_step};
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
@@ -85,7 +85,12 @@ impl fmt::Display for Target {
             }
             Reader::AllAgain => write!(f, "the topic {topic}, whose plugins and consumers all get them a second time"),
             Reader::Source { name, .. } => write!(f, "the topic {topic}, through the transforms of the source {name}"),
-            Reader::Plugin { name, .. } => write!(f, "the plugin {name} of {topic}"),
+            Reader::Plugin { name, .. } => match query_of_internal(topic).or_else(|| query_of_step(name)) {
+                Some(results) => {
+                    write!(f, "the step {} of the query of {results}", name.split('_').next().unwrap_or(name))
+                }
+                None => write!(f, "the plugin {name} of {topic}"),
+            },
             Reader::Sink { name, .. } => write!(f, "the sink {name} of {topic}"),
             Reader::Queue { group } => write!(f, "the share group {group:.250} of {topic}"),
         }

@@ -49,6 +49,7 @@ impl Definition {
             let plugin = &attachment.plugin.name;
             format!("the plugin {plugin} at the follow stage is not attached, because it would repeat its results")
         }));
+        warnings.extend(former.query().map(|_| "its query is not restored; its file would build it anew".to_owned()));
         let views = stored.topics().filter(|topic| topic.view_of == Some(former.id));
         warnings.extend(views.map(|view| format!("the view {} is not restored; apply its file", view.name)));
         if former.is_mirror() {

@@ -335,7 +335,8 @@ impl ReaderPosition<'_> {
                 if let Some((owner, step)) = step_of_group(image, name) {
                     holds.extend(owner.control(step).paused.then_some(Hold::Paused));
                     let steps = Vec::from_iter(owner.chain_of(step).into_iter().filter_map(|it| it.follow.as_ref()));
-                    subjects.extend(steps.iter().map(|it| format!("topic {}, plugin {}", owner.name, it.name)));
+                    let names = steps.iter().map(|it| it.known_as(&owner.name));
+                    subjects.extend(names.map(|(topic, name)| format!("topic {topic}, plugin {name}")));
                     // A rate holds a plugin back if it needs more than a second for its lag.
                     rate = steps.iter().filter_map(|it| it.rate).min().filter(|it| self.lag > i64::from(*it));
                 }

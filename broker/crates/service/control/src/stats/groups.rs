@@ -119,6 +119,6 @@ pub(crate) fn owner_of_group(image: &Image, group: &str) -> Option<GroupOwner> {
         return Some(GroupOwner::Redrive { topic: topic.name.clone() });
     }
     let (attachment, follow) = topic.followers().find(|(_, follow)| follow.group(&topic.name) == group)?;
-    let (topic, name) = attachment.fed_aggregate().unwrap_or((topic.name.as_str(), follow.name.as_str()));
+    let (topic, name) = attachment.fed_aggregate().unwrap_or_else(|| follow.known_as(&topic.name));
     Some(GroupOwner::Plugin { topic: topic.to_owned(), name: name.to_owned() })
 }

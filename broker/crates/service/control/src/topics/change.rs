@@ -151,6 +151,6 @@ impl TopicService {
 /// Returns true if a topic has something that only a file can give it. The metadata does not say which other topics have one.
 fn has_file(image: &Image, topic: &Topic) -> bool {
     let has_queue = || image.group_configs().any(|(_, configs)| declared_topics(configs).any(|it| it == topic.name));
-    let has_plugins = !topic.attachments.is_empty() || !topic.previous_attachments.is_empty();
+    let has_plugins = topic.plugins().next().is_some() || !topic.previous_attachments.is_empty();
     has_plugins || topic.view_of.is_some() || topic.name.starts_with(REPARTITION_PREFIX) || has_queue()
 }

@@ -11,17 +11,22 @@ use crate::stats::{ClusterStats, GroupStats, Logs, count, merged};
 use crate::{ClusterMetadata, ControlOptions, NodeHandles, PluginStore, requests, required};
 use crate::{ControlError, Operation, Resource};
 use futures::future::join;
-use millrace_access::Caller;
+use millrace_access::{Caller, rights};
 use millrace_api::{
     Page, PageQuery, PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicInfo, TopicKind, TopicSummary,
     UnansweredBroker, is_topic_of_brokers,
 };
-use millrace_client::ConfigOwner;
-use millrace_metadata::{Image, NO_LEADER, Partition, Topic};
+use millrace_client::{ConfigOwner, PendingOffsets};
+use millrace_follow::committed_time;
+use millrace_metadata::{Image, NO_LEADER, Partition, Topic, is_merged};
 use millrace_model::NodeId;
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the description of a topic waits for the offsets of its query.
+const COORDINATOR_WAIT: Duration = Duration::from_secs(2);
 
 /// A part of a list, and the brokers whose entries or figures it lacks.
 pub type PartialPage<T> = (Page<T>, Vec<UnansweredBroker>);
@@ -80,7 +85,10 @@ impl TopicService {
         self.guard.authorize_topic(caller, Operation::Describe, name)?;
         let (stats, image) = (required(&self.stats)?, self.metadata.image());
         let topic = existing(&image, name)?;
-        let info = self.guard.visible_topic(caller, &image, topic).ok_or_else(|| unknown(name))?;
+        let mut info = self.guard.visible_topic(caller, &image, topic).ok_or_else(|| unknown(name))?;
+        if let Some(query) = info.query.as_mut().filter(|query| !query.updating) {
+            query.closed_until_ms = self.time_of_results(caller, &image, topic).await;
+        }
         let (logs, accounts) = join(stats.logs(&image, &[topic]), stats.accounts()).await;
         let groups = &accounts.groups;
         let configs = requests::configs(
@@ -104,6 +112,18 @@ impl TopicService {
                 .collect(),
             unanswered: merged(&[&logs.unanswered, &groups.unanswered]),
         })
+    }
+
+    /// Returns the time that the last task of a topic's query has reached in all partitions, if it has state.
+    async fn time_of_results(&self, caller: &Caller, image: &Image, topic: &Topic) -> Option<i64> {
+        let (input, _, follow) = image.query_steps(topic).pop()?;
+        if !is_merged(&input.name) || !self.guard.has(caller, &rights::to_see_plugins(image, &topic.name)) {
+            return None;
+        }
+        let group = follow.group(&input.name);
+        let saved = self.io.as_ref()?.client.group_offsets(&group, None, PendingOffsets::Ignore);
+        let saved = tokio::time::timeout(COORDINATOR_WAIT, saved).await.ok()?.ok()?;
+        saved.iter().filter(|it| *it.topic == *input.name).map(|it| committed_time(&it.metadata)).min()?
     }
 
     /// Returns a part of the partitions of a topic. `search` looks at their numbers.
@@ -164,13 +184,15 @@ impl TopicService {
             (image.min_insync_replicas(source), self.guard.may_topic(caller, Operation::DescribeConfigs, &topic.name));
         let of_plugins = logs.has_halted_plugin(topic).then_some(ReplicaHealth::PluginHalted);
         let worst = source.partitions.iter().map(|it| health(it, min_insync)).chain(of_plugins).max();
+        let query = topic.query().map(|_| millrace_metadata::QUERY_STAGE.to_owned());
+        let plugins = query.into_iter().chain(topic.attachments.iter().map(|it| it.plugin.to_string()));
         TopicSummary {
             name: topic.name.clone(),
             kind: kind(topic),
             partitions: source.partitions.len(),
             replication_factor: source.replication_factor(),
             health: worst.unwrap_or(ReplicaHealth::Healthy),
-            plugins: topic.attachments.iter().filter(|_| sees_plugins).map(|it| it.plugin.to_string()).collect(),
+            plugins: plugins.filter(|_| sees_plugins).collect(),
             bytes: logs.sum(source, |log| log.total_bytes()).filter(|_| topic.view_of.is_none()),
             records: logs.sum(source, |log| count(log.end - log.start)),
             records_in: logs.sum(source, |log| count(log.end)),

@@ -6,7 +6,9 @@ use crate::stats::{GroupStats, Logs, Reports, count, owner_of_group};
 use millrace_api::reports::ProducerReport;
 use millrace_api::{EdgeKind, FlowEdge, FlowPart, PartKind, PartState, is_topic_of_brokers};
 use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
-use millrace_metadata::{Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, TargetState, Topic};
+use millrace_metadata::{
+    Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, TargetState, Topic, query_of_internal,
+};
 use millrace_metrics::{PluginUsage, RecordBalance};
 use millrace_plugins::connector_subject;
 use millrace_problems::{Code, Problem};
@@ -61,10 +63,11 @@ pub(super) fn build(image: &Image, reports: Reports, groups: &GroupStats, logs: 
     PluginUsage::total(plugins).into_iter().for_each(|it| usage.entry(it.topic.clone()).or_default().push(it));
     let (graph, topics, subjects) = (Graph::default(), BTreeMap::new(), BTreeMap::new());
     let mut builder = Builder { image, graph, topics, subjects, usage: &usage, time_ms: reports.time_ms };
-    let shown =
-        || image.topics().filter(|it| !is_topic_of_brokers(&it.name) || it.name.starts_with(REPARTITION_PREFIX));
+    let is_between_plugins = |name: &str| name.starts_with(REPARTITION_PREFIX) && query_of_internal(name).is_none();
+    let shown = || image.topics().filter(move |it| !is_topic_of_brokers(&it.name) || is_between_plugins(&it.name));
     shown().for_each(|topic| builder.add_topic(topic));
     shown().for_each(|topic| builder.link_plugins(topic));
+    shown().for_each(|topic| builder.add_query(topic));
     image.connectors().for_each(|connector| builder.add_connector(connector, groups));
     builder.add_groups(groups);
     builder.add_producers(producers);
@@ -160,13 +163,53 @@ impl<'a> Builder<'a> {
             }
             let table = attachment.lookup_table().and_then(|table| self.topic(&table.topic));
             self.link(table, Some(part), EdgeKind::Table, None);
-            let keeps_late = attachment.follow.as_ref().is_some_and(|it| it.time.keeps_late);
-            let dead_letters = usage.balance.dead_letters + if keeps_late { usage.balance.late } else { 0 };
-            let target = attachment.dead_letters().and_then(|name| self.entry(name));
-            self.link(Some(part), target, EdgeKind::DeadLetters, Some(dead_letters));
+            self.link_dead_letters(part, attachment, &usage);
         }
         if let Some((from, records)) = last {
             self.link(Some(from), Some(own), EdgeKind::Records, records);
+        }
+    }
+
+    fn link_dead_letters(&mut self, part: usize, attachment: &Attachment, usage: &PluginUsage) {
+        let keeps_late = attachment.follow.as_ref().is_some_and(|it| it.time.keeps_late);
+        let dead_letters = usage.balance.dead_letters + if keeps_late { usage.balance.late } else { 0 };
+        let target = attachment.dead_letters().and_then(|name| self.entry(name));
+        self.link(Some(part), target, EdgeKind::DeadLetters, Some(dead_letters));
+    }
+
+    /// Adds the steps of the query of a topic. Its internal topics are only edges.
+    fn add_query(&mut self, topic: &Topic) {
+        // The parts that write to each internal topic, or to the next step, with the numbers of their results.
+        let (mut writers, mut passing) = (BTreeMap::<&str, Vec<(usize, u64)>>::new(), None);
+        for (at, (input, step, follow)) in self.image.query_steps(topic).into_iter().enumerate() {
+            let (_, name) = follow.known_as(&input.name);
+            let subject = format!("topic {}, plugin {name}", topic.name);
+            let shown = FlowPart {
+                state: paused_if(input.control(&follow.name).paused),
+                topic: Some(topic.name.clone()),
+                stage: Some(step.stage),
+                plugin: Some(step.plugin.to_string()),
+                ..part(subject.clone(), PartKind::Plugin, name)
+            };
+            let (own, figures) = (self.add(shown, None), self.usage.get(&topic.name).into_iter().flatten());
+            self.subjects.insert(subject, own);
+            let usage = usage_of(topic, topic.attachments.len() + at, figures).cloned().unwrap_or_default();
+            let single = passing.take().or_else(|| Some((self.topic(&input.name)?, usage.balance.read)));
+            let from = single.map(|it| vec![it]).or_else(|| writers.remove(input.name.as_str())).unwrap_or_default();
+            for (from, records) in from {
+                self.link(Some(from), Some(own), EdgeKind::Records, Some(records))
+                    .into_iter()
+                    .for_each(|it| it.lag = usage.lag);
+            }
+            for (from, _) in step.lookup_table().and_then(|it| writers.get(it.topic.as_str())).into_iter().flatten() {
+                self.link(Some(*from), Some(own), EdgeKind::Table, None);
+            }
+            self.link_dead_letters(own, step, &usage);
+            passing = step.passes_on().then_some((own, usage.balance.results));
+            for output in &step.outputs {
+                writers.entry(output).or_default().push((own, usage.balance.results));
+                self.link(Some(own), self.entry(output), EdgeKind::Records, Some(usage.balance.results));
+            }
         }
     }
 

@@ -118,11 +118,12 @@ impl RecordService {
         let mut add = |dead_letters: &str, configured: Resource<'_>, source: DeadLetterSource| {
             let is_visible = self.guard.may(caller, Operation::DescribeConfigs, configured);
             if !dead_letters.is_empty() && (is_visible || image.topic(dead_letters).is_some()) {
-                all.entry(dead_letters.to_owned()).or_default().extend(is_visible.then_some(source));
+                let sources = all.entry(dead_letters.to_owned()).or_default();
+                let is_new = is_visible && !sources.contains(&source);
+                sources.extend(is_new.then_some(source));
             }
         };
-        for (topic, attachment) in image.topics().flat_map(|topic| topic.attachments.iter().map(move |it| (topic, it)))
-        {
+        for (topic, attachment) in image.topics().flat_map(|topic| topic.plugins().map(move |it| (topic, it))) {
             let Some(dead_letters) = attachment.dead_letters() else { continue };
             let kind = if attachment.follow.is_some() { DeadLetterSender::Follow } else { DeadLetterSender::Produce };
             let of_file = millrace_access::rights::topic_of_file(&topic.name);

@@ -1,0 +1,203 @@
+//! The commands that set, remove, pause and rebuild the query of a topic.
+
+use super::derive::internal_config;
+use super::{Query, QueryBuild, QueryChange, QueryOutput};
+use crate::{
+    ApplyError, ContentHash, FollowAction, INBOXES, Image, MAX_TOPIC_NAME, NewTopic, Placement, Response, Stage,
+    StartAt, Topic,
+};
+use millrace_model::TopicId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use uuid::Uuid;
+
+const fn refused(reason: String) -> ApplyError {
+    ApplyError::Request { reason }
+}
+
+impl Query {
+    /// Returns true if its steps have unique names, and each task writes to a later one or reads an earlier table.
+    fn is_well_formed(&self) -> bool {
+        let is_name = |name: &str| !name.is_empty() && !name.contains(['.', ',', '/', ' ']);
+        let (mut steps, mut tables, mut awaited, mut tasks) =
+            <(BTreeSet<_>, BTreeSet<_>, BTreeSet<_>, BTreeSet<_>)>::default();
+        let are_valid = self.tasks.iter().all(|task| {
+            let has_input = task.source().is_some() || awaited.remove(&task.name);
+            let has_steps = task.steps.iter().all(|step| {
+                let has_table = step.attachment.lookup_table().is_none_or(|table| tables.contains(&table.topic));
+                has_table && step.attachment.stage == Stage::Follow && is_name(step.name()) && steps.insert(step.name())
+            });
+            match &task.output {
+                QueryOutput::Task(name) => awaited.extend([name]),
+                QueryOutput::Table(name) => tables.extend([name]),
+                QueryOutput::Results => {}
+            }
+            has_input && has_steps && !task.steps.is_empty() && is_name(&task.name) && tasks.insert(&task.name)
+        });
+        are_valid && awaited.is_empty() && tables.iter().all(|name| is_name(name))
+    }
+}
+
+impl Image {
+    pub(crate) fn change_query(&mut self, id: TopicId, change: &QueryChange) -> Result<Response, ApplyError> {
+        let before = Arc::clone(self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?);
+        let mut topic = Topic::clone(&before);
+        let present = || before.build.clone().ok_or_else(|| refused(format!("{} has no query", before.name)));
+        topic.build = match change {
+            QueryChange::Set(query) => Some(self.build_for(&before, query)?),
+            QueryChange::Remove => None,
+            QueryChange::Control(FollowAction::Pause) => Some(QueryBuild { paused: true, ..present()? }),
+            QueryChange::Control(FollowAction::Resume) => Some(QueryBuild { paused: false, ..present()? }),
+            QueryChange::Control(FollowAction::Reset(start)) => {
+                Some(self.begin_build(&before, present()?.query, *start)?)
+            }
+            QueryChange::Control(FollowAction::Continue(_)) => {
+                return Err(refused("a query cannot continue with the state of an earlier build".to_owned()));
+            }
+            QueryChange::Cleared { build, partition } => {
+                if let Some(present) = topic.build.as_mut().filter(|it| it.number == *build) {
+                    present.uncleared.remove(partition);
+                    if present.uncleared.is_empty() {
+                        present.former_writers.clear();
+                    }
+                }
+                self.put_topic(Arc::new(topic));
+                return Ok(Response::Done);
+            }
+        };
+        if topic.query() != before.query() {
+            topic.generation = self.index;
+        }
+        self.keep_links(self.links_of_topic(&before), &self.links_of_topic(&topic));
+        self.derive_steps(&topic.name, before.build.as_ref(), topic.build.as_ref());
+        self.put_topic(Arc::new(topic));
+        Ok(Response::Done)
+    }
+
+    /// Returns the build of a topic that gets this query.
+    fn build_for(&mut self, topic: &Topic, query: &Arc<Query>) -> Result<QueryBuild, ApplyError> {
+        self.check_not_a_view(topic)?;
+        self.check_query(topic, query).map_err(refused)?;
+        query.attachments().try_for_each(|step| self.check_registered(&step.plugin))?;
+        match topic.build.as_ref().filter(|build| query.continues(&build.query)) {
+            Some(build) => Ok(QueryBuild { query: Arc::clone(query), ..build.clone() }),
+            None => self.begin_build(topic, Arc::clone(query), query.from),
+        }
+    }
+
+    /// Checks that a query can read its sources, and that nothing which it writes returns to them.
+    fn check_query(&self, topic: &Topic, query: &Query) -> Result<(), String> {
+        let name = &topic.name;
+        if topic.is_mirror() || name.starts_with("__") {
+            return Err(format!("{name} is a mirror topic or an internal one, so a query cannot write to it"));
+        }
+        if !query.is_well_formed() {
+            return Err(
+                "the tasks of the query do not fit together; this is a bug in Millrace, so please report it".to_owned()
+            );
+        }
+        let dead_letters = BTreeSet::from_iter(query.attachments().filter_map(|step| step.dead_letters()));
+        if dead_letters.contains(name.as_str()) {
+            return Err(format!("{name} has the results of the query; choose another topic for its dead letters"));
+        }
+        for source in query.sources() {
+            if self.leads_to(name, source) {
+                return Err(format!(
+                    "the results of this query reach {source}, so they would return to it without end; read another \
+                     topic, or remove the query or the plugin that leads back"
+                ));
+            }
+            self.check_input(name, source)?;
+            dead_letters.iter().try_for_each(|target| self.check_output(source, target))?;
+        }
+        Ok(())
+    }
+
+    /// Returns a new build, and creates its internal topics.
+    fn begin_build(&mut self, topic: &Topic, query: Arc<Query>, start: StartAt) -> Result<QueryBuild, ApplyError> {
+        let is_stream = |name: &&str| self.topic(name).is_some_and(|it| it.has_policy("compact") != Some(true));
+        if matches!(start, StartAt::Offset(_)) && query.sources().into_iter().filter(is_stream).count() > 1 {
+            let advice = "begin at a time, at beginning or at now";
+            return Err(refused(format!("the query reads several topics, and an offset is a place in one; {advice}")));
+        }
+        let (number, paused) = (self.index, topic.build.as_ref().is_some_and(|build| build.paused));
+        let mut build =
+            QueryBuild { query, number, start, paused, uncleared: BTreeSet::new(), former_writers: Vec::new() };
+        if build.query.is_updating {
+            build.uncleared = topic.numbered().map(|(partition, _)| partition).collect();
+            build.former_writers = self.writers_of_results(topic);
+        }
+        // A later build has a longer number, and must fit, too.
+        let longest = QueryBuild { number: u64::MAX, ..build.clone() }.own_topics(&topic.name);
+        let longest = longest.iter().filter(|name| !name.starts_with(INBOXES)).map(String::len).max().unwrap_or(0);
+        if longest > MAX_TOPIC_NAME {
+            return Err(refused(format!(
+                "the names of the query's internal topics contain that of its topic; shorten it by {} characters",
+                longest - MAX_TOPIC_NAME
+            )));
+        }
+        let internal = build.internal_topics(&topic.name).into_iter();
+        let internal = internal.map(|(name, is_single)| {
+            self.internal_topic(topic, name, is_single.then_some(1).or(build.query.partitions))
+        });
+        let internal = Vec::from_iter(internal);
+        self.create_topics(&internal)?.first_error().cloned().map_or(Ok(build), Err)
+    }
+
+    /// Returns the groups of the steps that may still write to the results, each with the number of its partitions.
+    fn writers_of_results(&self, topic: &Topic) -> Vec<(String, usize)> {
+        if let Some(build) = topic.build.as_ref().filter(|build| !build.uncleared.is_empty()) {
+            return build.former_writers.clone();
+        }
+        let steps = self.query_steps(topic).into_iter();
+        let writers = steps.filter(|(input, _, follow)| input.outputs_after(&follow.name).contains(&topic.name));
+        writers.map(|(input, _, follow)| (follow.group(&input.name), input.partitions.len())).collect()
+    }
+
+    fn internal_topic(&self, results: &Topic, name: String, partitions: Option<i32>) -> NewTopic {
+        // The id of the results is random, and the name has the number of the build.
+        let hash = ContentHash::of(format!("{}/{name}", results.id.get()).as_bytes());
+        // Kafka's tools take an id whose Base64 begins with a hyphen for an option.
+        let id = Uuid::from_u128(u128::from_be_bytes(hash.bytes().first_chunk().copied().unwrap_or_default()) >> 1);
+        let brokers = self.brokers().filter(|broker| !broker.cordoned).count().max(1);
+        let placement = Placement::Spread {
+            partitions: partitions.unwrap_or_else(|| i32::try_from(results.partitions.len()).unwrap_or(i32::MAX)),
+            factor: i16::try_from(results.replication_factor().min(brokers)).unwrap_or(i16::MAX),
+            seed: id.as_u64_pair().1,
+        };
+        let config = internal_config(results, &name);
+        NewTopic { id: TopicId::new(id), name, placement, config, attachments: Vec::new() }
+    }
+
+    /// Returns the topics that cannot be deleted while a topic has its query, each with the error.
+    pub(crate) fn used_by_query(&self, results: &Topic) -> Vec<(&Arc<Topic>, ApplyError)> {
+        let (Some(build), of) = (&results.build, &results.name) else { return Vec::new() };
+        let own = build.own_topics(of);
+        let own = own.iter().filter(|name| !name.starts_with(INBOXES)).map(|name| (name.as_str(), "an internal topic"));
+        let sources = build.query.sources().into_iter().map(|name| (name, "a source"));
+        let letters =
+            build.query.attachments().filter_map(|step| Some((step.dead_letters()?, "the dead-letter topic")));
+        let refusal = |(name, role)| {
+            let reason = format!(
+                "{name} cannot be deleted, because it is {role} of the query of {of}; first remove the query from the \
+                 file of {of} and apply it, or delete {of}, too"
+            );
+            Some((self.topic(name)?, refused(reason)))
+        };
+        own.chain(sources).chain(letters).filter_map(refusal).collect()
+    }
+}
+
+impl Topic {
+    /// Refuses more partitions for an updating result.
+    pub(crate) fn check_keys_may_move(&self) -> Result<(), ApplyError> {
+        match self.query().filter(|query| query.is_updating) {
+            None => Ok(()),
+            Some(_) => Err(refused(format!(
+                "the query of {} updates its rows, and their old values would stay in their present partitions; first \
+                 apply its file without the query, and then with the query and the new number of partitions",
+                self.name
+            ))),
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The internal topics and the attachments that follow from the query of a topic.
+
+use super::{QueryBuild, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, TABLE};
+use crate::{Attachment, Follow, Image, REPARTITION_PREFIX, Settings, StartAt, Topic, inbox_name, merged_topic};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A row can be larger than the records that it is made of, and can have any time.
+const CONFIG: [(&str, &str); 6] = [
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    ("segment.bytes", "52428800"),
+    ("max.message.bytes", "16777216"),
+    ("message.timestamp.type", "CreateTime"),
+    ("message.timestamp.after.max.ms", "9223372036854775807"),
+];
+/// The configs that an internal topic takes from the topic of the results.
+const INHERITED: [&str; 3] = ["min.insync.replicas", "flush.messages", "flush.ms"];
+
+/// Returns the configs of a merged topic or a table.
+pub(super) fn internal_config(results: &Topic, name: &str) -> Settings {
+    let policy = ("cleanup.policy", if super::is_query_table(name) { "compact" } else { "delete" });
+    let inherited = INHERITED.into_iter().filter_map(|key| Some((key, results.config.get(key)?.as_str())));
+    let all = inherited.chain(CONFIG).chain([policy]);
+    all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+impl QueryBuild {
+    fn merged_topic(&self, results: &str, task: &str) -> String {
+        merged_topic(results, &format!("{task}_{}", self.number))
+    }
+
+    fn table_topic(&self, results: &str, table: &str) -> String {
+        format!("{REPARTITION_PREFIX}{results}.{TABLE}{table}_{}", self.number)
+    }
+
+    /// Returns the topic that a task reads. `results` is the topic that has this build.
+    pub fn input_of(&self, results: &str, task: &QueryTask) -> String {
+        task.source().map_or_else(|| self.merged_topic(results, &task.name), str::to_owned)
+    }
+
+    /// Returns the topic that a task writes to.
+    pub fn output_of(&self, results: &str, task: &QueryTask) -> String {
+        match &task.output {
+            QueryOutput::Task(name) => self.merged_topic(results, name),
+            QueryOutput::Table(name) => self.table_topic(results, name),
+            QueryOutput::Results => results.to_owned(),
+        }
+    }
+
+    /// Returns the name of a step among the attachments of the topic that it reads.
+    fn name_of(&self, results: &str, task: &QueryTask, step: &QueryStep) -> String {
+        match task.input {
+            QueryInput::Topic(_) => format!("{}_{}_of_{}", step.name(), self.number, results.replace('.', "_")),
+            QueryInput::Merged { .. } => step.name().to_owned(),
+        }
+    }
+
+    /// Returns its merged topics and its tables, each with whether it has exactly one partition.
+    pub(super) fn internal_topics(&self, results: &str) -> BTreeMap<String, bool> {
+        let mut all = BTreeMap::new();
+        for task in &self.query.tasks {
+            if let QueryInput::Merged { is_single } = task.input {
+                all.insert(self.input_of(results, task), is_single);
+            }
+            if let QueryOutput::Table(_) = task.output {
+                all.insert(self.output_of(results, task), false);
+            }
+        }
+        all
+    }
+
+    /// Returns the topics that end with it. The nodes create the changelogs and the inboxes among them when they need them.
+    pub fn own_topics(&self, results: &str) -> BTreeSet<String> {
+        let mut all = BTreeSet::from_iter(self.internal_topics(results).into_keys());
+        for task in &self.query.tasks {
+            let input = self.input_of(results, task);
+            for step in &task.steps {
+                let named = Follow::named(self.name_of(results, task, step));
+                let state = step.attachment.follow.as_ref().and_then(|follow| follow.state_bytes);
+                all.extend(state.map(|_| named.changelog(&input)));
+                all.insert(inbox_name(&input, &named.group(&input)));
+            }
+        }
+        all
+    }
+
+    /// Returns the chain of a task, which reads `input`.
+    fn chain(&self, results: &str, task: &QueryTask, input: &Topic) -> Vec<Attachment> {
+        let is_stream = task.source().is_some() && input.has_policy("compact") != Some(true);
+        let derive = |(at, step): (usize, &QueryStep)| {
+            let mut attachment = Attachment { owner: self.query.owner.clone(), ..step.attachment.clone() };
+            attachment.outputs = Vec::from_iter((at + 1 == task.steps.len()).then(|| self.output_of(results, task)));
+            let follow = attachment.follow.as_mut()?;
+            let (topic, build, sets_time) = (results.to_owned(), self.number, task.sets_time);
+            let position = self.query.attachments().position(|it| it.is_step(step.name()))? + 1;
+            let source = task.source().filter(|_| at == 0).map(str::to_owned);
+            follow.query =
+                Some(Box::new(QueryMark { topic, step: step.name().to_owned(), position, source, build, sets_time }));
+            follow.name = self.name_of(results, task, step);
+            follow.from = if is_stream { self.start } else { StartAt::Beginning };
+            follow.deletes_processed = task.source().is_none();
+            if let Some(table) = &mut follow.table {
+                table.topic = self.table_topic(results, &table.topic);
+            }
+            Some(attachment)
+        };
+        task.steps.iter().enumerate().filter_map(derive).collect()
+    }
+}
+
+impl Image {
+    /// Replaces the steps of one build of a query by those of another, and deletes the topics that only the first has.
+    pub(crate) fn derive_steps(&mut self, results: &str, before: Option<&QueryBuild>, after: Option<&QueryBuild>) {
+        let inputs_of =
+            |build: &QueryBuild| Vec::from_iter(build.query.tasks.iter().map(|it| build.input_of(results, it)));
+        for name in BTreeSet::from_iter(before.into_iter().chain(after).flat_map(inputs_of)) {
+            let Some(input) = self.topic(&name).cloned() else { continue };
+            let (links, mut topic) = (self.links_of_topic(&input), Topic::clone(&input));
+            topic.feeds.retain(|feed| feed.query_mark().is_none_or(|mark| mark.topic != results));
+            if let Some(build) = after {
+                let tasks = build.query.tasks.iter().filter(|task| build.input_of(results, task) == name);
+                for step in tasks.flat_map(|task| build.chain(results, task, &input)) {
+                    if let Some(follow) = &step.follow {
+                        topic.controls.entry(follow.name.clone()).or_default().paused = build.paused;
+                    }
+                    topic.feeds.push(step);
+                }
+            }
+            topic.note_followers(self.index);
+            // The dead letters of a source can still go to a later build.
+            if super::query_of_internal(&name).is_none() {
+                self.keep_links(links, &self.links_of_topic(&topic));
+            }
+            self.put_topic(Arc::new(topic));
+        }
+        let [old, new] = [before, after].map(|build| build.map(|it| it.own_topics(results)).unwrap_or_default());
+        for name in old.difference(&new) {
+            if let Some(topic) = self.topic(name).cloned() {
+                self.discard_topic(&topic);
+            }
+        }
+    }
+
+    /// Returns the topic with the query that has a merged topic, a table, a changelog or an inbox.
+    pub fn query_owning(&self, name: &str) -> Option<&Arc<Topic>> {
+        if name.starts_with(crate::INBOXES) {
+            return self
+                .topics()
+                .find(|it| it.build.as_ref().is_some_and(|build| build.own_topics(&it.name).contains(name)));
+        }
+        let Some(input) = crate::topic_of_changelog(name) else { return self.topic(super::query_of_internal(name)?) };
+        let (step, _) = self.topic(input)?.followers().find(|(_, follow)| follow.changelog(input) == name)?;
+        self.topic(&step.query_mark()?.topic)
+    }
+
+    /// Returns true for the changelog of a build that has ended. A node that is behind can still ask for it.
+    pub(crate) fn is_changelog_of_ended_build(&self, name: &str) -> bool {
+        let is_of_source = name.rsplit_once('.').is_some_and(|(_, step)| super::query_of_step(step).is_some());
+        crate::topic_of_changelog(name).is_some_and(|input| is_of_source || super::query_of_internal(input).is_some())
+            && self.query_owning(name).is_none()
+    }
+}

@@ -1,0 +1,55 @@
+//! The time of a query's task.
+//!
+//! All tasks of a query share one stream time. If each subtracted its own delay, the rows of one branch would wait for
+//! another branch that can never reach them. The plan gives later steps a longer grace period instead.
+
+use super::Timekeeper;
+use crate::chain::Chain;
+use crate::progress::Progress;
+use crate::stamp::QueryClock;
+use millrace_model::Offset;
+use millrace_plugins::KeyedStore;
+
+/// What matters about the time of a query's task.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct QueryRole {
+    /// Whether it takes timestamps from a column.
+    pub sets_time: bool,
+    /// Whether it writes to the merged topic of another task.
+    pub feeds_task: bool,
+}
+
+impl QueryRole {
+    pub fn of(chain: &Chain) -> Option<Self> {
+        Some(Self { sets_time: chain.main.attachment.query_mark()?.sets_time, feeds_task: chain.writes_merged_topic() })
+    }
+
+    /// Returns the progress with the time as far as which readers may advance. That does not wait for a result.
+    pub fn announce(self, progress: Progress) -> Progress {
+        let written = match (self.sets_time, self.feeds_task) {
+            (true, _) => progress.written,
+            (false, true) => progress.time.max(progress.stamp),
+            (false, false) => progress.time.max(progress.written),
+        };
+        Progress { written, ..progress }
+    }
+}
+
+impl Timekeeper {
+    /// Returns true for a step of a query that needs no order but that of each writer, so that its records never wait.
+    pub(super) const fn ignores_time(&self) -> bool {
+        self.query.is_some() && self.ordering.is_any_order && self.ordering.delay.is_none()
+    }
+
+    /// Returns what gives the next stamps their times, if the task belongs to a query.
+    pub fn query_clock(&self, state: Option<&KeyedStore>) -> Option<QueryClock> {
+        Some(match (self.query?.sets_time, &self.merge) {
+            (true, _) => QueryClock::Column,
+            (false, None) => QueryClock::Records,
+            (false, Some(_)) => QueryClock::Results {
+                now: self.stream_time(Offset::ZERO),
+                owes_earlier: state.is_some_and(|it| it.is_due(0)),
+            },
+        })
+    }
+}

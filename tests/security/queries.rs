@@ -1,0 +1,50 @@
+//! The query of a topic acts with the rights of its owner, and shows its sources to nobody who may not read them.
+
+use crate::site::{Site, files};
+use serde_json::{Value, json};
+
+const ON_SALARIES: &str = "READ on the topic \"salaries\"";
+const TOTALS: &str = "[topic]\nname = 'totals'\nquery = '''SELECT sum(n::int) AS total
+    FROM (SELECT n FROM orders UNION ALL SELECT n FROM salaries)'''\n[query]\non-fault = 'drop'";
+
+#[test]
+fn a_query_needs_its_sources_while_it_runs_and_so_does_everything_that_shows_their_records() {
+    let site = Site::start();
+    site.create(&["orders", "totals"]);
+    site.apply("admin", &["[topic]\nname = 'salaries'\nconfig = { 'cleanup.policy' = 'compact' }"]);
+    let others = ["all topic totals", "all topic orders", "all topic __*"];
+    let all = ["all topic totals", "read topic orders", "read topic salaries"];
+    site.grant("bob", &others);
+    site.lacks("bob", "POST /v1/apply", &files(&[TOTALS]), ON_SALARIES);
+    site.grant("bob", &["alter-configs topic totals", all[1], all[2]]);
+    site.lacks("bob", "POST /v1/apply", &files(&[TOTALS]), "WRITE on the topic \"totals\"");
+    site.grant("bob", &all);
+    site.apply("bob", &[TOTALS]);
+    site.produce("admin", "orders", r#"{"n": "many"}"#, "");
+    site.await_text("/v1/topics/totals/refusals", "orders/0@0");
+
+    site.grant("bob", &others);
+    site.await_problem("right-missing", &format!("User:bob lacks {ON_SALARIES}"));
+    site.produce("admin", "salaries", r#"{"n": 987654321}"#, "");
+    site.lacks("bob", "GET /v1/topics/totals/refusals", &Value::Null, ON_SALARIES);
+    assert_eq!(site.get("bob", "/v1/topics/orders/refusals")["refusals"], json!([]));
+    let topics = site.get("admin", "/v1/topics");
+    let names = topics.as_array().unwrap().iter().map(|topic| topic["name"].as_str().unwrap());
+    let internal = Vec::from_iter(names.filter(|name| name.starts_with("__") && name.contains("totals")));
+    assert!(internal.len() >= 3, "{internal:?}");
+    for name in internal {
+        assert_eq!(site.ask("bob", &format!("GET /v1/topics/{name}/records"), &Value::Null).0, 403, "{name}");
+    }
+    assert!(!site.get("bob", "/v1/topics/totals/records").to_string().contains("987654321"));
+    site.grant("bob", &all);
+    site.await_text("/v1/topics/totals/records", "987654321");
+
+    // All rights on a source give none on the query.
+    site.grant("bob", &["all topic orders"]);
+    assert!(!site.get("bob", "/v1/topics/orders").to_string().contains("totals"));
+    let steps = site.get("admin", "/v1/attachments?topic=totals");
+    let steps = steps.as_array().unwrap().iter().map(|step| &step["info"]["follow"]);
+    let name = steps.filter(|it| it["query"]["source"] == "orders").find_map(|it| it["name"].as_str()).unwrap();
+    let (_, answer) = site.ask("bob", &format!("POST /v1/topics/orders/plugins/{name}"), &json!("pause"));
+    assert!(answer.to_string().contains("orders has no plugin"), "{answer}");
+}
