@@ -133,6 +133,9 @@ pub struct Cast {
     pub zone: Option<String>,
     /// Whether a value that cannot be converted becomes null.
     pub is_try: bool,
+    /// The name of the operand, for errors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub field: Option<String>,
 }
 
 impl Expr {

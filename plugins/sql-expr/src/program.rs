@@ -79,8 +79,11 @@ impl Program {
             Node::Condition(condition) => Ok(condition.truth(row)?.map_or(Value::Null, Value::Boolean)),
             Node::Cast(parts) => {
                 let (operand, cast, zone) = &**parts;
-                let result = cast::convert(&*operand.borrow(row)?, &cast.from, &cast.to, zone);
-                if cast.is_try { Ok(result.unwrap_or_default()) } else { result }
+                cast::convert(&*operand.borrow(row)?, &cast.from, &cast.to, zone).or_else(|error| match &cast.field {
+                    _ if cast.is_try => Ok(Value::Null),
+                    Some(name) => Err(error.in_field(name)),
+                    None => Err(error),
+                })
             }
             Node::Function(function, operands) => match operands.as_slice() {
                 [a] => function.call(std::slice::from_ref(&*a.borrow(row)?)),

@@ -110,7 +110,10 @@ fn from_any(json: &Json, to: &Type, zone: &Zone) -> Result<Value, Error> {
         (Json::Number(decimal), _) if to.is_timestamp() => json::from_decimal(decimal.clone(), &Shape::plain(to)),
         (Json::Boolean(truth), Type::Boolean) => Ok(Value::Boolean(*truth)),
         (Json::String(text), _) if to.is_number() || to.is_timestamp() => {
-            parse(text, to, zone).or_else(|_| as_declared())
+            parse(text, to, zone).or_else(|_| as_declared()).map_err(|error| {
+                let is_time = to.is_number() && Decimal::parse(text).is_err() && time::parse_timestamp(text).is_ok();
+                if is_time { Error::new("a time is used as a number; cast it with ::TIMESTAMPTZ") } else { error }
+            })
         }
         (Json::Array(elements), Type::Array(to)) => {
             let element = |json: &Json| convert(&Value::any(json.clone()), &Type::Any, to, zone);

@@ -297,3 +297,19 @@ fn queries_with_exchanged_words_are_planned_or_refused_with_a_reason() {
     }
     assert!(valid > 30, "only {valid} queries were valid");
 }
+
+#[test]
+fn a_cast_that_fails_names_its_field() {
+    let row = [sql_expr::Value::Json(sql_expr::Json::parse(br#"{"minutes": "abc"}"#).unwrap())];
+    for text in ["SELECT trip.minutes * 2 AS fee", "SELECT * WHERE trip.minutes > 2"] {
+        let plan = planned("produce flights", text).unwrap();
+        let Program::Sql(step) = &plan.tasks[0].steps[0].program else { panic!() };
+        let expr = match &step.before[0] {
+            Operator::Project(columns) => &columns[0],
+            Operator::Filter(condition) => condition,
+            other => panic!("{other:?}"),
+        };
+        let error = expr.compile().unwrap().eval(&row).unwrap_err();
+        assert_eq!(error.to_string(), "in the field `trip.minutes`, the text is not a valid NUMERIC");
+    }
+}

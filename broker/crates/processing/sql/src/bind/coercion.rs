@@ -115,7 +115,7 @@ impl Builder<'_> {
         let literal = value.expr.as_constant().filter(|_| from == Type::Unknown).and_then(Value::as_text);
         let literal: Option<String> = literal.map(|text| text.chars().take(60).collect());
         let zone = self.zone.filter(|_| has_instant(&from) || has_instant(to)).map(str::to_owned);
-        let operation = Operation::Cast(Box::new(Cast { from, to: to.clone(), zone, is_try }));
+        let operation = Operation::Cast(Box::new(Cast { from, to: to.clone(), zone, is_try, field: None }));
         match literal {
             // A wrong literal is refused even where no row reaches it.
             Some(text) => Builder::new(self.zone, &[])

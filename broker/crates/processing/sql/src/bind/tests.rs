@@ -109,7 +109,7 @@ fn an_undeclared_field_gets_the_type_that_its_context_needs() {
         to_char(price, 'FM990.000') => 2.500 TEXT
         mod(price, 2) => 0.50 NUMERIC
         doc.i & 3 => 2 BIGINT
-        at > 1 => fault: the text is not a valid NUMERIC
+        at - at => fault: a time is used as a number; cast it with ::TIMESTAMPTZ
         doc + 1 => fault: an object cannot be read as NUMERIC"#,
     );
 }

@@ -1,5 +1,6 @@
 //! Divides the tree into tasks. The columns that are needed go down the tree, and unfinished tasks come back up.
 
+mod cast_names;
 mod expiry;
 mod operators;
 mod state_id;

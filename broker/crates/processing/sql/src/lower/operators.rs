@@ -1,6 +1,6 @@
 //! Writes the operators of one step, in which columns have positions.
 
-use super::Lowering;
+use super::{Lowering, cast_names};
 use crate::SqlError;
 use crate::columns::Id;
 use crate::tree::Op;
@@ -15,11 +15,12 @@ impl Lowering<'_> {
     pub(super) fn operators(
         &self,
         row: &mut Vec<Id>,
-        mut ops: &[Op],
+        ops: &[Op],
         wanted: &[Id],
         is_exact: bool,
     ) -> Result<Vec<Operator>, SqlError> {
-        let mut operators = Vec::new();
+        let named = Vec::from_iter(ops.iter().map(|op| cast_names::added(op, self.columns)));
+        let (mut ops, mut operators) = (named.as_slice(), Vec::new());
         // One projection computes all columns that do not depend on each other.
         let mut waiting = BTreeMap::new();
         while let Some((op, rest)) = ops.split_first() {

@@ -30,7 +30,9 @@ pub(crate) fn state_id(tasks: &[Task], keys: &str) -> String {
 
 /// Returns a config without the settings that can change while its state stays.
 fn essence(config: StepConfig, is_last: bool) -> serde_json::Value {
-    let StepConfig { mut input, before, stateful, after, mut output, grace: _, expiry: _, any_order: _ } = config;
+    let StepConfig { mut input, mut before, stateful, mut after, mut output, grace: _, expiry: _, any_order: _ } =
+        config;
+    before.iter_mut().chain(&mut after).for_each(super::cast_names::remove);
     if let Input::Record(parts) = &mut input {
         for part in parts {
             if let RecordPart::Field(Field { shape, .. }) | RecordPart::Key(Encoding::Json(shape)) = part {
