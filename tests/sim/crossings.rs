@@ -280,6 +280,9 @@ impl World {
         for ledger in ledgers {
             self.start_on_queue(ledger, jobs::stand_still);
         }
+        if self.seed.is_multiple_of(2) {
+            self.start_on_queue(compacted, jobs::keep_scheduling);
+        }
         self.start_readers();
         self.await_rule(STANDSTILL_MS, |world| {
             let problems = world.listed_problems();

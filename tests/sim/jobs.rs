@@ -3,7 +3,7 @@
 //! A worker fails at once if it gets a job that no worker may get, or if two locks for one key have overlapped.
 
 use crate::client::{Client, Outcome, RECORD_TIME, Role};
-use crate::crossings::{Kind, LOCK_MS, RETENTION_MS};
+use crate::crossings::{Kind, LOCK_MS, MOST_MS, RETENTION_MS};
 use crate::queues::start_offset;
 use crate::transactions::Producer;
 use millrace_model::Batch;
@@ -165,6 +165,17 @@ pub async fn write_last(client: Client, ledger: Ledger, job: Job) -> Outcome<()>
     write(&mut producer, &ledger, &[Job::default()], false).await;
     while !write(&mut producer, &ledger, std::slice::from_ref(&job), true).await {}
     Ok(())
+}
+
+/// Writes a job that never becomes due every 30 s, until it is dropped. Each has its own key.
+pub async fn keep_scheduling(client: Client, ledger: Ledger) -> Outcome<()> {
+    let mut producer = Producer::start(Client { topic: ledger.kind.source(), ..client }).await;
+    let mut job = Job { key: KEYS, due: Some(2 * MOST_MS), ..Job::default() };
+    loop {
+        write(&mut producer, &ledger, std::slice::from_ref(&job), true).await;
+        job.key += 1;
+        sleep(Duration::from_secs(30)).await;
+    }
 }
 
 /// Returns the producer's next batch, which has these jobs.

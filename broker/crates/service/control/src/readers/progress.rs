@@ -33,15 +33,12 @@ pub(super) struct ReaderProgress {
     standing: BTreeMap<i32, (PartitionAccount, Instant)>,
 }
 
-/// Returns true if a standstill, which would now have this length, has continued between two accounts.
-fn stands_still(earlier: &PartitionAccount, later: &PartitionAccount, length: Duration) -> bool {
+/// Returns true if the reader has finished no record between two accounts.
+fn stands_still(earlier: &PartitionAccount, later: &PartitionAccount) -> bool {
     let passed = |account: &PartitionAccount| account.end.saturating_sub(account.lag);
     // A queue passes scheduled jobs, markers and aborted records without any consumer.
-    let is_abandoned = later.backlog.holds.contains(&Hold::NoConsumers) && later.lag >= earlier.lag;
-    // A worker can come and go between two accounts.
-    let age_ms = later.backlog.oldest_ms.filter(|age| Some(*age) > earlier.backlog.oldest_ms);
-    let has_same_oldest = age_ms.is_some_and(|age| Duration::from_millis(age.unsigned_abs()) >= length);
-    passed(earlier) == passed(later) || (is_abandoned && has_same_oldest)
+    let has_same_job = later.untaken_job.is_some() && later.untaken_job == earlier.untaken_job;
+    passed(earlier) == passed(later) || (has_same_job && later.lag >= earlier.lag)
 }
 
 /// Returns true if records certainly wait, and the reader itself has to get them.
@@ -66,8 +63,7 @@ impl ReaderProgress {
         let (mut ends, mut lag, now, before) = (0_i64, 0_i64, Instant::now(), std::mem::take(&mut self.standing));
         for account in accounts {
             ends = ends.saturating_add(account.end);
-            let unchanged =
-                before.get(&account.partition).filter(|(earlier, since)| stands_still(earlier, account, now - *since));
+            let unchanged = before.get(&account.partition).filter(|(earlier, _)| stands_still(earlier, account));
             // Records that have waited at the same offset still do, also if the leader has not confirmed it this time.
             let still_waits = account.is_undecided && unchanged.is_some();
             if !(has_work(account) || still_waits) {
@@ -97,7 +93,15 @@ mod tests {
 
     fn account(lag: i64, records: u64, holds: Vec<Hold>) -> PartitionAccount {
         let backlog = Backlog { records, holds, ..Backlog::NONE };
-        PartitionAccount { partition: 2, end: 7 + lag, lag, backlog, is_undecided: false, is_in_flight: false }
+        PartitionAccount {
+            partition: 2,
+            end: 7 + lag,
+            lag,
+            backlog,
+            is_undecided: false,
+            is_in_flight: false,
+            untaken_job: None,
+        }
     }
 
     /// Returns the result after the accounts of the minutes 1 to 5.
@@ -118,17 +122,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn scheduled_jobs_that_arrive_are_no_progress_of_a_queue_without_consumers() {
-        let queue = |minute: i64, lag: i64, oldest_ms: i64| {
-            let mut queue = PartitionAccount { end: 100 * minute, ..account(lag, 3, vec![Hold::NoConsumers]) };
-            queue.backlog.oldest_ms = Some(oldest_ms);
-            queue
+    async fn scheduled_jobs_that_arrive_are_no_progress_of_a_queue() {
+        let queue = |minute: i64, lag: i64, untaken_job: Option<i64>| PartitionAccount {
+            end: 100 * minute,
+            untaken_job,
+            ..account(lag, 3, Vec::new())
         };
-        let abandoned = after_five_minutes(|minute| queue(minute, 3, 60_000 * minute)).await;
-        assert_eq!(abandoned, Some(ReaderTrouble::Stalled(vec![2])));
-        assert_eq!(after_five_minutes(|minute| queue(minute, 9 - minute, 60_000 * minute)).await, None);
-        assert_eq!(after_five_minutes(|minute| queue(minute, 3, 1_000 * minute)).await, None);
-        assert_eq!(after_five_minutes(|minute| queue(minute, 3, 900_000)).await, None);
+        assert_eq!(after_five_minutes(|minute| queue(minute, 3, Some(7))).await, Some(ReaderTrouble::Stalled(vec![2])));
+        assert_eq!(after_five_minutes(|minute| queue(minute, 3, Some(minute))).await, None);
+        assert_eq!(after_five_minutes(|minute| queue(minute, 9 - minute, Some(7))).await, None);
+        assert_eq!(after_five_minutes(|minute| queue(minute, 3, None)).await, None);
     }
 
     #[tokio::test(start_paused = true)]

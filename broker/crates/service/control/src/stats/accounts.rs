@@ -50,6 +50,8 @@ pub(crate) struct PartitionAccount {
     pub is_undecided: bool,
     /// True if the consumers of a queue hold all its waiting records.
     pub is_in_flight: bool,
+    /// The offset of a queue's oldest job, if the queue cannot deliver another job before it and has none in flight.
+    pub untaken_job: Option<i64>,
 }
 
 /// The accounts of some groups.
@@ -309,7 +311,22 @@ impl ReaderPosition<'_> {
         let lag = found.client_start.map_or(self.lag, |start| self.lag.min(self.end.saturating_sub(start).max(0)));
         let is_in_flight = self.queue.is_some_and(|it| it.in_flight >= it.pending);
         let (end, is_undecided) = (self.end, found.is_undecided);
-        PartitionAccount { partition, end, lag, backlog, is_undecided, is_in_flight }
+        PartitionAccount {
+            partition,
+            end,
+            lag,
+            backlog,
+            is_undecided,
+            is_in_flight,
+            untaken_job: self.untaken_job(image),
+        }
+    }
+
+    /// The oldest job of an ordered queue can wait for its key while consumers take the jobs of other keys.
+    fn untaken_job(&self, image: &Image) -> Option<i64> {
+        let queue = self.queue.filter(|it| it.in_flight == 0)?;
+        let order = image.group_config(&self.group.group.name).and_then(|it| it.get("share.delivery.order"));
+        (self.group.members == 0 || order.is_none_or(|it| it.trim() != "key")).then_some(queue.oldest_offset)
     }
 
     /// Returns the producer whose open transaction has the next offset of a reader that lags. A plugin ends its transactions itself.
