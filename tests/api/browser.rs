@@ -173,3 +173,9 @@ fn a_halted_plugin_is_found_and_fixed_and_its_dead_letters_are_redriven() {
 fn plugins_are_inspected_and_operated_by_those_who_may() {
     run("plugins.js", &mut start_secured());
 }
+
+#[needs(chromium, node)]
+#[test]
+fn queries_are_run_followed_and_downloaded() {
+    run("sql.js", &mut start(1, &[]));
+}

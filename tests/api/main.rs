@@ -35,4 +35,6 @@ mod sandbox_control;
 mod sandbox_cost;
 mod sandbox_faults;
 mod scale;
+mod sql;
+mod sql_trials;
 mod topics;

@@ -127,9 +127,20 @@ impl Site {
 
     /// Sends a GET request, and returns its head and the connection with the body.
     pub fn open(&self, path: &str, lines: &str) -> (String, Events) {
+        self.send(&format!("GET {path}"), lines, "")
+    }
+
+    /// Does the same with a POST request.
+    pub fn open_post(&self, path: &str, body: &Value) -> (String, Events) {
+        let body = body.to_string();
+        let lines = format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
+        self.send(&format!("POST {path}"), &lines, &body)
+    }
+
+    fn send(&self, target: &str, lines: &str, body: &str) -> (String, Events) {
         let mut stream = TcpStream::connect(("127.0.0.1", self.0)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        let request = format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n{}{lines}\r\n", self.1);
+        let request = format!("{target} HTTP/1.0\r\nHost: 127.0.0.1\r\n{}{lines}\r\n{body}", self.1);
         stream.write_all(request.as_bytes()).unwrap();
         let (mut reader, mut head) = (BufReader::new(stream), String::new());
         while reader.read_line(&mut head).unwrap() > 2 {}

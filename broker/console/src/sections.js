@@ -25,6 +25,13 @@ export const SECTIONS = [
 	},
 	{
 		heading: "Data",
+		title: "SQL",
+		path: "sql",
+		icon: "table",
+		load: () => import("./pages/sql/index.js"),
+	},
+	{
+		heading: "Data",
 		title: "Groups and queues",
 		path: "groups",
 		icon: "group",

@@ -118,6 +118,8 @@ export interface FileProblem {
 	file: string;
 	/** From 1. It is 0 if the problem is not in one line. */
 	line: number;
+	/** From 1. Only a problem within SQL has one. */
+	column?: number;
 	key: string;
 	reason: string;
 }
@@ -144,6 +146,16 @@ export interface Plan {
 	starts?: { topic: string; name: string; offsets: Int64[] }[];
 	warnings?: string[];
 	impacts?: Impact[];
+	queries?: PlannedQuery[];
+}
+
+export interface PlannedQuery {
+	topic: string;
+	key: string;
+	steps: { name: string; summary: string; state?: string }[];
+	columns: string[];
+	keeps_state?: boolean;
+	notes: string[];
 }
 
 export interface LogLine {

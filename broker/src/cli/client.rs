@@ -1,5 +1,7 @@
 //! A client of a broker's HTTP port.
 
+mod events;
+
 use super::dial;
 use super::error::CliError;
 use super::kafka::Kafka;
@@ -221,6 +223,13 @@ impl Client {
         kind: &str,
         body: Vec<u8>,
     ) -> Result<(StatusCode, Vec<u8>), CliError> {
+        let timeout = if method == "GET" { READ_TIMEOUT } else { TIMEOUT };
+        let request = self.request(method, path, kind, body)?.map(Into::into);
+        let answer = self.http.send(request, MAX_ANSWER, timeout).map_err(|error| self.unreachable(&error, timeout))?;
+        Ok((answer.status(), answer.into_body().into()))
+    }
+
+    fn request(&self, method: &str, path: &str, kind: &str, body: Vec<u8>) -> Result<Request<Vec<u8>>, CliError> {
         let request = Request::builder().method(method).uri(path).header("host", &self.url.authority);
         let mut request = request.header("user-agent", "millrace").header("accept", "*/*").header("content-type", kind);
         if let Some(token) = &self.token {
@@ -232,10 +241,7 @@ impl Client {
             CliError::new(format!("{} is not the address of an HTTP port: {error}", self.url.address))
                 .next("name the broker's HTTP port with --broker HOST:PORT")
         };
-        let timeout = if method == "GET" { READ_TIMEOUT } else { TIMEOUT };
-        let request = request.body(body.into()).map_err(|error| wrong(&error))?;
-        let answer = self.http.send(request, MAX_ANSWER, timeout).map_err(|error| self.unreachable(&error, timeout))?;
-        Ok((answer.status(), answer.into_body().into()))
+        request.body(body).map_err(|error| wrong(&error))
     }
 
     pub(super) fn refused(&self, status: StatusCode, bytes: &[u8]) -> CliError {

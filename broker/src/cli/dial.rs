@@ -14,6 +14,11 @@ pub fn client(address: String, tls: Option<millrace_tls::Client>) -> io::Result<
     BlockingClient::new(move || Box::pin(dial(address.clone(), tls.clone())))
 }
 
+/// Opens one stream to that port.
+pub async fn stream(address: String, tls: Option<millrace_tls::Client>) -> io::Result<Box<dyn Stream>> {
+    dial(address, tls.map(|client| TlsConnector::from(client.config()))).await
+}
+
 async fn dial(address: String, tls: Option<TlsConnector>) -> io::Result<Box<dyn Stream>> {
     let stream = TcpDial.dial(&address).await?;
     let Some(tls) = tls else { return Ok(Box::new(stream)) };

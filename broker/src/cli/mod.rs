@@ -40,6 +40,7 @@ mod sandbox;
 pub mod schema;
 mod security;
 mod selection;
+mod sql;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -250,6 +251,17 @@ A format has %t topic, %p partition, %o offset, %d timestamp, %k key, %v value, 
 %H the number of headers and %i that of the record. Modifiers: {hex}, {base64}, %d{iso}, %h{%k=%v,}, and for numbers
 {big32}, {little64} and the like.")]
     Consume(ConsumeOptions),
+    /// Run a query over the stored records of topics, and with --follow also over new ones.
+    #[command(after_help = "\
+The query only reads, with your rights. Its result is complete only if the exit code is 0.
+With --json, each row is a line. With --follow, a result that changes shows each insertion, update and deletion.
+
+Examples:
+  millrace sql 'SELECT carrier, avg(dep_delay) FROM flights GROUP BY carrier ORDER BY 2 DESC LIMIT 3'
+  millrace sql 'SELECT * FROM orders WHERE total > 100' --from now --follow
+  millrace sql --file report.sql --columns 'orders=id BIGINT, total NUMERIC' --csv > report.csv
+  millrace sql --file topics/delays.toml --from 1h        the query of a topic file, before it is applied")]
+    Sql(sql::SqlOptions),
     /// Show the logins, refusals and changes that the nodes have recorded.
     #[command(after_help = "\
 Examples:
@@ -358,6 +370,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Security(command) => security::run(&command, output),
         Command::Produce(options) => produce::run(&options, output),
         Command::Consume(options) => consume::run(&options, output),
+        Command::Sql(options) => sql::run(&options, output),
         Command::Audit(options) => audit::run(&options, output),
         Command::Profile(command) => profiles::run(&command, output),
         Command::Completions { shell } => {

@@ -87,6 +87,8 @@ fn a_sink_and_a_mirror_read_committed_history_and_wait_at_a_damaged_object_with_
     let all = [before, records(150..170)].concat();
     sink.expect_text(&lines(&all));
     expect_records(&target, "orders", 0, &all);
+    let counted = crate::commands::Shell::new(http(&source)).json("sql SELECT␣count(*)␣FROM␣orders");
+    assert_eq!(counted, json!({"count": all.len()}), "a query reads the same history");
     // The target has no bucket, so the configs of tiering would be a problem of the mirror.
     for (node, name) in connectors {
         until(|| trace(node, name), String::is_empty);

@@ -28,6 +28,24 @@ export function parseJson(text) {
 	return value();
 }
 
+/** Returns the fields of a valid JSON object, each as the text of its value. @param {string} text */
+export function jsonMembers(text) {
+	/** @type {Map<string, string>} */
+	const members = new Map();
+	let [depth, name, value] = [0, "", ""];
+	for (const token of text.match(TOKEN)?.slice(1) ?? []) {
+		if (depth === 0 && token === ":") [name, value] = [value, ""];
+		else if (depth === 0 && (token === "," || token === "}")) {
+			if (name) members.set(JSON.parse(name), value);
+			value = "";
+		} else {
+			depth += Number(token === "{" || token === "[") - Number(token === "}" || token === "]");
+			value += token;
+		}
+	}
+	return members;
+}
+
 /** Like `JSON.stringify`, and writes a bigint as a number. @param {unknown} value @returns {string} */
 export function stringifyJson(value) {
 	if (typeof value === "bigint") return String(value);

@@ -3,7 +3,7 @@ import { html } from "../core/html.js";
 import { Field } from "./form.js";
 import { Message, printable } from "./text.js";
 
-/** @typedef {{line: number, reason: string}} Mark A line counts from 1, and 0 is the whole text. A `FileProblem` fits. */
+/** @typedef {{line: number, column?: number, reason: string}} Mark A line counts from 1, and 0 is the whole text. A `FileProblem` fits. */
 
 /** A text area cannot show escapes, so the lines with hidden characters are marked. @param {string[]} lines @returns {Mark[]} */
 function hiddenCharacters(lines) {
@@ -27,16 +27,17 @@ export function Editor({ label, hint, error, required, value, onChange, marks = 
 	const all = [...marks, ...useMemo(() => hiddenCharacters(lines), [lines])];
 	const follow = () => gutter.current?.style.setProperty("translate", `0 ${-(area.current?.scrollTop ?? 0)}px`);
 	useLayoutEffect(follow);
-	function select(/** @type {number} */ line) {
+	function select(/** @type {number} */ line, column = 1) {
 		const start = lines.slice(0, line - 1).reduce((sum, text) => sum + text.length + 1, 0);
+		const before = [...(lines[line - 1] ?? "")].slice(0, column - 1).join("");
 		area.current?.focus();
-		area.current?.setSelectionRange(start, start + (lines[line - 1]?.length ?? 0));
+		area.current?.setSelectionRange(start + before.length, start + (lines[line - 1]?.length ?? 0));
 		area.current?.scrollTo(0, (area.current.scrollHeight * (line - 4)) / lines.length);
 	}
 	const stripes = all.map(({ line }) => line > 0 && html`<i style=${{ top: `${line - 1}lh` }} />`);
 	const reasons = all.map(
-		({ line, reason }) => html`
-		<li>${line > 0 && html`<button type="button" onClick=${() => select(line)}>Line ${line}</button> `}<${Message} value=${reason} /></li>`,
+		({ line, column, reason }) => html`
+		<li>${line > 0 && html`<button type="button" onClick=${() => select(line, column)}>Line ${line}${column && `, column ${column}`}</button> `}<${Message} value=${reason} /></li>`,
 	);
 	const control = (/** @type {object} */ attributes) => html`
 		<div class="editor" style=${{ "--digits": String(Math.max(2, String(lines.length).length)) }}>

@@ -6,6 +6,7 @@ use super::build::build;
 use super::caller::CallerOptions;
 use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
+use super::query_test::{QueryFile, QueryTest};
 use super::records::JsonRecord;
 use super::{exceptions, left_out};
 use crate::cli::client::{Client, KafkaConnection};
@@ -19,7 +20,6 @@ use clap::Args;
 use millrace_api::TopicInfo;
 use millrace_files::directory::{is_toml, near_misses};
 use millrace_model::Offset;
-use millrace_plugin_host::{Attachment, Stores};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -53,7 +53,11 @@ pub struct DevPluginOptions {
 pub fn dev(options: &DevPluginOptions, output: &mut Output) -> Result<(), CliError> {
     output.divert_text();
     start_log("info");
-    Project::open(&options.project.dir)?.sources.language()?;
+    let query = QueryFile::open(&options.project.dir)?;
+    if query.is_none() {
+        Project::open(&options.project.dir)?.sources.language()?;
+    }
+    let dir = query.map_or_else(|| options.project.dir.clone(), |file| file.dir);
     options.connection.run(async |mut kafka| {
         if let Some(input) = &options.input {
             kafka.partition_count(input, None).await?;
@@ -62,7 +66,7 @@ pub fn dev(options: &DevPluginOptions, output: &mut Output) -> Result<(), CliErr
         let mut session = Session { options, kafka, live: None, builds, next_offsets, is_failing: false };
         let mut built = BTreeMap::new();
         loop {
-            let files = sources(&options.project.dir);
+            let files = sources(&dir);
             if files != built {
                 built = files;
                 if let Err(error) = session.deploy(output) {
@@ -95,31 +99,82 @@ struct Live {
     /// The topic that is shown.
     topic: String,
     /// The plugin, unless the records of that topic have already passed through it.
-    plugin: Option<(Attachment, Stores)>,
+    plugin: Option<LocalRun>,
+}
+
+/// Returns the result of each record, from an instance on this machine.
+type LocalRun = Box<dyn FnMut(&[JsonRecord]) -> Result<Vec<Value>, CliError>>;
+
+/// A plugin or a query that is built and started.
+struct Started {
+    run: LocalRun,
+    left_out: Vec<String>,
+    /// The topic file.
+    path: PathBuf,
+    examples: PathBuf,
+    topic: String,
+    /// The topic whose stored records it reads, if `run` can show what becomes of them.
+    input: Option<String>,
+}
+
+impl Started {
+    fn plugin(options: &DevPluginOptions, output: &mut Output) -> Result<Self, CliError> {
+        build(&options.project, output)?;
+        let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
+        let (plugin, stores) = (attach(&project)?, stores(&project)?);
+        Ok(Self {
+            run: Box::new(move |records| Ok(run(&plugin, &stores, records)?.0)),
+            left_out: left_out::of_project(&project),
+            path: project.sources.path("topic.toml"),
+            examples: project.sources.path("test/input.jsonl"),
+            topic: project.topic,
+            input: project.input,
+        })
+    }
+
+    fn query(file: QueryFile, options: &DevPluginOptions, output: &mut Output) -> Result<Self, CliError> {
+        if file.topic.query.is_some() && options.input.is_some() {
+            let error = CliError::new("the query of a topic names its own inputs, so it takes no --input");
+            return Err(error.next("try it on new records with `millrace sql --file FILE --follow`"));
+        }
+        if file.sources().is_some_and(|sources| sources.language().is_ok()) {
+            build(&options.project, output)?;
+        }
+        let mut test = QueryTest::start(&file, &options.caller, output)?;
+        Ok(Self {
+            left_out: test.left_out.clone(),
+            input: test.stored_input.clone(),
+            run: Box::new(move |records| test.run(records)),
+            examples: file.sample("input.jsonl"),
+            path: file.path,
+            topic: file.topic.name.value,
+        })
+    }
 }
 
 impl Session<'_> {
     fn deploy(&mut self, output: &mut Output) -> Result<(), CliError> {
         let (options, http) = (self.options, &self.options.connection.http);
-        build(&options.project, output)?;
-        let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
-        let (plugin, examples) = ((attach(&project)?, stores(&project)?), project.sources.path("test/input.jsonl"));
-        left_out::of_project(&project).iter().for_each(|note| output.note(format!("note: in this command, {note}")));
+        let Started { run: mut plugin, left_out, path, examples, topic, input } =
+            match QueryFile::open(&options.project.dir)? {
+                Some(file) => Started::query(file, options, output)?,
+                None => Started::plugin(options, output)?,
+            };
+        left_out.iter().for_each(|note| output.note(format!("note: in this command, {note}")));
         if examples.exists() {
             let mut records = read(&examples, |line| serde_json::from_str(line))?;
             records.truncate(SHOWN);
-            show(&records, Some(&plugin), output)?;
+            show(&records, Some(&mut plugin), output)?;
         }
-        let mut paths = vec![project.sources.path("topic.toml")];
-        let outputs = project.sources.path("outputs");
+        let (outputs, mut paths) = (path.with_file_name("outputs"), vec![path]);
         near_misses(&[&outputs]).iter().for_each(|warning| output.note(format!("warning: {warning}")));
         paths.extend(sources(&outputs).into_keys().filter(|file| is_toml(file)));
         apply(&ApplyOptions { paths, dry_run: false, connection: http.clone() }, output)?;
 
-        self.delete_old_builds(&project.topic)?;
-        let live = match options.input.clone().or(project.input) {
+        self.delete_old_builds(&topic)?;
+        let live = match options.input.clone().or(input) {
             Some(topic) => Live { topic, plugin: Some(plugin) },
-            None => Live { topic: project.topic, plugin: None },
+            None => Live { topic, plugin: None },
         };
         if self.live.as_ref().is_some_and(|earlier| earlier.topic != live.topic) {
             self.next_offsets.clear();
@@ -157,7 +212,7 @@ impl Session<'_> {
     }
 
     async fn show_new_records(&mut self, output: &mut Output) -> Result<(), CliError> {
-        let Some(Live { topic, plugin, .. }) = &self.live else { return Ok(()) };
+        let Some(Live { topic, plugin, .. }) = &mut self.live else { return Ok(()) };
         let partitions: Vec<_> = (0..self.kafka.partition_count(topic, None).await?).collect();
         let ends = self.kafka.offsets_at(topic, &partitions, LATEST).await?;
         // The next attempt begins at the ends, so that the output never falls behind a busy topic.
@@ -171,7 +226,7 @@ impl Session<'_> {
         let is_partial = records.len() > SHOWN;
         records.truncate(SHOWN);
         Reader::new(&self.options.connection.http, topic, false).decode(&mut self.kafka, &mut records, output).await?;
-        show(&Vec::from_iter(records.into_iter().map(JsonRecord::from)), plugin.as_ref(), output)?;
+        show(&Vec::from_iter(records.into_iter().map(JsonRecord::from)), plugin.as_mut(), output)?;
         if is_partial {
             output.line(output.paint(Paint::Dim, "more records are not shown"));
         }
@@ -180,16 +235,16 @@ impl Session<'_> {
 }
 
 /// Prints records, each with the result of the plugin if there is one.
-fn show(records: &[JsonRecord], plugin: Option<&(Attachment, Stores)>, output: &mut Output) -> Result<(), CliError> {
+fn show(records: &[JsonRecord], plugin: Option<&mut LocalRun>, output: &mut Output) -> Result<(), CliError> {
     let line = |label: &str, record: &Value| format!("{label:<7}{:.WIDTH$}", printable(&record.to_string()));
-    let Some((plugin, stores)) = plugin.filter(|_| !records.is_empty()) else {
+    let Some(plugin) = plugin.filter(|_| !records.is_empty()) else {
         for record in records {
             output.line(line("stored", &json!(record)));
             output.event(&json!({"stored": record}));
         }
         return Ok(());
     };
-    for (record, mut result) in records.iter().zip(run(plugin, stores, records)?.0) {
+    for (record, mut result) in records.iter().zip(plugin(records)?) {
         let thrown = exceptions::take(std::slice::from_mut(&mut result));
         output.line(output.paint(Paint::Dim, line("before", &json!(record))));
         output.line(line("after", &result));

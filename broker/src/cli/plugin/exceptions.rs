@@ -20,9 +20,13 @@ pub(super) fn add(mut result: Value, exception: Option<String>) -> Value {
 
 /// Removes the exceptions from results, and returns each with the position of its result.
 pub(super) fn take(results: &mut [Value]) -> Vec<(usize, String)> {
-    let take =
-        |(at, result): (usize, &mut Value)| Some((at, result.as_object_mut()?.remove(FIELD)?.as_str()?.to_owned()));
-    results.iter_mut().enumerate().filter_map(take).collect()
+    let of = |(at, result): (usize, &mut Value)| {
+        // In a pipeline, a plugin can fail on some of the records that an earlier one has made of one.
+        let inner = result.get_mut("emitted").and_then(Value::as_array_mut).and_then(|all| take(all).pop());
+        let own = result.as_object_mut()?.remove(FIELD).and_then(|text| Some(text.as_str()?.to_owned()));
+        Some((at, own.or(inner.map(|(_, text)| text))?))
+    };
+    results.iter_mut().enumerate().filter_map(of).collect()
 }
 
 /// Prints the first exceptions. `place` names the record at a position.

@@ -6,6 +6,7 @@ use super::project::Project;
 use super::records::JsonRecord;
 use crate::cli::error::CliError;
 use crate::cli::remote::progress;
+use millrace_builtins::builtins;
 use millrace_config::Problems;
 use millrace_connector_config::ConnectorPolicy;
 use millrace_files::component::read_component;
@@ -33,16 +34,31 @@ pub(super) fn load(component: &[u8]) -> Result<(Runtime, Result<Plugin, LoadErro
     load_with(component, RuntimeOptions::default())
 }
 
-fn load_with(component: &[u8], options: RuntimeOptions) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
+/// Returns a runtime that keeps compiled code in the cache of this user.
+pub(super) fn runtime(options: RuntimeOptions) -> Result<Runtime, CliError> {
     let options =
         RuntimeOptions { cache: Some(cache()?.join("compiled")), compiler: Compiler::of_this_binary(), ..options };
-    let runtime = Runtime::new(options, Arc::new(SystemClock::default()), Arc::new(SystemRandom));
-    let runtime = runtime.map_err(CliError::new)?;
+    Runtime::new(options, Arc::new(SystemClock::default()), Arc::new(SystemRandom)).map_err(CliError::new)
+}
+
+/// Removes the compiled code of other components than these and the built-in ones, unless all of these are built in.
+pub(super) fn retain_compiled(runtime: &Runtime, used: &[ContentHash]) {
+    let is_built_in = |hash: &ContentHash| builtins().iter().any(|builtin| builtin.hash == *hash);
+    if !used.iter().all(is_built_in) {
+        // If this fails, the directory only takes more space.
+        drop(runtime.retain_compiled(|other| used.contains(&other) || is_built_in(&other)));
+    }
+}
+
+pub(super) fn load_with(
+    component: &[u8],
+    options: RuntimeOptions,
+) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
+    let runtime = runtime(options)?;
     let working = progress("compiling the plugin".to_owned());
     let (plugin, hash) = (runtime.load(component), ContentHash::of(component));
     working.finish_and_clear();
-    // If this fails, the directory only takes more space.
-    drop(runtime.retain_compiled(|other| other == hash));
+    retain_compiled(&runtime, &[hash]);
     Ok((runtime, plugin))
 }
 

@@ -14,11 +14,14 @@ mod pipeline;
 mod pitfalls;
 mod project;
 mod properties;
+mod query_inputs;
+mod query_test;
 pub(super) mod records;
 mod replay;
 mod schema_files;
 mod shadow;
 mod test;
+mod topic_query;
 mod trial;
 mod typed;
 
@@ -54,7 +57,7 @@ The result is the component that topic.toml or connector.toml names.
 Rust needs cargo with the target wasm32-wasip2, JavaScript needs npx, and Python needs python3 with venv.
 Go needs go. C needs either the WASI SDK in WASI_SDK_PATH, or clang with lld and wasi-libc.")]
     Build(ProjectOptions),
-    /// Run a plugin without a broker, and compare its results with the expected ones.
+    /// Run a plugin or a query without a broker, and compare its results with the expected ones.
     #[command(after_help = "\
 test/input.jsonl has a record in each line, in the form that `millrace consume --json` prints. The same line of test/expected.jsonl
 has the result: the record that is stored, {\"dropped\": true}, or {\"rejected\": \"REASON\"}. Config and limits are those of topic.toml.
@@ -64,6 +67,9 @@ one record in each call. The topic is only read.
 
 --chain runs all steps of the plugin's pipeline at the follow stage, with test/chain/input.jsonl and test/chain/expected.jsonl.
 
+A topic file with a query needs no project and no toolchain. Name the file in place of DIR. Each record can name its \"topic\", and the
+topic files beside it say which inputs are compacted or typed.
+
 --cost counts the CPU time of one thread, so other work on the machine changes it little. It covers what a broker does for an uncompressed
 batch: it indexes the records, calls the plugin, and encodes the result.
 
@@ -71,6 +77,7 @@ Examples:
   millrace plugin test
   millrace plugin test --topic orders --last 5000
   millrace plugin test --cost
+  millrace plugin test topics/delays.toml
   millrace consume orders --from -10 --json > test/input.jsonl; millrace plugin test --update")]
     Test(TestPluginOptions),
     /// Build a plugin and apply its topic file after each change, and show records before and after the plugin.

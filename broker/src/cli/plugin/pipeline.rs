@@ -105,7 +105,11 @@ pub(super) fn step(
             let result = results.next().unwrap_or_default();
             for output in plugin.outputs(record, &result) {
                 // Only an aggregate with inputs tells topics apart.
-                let output = output.map(|it| JsonRecord { topic: None, ..it.with_origin_of(record) });
+                let output = output.map(|it| JsonRecord {
+                    topic: None,
+                    caller: record.caller.clone(),
+                    ..it.with_origin_of(record)
+                });
                 next.push(Passing { cause: passing.cause, partition, record: output });
             }
             own.extend(passing.cause.map(|_| result));

@@ -1,6 +1,7 @@
 //! The directory of a plugin: its sources, and the topic file or connector file that names the component.
 
 use super::caller::CallerOptions;
+use super::query_test::QueryFile;
 use super::typed::Shape;
 use crate::cli::error::CliError;
 use clap::Args;
@@ -96,6 +97,10 @@ impl Project {
 /// # Errors
 /// Fails if the directory has neither, or if the file does not name one plugin by its path.
 pub fn open_sources(dir: &Path) -> Result<Sources, CliError> {
+    if let Some(file) = QueryFile::open(dir)? {
+        let error = CliError::new("the topic file has no single [[function]] or [[plugin]] with a path");
+        return file.sources().ok_or_else(|| error.next("a query needs no build; test it with `millrace plugin test`"));
+    }
     let Some(file) = connector_file(dir) else { return Ok(Project::open(dir)?.sources) };
     let connector = parse_connectors(&read_files(&[&file]).map_err(Problems::from)?)?.pop();
     match connector.and_then(|mut connector| connector.components.remove(CLASS)).map(|it| it.value) {
@@ -105,6 +110,6 @@ pub fn open_sources(dir: &Path) -> Result<Sources, CliError> {
 }
 
 /// Returns the connector file, if the directory has the sources of a connector. Its `topic.toml` would only describe a topic.
-fn connector_file(dir: &Path) -> Option<PathBuf> {
+pub(super) fn connector_file(dir: &Path) -> Option<PathBuf> {
     Some(below(dir, "connector.toml")).filter(|file| file.exists())
 }

@@ -15,7 +15,7 @@ use super::caller::CallerOptions;
 use super::left_out;
 use super::pipeline::{self, Passing};
 use super::records::JsonRecord;
-use super::trial::{LocalPlugin, Trial, name};
+use super::trial::{LocalPlugin, Trial, is_query_step, name};
 use super::typed::{Types, rejected};
 use crate::cli::attached::letters::{original, partition_and_offset, record_at};
 use crate::cli::attached::steps::{FileStep, pipelines, topics_of_file};
@@ -177,6 +177,12 @@ fn joins_left_out(topic: &str, joins: &[JoinInfo]) -> Vec<String> {
     }))
 }
 
+/// Returns a note for each query that defines a topic, and reads or writes this one.
+fn queries_left_out(topic: &TopicInfo) -> impl Iterator<Item = String> {
+    let defined = topic.queried_by.iter().chain(topic.query.as_ref().map(|_| &topic.name));
+    defined.map(|name| format!("a replay does not run the query of {name}; `millrace plugin test FILE` does"))
+}
+
 impl Selection {
     /// Selects the plugins for a record of a topic or a view.
     async fn of_stored(
@@ -226,6 +232,7 @@ impl Selection {
             selection.notes.push(note.to_owned());
         }
         selection.notes.extend(joins_left_out(&topic.name, &topic.joins));
+        selection.notes.extend(queries_left_out(topic));
         if selection.plugins.is_empty() {
             let error = CliError::new(format!("{} has no plugin to run: {}", topic.name, selection.notes.join("; ")));
             return Err(
@@ -309,6 +316,9 @@ impl Selection {
                 (mark.is_some() && !is_named(it), it.hash != hash, name(&it.plugin) != name(plugin))
             });
         let (writer, at, list, origin) = best.ok_or_else(|| {
+            if let Some(note) = queries_left_out(topic).next() {
+                return CliError::new(format!("no plugin of {} writes to {dead_letter_topic}, and {note}", topic.name));
+            }
             CliError::new(format!(
                 "no plugin of {} writes to {dead_letter_topic} any more, so {plugin} has no config",
                 topic.name
@@ -426,7 +436,9 @@ impl Selection {
             let input = if *is_later_step { ", with the results of the step before it" } else { "" };
             output.line(output.paint(Paint::Bold, printable(&format!("{plugin} at the {stage} stage{input}"))));
             output.line(printable(&format!("  component  {hash:.12} ({component_origin})")));
-            output.line(printable(&format!("  config     {config} ({config_origin})")));
+            let of_query =
+                config.pointer("/query/text").or(config.get("summary")).filter(|_| is_query_step(attachment));
+            output.line(printable(&format!("  config     {} ({config_origin})", of_query.unwrap_or(config))));
             output.line(printable(&format!("  result     {result}")));
             if !at_end.is_empty() {
                 let first = json!(Vec::from_iter(at_end.iter().take(SHOWN_AT_END)));

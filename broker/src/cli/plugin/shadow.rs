@@ -10,7 +10,7 @@ use super::caller::CallerOptions;
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
 use super::typed::Types;
-use super::{left_out, pipeline};
+use super::{left_out, pipeline, query_inputs};
 use crate::cli::attached::steps::{FileStep, pipelines, topics_of_file};
 use crate::cli::attached::stored_in;
 use crate::cli::client::{Client, KafkaConnection};
@@ -23,9 +23,11 @@ use crate::cli::remote::{progress, upload};
 use crate::cli::typed::Reader;
 use clap::Args;
 use millrace_api::{AttachmentInfo, PluginInfo, ShadowRequest, TopicInfo};
+use millrace_config::Problems;
 use millrace_config::units::{duration, show_bytes};
 use millrace_control::bundle::Bundle;
 use millrace_control::plan;
+use millrace_control::queries::{TopicColumns, expand_attached};
 use millrace_files::topic::parse_all;
 use millrace_metadata::{Command, Image, MetadataVersion, Plugin, REPARTITION_PREFIX, Stage};
 use millrace_plugin_types::{PluginTotals, ShadowReport};
@@ -108,7 +110,8 @@ pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliErr
     let http = &options.connection.http;
     let (bundle, _) = read_bundle(std::slice::from_ref(&options.file), output)?;
     let client = Client::new(http)?;
-    let (name, mut new) = resolve(&bundle, plugin_store(&client)?)?;
+    let (name, mut new) =
+        resolve(&bundle, plugin_store(&client)?, &query_inputs::in_broker(&bundle, &client, http, output)?)?;
     let topics = topics_of_file(&name, http)?;
     let mut in_force = FileStep::all(&topics);
     let topic = topics.first().ok_or_else(|| CliError::not_found(format!("there is no topic {name}")))?;
@@ -205,7 +208,7 @@ fn compare_locally(
 }
 
 /// Returns the pipelines of a topic: one for each of the stages produce and fetch, and those at the follow stage.
-fn all_pipelines(steps: &[FileStep], topic: &str) -> Vec<Vec<FileStep>> {
+pub(super) fn all_pipelines(steps: &[FileStep], topic: &str) -> Vec<Vec<FileStep>> {
     let of_stage = |stage: Stage| Vec::from_iter(steps.iter().filter(|it| it.plugin.stage == stage).cloned());
     let chained = [Stage::Produce, Stage::Fetch].map(of_stage);
     chained.into_iter().filter(|all| !all.is_empty()).chain(pipelines(steps, topic)).collect()
@@ -274,13 +277,26 @@ fn plugin_store(client: &Client) -> Result<Vec<Plugin>, CliError> {
     Ok(all.collect())
 }
 
-/// Selects the versions of the plugins in a topic file as `millrace apply` would, among those of a store. Returns the
-/// name of the topic, and its steps, each with the config that has its secrets.
-pub(super) fn resolve(bundle: &Bundle, store: Vec<Plugin>) -> Result<(String, Vec<(FileStep, Value)>), CliError> {
+/// Returns the metadata of a cluster that has only a plugin store.
+pub(super) fn image_with(store: Vec<Plugin>) -> Image {
     let commands = store.into_iter().map(Command::RegisterPlugin).chain([Command::Upgrade(MetadataVersion::NEWEST)]);
-    let (image, _) = Image::default().apply(1, &Command::All(commands.collect()));
+    Image::default().apply(1, &Command::All(commands.collect())).0
+}
+
+/// Selects the versions of the plugins in a topic file as `millrace apply` would, among those of a store. Returns the
+/// name of the topic, and its steps, each with the config that has its secrets. Its attached queries get the columns `input`.
+pub(super) fn resolve(
+    bundle: &Bundle,
+    store: Vec<Plugin>,
+    input: &TopicColumns,
+) -> Result<(String, Vec<(FileStep, Value)>), CliError> {
+    let (image, mut files) = (image_with(store), parse_all(&bundle.request.files)?);
+    for file in &mut files {
+        file.query = None;
+        expand_attached(file, input).map_err(Problems::from)?;
+    }
     let (mut names, mut steps) = (Vec::new(), Vec::new());
-    for desired in plan::resolve(parse_all(&bundle.request.files)?, &image, &bundle.request.components)? {
+    for desired in plan::resolve(files, &image, &bundle.request.components)? {
         let topic = desired.file.name.value;
         for attachment in &desired.attachments {
             let config: Value = serde_json::from_str(&attachment.config).unwrap_or_default();

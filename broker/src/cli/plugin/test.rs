@@ -12,6 +12,7 @@ use super::chain_test::ProjectChain;
 use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
 use super::properties::{self, SHOWN, TEST_FAILED};
+use super::query_test::{QueryFile, QueryTest};
 use super::records::JsonRecord;
 use super::typed::Types;
 use super::{cost, dev, exceptions, left_out, pitfalls, schema_files};
@@ -19,6 +20,7 @@ use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
 use crate::cli::runtime::start_log;
+use crate::cli::sql::warn_of_absent_field;
 use clap::Args;
 use millrace_config::FileLocation;
 use millrace_config::units::show_bytes;
@@ -66,10 +68,11 @@ pub struct TestPluginOptions {
 /// `millrace plugin test`
 pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliError> {
     start_log("info");
-    let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
-    if let Some(file) = changed_since_the_build(&project.sources) {
-        output.note(format!("warning: {} is newer than the component; run `millrace plugin build`", file.display()));
+    if let Some(file) = QueryFile::open(&options.project.dir)? {
+        return test_query(&file, options, output);
     }
+    let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
+    warn_of_old_build(&project.sources, output);
     if options.chain {
         return test_chain(&project, options.update, output);
     }
@@ -111,10 +114,35 @@ fn test_chain(project: &Project, updates: bool, output: &mut Output) -> Result<(
     let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
     let mut chain = ProjectChain::start(project, output)?;
     chain.left_out.iter().for_each(|note| output.note(format!("note: {note}")));
-    let results = chain.run(&project.topic, records)?;
-    let time = Duration::from_secs_f64(chain.plugins.iter().map(|it| it.totals.seconds).sum());
-    let memory: u64 = chain.plugins.iter().map(|it| it.totals.memory_bytes).sum();
-    conclude(&results, (&input, &expected), (time, memory), &chain.left_out, updates, output)
+    let mut results = chain.run(&project.topic, records)?;
+    exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
+    conclude(&results, (&input, &expected), chain.cost(), &chain.left_out, updates, output)
+}
+
+/// `millrace plugin test` for a topic file with a query.
+fn test_query(file: &QueryFile, options: &TestPluginOptions, output: &mut Output) -> Result<(), CliError> {
+    if options.chain || options.cost || options.topic.is_some() {
+        let error =
+            CliError::new("--chain, --cost and --topic are not for a query, whose test always runs all its steps");
+        return Err(error.next("try a query on stored records with `millrace sql --file` or `millrace plugin shadow`"));
+    }
+    file.sources().iter().for_each(|sources| warn_of_old_build(sources, output));
+    let mut test = QueryTest::start(file, &options.caller, output)?;
+    test.left_out.iter().for_each(|note| output.note(format!("note: {note}")));
+    let (input, expected) = (file.sample("input.jsonl"), file.sample("expected.jsonl"));
+    let advice =
+        r#"write a record in each line, such as {"topic": "orders", "value": "{\"id\": 1}", "timestamp": 1000}"#;
+    let mut results =
+        test.run(&read(&input, |line| serde_json::from_str(line)).map_err(|error| error.next(advice))?)?;
+    exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
+    test.take_absent_fields().iter().for_each(|field| warn_of_absent_field(field, output));
+    conclude(&results, (&input, &expected), test.cost, &test.left_out, options.update, output)
+}
+
+fn warn_of_old_build(sources: &Sources, output: &mut Output) {
+    if let Some(file) = changed_since_the_build(sources) {
+        output.note(format!("warning: {} is newer than the component; run `millrace plugin build`", file.display()));
+    }
 }
 
 /// Compares the results with the expected ones, or writes them there.
@@ -196,6 +224,6 @@ fn compare(
 fn result(line: &str) -> serde_json::Result<Value> {
     let value: Value = serde_json::from_str(line)?;
     let is_record =
-        ["dropped", "rejected", "fault", "emitted", "at_end"].iter().all(|other| value.get(other).is_none());
+        ["dropped", "rejected", "fault", "emitted", "late", "at_end"].iter().all(|other| value.get(other).is_none());
     if is_record { serde_json::to_value(serde_json::from_value::<JsonRecord>(value)?) } else { Ok(value) }
 }

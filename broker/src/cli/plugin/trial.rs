@@ -2,7 +2,7 @@
 
 use super::caller::CallerOptions;
 use super::local;
-use super::local::load;
+use super::local::load_with;
 use super::records::JsonRecord;
 use super::typed::{Shape, Types};
 use crate::cli::attached::steps::FileStep;
@@ -13,8 +13,9 @@ use crate::cli::typed::Reader;
 use millrace_api::AttachmentInfo;
 use millrace_connector_config::ConnectorPolicy;
 use millrace_control::bundle::ComponentFile;
+use millrace_files::query;
 use millrace_metadata::{FaultPolicy, HostGrants, LookupTable, topic_of_file};
-use millrace_plugin_host::{AttachError, Attachment, CancelToken, KeyedStore, Stores};
+use millrace_plugin_host::{AttachError, Attachment, CancelToken, KeyedStore, RuntimeOptions, Stores};
 use millrace_plugin_types::{AttachmentOptions, Grants, Limits, PluginTotals};
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -59,7 +60,7 @@ impl Trial<'_> {
                 &downloaded
             }
         };
-        let mut started = LocalPlugin::start(step, &config, component, self.caller)?;
+        let mut started = LocalPlugin::start(step, &config, component, self.caller, false)?;
         if let Some(table) = plugin.lookup_table() {
             started.table = Some(self.read_table(table).await?);
         }
@@ -94,10 +95,15 @@ impl Trial<'_> {
     }
 }
 
+/// Returns true for a step of a query. Its config has no secrets, whatever the texts in the query look like.
+pub(super) fn is_query_step(plugin: &AttachmentInfo) -> bool {
+    [query::PLUGIN, query::AGGREGATE].contains(&name(&plugin.plugin))
+}
+
 /// Returns the config of a plugin, with its secrets from the config `known`.
 pub(super) fn config_of(plugin: &AttachmentInfo, known: Option<&Value>) -> Result<Value, CliError> {
     let mut config = plugin.config.clone();
-    if !millrace_secrets::fill_in(&mut config, known) {
+    if !is_query_step(plugin) && !millrace_secrets::fill_in(&mut config, known) {
         return Err(CliError::new(format!(
             "{}: its config has a secret, which the broker does not show",
             plugin.plugin
@@ -107,11 +113,17 @@ pub(super) fn config_of(plugin: &AttachmentInfo, known: Option<&Value>) -> Resul
 }
 
 impl LocalPlugin {
-    /// Starts a plugin, without a table.
-    pub fn start(step: &FileStep, config: &Value, component: &[u8], caller: &CallerOptions) -> Result<Self, CliError> {
+    /// Starts a plugin, without a table. With `shows_exceptions`, its results carry those, and the caller must take them.
+    pub fn start(
+        step: &FileStep,
+        config: &Value,
+        component: &[u8],
+        caller: &CallerOptions,
+        shows_exceptions: bool,
+    ) -> Result<Self, CliError> {
         let (plugin, topic) = (&step.plugin, topic_of_file(&step.topic));
         let failed = |reason: &dyn std::fmt::Display| CliError::new(format!("{}: {reason}", plugin.plugin));
-        let (runtime, loaded) = load(component)?;
+        let (runtime, loaded) = load_with(component, RuntimeOptions { shows_exceptions, ..RuntimeOptions::default() })?;
         let HostGrants { clock, random } = plugin.host_grants.unwrap_or(HostGrants::ALL);
         let (mut inputs, mut broadcast) = (Vec::new(), Vec::new());
         if let Some(follow) = plugin.follow.as_ref().filter(|follow| !follow.inputs.is_empty()) {
@@ -134,7 +146,7 @@ impl LocalPlugin {
             clock,
             random,
         };
-        if plugin.host_grants.is_some() {
+        if plugin.host_grants.is_some() && !is_query_step(plugin) {
             let read = ConnectorPolicy::default().read_secrets(&mut options);
             read.map_err(|reason| failed(&format!("on this machine, {reason}")))?;
         }

@@ -1,6 +1,18 @@
 // Saves the results of a query as JSON or as CSV.
 
-import { Button, download, format, get, html, readableJson, toast, useEffect, useMemo, withQuery } from "../../ui.js";
+import {
+	Button,
+	csvCell,
+	download,
+	format,
+	get,
+	html,
+	readableJson,
+	toast,
+	useEffect,
+	useMemo,
+	withQuery,
+} from "../../ui.js";
 
 /** @import { Payload, RecordsAnswer, StoredRecord } from "./types.js" */
 
@@ -22,15 +34,6 @@ const headersOf = ({ headers }) =>
 const isCut = ({ key, value, headers, header_count }) =>
 	header_count > headers.length || [key, value, ...headers.map((it) => it.value)].some((it) => it.truncated);
 
-/** A spreadsheet that splits at semicolons or tabs ignores the quotes, so those and line breaks begin a cell. */
-const INNER_FORMULA = /([;\t\r\n])(?=(?:(?![\t\r\n])["\s\p{C}])*[-=+@＝＋－＠])(?!-\d+(?:\.\d+)?(?:[;\t\r\n]|$))/gu;
-
-/** A spreadsheet runs a cell that begins like a formula, unless an apostrophe comes first. @param {string} text */
-function cell(text) {
-	const isFormula = /^([\t\r\n]|[\s\p{C}]*[-=+@＝＋－＠])/u.test(text) && !/^-\d+(\.\d+)?$/.test(text);
-	return `"${isFormula ? "'" : ""}${text.replace(INNER_FORMULA, "$1'").replaceAll('"', '""')}"`;
-}
-
 /** @param {Payload} payload */
 const textOf = (payload) =>
 	/^(null|text)$/.test(payload.encoding) || payload.truncated ? payload.text : jsonOf(payload);
@@ -46,7 +49,7 @@ function asJson(records) {
 function asCsv(records) {
 	const line = (/** @type {StoredRecord} */ it) => {
 		const time = it.timestamp === -1 ? "" : format.time(it.timestamp, true);
-		return `${it.partition},${it.offset},${[time, textOf(it.key), textOf(it.value), headersOf(it)].map(cell)},${isCut(it)}\r\n`;
+		return `${it.partition},${it.offset},${[time, textOf(it.key), textOf(it.value), headersOf(it)].map(csvCell)},${isCut(it)}\r\n`;
 	};
 	return `\ufeffpartition,offset,time,key,value,headers,truncated\r\n${records.map(line).join("")}`;
 }

@@ -1,10 +1,16 @@
-//! Runs plugins outside of a topic, for searches and trials.
+//! Runs plugins outside of a topic, for searches, trials and ad hoc queries.
 //!
 //! Invariants:
 //! - A sandbox has instances of its own. It changes no log, refusal, dead letter or metric of the node.
 //! - Its plugins reach no network and no directory, whatever their attachments grant.
 //! - Its jobs have no slot and a low priority, so the plugins of topics do not wait for them.
 //! - It handles all records of a batch, and names each refused one under every fault policy.
+
+mod step;
+mod traced;
+
+pub use step::{SandboxStep, StepOutput};
+pub use traced::TracedRecords;
 
 use super::pipeline::{AttachmentState, BatchTypes, Pipeline, Processed};
 use super::stage::windows::wake;
@@ -185,14 +191,19 @@ fn output(input: &Batch, outcome: Result<Processed, StageOutcome>) -> Result<San
             Ok(SandboxOutput { batch: batch.or_else(|| Some(input.clone())), routes, refusals })
         }
         Err(StageOutcome::Rejected { records, .. }) if !records.is_empty() => Ok(refused(records)),
-        Err(StageOutcome::TooLarge(error)) => Err(error.to_string()),
-        Err(
-            StageOutcome::Rejected { message, .. }
-            | StageOutcome::Outgrown { message }
-            | StageOutcome::Unavailable { message },
-        ) => Err(message),
-        Err(StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. }) => {
-            Err("the plugins have no result".to_owned())
+        Err(outcome) => Err(reason_of(outcome)),
+    }
+}
+
+/// Returns why the plugins have not handled a batch.
+fn reason_of(outcome: StageOutcome) -> String {
+    match outcome {
+        StageOutcome::TooLarge(error) => error.to_string(),
+        StageOutcome::Rejected { message, .. }
+        | StageOutcome::Outgrown { message }
+        | StageOutcome::Unavailable { message } => message,
+        StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => {
+            "the plugins have no result".to_owned()
         }
     }
 }

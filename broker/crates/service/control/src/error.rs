@@ -5,7 +5,7 @@ use millrace_access::Denied;
 use millrace_api::{ErrorAnswer, ErrorKind, IndexProgress};
 use millrace_client::RelayError;
 use millrace_cluster::{PluginError, PluginErrorKind, ProposeError};
-use millrace_config::Problems;
+use millrace_config::{Problem, Problems};
 use millrace_connect::ConnectError;
 use millrace_metadata::{ApplyError, ContentHash};
 use millrace_plugins::ComponentError;
@@ -19,6 +19,9 @@ pub enum ControlError {
     Forbidden(#[from] Denied),
     #[error("the files are invalid; nothing has changed\n{0}")]
     TopicFiles(#[from] Problems),
+    /// An ad hoc query is wrong.
+    #[error("{0}")]
+    Query(Problem),
     /// A broker has not confirmed the files, or cannot run the plugins of a topic.
     #[error(
         "the files are applied, but not in force on every broker; a topic whose plugins do not run refuses records\n{0}"
@@ -118,7 +121,7 @@ impl ControlError {
             Self::Rollback { .. } | Self::NoMirror(_) | Self::ReservedName(_) | Self::PartOfMillrace(_) => {
                 ErrorKind::Conflict
             }
-            Self::Relay(RelayError::Invalid(_)) => ErrorKind::InvalidRequest,
+            Self::Query(_) | Self::Relay(RelayError::Invalid(_)) => ErrorKind::InvalidRequest,
             Self::Relay(RelayError::UnknownBroker(_)) => ErrorKind::NotFound,
             Self::Relay(RelayError::Unsent(_)) | Self::IndexBuilding { .. } => ErrorKind::Unavailable,
             Self::Relay(RelayError::NoResponse { .. }) => ErrorKind::TimedOut,
@@ -165,6 +168,9 @@ impl From<ControlError> for ErrorAnswer {
             }
             ControlError::Cluster(ProposeError::NotController { controller }) => {
                 answer.controller = controller.map(millrace_model::NodeId::get);
+            }
+            ControlError::Query(problem) => {
+                (answer.error, answer.problems) = ("the query is invalid".to_owned(), vec![problem])
             }
             ControlError::IndexBuilding { progress, .. } => answer.progress = Some(progress),
             _ => {}

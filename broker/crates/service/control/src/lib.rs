@@ -6,8 +6,10 @@
 //!
 //! ```text
 //! trial   ─▶ files, records
+//! sql     ─▶ records, schemas
 //! files   ─▶ access, schemas
 //! records ─▶ schemas
+//! plugins ─▶ files
 //! preview ─▶ plugins
 //! ```
 //!
@@ -60,6 +62,7 @@ mod records;
 mod redrive;
 mod restore;
 mod schemas;
+pub mod sql;
 mod topics;
 mod transactions;
 mod trial;
@@ -73,6 +76,7 @@ mod index;
 mod logs;
 mod node;
 pub mod plan;
+pub mod queries;
 mod requests;
 mod rollout;
 mod stats;
@@ -187,6 +191,8 @@ pub struct Control {
     pub restore: Arc<RestoreService>,
     /// Finds the schemas of topics, and compares plugins with them.
     pub schemas: Arc<SchemaService>,
+    /// Runs ad hoc queries.
+    pub sql: sql::SqlService,
     /// Lists, describes, creates, changes and deletes topics without files.
     pub topics: TopicService,
     /// Lists, describes and aborts transactions.
@@ -213,7 +219,7 @@ impl Control {
             stats.clone(),
             change_lock.clone(),
         ));
-        let plugins = Arc::new(PluginService::new(options, node, guard.clone(), change_lock.clone()));
+        let plugins = Arc::new(PluginService::new(options, node, guard.clone(), files.clone(), change_lock.clone()));
         let records = Arc::new(RecordService::new(options, node, guard.clone(), schemas.clone()));
         Self {
             cluster: ClusterService::new(options, node, guard.clone(), stats.clone()),
@@ -223,6 +229,7 @@ impl Control {
             readers: Arc::new(ReaderService::new(options, node, guard.clone(), stats.clone())),
             redrive: RedriveService::new(options, node, guard.clone()),
             restore: Arc::new(RestoreService::new(options, node, guard.clone(), change_lock)),
+            sql: sql::SqlService::new(options, node, guard.clone(), schemas.clone(), records.clone()),
             topics: TopicService::new(options, node, guard.clone(), stats.clone()),
             transactions: TransactionService::new(options, node, guard.clone(), stats.clone()),
             trial: TrialService::new(options, node, guard.clone(), files.clone(), records.clone()),

@@ -29,6 +29,7 @@ mod console;
 mod cookies;
 mod credentials;
 mod error;
+mod events;
 mod groups;
 mod guard;
 mod ingest;
@@ -47,6 +48,7 @@ mod rule;
 mod sandbox;
 mod schemas;
 mod session;
+mod sql;
 mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -1,14 +1,13 @@
 //! The routes that read and search records, list dead letters, and try plugins.
 
-mod events;
+mod pages;
 
 use crate::call::{Call, paged, to};
 use crate::error::ApiError;
-use crate::guard::KeptCredentials;
-use crate::ingest;
 use crate::routes::Answer;
 use crate::rule::Rule::{Each, Topic};
 use crate::table::{Content, Parameter, Route};
+use crate::{events, ingest};
 use axum::http::{Method, StatusCode, header};
 use axum::response::IntoResponse;
 use millrace_access::Operation::{AlterConfigs, Read, Write};
@@ -58,7 +57,8 @@ async fn list(call: Call) -> Answer {
     let control = &call.context.control;
     if query.stream || query.follow || text("accept").is_some_and(|types| types.contains(events::MEDIA_TYPE)) {
         let (pages, slot) = control.records.stream_records(&call.caller, call.name(), &query).await?;
-        return Ok(events::response(pages, slot, call.lasting(), KeptCredentials::of(&call)?));
+        let advice = "continue at the last id on another node";
+        return events::response(&call, slot, advice, |send| Box::pin(pages::read(pages, send)));
     }
     let page = control.records.read_records(&call.caller, call.name(), &query).await?;
     // This comes second, so that a refused read is audited once, and asks no other node.

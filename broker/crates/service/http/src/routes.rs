@@ -35,6 +35,7 @@ fn all() -> Vec<table::Route> {
     all.extend(crate::transactions::routes());
     all.extend(crate::overview::routes());
     all.extend(crate::records::routes());
+    all.extend(crate::sql::routes());
     all.extend(crate::jobs::routes());
     all
 }

@@ -51,7 +51,7 @@ impl RecordService {
             indexes: node.map(|node| Arc::clone(&node.indexes)),
             quotas: node.map(|node| Arc::clone(&node.quotas)),
             sandboxes: node.map(|node| node.plugins.clone()),
-            readers: ReadBudget::default(),
+            readers: ReadBudget::new(node.map_or(0, |node| node.plugins.runtime().memory_limit())),
             dead_letter_counts: DeadLetterCounts::default(),
             members: jobs::Members::default(),
         }

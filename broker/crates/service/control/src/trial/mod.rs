@@ -171,6 +171,8 @@ impl Trial<'_> {
         let (desired, planned) = self.service.files.plan_trial(self.caller, self.name, bundle).await?;
         let (plugins, mut problems) = (required(&self.service.sandboxes)?, Vec::new());
         for Desired { file, attachments, .. } in &desired {
+            let left_out = "a trial does not run the query that defines the topic; `millrace sql --file FILE` does";
+            self.notes.extend(file.query.as_ref().map(|_| left_out.to_owned()));
             let (topic, all) = (&file.name.value, file.plugins.iter().zip(attachments));
             let (followers, chained): (Vec<_>, Vec<_>) = all.partition(|(_, it)| it.stage == Stage::Follow);
             let groups = Vec::from_iter([chained].into_iter().chain(followers.into_iter().map(|one| vec![one])));

@@ -16,6 +16,10 @@ const REQUESTS: usize = 32;
 const TRIALS: usize = 2;
 /// The most streams of the node, and of one principal. The HTTP port has 250 connections.
 const STREAMS: (usize, usize) = (64, 16);
+/// The most ad hoc queries of the node, and of one principal.
+const QUERIES: (usize, usize) = (16, 8);
+/// The ad hoc queries of the node have as much memory together as so many may have alone.
+const LARGEST_QUERIES: u64 = 2;
 /// The bytes of all large responses that their clients have not read yet.
 const UNREAD_BYTES: usize = 128 << 20;
 /// A response up to this size does not count, so that unread downloads keep nobody from browsing.
@@ -33,14 +37,11 @@ pub(crate) struct ReadBudget {
     trials: Arc<Semaphore>,
     unread: Arc<Semaphore>,
     streams: OpenStreams,
-}
-
-impl Default for ReadBudget {
-    fn default() -> Self {
-        let [turns, searching, requests, trials, unread] =
-            [TURNS, 1, REQUESTS, TRIALS, UNREAD_BYTES].map(|permits| Arc::new(Semaphore::new(permits)));
-        Self { turns, searching, requests, trials, unread, streams: Arc::default() }
-    }
+    queries: OpenStreams,
+    /// The most bytes of one query.
+    pub query_bytes: u64,
+    /// The memory of all queries, in KiB.
+    query_memory: Arc<Semaphore>,
 }
 
 /// The place of a stream among those of the node. It is free again when this is dropped.
@@ -48,6 +49,18 @@ impl Default for ReadBudget {
 pub struct StreamSlot {
     streams: OpenStreams,
     principal: String,
+}
+
+impl StreamSlot {
+    fn take(streams: &OpenStreams, caller: &Caller, (of_node, of_principal): (usize, usize)) -> Option<Self> {
+        let principal = caller.client().map(|client| client.principal.clone()).unwrap_or_default();
+        let mut all = lock(streams);
+        if all.values().sum::<usize>() >= of_node || all.get(&principal).is_some_and(|open| *open >= of_principal) {
+            return None;
+        }
+        *all.entry(principal.clone()).or_default() += 1;
+        Some(Self { streams: Arc::clone(streams), principal })
+    }
 }
 
 impl Drop for StreamSlot {
@@ -74,6 +87,14 @@ async fn acquire(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Contr
 }
 
 impl ReadBudget {
+    pub fn new(query_bytes: u64) -> Self {
+        let of_queries = usize::try_from((query_bytes >> 10) * LARGEST_QUERIES).unwrap_or(Semaphore::MAX_PERMITS);
+        let [turns, searching, requests, trials, unread, query_memory] =
+            [TURNS, 1, REQUESTS, TRIALS, UNREAD_BYTES, of_queries].map(|permits| Arc::new(Semaphore::new(permits)));
+        let (streams, queries) = Default::default();
+        Self { turns, searching, requests, trials, unread, streams, queries, query_bytes, query_memory }
+    }
+
     /// Waits until the caller may fetch and scan batches once.
     pub async fn turn(&self) -> Result<OwnedSemaphorePermit, ControlError> {
         acquire(&self.turns).await
@@ -92,15 +113,32 @@ impl ReadBudget {
     }
 
     pub fn stream(&self, caller: &Caller) -> Result<StreamSlot, ControlError> {
-        let principal = caller.client().map(|client| client.principal.clone()).unwrap_or_default();
-        let (mut all, (of_node, of_principal)) = (lock(&self.streams), STREAMS);
-        if all.values().sum::<usize>() >= of_node || all.get(&principal).is_some_and(|open| *open >= of_principal) {
-            return Err(ControlError::Unavailable(format!(
+        let (of_node, of_principal) = STREAMS;
+        StreamSlot::take(&self.streams, caller, STREAMS).ok_or_else(|| {
+            ControlError::Unavailable(format!(
                 "a node serves {of_node} streams of records, and {of_principal} to one user; close one, or ask another node"
-            )));
-        }
-        *all.entry(principal.clone()).or_default() += 1;
-        Ok(StreamSlot { streams: Arc::clone(&self.streams), principal })
+            ))
+        })
+    }
+
+    pub fn query(&self, caller: &Caller) -> Result<StreamSlot, ControlError> {
+        let (of_node, of_principal) = QUERIES;
+        StreamSlot::take(&self.queries, caller, QUERIES).ok_or_else(|| {
+            ControlError::Unavailable(format!(
+                "a node runs {of_node} queries at a time, and {of_principal} of one user; stop one, or ask another node"
+            ))
+        })
+    }
+
+    /// Counts the memory of a query until the permit is dropped.
+    pub fn query_memory(&self, bytes: u64) -> Result<OwnedSemaphorePermit, ControlError> {
+        let permits = u32::try_from(bytes >> 10).unwrap_or(u32::MAX);
+        Arc::clone(&self.query_memory).try_acquire_many_owned(permits).map_err(|_| {
+            ControlError::Unavailable(format!(
+                "the queries on this node use all of their {} MiB of memory; try again later, or ask another node",
+                (self.query_bytes >> 20) * LARGEST_QUERIES
+            ))
+        })
     }
 
     /// Counts `size` bytes until the result is dropped.

@@ -133,6 +133,15 @@ impl Decoder {
         }
     }
 
+    /// Returns true if these records stay as they are. For plain records, this is much cheaper than decoding each.
+    pub fn are_plain(&mut self, records: &[RecordView<'_>]) -> bool {
+        let is_framed = |bytes: Option<&[u8]>| bytes.and_then(wire::read_id).is_some();
+        // A header can name a schema, or the topic of a dead letter.
+        self.chosen == [PayloadDecoder::Auto; 2]
+            && records.iter().all(|it| it.headers().is_empty() && !is_framed(it.key()) && !is_framed(it.value()))
+            && records.first().and_then(|it| self.source(it)).is_none_or(|(source, _)| source.is_typed == [false; 2])
+    }
+
     /// Returns true if the key or the value of a record names a schema.
     pub fn has_schema(&mut self, record: &RecordView<'_>) -> bool {
         let Some((source, image)) = self.source(record) else { return false };

@@ -1,7 +1,8 @@
 //! The requests of a reader to the leaders of a topic. They have its caller's rights, and end soon if a leader is silent.
 
+use super::not_found;
 use crate::records::ingest::HTTP_CLIENT;
-use crate::{ControlError, RecordService, required};
+use crate::{ControlError, Operation, RecordService, Resource, required};
 use futures::future::join_all;
 use millrace_access::quotas::Quotas;
 use millrace_access::{Caller, Denied};
@@ -10,7 +11,7 @@ use millrace_client::{
 };
 use millrace_metadata::security::QuotaKey;
 use millrace_metadata::{Image, NO_LEADER, Topic};
-use millrace_model::{Clock, NodeId, Offset, PartitionId};
+use millrace_model::{Clock, NodeId, Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +54,23 @@ impl Leaders {
             clock: Arc::clone(&io.clock),
             quotas,
         })
+    }
+
+    /// Returns the present leaders of a topic that is being read, if the caller may still read it.
+    pub async fn current(
+        service: &RecordService,
+        caller: &Caller,
+        (name, id): &(String, TopicId),
+    ) -> Result<Self, ControlError> {
+        if !service.guard.may(caller, Operation::Read, Resource::topic(name)) {
+            service.guard.authorize(caller, Operation::Read, Resource::topic(name))?;
+        }
+        if !service.guard.has_current_acls(caller).await {
+            let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
+            return Err(ControlError::unavailable(reason));
+        }
+        let leaders = Self::new(service, caller, name).ok().filter(|leaders| leaders.topic.id == *id);
+        leaders.ok_or_else(|| not_found(format!("{name} was deleted")))
     }
 
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {

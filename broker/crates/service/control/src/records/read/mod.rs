@@ -8,6 +8,7 @@
 //! - Every fetch has the rights of the caller, reads only committed records, and counts towards the caller's quota.
 //! - A cursor passes only records that were returned, that do not meet the condition, or that are counted as skipped.
 //! - Batches are in memory only during a turn of the [`budget`]. Between two pages, a reader keeps no record.
+//!   Only the [`sequential`] reader of a query keeps one fetch, and the budget limits the number of queries.
 //! - No thread that serves sockets decompresses or decodes a record.
 
 pub(crate) mod budget;
@@ -26,6 +27,7 @@ mod reader;
 mod scan;
 mod search;
 mod selection;
+mod sequential;
 pub(crate) mod show;
 mod stream;
 
@@ -34,15 +36,18 @@ pub(crate) use cursor::reversed;
 pub(crate) use options::{LONGEST_CUT, ReadOptions};
 pub(crate) use reader::{Page, Reader};
 pub(crate) use selection::Found;
+pub(crate) use sequential::SequentialReader;
 pub use stream::RecordStream;
+pub(crate) use stream::pause;
 
 use super::RecordService;
-use crate::{ControlError, Operation, Resource};
+use crate::{ControlError, Operation, Resource, required};
 use bytes::Bytes;
 use millrace_access::Caller;
 use millrace_api::{ErrorKind, RecordInfo, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery};
 use millrace_model::Offset;
 use millrace_model::record::Records;
+use millrace_plugin_host::CancelToken;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,6 +121,17 @@ impl RecordService {
     pub fn hold_response(&self, body: Vec<u8>) -> Result<Bytes, ControlError> {
         let size = body.capacity();
         self.readers.hold(body.into(), size)
+    }
+
+    /// Runs a job on a guest thread, within the half of one processor that all searches and queries share.
+    pub(crate) async fn compute<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&CancelToken) -> T + Send + 'static,
+    ) -> Result<T, ControlError> {
+        let (_searching, began) = (self.readers.search().await?, tokio::time::Instant::now());
+        let result = required(&self.sandboxes)?.in_background(job).await.ok_or_else(panicked)?;
+        tokio::time::sleep(began.elapsed()).await;
+        Ok(result)
     }
 
     pub(crate) async fn record_at(

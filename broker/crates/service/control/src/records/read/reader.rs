@@ -11,7 +11,7 @@ use super::scan::{FetchedBatches, Scan};
 use super::search::Search;
 use super::selection::{Found, NAMED_SKIPS, PartitionCursor, Selection};
 use super::{invalid, not_found, panicked};
-use crate::{ControlError, Operation, RecordService, Resource, required};
+use crate::{ControlError, RecordService, required};
 use futures::future::join3;
 use millrace_access::Caller;
 use millrace_api::{DeadLetterState, ReadProgress, RecordsAnswer, UnansweredPartitions};
@@ -28,7 +28,7 @@ const PAGE_BYTES: (usize, usize) = (1 << 20, 8 << 20);
 /// A page ends after it has fetched so many bytes.
 const SCANNED_BYTES: u64 = 256 << 20;
 /// The most partitions of a fetch.
-const FETCH_PARTITIONS: usize = 256;
+pub(super) const FETCH_PARTITIONS: usize = 256;
 /// The least time of a job, so that a fetch at the end of a page is not wasted.
 const JOB_TIME: Duration = Duration::from_millis(200);
 /// The fetches without batches after which a page does without a partition, and the pause after each.
@@ -103,16 +103,7 @@ impl Reader {
 
     /// Returns the present leaders, if the caller may still read the topic.
     async fn leaders(&self) -> Result<Leaders, ControlError> {
-        let (service, (name, id)) = (&self.service, &self.topic);
-        if !service.guard.may(&self.caller, Operation::Read, Resource::topic(name)) {
-            service.guard.authorize(&self.caller, Operation::Read, Resource::topic(name))?;
-        }
-        if !service.guard.has_current_acls(&self.caller).await {
-            let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
-            return Err(ControlError::unavailable(reason));
-        }
-        let leaders = Leaders::new(service, &self.caller, name).ok().filter(|leaders| leaders.topic.id == *id);
-        leaders.ok_or_else(|| not_found(format!("{name} was deleted")))
+        Leaders::current(&self.service, &self.caller, &self.topic).await
     }
 
     /// Moves the ends of the partitions to where they are now, and adds new partitions.

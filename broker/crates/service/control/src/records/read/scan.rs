@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The most bytes to which a batch is decompressed.
-const DECOMPRESSED_BYTES: usize = 64 << 20;
+pub(super) const DECOMPRESSED_BYTES: usize = 64 << 20;
 /// The most records of a batch that one job looks at. A small compressed batch can have millions.
 const BATCH_RECORDS: usize = 1 << 16;
 /// The records that are decoded together end after so many bytes.
@@ -180,10 +180,7 @@ impl Scan {
         {
             let parts = self.decoder.decode(&record, false);
             bytes += parts.iter().map(|part| part.bytes.as_ref().map_or(0, |bytes| bytes.len())).sum::<usize>();
-            let timestamp = match header.attributes.is_log_append_time() {
-                true => header.max_timestamp,
-                false => header.base_timestamp.plus_ms(record.timestamp_delta()),
-            };
+            let timestamp = timestamp_of(header, &record);
             rows.push(Row { offset: header.base_offset.plus(record.offset_delta().into()), record, timestamp, parts });
         }
         rows
@@ -243,8 +240,16 @@ impl Scan {
     }
 }
 
+/// Returns the timestamp that consumers see.
+pub(super) fn timestamp_of(header: &BatchHeader, record: &RecordView<'_>) -> Timestamp {
+    match header.attributes.is_log_append_time() {
+        true => header.max_timestamp,
+        false => header.base_timestamp.plus_ms(record.timestamp_delta()),
+    }
+}
+
 /// Returns the wanted records of a batch that are nearest to the edge, in the order of the reader, and true if they are all.
-fn nearest<'a>(
+pub(super) fn nearest<'a>(
     plain: &'a [u8],
     header: &BatchHeader,
     wanted: &Range<Offset>,

@@ -16,7 +16,12 @@ const PAGE_RECORDS: usize = 1000;
 /// either keep a turn of the budget, or get batches without one.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_micros(500));
 /// The time after which a stream that does not follow gives up on partitions that cannot be read.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Waits before the leaders of so many partitions are asked again.
+pub(crate) async fn pause(partitions: usize) {
+    sleep(PAUSE.0 + PAUSE.1 * partitions.min(10_000).try_into().unwrap_or(0)).await;
+}
 
 /// The pages of a query. It reads only while [`Self::next_page`] is awaited.
 pub struct RecordStream {
@@ -59,7 +64,7 @@ impl RecordStream {
     pub async fn next_page(&mut self) -> Result<RecordsAnswer, ControlError> {
         self.has_ended = true;
         if self.is_idle {
-            sleep(PAUSE.0 + PAUSE.1 * self.reader.partitions().min(10_000).try_into().unwrap_or(0)).await;
+            pause(self.reader.partitions()).await;
             if self.follows {
                 self.reader.extend().await?;
             }

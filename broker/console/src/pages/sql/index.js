@@ -1,0 +1,91 @@
+// Ad hoc queries. The URL has the last query that was run, but opening it runs nothing.
+
+import * as ui from "../../ui.js";
+import { Result } from "./result.js";
+import { useRun } from "./run.js";
+
+await ui.loadStyles(import.meta.resolve("./sql.css"));
+
+const { Button, Card, CheckField, Disclosure, Editor, ErrorNotice, html, Page, TextField } = ui;
+
+/** The most characters of fields that the URL gets. */
+const LONGEST_LINK = 2000;
+const EMPTY = { query: "", columns: "", zone: "", from: "", until: "", grace: "" };
+
+/** @param {string} text */
+function declarations(text) {
+	const lines = text.split("\n").filter((line) => line.trim());
+	const pairs = lines.map((line) => /^\s*([^=\s]+)\s*=(.*)$/.exec(line)?.slice(1)).filter((pair) => !!pair);
+	const columns = Object.fromEntries(pairs);
+	if (Object.keys(columns).length < lines.length)
+		throw new Error("give each topic one line of columns, as in `orders = id BIGINT`");
+	return columns;
+}
+
+/** @param {typeof EMPTY} fields @param {boolean} follow */
+function requestOf({ query, columns, zone, from, until, grace }, follow) {
+	const time = (/** @type {string} */ text) => (text ? new Date(text).getTime() : undefined);
+	const grace_ms = follow && grace ? Math.round(Number(grace) * 1000) : undefined;
+	return {
+		query,
+		columns: declarations(columns),
+		zone: zone.trim() || undefined,
+		from: time(from),
+		until: time(until),
+		follow,
+		grace_ms,
+	};
+}
+
+/** @param {{bind: (key: string) => object, open: boolean}} props */
+function Options({ bind, open }) {
+	const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+	return html`
+		<${Disclosure} title="Options" open=${open}>
+			<div class="fields" style=${{ "--column": "210px" }}>
+				<${TextField} label="From" type="datetime-local" step="1" hint=${timeZone} ...${bind("from")} />
+				<${TextField} label="Until" type="datetime-local" step="1" hint=${timeZone} ...${bind("until")} />
+				<${TextField} label="Time zone" placeholder="UTC" hint="For expressions and windows" suggestions=${[timeZone]} ...${bind("zone")} />
+				<${TextField} label="Grace period" type="number" min="0" placeholder="1" hint="In seconds, while following" ...${bind("grace")} />
+			</div>
+			<${TextField} label="Columns" mono rows=${2} placeholder="orders = id BIGINT, total NUMERIC" hint="For plain JSON, with a line for each topic" ...${bind("columns")} />
+			<${CheckField} label="Leave out faulty records" ...${bind("drops")} />
+		<//>`;
+}
+
+function SqlPage() {
+	const params = ui.useParams();
+	const linked = ui.useMemo(() => Object.entries(params).filter(([key]) => Object.hasOwn(EMPTY, key)), []);
+	const [{ drops, ...fields }, bind] = ui.useFields({ ...EMPTY, ...Object.fromEntries(linked), drops: false });
+	const { run, start, stop } = useRun();
+	function submit({ follow = false, explain = false } = {}) {
+		try {
+			start({ ...requestOf(fields, follow), explain, on_fault: drops ? "drop" : "halt" });
+			ui.setParams(Object.values(fields).join("").length <= LONGEST_LINK ? fields : EMPTY);
+		} catch (error) {
+			ui.toastError(error);
+		}
+	}
+	const isEmpty = fields.query.trim() === "";
+	const onKeyDown = (/** @type {KeyboardEvent} */ event) => {
+		if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !isEmpty) submit();
+	};
+	const marks = run?.error?.problems.filter((it) => it.file === "query") ?? [];
+	return html`
+		<${Page} title="SQL" about="Queries over the records of topics. They only read, with your rights.">
+			<${Card}>
+				<${Editor} label="Query" rows=${5} placeholder="SELECT * FROM orders LIMIT 10" marks=${marks} onKeyDown=${onKeyDown} ...${bind("query")} />
+				<${Options} bind=${bind} open=${linked.some(([key]) => key !== "query")} />
+				<div class="row">
+					<${Button} kind="primary" icon="play" title="Ctrl+Enter" disabled=${isEmpty} onClick=${submit}>Run<//>
+					<${Button} icon="topic" disabled=${isEmpty} onClick=${() => submit({ follow: true })}>Follow<//>
+					<${Button} icon="flow" disabled=${isEmpty} onClick=${() => submit({ explain: true })}>Explain<//>
+					${run?.state === "running" && html`<${Button} icon="stop" onClick=${stop}>Stop<//>`}
+				</div>
+			<//>
+			${marks.length === 0 && html`<${ErrorNotice} error=${run?.error} />`}
+			${run && html`<${Result} key=${run.id} run=${run} />`}
+		<//>`;
+}
+
+export const routes = { "/sql": SqlPage };

@@ -1,0 +1,243 @@
+//! Runs a plan in memory, as one partition, through the plugins that would run it in a cluster.
+//!
+//! ```text
+//! push ─▶ inbox ─step─▶ inbox ─step─▶ … ─▶ a table, or the results of `work`
+//! ```
+//!
+//! The last step that has work runs first, so the inboxes stay small however many results a record has. The stream time
+//! advances only while all inboxes are empty, task by task in the order of the plan.
+//!
+//! The tasks that lead to one table are a *phase*, and those that lead to the results are the last one. A phase looks up
+//! keys only in the tables of earlier phases.
+
+mod start;
+mod time;
+
+use millrace_plugin_host::CancelToken;
+use millrace_plugins::{KeyedStore, RecordOrigin, SandboxStep, StepOutput, Stores, TracedRecords};
+pub use start::RunnerOptions;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use time::TaskTime;
+
+/// The stream time after the last record. No sum of times overflows there.
+const END_OF_TIME: i64 = 1 << 60;
+/// The most absent fields that are named.
+const NAMED_FIELDS: usize = 10;
+
+/// A topic that a task reads. A plan can read one topic several times.
+#[derive(Clone, Debug)]
+pub struct PlanInput {
+    /// The name of the topic.
+    pub topic: Arc<str>,
+    /// What the origins of its records must have as their topic.
+    pub position: u32,
+    /// The phase of the task, from 0.
+    pub phase: usize,
+    task: usize,
+}
+
+/// What a bounded piece of work has yielded.
+#[derive(Debug, Default)]
+pub struct RunnerOutput {
+    /// The results of the query.
+    pub results: TracedRecords,
+    /// The records that a step cannot compute, with the reasons. If the runner halts, it returns one, after all earlier results.
+    pub faults: Vec<(RecordOrigin, String)>,
+    /// The number of late records.
+    pub late: u64,
+}
+
+/// Where the results of a step go.
+enum Destination {
+    NextStep,
+    /// The first step of another task, by its position.
+    Task(usize),
+    Table(KeyedStore),
+    Results,
+}
+
+struct RunningStep {
+    name: String,
+    sandbox: SandboxStep,
+    stores: Stores,
+    inbox: VecDeque<TracedRecords>,
+    task: usize,
+    phase: usize,
+    destination: Destination,
+    absent_fields: Vec<String>,
+}
+
+impl RunningStep {
+    fn is_due(&self, until: i64) -> bool {
+        self.stores.state.as_ref().is_some_and(|state| state.is_due(until))
+    }
+}
+
+/// A started plan.
+#[derive(Default)]
+pub struct PlanRunner {
+    steps: Vec<RunningStep>,
+    tasks: Vec<TaskTime>,
+    inputs: Vec<PlanInput>,
+    tables: Vec<KeyedStore>,
+    follows: bool,
+    halts: bool,
+    /// The latest phase that has begun.
+    phase: usize,
+    /// The number of phases whose input has ended.
+    ended: usize,
+    /// The position of the step that has halted, and its fault. Only later steps continue.
+    halted: Option<(usize, (RecordOrigin, String))>,
+}
+
+impl PlanRunner {
+    /// Returns what the plan reads, in the order of the phases.
+    pub fn inputs(&self) -> &[PlanInput] {
+        &self.inputs
+    }
+
+    /// Returns true if the phase of an input has begun.
+    pub const fn accepts(&self, input: &PlanInput) -> bool {
+        input.phase <= self.phase
+    }
+
+    /// Begins the next phase. Returns false if there is none.
+    pub fn next_phase(&mut self) -> bool {
+        let has_next = self.steps.iter().any(|step| step.phase > self.phase);
+        self.phase += usize::from(has_next);
+        has_next
+    }
+
+    /// Lets the phases that have begun close all their windows. Returns false if they have already ended.
+    pub const fn end_input(&mut self) -> bool {
+        std::mem::replace(&mut self.ended, self.phase + 1) <= self.phase
+    }
+
+    /// Takes the next records of an input. The caller must have done all [work](Self::work) on the earlier ones.
+    pub fn push(&mut self, input: &PlanInput, records: TracedRecords) {
+        if let Some(task) = self.tasks.get_mut(input.task).filter(|task| self.follows && task.timing_step.is_none()) {
+            records.raise_times(&mut task.reached);
+        }
+        if let Some(first) = self.steps.iter().position(|step| step.task == input.task) {
+            self.enqueue(first, records);
+        }
+    }
+
+    /// Names the partitions of an input that the stream time must not pass. Returns true if they have changed.
+    pub fn wait_for(&mut self, input: &PlanInput, partitions: BTreeSet<i32>) -> bool {
+        let Some(task) = self.tasks.get_mut(input.task) else { return false };
+        std::mem::replace(&mut task.active, partitions) != task.active
+    }
+
+    /// Returns the largest time among the records of a partition so far. It is 0 unless the runner follows.
+    pub fn time_of(&self, input: &PlanInput, partition: i32) -> i64 {
+        self.tasks.get(input.task).map_or(0, |task| task.time_of(partition))
+    }
+
+    /// Returns the size of the states, the tables and the inboxes.
+    pub fn memory(&self) -> u64 {
+        let stores = self.steps.iter().filter_map(|step| step.stores.state.as_ref()).chain(&self.tables);
+        let waiting = self.steps.iter().flat_map(|step| &step.inbox).map(|records| records.bytes() as u64);
+        stores.map(KeyedStore::bytes).chain(waiting).sum()
+    }
+
+    /// Returns the first undeclared names that no record of their topic has had so far.
+    pub fn absent_fields(&self) -> Vec<String> {
+        let all = BTreeSet::from_iter(self.steps.iter().flat_map(|step| &step.absent_fields));
+        all.into_iter().take(NAMED_FIELDS).cloned().collect()
+    }
+
+    /// Returns a sentence that names a faulty record.
+    pub fn describe(&self, (origin, reason): &(RecordOrigin, String)) -> String {
+        let RecordOrigin { topic, partition, offset, .. } = *origin;
+        match self.inputs.iter().find(|input| input.position == topic && offset >= 0) {
+            Some(PlanInput { topic, .. }) => {
+                format!("the record at offset {offset} of partition {partition} of {topic} fails: {reason:.500}")
+            }
+            None => format!("a row that comes from no single record fails: {reason:.500}"),
+        }
+    }
+
+    /// Runs one step once. Returns `None` if no step has work. It blocks.
+    ///
+    /// # Errors
+    /// Fails with the reason if a step cannot run. The runner must then not be used again, nor after it has halted.
+    pub fn work(&mut self, cancel: &CancelToken) -> Result<Option<RunnerOutput>, String> {
+        let has_work = |step: &RunningStep| step.phase <= self.phase && (step.is_due(0) || !step.inbox.is_empty());
+        let busy = self.steps.iter().rposition(has_work);
+        if let Some((_, fault)) = self.halted.take_if(|(halted, _)| busy <= Some(*halted)) {
+            return Ok(Some(RunnerOutput { faults: vec![fault], ..RunnerOutput::default() }));
+        }
+        let Some((at, until)) = busy.map(|at| (at, 0)).or_else(|| self.advance()) else { return Ok(None) };
+        let Some(step) = self.steps.get_mut(at) else { return Ok(None) };
+        let input = if step.is_due(until) { None } else { step.inbox.pop_front() };
+        let outcome = match input {
+            Some(input) => step.sandbox.run(input, &step.stores, cancel),
+            None => step
+                .sandbox
+                .wake(&step.stores, until, cancel)
+                .map(|results| StepOutput { results, ..StepOutput::default() }),
+        };
+        let StepOutput { results, rest, mut faults, late } =
+            outcome.map_err(|reason| format!("the step {} cannot continue: {reason}", step.name))?;
+        step.sandbox.update_absent_fields(&mut step.absent_fields);
+        if !rest.is_empty() {
+            step.inbox.push_front(rest);
+        }
+        if self.halts
+            && let Some(first) = faults.drain(..).next()
+        {
+            self.halted = Some((at, first));
+        }
+        Ok(Some(RunnerOutput { results: self.deliver(at, results)?, faults, late }))
+    }
+
+    fn enqueue(&mut self, at: usize, records: TracedRecords) {
+        if let Some(step) = self.steps.get_mut(at).filter(|_| !records.is_empty()) {
+            step.inbox.push_back(records);
+        }
+    }
+
+    /// Passes the results of a step on. Returns them if they are those of the query.
+    fn deliver(&mut self, at: usize, results: TracedRecords) -> Result<TracedRecords, String> {
+        let Some(step) = self.steps.get(at) else { return Ok(results) };
+        if let Some(task) = self.tasks.get_mut(step.task).filter(|task| self.follows && task.timing_step == Some(at)) {
+            results.raise_times(&mut task.reached);
+        }
+        match &step.destination {
+            Destination::NextStep => self.enqueue(at + 1, results),
+            &Destination::Task(first) => self.enqueue(first, results.without_ticks().map_err(|it| it.to_string())?),
+            Destination::Table(table) => {
+                for (record, _) in results.iter() {
+                    table.insert_row(record.key().unwrap_or_default(), record.value(), record.timestamp_delta());
+                }
+            }
+            Destination::Results => return Ok(results),
+        }
+        Ok(TracedRecords::default())
+    }
+
+    /// Advances the stream times up to the first step that must be woken. Returns its position and its new time.
+    fn advance(&mut self) -> Option<(usize, i64)> {
+        let mut watermarks = vec![None; self.tasks.len()];
+        for (position, task) in self.tasks.iter().enumerate() {
+            let (input, mut owes_results) = (task.input(watermarks.get(position).copied().flatten()), false);
+            for (at, step) in
+                self.steps.iter().enumerate().filter(|(_, it)| it.task == position && it.phase <= self.phase)
+            {
+                let Some(state) = &step.stores.state else { continue };
+                let time = if step.phase < self.ended { END_OF_TIME } else { input.time.min(END_OF_TIME) };
+                if state.is_due(time) {
+                    return Some((at, time));
+                }
+                state.advance_time(time);
+                owes_results = task.uses_time && state.is_due(i64::MAX);
+            }
+            if let Some(merged) = task.writes_to.and_then(|next| watermarks.get_mut(next)) {
+                *merged = Some(task.output(input, owes_results).merge(*merged));
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,287 @@
+//! Ad hoc queries: `millrace sql` and its route.
+
+use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
+use millrace_model::Compression;
+use millrace_tests::broker::{Broker, Options, skipped_on_several_nodes};
+use millrace_tests::cluster::Cluster;
+use millrace_tests::patience;
+use serde_json::{Value, json};
+
+use crate::commands::{Shell, options};
+use crate::records_site::{Events, Site, append, batch, files, start};
+
+const ORDERS: &str = "[topic]\nname = 'orders'\npartitions = 3\n[topic.config]\n'retention.ms' = -1";
+const SHOPS: &str = "[topic]\nname = 'shops'\n[topic.config]\n'cleanup.policy' = 'compact'";
+const NOTES: &str = "[topic]\nname = 'notes'";
+/// The first second of 2024.
+const START: i64 = 1_704_067_200_000;
+
+/// Returns the order of a second.
+fn order(n: i64) -> (i64, Vec<u8>) {
+    (START + 1000 * n, format!(r#"{{"n":{n},"shop":{},"at":{}}}"#, n % 2, 60 * n).into_bytes())
+}
+
+fn set_shop(site: &Site, id: i64, name: Option<&str>) {
+    let value = name.map(|name| json!({"text": json!({"id": id, "name": name}).to_string()}));
+    site.post(
+        "/v1/topics/shops/produce",
+        &json!({"key": {"text": id.to_string()}, "value": value, "tombstone": name.is_none()}),
+    );
+}
+
+/// Returns the exit code, stdout and stderr.
+fn run(shell: &Shell, flags: &str, query: &str) -> (i32, String, String) {
+    let (code, out, err) = shell.run(format!("sql {flags}").trim_end(), query.as_bytes());
+    (code, String::from_utf8(out).unwrap(), err)
+}
+
+/// Returns the lines of the CSV after its header, with spaces between them.
+#[track_caller]
+fn rows(shell: &Shell, flags: &str, query: &str) -> String {
+    let (code, out, err) = run(shell, &format!("--csv {flags}"), query);
+    assert_eq!(code, 0, "{query}: {err}");
+    Vec::from_iter(out.lines().skip(1)).join(" ")
+}
+
+#[track_caller]
+fn follow(site: &Site, query: &str) -> Events {
+    let (head, mut events) = site.open_post("/v1/sql", &json!({"query": query, "follow": true}));
+    assert!(head.contains("text/event-stream"), "{head}");
+    events.next("plan");
+    events
+}
+
+#[track_caller]
+fn expect(events: &mut Events, expected: &[&str]) {
+    let mut all = Vec::new();
+    while all.len() < expected.len() {
+        let shown = |row: &Value| format!("{}{}", row["change"].as_str().unwrap_or(""), row["value"].as_str().unwrap());
+        all.extend(events.next("rows").as_array().unwrap().iter().map(shown));
+    }
+    assert_eq!(all, expected);
+}
+
+#[test]
+fn a_query_over_stored_records_has_the_rows_of_a_database() {
+    let (broker, site) = start(&[]);
+    site.apply(&[ORDERS, SHOPS, NOTES]);
+    // In each partition, the newest record comes first.
+    let of = |partition: i64| (0..3000).rev().filter(move |n| n % 3 == partition).map(order);
+    append(&broker, "orders", (0..3).map(|at| (at, batch(Compression::Lz4, of(at.into())))).collect());
+    [(0, Some("old")), (1, Some("gone")), (0, Some("new")), (1, None)]
+        .into_iter()
+        .for_each(|(id, name)| set_shop(&site, id, name));
+    let shell = Shell::new(broker.http());
+    for (query, expected) in [
+        ("SELECT count(*), sum(n) FROM notes", "0,"),
+        ("SELECT shop, count(*), sum(n) FROM orders GROUP BY shop ORDER BY 3 DESC", "1,1500,2250000 0,1500,2248500"),
+        ("SELECT shop FROM orders GROUP BY shop HAVING count(*) < 1500", ""),
+        ("SELECT n, _partition, _offset FROM orders ORDER BY n DESC LIMIT 2 OFFSET 3", "2996,2,1 2995,1,1"),
+        (
+            "SELECT count(*) FROM TUMBLE(orders, INTERVAL '30' MINUTE) GROUP BY window_start ORDER BY window_start",
+            "1800 1200",
+        ),
+        (
+            "SELECT count(*) FROM (SELECT count(*) AS c FROM TUMBLE(orders, INTERVAL '1' SECOND) GROUP BY window_start)",
+            "3000",
+        ),
+        ("SELECT count(*) FROM orders a JOIN orders b ON a.n = b.at", "50"),
+        ("SELECT 100 * count(*) FILTER (WHERE n < 30) / count(*), count(DISTINCT shop) FROM orders", "1,2"),
+        ("SELECT id, max(name) FROM shops GROUP BY id", "0,new"),
+        ("SELECT * FROM shops", "0,new"),
+        (
+            "SELECT s.name, count(*) FROM orders o LEFT JOIN shops FOR SYSTEM_TIME AS OF PROCTIME() s ON s.id = o.shop GROUP BY 1 ORDER BY 1",
+            "new,1500 ,1500",
+        ),
+    ] {
+        assert_eq!(rows(&shell, "", query), expected, "{query}");
+    }
+    let times = "--from 2024-01-01T00:00:05Z --until 2024-01-01T00:00:08Z";
+    assert_eq!(rows(&shell, times, "SELECT n FROM orders ORDER BY n"), "5 6 7");
+    let query = "SELECT n / 2 AS half, CAST(_timestamp AS DATE) AS day FROM orders WHERE n = 3";
+    assert_eq!(rows(&shell, "--zone America/Lima --columns orders=n␣INT", query), "1,2023-12-31");
+    shell.write(
+        "a.toml",
+        &format!("[topic]\nname = 'a'\nquery = '{query}'\n[query]\nzone = 'America/Lima'\n[columns]\norders = 'n INT'"),
+    );
+    assert_eq!(rows(&shell, "--file a.toml", ""), "1,2023-12-31");
+    assert!(shell.done("sql --file a.toml --explain").contains("DATE"));
+
+    let schema =
+        r#"{"type":"record","name":"Note","fields":[{"name":"day","type":{"type":"int","logicalType":"date"}}]}"#;
+    site.post("/subjects/typed-value/versions", &json!({"schema": schema}));
+    site.apply(&["[topic]\nname = 'typed'\n[topic.config]\n'millrace.value.format' = 'registry'"]);
+    for value in [json!({"json": r#"{"day":1}"#}), json!({"base64": "AAAAAGMC"})] {
+        site.post("/v1/topics/typed/produce", &json!({"value": value}));
+    }
+    let (code, out, err) = run(&shell, "--csv", "SELECT * FROM typed");
+    assert_eq!((code, out.as_str()), (1, "day\n1970-01-02\n"), "{err}");
+    assert!(err.contains("offset 1 of partition 0 of typed") && err.contains("no schema with the id 99"), "{err}");
+}
+
+#[test]
+fn the_output_is_exact_and_harmless_and_a_failure_names_its_place() {
+    let (broker, site) = start(&[]);
+    site.apply(&[NOTES]);
+    for text in
+        ["{\"n\":-9007199254740993.10,\"to\":[1,\n2]}", r#"{"n":0,"text":"=A1\u001b[31m"}"#, r#"{"n":4,"text":""}"#]
+    {
+        site.put("notes", text);
+    }
+    let shell = Shell::new(broker.http());
+    assert_eq!(rows(&shell, "", "SELECT * FROM notes"), "-9007199254740993.10,\"[1, 2]\", 0,,'=A1\u{1b}[31m 4,,\"\"");
+    let table = run(&shell, "", "SELECT n, text FROM notes LIMIT 2").1;
+    assert_eq!(table, format!("{:>20}  text\n-9007199254740993.10  -\n{:>20}  =A1\\u{{1b}}[31m\n", "n", 0));
+    let line = run(&shell, "--json", "SELECT n, '${env:PATH}' AS path FROM notes LIMIT 1").1;
+    assert_eq!(line, "{\"n\":-9007199254740993.10,\"path\":\"${env:PATH}\"}\n");
+
+    let warning = run(&shell, "", "SELECT text, txet FROM notes").2;
+    assert!(warning.contains("the field txet") && warning.lines().count() == 1, "{warning}");
+
+    let faulty = "SELECT _offset FROM notes WHERE 1 / n < 1";
+    let (code, out, err) = run(&shell, "--csv", faulty);
+    assert_eq!((code, out.as_str()), (1, "_offset\n0\n"));
+    assert!(
+        err.contains("incomplete: the record at offset 1 of partition 0 of notes") && err.contains("division by zero"),
+        "{err}"
+    );
+    assert_eq!(rows(&shell, "", &format!("{faulty} LIMIT 1")), "0");
+    let (code, out, err) = run(&shell, "--csv --on-fault drop", faulty);
+    assert!(code == 0 && out == "_offset\n0\n2\n" && err.contains("leaves out 1 faulty record"), "{out}{err}");
+    assert_eq!(run(&shell, "--csv", "SELECT sum(1 / n) FROM notes").1, "");
+
+    shell.write("a.toml", "[topic]\nname = 'a'\nquery = '''\nSELECT n\nFROM ntes'''");
+    for (flags, place) in [("", "query:2:6"), ("--file a.toml", "a.toml:5:6")] {
+        let err = run(&shell, flags, "SELECT n\nFROM ntes").2;
+        assert!(err.contains(place) && err.contains("`notes`") && err.ends_with("\n  FROM ntes\n       ^\n"), "{err}");
+    }
+}
+
+#[test]
+fn a_followed_query_waits_for_its_slowest_partition_shows_changes_and_counts_late_records() {
+    let (broker, site) = start(&[]);
+    site.apply(&[ORDERS, SHOPS]);
+    // Each batch fills a fetch, so a partition is read to its end before the next one begins.
+    let padded = |(time, value): (i64, Vec<u8>)| (time, [value, vec![b' '; 6000]].concat());
+    for partition in 0..3 {
+        append(&broker, "orders", vec![(partition, batch(Compression::None, (0..130).map(order).map(padded)))]);
+    }
+    let by_field = "TUMBLE(timed, t, INTERVAL '1' HOUR)";
+    let mut windows = ["TUMBLE(orders, INTERVAL '1' MINUTE)", by_field].map(|windows| {
+        let with = "WITH timed AS (SELECT to_timestamp(CAST(at AS BIGINT)) AS t FROM orders)";
+        follow(&site, &format!("{with} SELECT count(*) AS n FROM {windows} GROUP BY window_start"))
+    });
+    windows.iter_mut().for_each(|events| expect(events, &[r#"{"n":180}"#; 2]));
+    append(&broker, "orders", vec![(1, batch(Compression::None, [order(1)]))]);
+    windows.iter_mut().for_each(|events| drop(patience::until(|| events.next("progress"), |it| it["late"] == 1)));
+    append(&broker, "orders", vec![(2, batch(Compression::None, [order(200)]))]);
+    windows.iter_mut().for_each(|events| expect(events, &[r#"{"n":30}"#]));
+
+    let shell = Shell::new(broker.http());
+    let (_command, mut line) = shell.follow("sql --follow --csv SELECT␣name␣FROM␣shops");
+    set_shop(&site, 1, Some("a"));
+    assert_eq!([line(), line()], ["change,name", "insert,a"]);
+    for (name, expected) in [(Some("b"), "update,b"), (None, "delete,b")] {
+        set_shop(&site, 1, name);
+        assert_eq!(line(), expected);
+    }
+}
+
+#[test]
+fn the_limits_end_a_query_with_advice_and_a_client_that_leaves_frees_its_place() {
+    if skipped_on_several_nodes("only one node gets the variables") {
+        return;
+    }
+    let mut broker =
+        Broker::with(Options { env: vec![("MILLRACE_PLUGINS_MEMORY", "16MiB".to_owned())], ..options(&[]) });
+    let site = Site(broker.http(), String::new());
+    site.apply(&[ORDERS, NOTES]);
+    append(&broker, "orders", vec![(0, batch(Compression::None, (0..200).map(order)))]);
+    let (shell, large) = (
+        Shell::new(broker.http()),
+        "SELECT repeat('0123456789', 10000 + CAST(n AS INT)) AS text FROM orders ORDER BY n",
+    );
+    for (flags, query, reason) in [
+        ("", large, "more than its 16 MiB of memory; read a shorter time"),
+        ("--follow --timeout 300ms", "SELECT * FROM notes", "its timeout of 300ms; read a shorter time"),
+        ("--timeout 2h", "SELECT * FROM notes", "at most an hour"),
+        ("--from 1m --until 2m", "SELECT * FROM notes", "must be before"),
+    ] {
+        let (code, out, err) = run(&shell, flags, query);
+        assert!(code == 1 && out.is_empty() && err.contains(reason), "{err}");
+    }
+    assert_eq!(rows(&shell, "", &format!("{large} LIMIT 1")).len(), 100_000);
+
+    let mut all = Vec::from_iter((0..8).map(|_| follow(&site, "SELECT * FROM notes")));
+    assert!(run(&shell, "", "SELECT * FROM notes").2.contains("8 of one user; stop one"));
+    all.truncate(1);
+    patience::until(|| run(&shell, "", "SELECT * FROM notes"), |(code, ..)| *code == 0);
+    broker.stop();
+    assert!(all[0].next("error")["error"].as_str().unwrap().contains("shuts down"));
+}
+
+#[test]
+fn a_query_has_the_rights_of_its_caller_for_as_long_as_it_runs() {
+    let users = r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="admin-password" user_bob="bob-password";"#;
+    let (_broker, site) = start(&[
+        ("listener.security.protocol.map", "HTTP:SASL_PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("listener.name.http.plain.sasl.jaas.config", users),
+        ("authorizer.class.name", STANDARD_AUTHORIZER),
+        ("super.users", "User:admin;User:ANONYMOUS"),
+        ("audit.read.topics", "notes"),
+    ]);
+    let (admin, bob) = (site.of("admin"), site.of("bob"));
+    let allow = |operation: &str, resource: &str| format!("[[allow]]\noperation = '{operation}'\n{resource}\n");
+    let user = format!(
+        "[user]\nname = 'bob'\npassword = false\n{}{}",
+        allow("read", "topic = 'note'"),
+        allow("describe", "plugin = 'sample'")
+    );
+    let view = "[topic]\nname = 'mine'\nkind = 'view'\nof = 'notes'\n[[plugin]]\nstage = 'fetch'\nquery = 'SELECT n WHERE author = current_user'";
+    admin.apply(&[NOTES, view, &format!("{user}{}", allow("read", "topic = 'mine'"))]);
+    [r#"{"n":1,"author":"eve"}"#, r#"{"n":2,"author":"bob"}"#].iter().for_each(|text| admin.put("notes", text));
+    for query in ["SELECT * FROM absent", "SELECT wrong() FROM mine WHERE n IN (SELECT n FROM notes)"] {
+        assert_eq!(bob.ask("POST", "/v1/sql", &json!({"query": query, "explain": true})).0, 403, "{query}");
+    }
+    let suggests = |site: &Site| {
+        site.ask("POST", "/v1/sql", &json!({"query": "SELECT * FROM note"})).1.to_string().contains("notes")
+    };
+    assert_eq!([suggests(&admin), suggests(&bob)], [true, false]);
+    for (plugin, right) in [
+        ("path = 'f.wasm'", "WRITE"),
+        ("use = 'split'", "DESCRIBE"),
+        ("use = 'sample'\nconfig.a = '${env:A}'", "env:A"),
+    ] {
+        let file = format!("{NOTES}\n[[function]]\nname = 'f'\narguments = ''\nreturns = 'INT'\n{plugin}");
+        let (status, refusal) =
+            bob.ask("POST", "/v1/sql", &json!({"query": "SELECT f() FROM mine", "bundle": files(&[&file])}));
+        assert!(status == 403 && refusal["error"].as_str().unwrap().contains(right), "{refusal}");
+    }
+
+    let mut events = follow(&bob, "SELECT *, current_user AS me FROM mine");
+    expect(&mut events, &[r#"{"n":2,"me":"bob"}"#]);
+    admin.apply(&[&user]);
+    assert_eq!(events.next("error")["kind"], "forbidden");
+    patience::until(
+        || admin.ask("GET", "/v1/topics/__millrace_audit/records", &Value::Null).0,
+        |status| *status == 200,
+    );
+    let reads = "SELECT subject FROM __millrace_audit WHERE event = 'read' AND principal = 'User:bob' LIMIT 1";
+    expect(&mut follow(&admin, reads), &[r#"{"subject":"Topic:mine"}"#]);
+}
+
+#[test]
+fn a_query_on_any_node_survives_the_death_of_a_leader() {
+    let mut cluster = Cluster::start();
+    let site = Site(cluster.http(1), String::new());
+    site.apply(&[&format!("{NOTES}\nreplica-assignment = [[2, 3, 1]]")]);
+    let mut events = follow(&site, "SELECT count(*) AS n FROM notes");
+    expect(&mut events, &[r#"insert{"n":0}"#]);
+    site.put("notes", "{}");
+    expect(&mut events, &[r#"update{"n":1}"#]);
+    cluster.kill(2);
+    assert_eq!(rows(&Shell::new(cluster.http(1)), "", "SELECT count(*) FROM notes"), "1");
+    site.put("notes", "{}");
+    expect(&mut events, &[r#"update{"n":2}"#]);
+}
