@@ -9,7 +9,7 @@ use millrace_metadata::Image;
 use millrace_metadata::schemas::{Schemas, StoredSchema, split};
 use millrace_model::lock;
 use millrace_schema::{
-    Cached, Catalog, CatalogError, Catalogs, Fetch, Format, Query, Registered, Relatives, SchemaId, Subject,
+    Cached, Catalog, CatalogError, Catalogs, Fetch, Format, Kin, Query, Registered, Relatives, SchemaId, Subject,
 };
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -61,6 +61,32 @@ impl Registry {
         let versions = image.schemas().versions(subject).filter(|version| version.number <= latest.number);
         let mut stored = Vec::from_iter(versions.map(|version| Arc::clone(&version.schema)));
         stored.drain(..stored.len().saturating_sub(most));
+        self.parse_in(image, stored).await
+    }
+
+    /// Returns the schemas of an image whose tags count for the latest version of a subject.
+    ///
+    /// # Errors
+    /// Fails if a schema cannot be parsed.
+    pub async fn kin_in(&self, image: &Image, subject: &str) -> Result<Kin, RegistryError> {
+        let (schemas, name) = (image.schemas(), &subject.into());
+        let Some(latest) = schemas.latest(subject).map(|version| &version.schema) else { return Ok(Kin::default()) };
+        let Relatives { versions, others, deleted } =
+            relatives(schemas, Some(Subject { name, prefix: None }), (&latest.context, latest.id));
+        let stored =
+            |ids: Vec<i32>| ids.into_iter().filter_map(|id| schemas.schema(&latest.context, id).cloned()).collect();
+        let mut kin = Kin { versions: self.parse_in(image, stored(versions)).await?, others: Vec::new(), deleted };
+        for ids in others {
+            kin.others.push(self.parse_in(image, stored(ids)).await?);
+        }
+        Ok(kin)
+    }
+
+    async fn parse_in(
+        &self,
+        image: &Image,
+        stored: Vec<Arc<StoredSchema>>,
+    ) -> Result<Vec<Arc<Registered>>, RegistryError> {
         if let Some(parsed) = stored.iter().map(|schema| self.0.parser.cached(schema)).collect() {
             return Ok(parsed);
         }

@@ -68,6 +68,30 @@ impl Tagged {
         self.version.id
     }
 
+    /// Returns the tags in the text of a version.
+    pub fn declared(version: &Registered) -> impl Iterator<Item = &String> {
+        graph_of(version).into_iter().flat_map(|graph| &graph.nodes).flat_map(|node| &node.notes.tags)
+    }
+
+    /// Returns true if some value can have a tag at a path, or with `or_below` within that field.
+    pub fn may_tag(&self, path: &[String], or_below: bool) -> bool {
+        let Some(graph) = graph_of(&self.version) else { return false };
+        let possible = |mut open: Vec<NodeId>| {
+            let mut seen = BTreeSet::new();
+            while let Some(id) = open.pop() {
+                if self.leading.contains(&id) && seen.insert(id) {
+                    open.extend(edges(graph, &graph[id], Reach::Possible).into_iter().chain(elements(&graph[id])));
+                }
+            }
+            seen
+        };
+        let reached = path.iter().fold(possible(vec![Graph::ROOT]), |outer, name| {
+            possible(outer.into_iter().flat_map(|id| possible_for_field(&graph[id], name)).collect())
+        });
+        reached.iter().any(|id| or_below || self.tags.contains_key(id))
+            || self.patterns.iter().any(|(pattern, _)| may_match(pattern, path, or_below))
+    }
+
     /// Returns the paths of named properties that can have tags, and true if those are the tagged paths of every value.
     pub fn list(&self) -> (Paths, bool) {
         let (mut paths, mut steps) = (Paths::new(), MOST_STEPS);
@@ -158,6 +182,24 @@ impl Tagged {
         }
         Ok(())
     }
+}
+
+/// Returns the subschemas that can apply to a field. The patterns for names are not tried, so they all count.
+fn possible_for_field(node: &Node, name: &str) -> Vec<NodeId> {
+    let mut own = Vec::from_iter(properties(node).into_iter().filter(|it| it.0 == name).map(|it| it.1));
+    match own.is_empty() {
+        true => own.extend(unnamed_fields(node)),
+        false => own.extend(node.object.iter().flat_map(|rules| &rules.patterns).map(|(_, id)| *id)),
+    }
+    own
+}
+
+/// Returns true if a pattern of the metadata matches a path for some indexes, or with `or_below` a longer path.
+fn may_match(pattern: &str, path: &[String], or_below: bool) -> bool {
+    let pattern = String::from_iter(pattern.split('[').map(|part| part.split_once(']').map_or(part, |it| it.1)));
+    let place = path.iter().fold("$".to_owned(), |place, name| format!("{place}.{name}"));
+    let mut starts = pattern.match_indices(['.', '*']).filter_map(|(at, _)| pattern.get(..=at));
+    matches(&pattern, &place) || or_below && starts.any(|start| matches(start, &format!("{place}.")))
 }
 
 fn graph_of(version: &Registered) -> Option<&Graph> {

@@ -130,7 +130,7 @@ impl Outline {
     }
 
     /// Returns the fields of a record that are the same as one of another version, with their positions.
-    fn fields_like<'a>(
+    pub(super) fn fields_like<'a>(
         &'a self,
         record: TypeId,
         field: &'a FieldOutline,

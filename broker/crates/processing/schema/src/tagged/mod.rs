@@ -7,6 +7,7 @@
 
 pub(crate) mod cursor;
 pub(crate) mod identity;
+mod lineage;
 pub(crate) mod marks;
 pub(crate) mod pattern;
 #[cfg(test)]
