@@ -26,7 +26,12 @@ impl Format {
         let node = || NodeOptions::from_text(Some(("example", text, Path::new(""))), &Overrides::default());
         let parsed = match self {
             Self::Node => format!("{:?}", node()?),
-            Self::Topic => format!("{:?}", parse_all(&files)?),
+            Self::Topic => {
+                let mut topics = parse_all(&files)?;
+                // A query also keeps its settings as they are written, for an export.
+                topics.iter_mut().flat_map(|topic| &mut topic.query).for_each(|it| it.query.keys.clear());
+                format!("{topics:?}")
+            }
             Self::Connector => format!("{:?}", parse_connectors(&files)?),
         };
         Ok(format!("}}{parsed}").split("FileLocation {").filter_map(|part| Some(part.split_once('}')?.1)).collect())
@@ -48,13 +53,15 @@ impl Format {
 const PLUGIN: &str = "[topic]\nname = 'a'\n[[plugin]]\nuse = 'b'\nstage = 'follow'\noutputs = ['c']\nstate = '1MiB'\n\
     table.topic = 'd'\n";
 
+const FUNCTION: &str = "[topic]\nname = 'a'\n[[function]]\nname = 'b'\nuse = 'c'\narguments = ''\nreturns = 'INT'\n";
+
 const OIDC: &str = "[security]\nlogin = 'oidc'\n[security.oidc]\nissuer = 'a'\naudience = 'b'\nkeys = 'file:c'\n";
 
 const BUCKET: &str = "[bucket]\nurl = 's3://a'\nkey = 'the-key-of-a-bucket-in-the-manual-${env:PATH}'\n\
     access-key-id = 'b'\nsecret-access-key = '${env:CARGO_PKG_NAME}'\n";
 
 /// The tables of the files: the heading of each in the reference, and a valid file that ends in it.
-const TABLES: [(Format, &str, &str); 16] = [
+const TABLES: [(Format, &str, &str); 18] = [
     (Format::Node, "Top level", ""),
     (Format::Node, "`[cluster]`", "node-id = 1\n[cluster]\nseeds = ['127.0.0.1:9192']\n"),
     (Format::Node, "`[security]`", "[security]\n"),
@@ -66,6 +73,8 @@ const TABLES: [(Format, &str, &str); 16] = [
     (Format::Node, "`[[schema-registry]]`", "[[schema-registry]]\nname = 'a'\nurl = 'https://b'\n"),
     (Format::Topic, "`[topic]`", "[topic]\nname = 'a'\n"),
     (Format::Topic, "`[[plugin]]`", PLUGIN),
+    (Format::Topic, "`[query]`", "[topic]\nname = 'a'\nquery = 'b'\n[query]\n"),
+    (Format::Topic, "`[[function]]`", FUNCTION),
     (Format::Topic, "`[[queue]]`", "[topic]\nname = 'a'\n[[queue]]\ngroup = 'b'\n"),
     (Format::Topic, "`[[schema]]`", "[topic]\nname = 'a'\n[[schema]]\npath = 'b.avsc'\n"),
     (Format::Connector, "`[connector]`", "[connector]\nname = 'a'\nuse = 'b'\n"),

@@ -33,7 +33,7 @@ impl FileLocation {
 
     /// Creates a problem at this place.
     pub fn problem(&self, reason: impl Into<String>) -> Problem {
-        Problem { place: self.clone(), reason: reason.into() }
+        Problem { place: self.clone(), column: 0, reason: reason.into() }
     }
 }
 
@@ -44,8 +44,15 @@ pub struct Problem {
     /// The place of the problem.
     #[serde(flatten)]
     pub place: FileLocation,
+    /// The character in that line, counted from 1. Only a problem within SQL has one; otherwise it is 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub column: usize,
     /// What is wrong, and how to correct it.
     pub reason: String,
+}
+
+const fn is_zero(number: &usize) -> bool {
+    *number == 0
 }
 
 impl fmt::Display for Problem {
@@ -53,6 +60,9 @@ impl fmt::Display for Problem {
         f.write_str(&self.place.file)?;
         if self.place.line > 0 {
             write!(f, ":{}", self.place.line)?;
+        }
+        if self.column > 0 {
+            write!(f, ":{}", self.column)?;
         }
         if !self.place.key.is_empty() {
             write!(f, ": {}", self.place.key)?;

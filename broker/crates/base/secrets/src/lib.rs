@@ -46,6 +46,9 @@ const SCHEMA_TABLES: [&str; 4] = ["properties", "patternProperties", "$defs", "d
 pub const HIDDEN: &str = "(hidden)";
 const CHANGED: &str = "(hidden, changed)";
 
+/// How the config of a step of a query begins.
+pub const QUERY_STEP: &str = "{\"step\": ";
+
 /// How the references to secrets begin.
 const REFERENCES: [&str; 2] = ["${file:", "${env:"];
 
@@ -82,16 +85,28 @@ pub fn is_reference(text: &str) -> bool {
     REFERENCES.iter().any(|start| text.starts_with(start)) && text.find('}') == Some(text.len() - 1)
 }
 
+/// Returns true if a config is that of a step of a query. It has no secrets, although it has fields such as `key`.
+///
+/// The config in a file cannot pass for one, because it is stored without white space.
+pub fn is_query_step(config: &str) -> bool {
+    config.starts_with(QUERY_STEP)
+}
+
 /// Returns a config without its secrets. `replaced` is the previous config; secrets that differ from it are marked as
 /// changed.
 pub fn hide(config: &str, replaced: Option<&str>) -> Value {
+    if is_query_step(config) {
+        return parse(config);
+    }
     hidden(&parse(config), replaced.map(parse).as_ref(), Scope::Config, &mut Vec::new())
 }
 
 /// Returns the secrets that are written in a config, so that they can be removed from what its plugin logs or answers.
 pub fn written_in(config: &str) -> Vec<String> {
     let mut found = Vec::new();
-    hidden(&parse(config), None, Scope::Config, &mut found);
+    if !is_query_step(config) {
+        hidden(&parse(config), None, Scope::Config, &mut found);
+    }
     // One may be a part of another.
     found.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     found

@@ -7,6 +7,7 @@
 use super::config_lines::ConfigLines;
 use super::durations::as_number;
 use super::environment::Variable;
+use super::query::SqlText;
 use millrace_config::suggest::nearest;
 use millrace_config::{FileLocation, Problem};
 use std::cell::RefCell;
@@ -207,6 +208,30 @@ impl<'s, 'a> Section<'s, 'a> {
         self.read(key, "a string", |value| value.as_str().map(str::to_owned))
     }
 
+    /// Reads a string with SQL.
+    pub fn sql(&self, key: &'static str) -> Option<SqlText> {
+        self.text(key).and_then(|_| self.sql_at(key))
+    }
+
+    /// Returns the SQL of a key whose value is a string. The key does not count as read.
+    pub fn sql_at(&self, key: &str) -> Option<SqlText> {
+        let span = self.table.get(key).filter(|value| value.get_ref().is_str())?.span();
+        let before = self.document.text.get(..span.start)?.trim_start_matches('\u{feff}');
+        let column = before.chars().rev().take_while(|char| *char != '\n').count() + 1;
+        let place = FileLocation { line: self.document.line(span.start), ..self.place_of(key) };
+        Some(SqlText::new(self.document.text.get(span)?, place, column))
+    }
+
+    /// Returns its keys. They do not count as read.
+    pub fn keys(&self) -> Vec<&str> {
+        self.table.keys().map(|key| key.get_ref().as_ref()).collect()
+    }
+
+    /// Returns its values that JSON can express. They do not count as read.
+    pub fn as_json(&self) -> serde_json::Map<String, serde_json::Value> {
+        self.table.iter().filter_map(|(key, value)| Some((key.get_ref().to_string(), json(value.get_ref())?))).collect()
+    }
+
     /// Reads `true` or `false`.
     pub fn flag(&self, key: &'static str) -> Option<Located<bool>> {
         self.read(key, "true or false", |value| value.as_bool())
@@ -285,6 +310,15 @@ impl<'s, 'a> Section<'s, 'a> {
                 None
             }
         }
+    }
+
+    /// Reads and finishes a table inside this table. A missing one counts as empty.
+    pub fn read_table<T>(&self, key: &'static str, read: impl FnOnce(&Section<'_, 'a>) -> T) -> T {
+        let empty = DeTable::new();
+        let section = self.table(key).unwrap_or_else(|| self.child(self.join(key), self.line, &empty));
+        let value = read(&section);
+        section.finish();
+        value
     }
 
     /// Reads an array of tables.

@@ -25,7 +25,7 @@
 use super::document::{Located, Section};
 use super::topic::check_plugin_name;
 use millrace_config::topic_name::check_topic_name;
-use millrace_config::units;
+use millrace_config::{FileLocation, units};
 use millrace_metadata::{Input, LookupTable, StartAt, TimeOptions};
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ const INPUT_KEYS: [&str; 3] = ["inputs", "broadcast", "partitions"];
 /// The most topics that an aggregate reads besides that of its file.
 const MOST_INPUTS: usize = 16;
 /// The memory of a table if the file does not set it.
-const TABLE_MEMORY: u64 = 64 << 20;
+pub const TABLE_MEMORY: u64 = 64 << 20;
 
 /// The options of a plugin at the follow stage in a topic file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,28 @@ pub struct FollowOptions {
     pub time: TimeOptions,
     /// Whether the outputs that do not get a record get a tombstone for its key.
     pub retracts: bool,
+}
+
+impl FollowOptions {
+    /// Returns the options of a plugin at this place that sets none.
+    pub fn new(place: &FileLocation) -> Self {
+        Self {
+            outputs: Located { value: Vec::new(), place: place.clone() },
+            repartition: None,
+            keeps_keys: false,
+            inputs: Located { value: Vec::new(), place: place.clone() },
+            partitions: None,
+            from: StartAt::Beginning,
+            name: None,
+            state: None,
+            table: None,
+            keep: None,
+            rate: None,
+            standby: false,
+            time: TimeOptions::default(),
+            retracts: false,
+        }
+    }
 }
 
 /// Adds a problem for each key that has no effect, because the plugin runs at another stage.
@@ -177,6 +199,10 @@ fn read_time(section: &Section<'_, '_>) -> TimeOptions {
     for key in TIME_KEYS.into_iter().filter(|key| section.has(key) && !section.has("state")) {
         section.complain(key, format!("{key} is about the stream time, so it is for plugins with state"));
     }
+    time_options(section)
+}
+
+pub(super) fn time_options(section: &Section<'_, '_>) -> TimeOptions {
     let late = section.text("late").map(|late| late.value);
     if let Some(other) = late.as_deref().filter(|late| !["drop", "dead-letter"].contains(late)) {
         section.complain("late", format!("there is no policy {other:?} for late records; write drop or dead-letter"));
@@ -204,7 +230,7 @@ pub fn start_at(text: &str) -> Result<StartAt, String> {
 }
 
 /// Reads the limit of a state or a table.
-fn size(section: &Section<'_, '_>, key: &'static str) -> Option<Located<u64>> {
+pub(super) fn size(section: &Section<'_, '_>, key: &'static str) -> Option<Located<u64>> {
     section.quantity(key, units::bytes, ["1KiB", "64GiB"])
 }
 

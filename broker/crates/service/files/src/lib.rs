@@ -24,6 +24,7 @@ pub mod node;
 pub mod oci;
 pub mod owner;
 pub mod paths;
+pub mod query;
 pub mod queue;
 pub mod registries;
 pub mod repartition;

@@ -216,6 +216,9 @@ fn internal_topic(file: &TopicFile, name: Located<String>, partitions: Option<Lo
         plugins: Vec::new(),
         queues: Vec::new(),
         schemas: Vec::new(),
+        query: None,
+        columns: file.columns.clone(),
+        functions: file.functions.clone(),
     }
 }
 

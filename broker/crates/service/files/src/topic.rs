@@ -15,7 +15,7 @@
 //! random = false                       # or clock; by default, it gets what its component needs
 //! ```
 //!
-//! It can also describe [queues](crate::queue) and [schemas](crate::schema_file).
+//! It can also describe [queries](crate::query), [queues](crate::queue) and [schemas](crate::schema_file).
 //!
 //! A view is a topic whose consumers get the records of another one after its plugins have processed them:
 //!
@@ -40,6 +40,7 @@ use super::document::{Document, Located, Section};
 use super::follow::{self, FollowOptions};
 use super::oci::{self, OciReference};
 use super::owner::NamedOwner;
+use super::query::{self, FunctionUse, Query, SqlText, TopicQuery};
 use super::queue::{self, Queue};
 use super::repartition;
 use super::schema_file::{self, SchemaFile, describes_schemas};
@@ -115,6 +116,8 @@ pub struct PluginUse {
     pub table: Option<Located<LookupTable>>,
     /// Its owner, if the file names one.
     pub owner: Option<NamedOwner>,
+    /// Its query, until that is planned and replaced by its steps.
+    pub query: Option<Box<Query>>,
 }
 
 impl Component {
@@ -139,6 +142,30 @@ impl Component {
 }
 
 impl PluginUse {
+    /// Returns a plugin at the follow stage with the default limits, and without options, a config and grants.
+    pub fn new(component: Located<Component>) -> Self {
+        let none = HostGrants { clock: false, random: false };
+        Self {
+            stage: Stage::Follow,
+            on_fault: FaultPolicy::Halt,
+            dead_letter_topic: None,
+            config: Located { value: "{}".to_owned(), place: component.place.clone() },
+            config_lines: ConfigLines::default(),
+            memory: MEMORY,
+            time: TIME,
+            failures: None,
+            limits: component.place.clone(),
+            grants: Grants::default(),
+            host_grants: none,
+            unstated_grants: none,
+            follow: None,
+            table: None,
+            owner: None,
+            query: None,
+            component,
+        }
+    }
+
     /// Returns its name at the follow stage. The offset is stored under it, so it does not depend on what else is in the plugin store.
     pub fn step_name(&self) -> String {
         self.follow.as_ref().and_then(|follow| follow.name.clone()).unwrap_or_else(|| self.component.value.name())
@@ -181,6 +208,12 @@ pub struct TopicFile {
     pub queues: Vec<Queue>,
     /// The subjects that the file describes.
     pub schemas: Vec<SchemaFile>,
+    /// The query that defines the topic.
+    pub query: Option<TopicQuery>,
+    /// The columns that the file declares for its queries, by topic.
+    pub columns: BTreeMap<String, SqlText>,
+    /// The functions that its queries can call.
+    pub functions: Vec<FunctionUse>,
 }
 
 impl TopicFile {
@@ -194,6 +227,11 @@ impl TopicFile {
         let whole = document.whole();
         Problems::check(document.into_problems())?;
         parsed.ok_or_else(|| whole.problem("the file does not describe a topic").into())
+    }
+
+    /// Returns the components of its plugins and of its functions.
+    pub fn components(&self) -> impl Iterator<Item = &Located<Component>> {
+        self.plugins.iter().chain(self.functions.iter().map(|it| &it.plugin)).map(|plugin| &plugin.component)
     }
 
     /// Returns the configs without their places.
@@ -271,6 +309,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     let topic = root.table("topic");
     let plugins = plugins(root, topic.as_ref().is_some_and(|topic| topic.has("kind")));
     let queues = queue::read(root);
+    let (columns, functions) = (query::read_columns(root), query::read_functions(root));
     let reason = "missing: a topic file begins with [topic] and name = \"...\", a connector file with [connector], \
                   and an access file with one [user], [role] or [quota]";
     root.require("topic", reason);
@@ -291,6 +330,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     if view_of.is_some() && !schemas.is_empty() {
         root.complain("schema", "a view has the schemas of its source; move this table into the file of that");
     }
+    let query = query::read_of_topic(root, &topic);
     topic.finish();
     Some(TopicFile {
         name: name?,
@@ -302,6 +342,9 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
         plugins,
         queues,
         schemas,
+        query,
+        columns,
+        functions,
     })
 }
 
@@ -393,7 +436,9 @@ fn plugins(root: &Section<'_, '_>, is_view: bool) -> Vec<PluginUse> {
 }
 
 fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<PluginUse> {
-    let component = component(section);
+    let query = query::read_attached(section);
+    let component =
+        if section.has("query") { Some(query::component(section.place_of("query"))) } else { component(section) };
     let stage = stage(section, is_view);
     let on_fault = on_fault(section, stage.unwrap_or(if is_view { Stage::Fetch } else { Stage::Produce }));
     let follow = match stage {
@@ -405,25 +450,12 @@ fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<Pl
     };
     let table = if stage == Some(Stage::Follow) { None } else { follow::read_table(section) };
     let dead_letter_topic = dead_letter_topic(section, on_fault, follow.as_ref().and_then(Option::as_ref));
-    let config = match section.json("config") {
-        Some(found) if found.value.is_object() => Located { value: found.value.to_string(), place: found.place },
-        Some(_) => {
-            section.complain("config", "expected a table with the config of the plugin");
-            return None;
-        }
-        None => Located { value: "{}".to_owned(), place: section.place() },
+    let config = plugin_config(section)?;
+    let defaults = match stage.filter(|_| query.is_some()) {
+        Some(stage) => query::default_limits(stage),
+        None => (MEMORY, if section.has("state") { TIME_WITH_STATE } else { TIME }),
     };
-    let default_time = if section.has("state") { TIME_WITH_STATE } else { TIME };
-    let (memory, time, failures, limits) = match section.table("limits") {
-        Some(limits) => {
-            let memory = limits.quantity("memory", units::bytes, ["1MiB", "4GiB"]).map_or(MEMORY, |it| it.value);
-            let time = limits.quantity("time", units::duration, ["1ms", "60s"]).map_or(default_time, |it| it.value);
-            let read = (memory, time, limits.count("failures"), limits.place());
-            limits.finish();
-            read
-        }
-        None => (MEMORY, default_time, None, section.place()),
-    };
+    let (memory, time, failures, limits) = limits(section, defaults);
     let grants = grants(section, stage);
     let (host_grants, unstated_grants) = host_grants(section, &grants, component.as_ref().map(|it| &it.value));
     let owner = NamedOwner::read(section);
@@ -445,7 +477,32 @@ fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<Pl
         follow,
         table,
         owner,
+        query,
     })
+}
+
+pub(super) fn plugin_config(section: &Section<'_, '_>) -> Option<Located<String>> {
+    match section.json("config") {
+        Some(found) if found.value.is_object() => Some(Located { value: found.value.to_string(), place: found.place }),
+        Some(_) => {
+            section.complain("config", "expected a table with the config of the plugin");
+            None
+        }
+        None => Some(Located { value: "{}".to_owned(), place: section.place() }),
+    }
+}
+
+/// Reads the limits on memory, time and failures, and returns them with their place.
+pub(super) fn limits(
+    section: &Section<'_, '_>,
+    (memory, time): (u64, Duration),
+) -> (u64, Duration, Option<u32>, FileLocation) {
+    let Some(limits) = section.table("limits") else { return (memory, time, None, section.place()) };
+    let memory = limits.quantity("memory", units::bytes, ["1MiB", "4GiB"]).map_or(memory, |it| it.value);
+    let time = limits.quantity("time", units::duration, ["1ms", "60s"]).map_or(time, |it| it.value);
+    let read = (memory, time, limits.count("failures"), limits.place());
+    limits.finish();
+    read
 }
 
 pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>> {
@@ -529,7 +586,7 @@ fn stage(section: &Section<'_, '_>, is_view: bool) -> Option<Stage> {
     None
 }
 
-fn on_fault(section: &Section<'_, '_>, stage: Stage) -> Option<FaultPolicy> {
+pub(super) fn on_fault(section: &Section<'_, '_>, stage: Stage) -> Option<FaultPolicy> {
     // The first one is the default. A producer can be told about a record at fault; at the follow stage it has got its acknowledgement. A
     // consumer must not get in clear text what a view masks, and one record must not stop it.
     let policies: &[FaultPolicy] = match stage {
@@ -549,7 +606,7 @@ fn on_fault(section: &Section<'_, '_>, stage: Stage) -> Option<FaultPolicy> {
     policy.copied()
 }
 
-fn dead_letter_topic(
+pub(super) fn dead_letter_topic(
     section: &Section<'_, '_>,
     on_fault: Option<FaultPolicy>,
     follow: Option<&FollowOptions>,
@@ -580,7 +637,11 @@ fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
 
 /// Reads the grants for the clock and for random numbers. The other grants include them. Returns those that the file does not refuse, and those
 /// about which it says nothing.
-fn host_grants(section: &Section<'_, '_>, others: &Grants, component: Option<&Component>) -> (HostGrants, HostGrants) {
+pub(super) fn host_grants(
+    section: &Section<'_, '_>,
+    others: &Grants,
+    component: Option<&Component>,
+) -> (HostGrants, HostGrants) {
     // This first-party plugin imports both, but only seeds hash tables.
     let only_seeds = matches!(component, Some(Component::Registered { name, .. }) if name == "validate-json");
     let is_included = *others != Grants::default();
