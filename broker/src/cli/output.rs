@@ -6,7 +6,7 @@ use super::error::CliError;
 pub use super::escape::printable;
 use super::escape::{for_terminal, in_json};
 use comfy_table::{ContentArrangement, Table, presets};
-use millrace_api::{Action, Difference};
+use millrace_api::{Action, Difference, PlannedQuery, QueryStep};
 use millrace_connector_config::CLASS;
 use serde::Serialize;
 use serde_json::Value;
@@ -225,7 +225,27 @@ impl Output {
                 Action::Remove => ("-", Paint::Red),
             };
             let text = self.paint(paint, format!("{sign} {:width$}", one.what));
-            self.line(format!("  {text}  {}", change(one)));
+            let indent = format!("\n{:1$}", "", width + 6);
+            self.line(format!("  {text}  {}", change(one).replace('\n', &indent)));
+        }
+    }
+
+    /// Writes the steps and the results of planned queries.
+    pub fn queries(&mut self, queries: &[PlannedQuery]) {
+        for PlannedQuery { topic, key, steps, columns, notes, .. } in queries {
+            self.heading(&printable(&format!("{topic}: the steps of {key}")));
+            self.query_steps(steps);
+            self.line(printable(&format!("  columns: {}", columns.join(", "))));
+            notes.iter().for_each(|note| self.line(printable(&format!("  {note}"))));
+        }
+    }
+
+    /// Writes a line for each step of a query, and one for its state.
+    pub fn query_steps(&mut self, steps: &[QueryStep]) {
+        let width = steps.iter().map(|step| step.name.len()).max().unwrap_or_default();
+        for QueryStep { name, summary, state } in steps {
+            self.line(printable(&format!("  {name:width$}  {summary}")));
+            state.iter().for_each(|state| self.line(printable(&format!("  {:width$}  state: {state}", ""))));
         }
     }
 }
@@ -234,7 +254,7 @@ impl Output {
 fn change(difference: &Difference) -> String {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let values: Vec<String> = difference.before.iter().chain(&difference.after).map(text).collect();
-    values.join(" → ")
+    values.join(if values.iter().any(|value| value.contains('\n')) { "\n→\n" } else { " → " })
 }
 
 fn coloured(yes: bool, paint: Paint, text: &str) -> String {

@@ -62,6 +62,7 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
         output.json(&WithPulled { answer: &answer, pulled })?;
     } else if differs {
         output.differences(&answer.differences);
+        output.queries(&answer.queries);
         for start in &answer.starts {
             let offsets = joined(&start.offsets, ", ");
             output.line(format!(
@@ -114,6 +115,7 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
         output.line("no differences");
     } else {
         output.differences(&answer.differences);
+        output.queries(&answer.queries);
         let done = output.paint(Paint::Green, "done");
         output.line(format!("\n{done}: {} changed", counted(answer.differences.len(), "value")));
     }
@@ -128,7 +130,7 @@ fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
     let shown: &[String] = if from.iter().any(|path| path.is_dir()) { &answer.unnamed } else { &[] };
     if !shown.is_empty() {
         output.note(format!(
-            "note: these topics have no file and keep their plugins: {}. To remove the plugins, apply a file without [[plugin]]",
+            "note: these topics have no file and keep their plugins: {}. To remove the plugins, apply a file without [[plugin]] and query",
             shown.join(", ")
         ));
     }

@@ -7,14 +7,18 @@ import { JsonView } from "./code.js";
 import { Badge, Notice } from "./status.js";
 import { Text } from "./text.js";
 
-/** @import { Children, Difference, Impact, Int64, Plan } from "../types.js" */
+/** @import { Children, Difference, Impact, Int64, Plan, PlannedQuery } from "../types.js" */
 
 const TONES = { create: "good", change: "accent", remove: "bad" };
 
 /** @param {Difference} difference */
 function differenceView({ topic, action, what, before, after }) {
+	const content = (/** @type {unknown} */ it) =>
+		typeof it === "string" && /(^|\]\.)query$/.test(what)
+			? html`<${Text} mono multiline max=${20_000} value=${it} />`
+			: html`<${JsonView} inline max=${20_000} text=${stringifyJson(it)} />`;
 	const value = (/** @type {string} */ tag, /** @type {unknown} */ it) =>
-		it !== undefined && html`<${tag}><${JsonView} inline max=${20_000} text=${stringifyJson(it)} /><//>`;
+		it !== undefined && html`<${tag}>${content(it)}<//>`;
 	return html`
 		<li>
 			<div class="row">
@@ -24,6 +28,31 @@ function differenceView({ topic, action, what, before, after }) {
 			</div>
 			${value("del", before)}${value("ins", after)}
 		</li>`;
+}
+
+/** @param {PlannedQuery} query */
+function queryView({ topic, key, steps, columns, keeps_state: keepsState, notes }) {
+	const stepViews = steps.map(
+		({ name, summary, state }) => html`
+			<li>
+				<div><strong><${Text} mono value=${name} /></strong> <${Text} multiline value=${summary} /></div>
+				${state && html`<div class="muted"><${Text} multiline value=${`State: ${state}`} /></div>`}
+			</li>`,
+	);
+	const badge = html`<${Badge} tone=${keepsState ? "good" : "warn"}>${keepsState ? "state kept" : "state rebuilt"}<//>`;
+	return html`
+		<ul class="plan" aria-label=${`Steps of ${key} of ${topic}`}>
+			<li class="row">
+				<strong><${Text} value=${topic} /></strong>
+				<span class="muted"><${Text} mono value=${key} /></span>
+				${keepsState !== undefined && badge}
+			</li>
+			${stepViews}
+			<li>
+				<div><${Text} multiline value=${`Columns: ${columns.join(", ")}`} /></div>
+				${notes.map((note) => html`<div class="muted">${sentence(note)}</div>`)}
+			</li>
+		</ul>`;
 }
 
 /** @param {Impact} impact */
@@ -36,7 +65,7 @@ function impactView({ subject, repeated, skipped, exact, reason }) {
 
 /** Shows differences, impacts and warnings, or `empty` if there are none. @param {{plan: Plan, empty?: Children}} props */
 export function PlanView({ plan, empty = html`<${Notice} tone="good">Nothing changes.<//>` }) {
-	const { differences, impacts = [], warnings = [], starts = [] } = plan;
+	const { differences, impacts = [], warnings = [], starts = [], queries = [] } = plan;
 	if (differences.length + impacts.length + warnings.length + starts.length === 0) return empty;
 	const startViews = starts.map(({ topic, name, offsets }) => {
 		const shown = offsets.slice(0, 20).join(", ") + (offsets.length > 20 ? ", …" : "");
@@ -45,6 +74,7 @@ export function PlanView({ plan, empty = html`<${Notice} tone="good">Nothing cha
 	return html`
 		<div class="stack">
 			${differences.length > 0 && html`<ul class="plan" aria-label="Differences">${differences.map(differenceView)}</ul>`}
+			${queries.map(queryView)}
 			${impacts.map(impactView)}
 			${warnings.map((warning) => html`<${Notice} tone="warn">${sentence(warning)}<//>`)}
 			${startViews}

@@ -92,6 +92,39 @@ pub struct PlanAnswer {
     /// The records that readers and connectors would repeat or skip. Only a plan, a preview and a change of configs have them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub impacts: Vec<Impact>,
+    /// The queries that are new or changed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queries: Vec<PlannedQuery>,
+}
+
+/// How a query of a topic file would run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PlannedQuery {
+    /// The topic of the file.
+    pub topic: String,
+    /// The key that has the query: `topic.query`, or such as `plugin[0].query`.
+    pub key: String,
+    /// Its steps. Each comes after those whose rows it gets.
+    pub steps: Vec<QueryStep>,
+    /// The columns of its results, each with its type and its tags.
+    pub columns: Vec<String>,
+    /// Whether it continues with the state and the offsets of the topic's present query, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keeps_state: Option<bool>,
+    /// What becomes of its state and its results.
+    pub notes: Vec<String>,
+}
+
+/// One step of a planned query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct QueryStep {
+    /// Its name.
+    pub name: String,
+    /// What it does.
+    pub summary: String,
+    /// What its state holds and what bounds that, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
 }
 
 /// The first records of a plugin at the follow stage.

@@ -9,7 +9,7 @@ use millrace_files::connector::parse_connectors;
 use millrace_files::oci::OciReference;
 use millrace_files::paths::check_topics;
 use millrace_files::schema_file::{SchemaFile, parse_schemas, read_schema};
-use millrace_files::topic::{Component, SourceFile, parse_all, read_files};
+use millrace_files::topic::{Component, SourceFile, TopicFile, parse_all, read_files};
 use millrace_metadata::ContentHash;
 use std::path::{Path, PathBuf};
 
@@ -79,7 +79,7 @@ impl Bundle {
         Problems::check(problems.into_iter().flatten().flat_map(Problems::iter).cloned().collect())?;
         let (topics, connectors) = (topics?, connectors?);
         let mut bundle = Self { request: ApplyRequest { files, ..ApplyRequest::default() }, components: Vec::new() };
-        let of_topics = topics.iter().flat_map(|topic| &topic.plugins).map(|plugin| &plugin.component);
+        let of_topics = topics.iter().flat_map(TopicFile::components);
         let components = of_topics.chain(connectors.iter().flat_map(|connector| connector.components.values()));
         Problems::check(
             components.filter_map(|component| bundle.add_component(component, &mut *pull).err()).collect(),

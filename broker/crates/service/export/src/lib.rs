@@ -9,6 +9,7 @@
 
 mod access;
 mod connector;
+mod query;
 mod schema;
 mod topic;
 mod writer;
@@ -16,7 +17,7 @@ mod writer;
 pub use access::access_file;
 pub use connector::connector_file;
 pub use schema::{numbered_versions, schema_file};
-pub use topic::topic_file;
+pub use topic::{duration, topic_file};
 
 use millrace_metadata::{ContentHash, PluginReference};
 

@@ -1,8 +1,9 @@
 //! Topic files.
 
-use super::{ExportedFile, IsRegistered, Owners};
+use super::{ExportedFile, IsRegistered, Owners, query};
 use millrace_config::kafka_keys::{BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, QueueSettings, QueueStart};
 use millrace_config::units::{date_text, exact_bytes, timestamp_text};
+use millrace_files::query::{Definition, PluginTable, default_limits, plugin_tables};
 use millrace_files::queue;
 use millrace_files::repartition::is_known_to_keep_keys;
 use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
@@ -13,6 +14,7 @@ use millrace_metadata::{
 use millrace_secrets::withheld;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Returns the file of a topic or a view. `queues` are the share groups that it declares.
 pub fn topic_file(
@@ -32,10 +34,16 @@ pub fn topic_file(
         file.set("partitions", topic.partitions.len());
         file.set("replication-factor", image.intended_factor(topic));
     }
-    if !topic.config.is_empty() {
+    // The configs that a query has given its topic must change with it.
+    let implied = topic.query().map(|it| Definition::of_topic(it).configs).unwrap_or_default();
+    let configs = Vec::from_iter(topic.config.iter().filter(|(key, text)| implied.get(*key) != Some(*text)));
+    topic.query().into_iter().for_each(|query| file.set_sql("query", &query.text));
+    if !configs.is_empty() {
         file.table("[topic.config]");
-        topic.config.iter().for_each(|(key, text)| file.set_text(key, text));
+        configs.into_iter().for_each(|(key, text)| file.set_text(key, text));
     }
+    query::write_settings(&mut file, topic, owners);
+    query::write_declarations(&mut file, image, topic, is_registered);
     plugins(&mut file, image, topic, is_registered, owners);
     for (group, configs) in queues.iter().filter_map(|group| Some((group, image.group_config(group)?))) {
         write_queue(&mut file, group, configs);
@@ -52,12 +60,11 @@ pub fn topic_file(
 /// Writes the plugins of a topic. After one that writes to an internal topic follow those that read it.
 fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered: IsRegistered<'_>, owners: Owners) {
     let is_internal = topic.name.starts_with(REPARTITION_PREFIX);
-    for (at, attachment) in topic.attachments.iter().enumerate() {
+    for (at, PluginTable { steps, attachment, query }) in plugin_tables(&topic.attachments).into_iter().enumerate() {
         let internal = attachment.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX));
         let internal = internal.and_then(|name| image.topic(name));
         file.table("[[plugin]]");
-        let (key, component) = file.component(&attachment.plugin, is_registered);
-        file.set(key, component);
+        let key = query::write_program(file, attachment, query.as_ref(), is_registered);
         file.set("stage", attachment.stage.name());
         if let Some(follow) = &attachment.follow {
             file.set("name", (key == "path" || follow.name != attachment.plugin.name).then_some(follow.name.as_str()));
@@ -72,8 +79,8 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
                 file.set("repartition", false);
             }
             // By default, only the readers of internal topics delete what they have processed.
-            let is_default = follow.deletes_processed == (is_internal && at == 0);
-            file.set("keep", (!is_default).then_some(!follow.deletes_processed));
+            let deletes = steps.iter().flat_map(|step| &step.follow).any(|step| step.deletes_processed);
+            file.set("keep", (deletes != (is_internal && at == 0)).then_some(!deletes));
             if is_merged(&topic.name) && at == 0 {
                 write_inputs(file, topic, follow);
             }
@@ -82,7 +89,13 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
                 file.notes.push(format!("the plugin {} is paused, and would run in another cluster", follow.name));
             }
         }
-        write_attachment(file, attachment);
+        file.set("table", attachment.lookup_table().map(table));
+        file.set("on-fault", attachment.on_fault.name());
+        file.set("dead-letter-topic", attachment.dead_letters());
+        match query {
+            Some(_) => file.set("limits", limits(attachment, default_limits(attachment.stage))),
+            None => write_component_settings(file, attachment),
+        }
         file.owner(attachment.owner.as_ref(), owners);
         internal.into_iter().for_each(|internal| plugins(file, image, internal, is_registered, owners));
     }
@@ -130,17 +143,16 @@ fn table(table: &LookupTable) -> Map<String, Value> {
     keys.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?.into()))).collect()
 }
 
-fn write_attachment(file: &mut ExportedFile, attachment: &Attachment) {
-    file.set("table", attachment.lookup_table().map(table));
-    file.set("on-fault", attachment.on_fault.name());
-    file.set("dead-letter-topic", attachment.dead_letters());
+/// Writes the config, the grants and the limits of a plugin or a function.
+pub(super) fn write_component_settings(file: &mut ExportedFile, attachment: &Attachment) {
     let settings = withheld::masked(&withheld::settings(attachment));
     for key in ["config", "env"] {
         file.set(key, settings.get(key).cloned());
     }
     file.set("network", attachment.grants.network.clone());
     file.set("dirs", attachment.grants.dirs.clone());
-    file.set("limits", limits(attachment));
+    let has_state = attachment.follow.as_ref().is_some_and(|it| it.state_bytes.is_some());
+    file.set("limits", limits(attachment, (MEMORY, if has_state { TIME_WITH_STATE } else { TIME })));
     // The other grants include these. Their defaults depend on the node, so the file states them.
     if attachment.grants == Grants::default() {
         let HostGrants { clock, random } = attachment.host_grants.unwrap_or(HostGrants::ALL);
@@ -150,10 +162,9 @@ fn write_attachment(file: &mut ExportedFile, attachment: &Attachment) {
 }
 
 /// Returns the limits that differ from the defaults.
-fn limits(Attachment { limits, follow, .. }: &Attachment) -> Map<String, Value> {
-    let time = if follow.as_ref().is_some_and(|it| it.state_bytes.is_some()) { TIME_WITH_STATE } else { TIME };
+fn limits(Attachment { limits, .. }: &Attachment, (memory, time): (u64, Duration)) -> Map<String, Value> {
     let all = [
-        ("memory", (limits.memory_bytes != MEMORY).then(|| exact_bytes(limits.memory_bytes).into())),
+        ("memory", (limits.memory_bytes != memory).then(|| exact_bytes(limits.memory_bytes).into())),
         ("time", (u128::from(limits.time_ms) != time.as_millis()).then(|| duration(limits.time_ms.into()).into())),
         ("failures", limits.failures.map(Value::from)),
     ];
@@ -197,7 +208,7 @@ fn start(config: &str, text: Option<&str>) -> String {
 }
 
 /// Writes milliseconds in the largest unit of which they are a multiple.
-fn duration(ms: u64) -> String {
+pub fn duration(ms: u64) -> String {
     let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
     let (unit, size) = units.into_iter().find(|(_, size)| ms > 0 && ms.is_multiple_of(*size)).unwrap_or(("ms", 1));
     format!("{}{unit}", ms / size)

@@ -44,6 +44,14 @@ impl ExportedFile {
         }
     }
 
+    /// Writes SQL with its line breaks. It has no secrets, whatever it contains.
+    pub(super) fn set_sql(&mut self, key: &str, text: &str) {
+        let is_literal =
+            text.contains('\n') && !text.contains("'''") && text.split(['\n', '\t']).all(|it| escaped(it) == it);
+        let value = if is_literal { format!("'''\n{text}'''") } else { quoted(text) };
+        self.text.extend([&name(key), " = ", &value, "\n"]);
+    }
+
     /// Writes a config. A number or a flag has no quotes if it is read as the same text.
     pub(super) fn set_text(&mut self, key: &str, text: &str) {
         let plain = text.parse::<i64>().map(Value::from).or_else(|_| text.parse::<bool>().map(Value::from)).ok();

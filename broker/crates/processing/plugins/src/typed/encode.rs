@@ -269,6 +269,7 @@ impl Encoding<'_> {
         let out = part.of(keys, values);
         let datum = source.and_then(|(origin, _)| part.of(&origin.data[0], &origin.data[1]).as_ref());
         let given = source.and_then(|(_, given)| part.of(given.key(), given.value())).unwrap_or_default();
+        let datum = datum.filter(|_| !(self.typing.traits.has_new_values && part == Part::Value && given != json));
         let seen =
             datum.filter(|_| part == Part::Value).and_then(|it| after_allow_list(self.hidden, it, (given, json)));
         let stripped = datum.zip(seen.as_deref()).map(|(datum, payload)| Datum { payload, ..datum.clone() });

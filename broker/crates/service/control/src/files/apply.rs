@@ -6,8 +6,9 @@
 
 use super::FileService;
 use super::grants::{settle_grants, unusable_grants};
+use super::schemas::SchemaPlan;
 use crate::impact::{self, Deletions};
-use crate::plan::{self, Desired, Plan};
+use crate::plan::{Desired, Plan};
 use crate::rollout::{in_force, share};
 use crate::{ControlError, Operation};
 use futures::FutureExt;
@@ -18,7 +19,7 @@ use millrace_cluster::{PluginError, ProposeError};
 use millrace_config::kafka_keys::validate_tiering;
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_files::serde_text;
-use millrace_files::topic::{PluginUse, named_topic, parse_all};
+use millrace_files::topic::{PluginUse, named_topic};
 use millrace_metadata::{ApplyError, Attachment, Command, ConnectorChange, ContentHash, Image};
 use millrace_model::{TopicId, lock};
 use millrace_plugins::{AttachmentError, AttachmentPart};
@@ -149,14 +150,13 @@ impl FileService {
     ) -> BoxFuture<'a, Result<(Vec<Desired>, Plan), ControlError>> {
         async move {
             self.guard.admit(caller)?;
-            let files = parse_all(&request.files)?;
-            files.iter().try_for_each(|file| self.guard.authorize_file(caller, image, &file.name.value))?;
-            let (of_schemas, with_schemas) = self.plan_schemas(caller, (request, &files), image).await?;
-            let mut desired = plan::resolve(files, image, &request.components)?;
+            let (mut desired, SchemaPlan { plan: of_schemas, image: with_schemas, .. }) =
+                self.desired(caller, request, image).await?;
             let implied = settle_grants(&*self.store, &mut desired, image).await;
             desired.iter_mut().try_for_each(|topic| self.guard.authorize_changes(caller, image, topic))?;
             desired.iter_mut().try_for_each(|topic| self.guard.name_owners(caller, image, topic))?;
             self.check_tiering(&desired, image)?;
+            self.check_functions(&desired).await?;
             self.check_attachments(&desired, image).await?;
             let mut plan = Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, &*self.random)?;
             plan.commands.splice(..0, of_schemas.commands);
@@ -169,6 +169,7 @@ impl FileService {
             plan.unnamed.retain(|topic| self.guard.may_topic(caller, Operation::DescribeConfigs, topic));
             self.guard.authorize_steps(caller, image, &mut plan)?;
             self.schemas.check_types(&desired, image, &mut plan).await?;
+            self.schemas.check_other_queries(caller, image, &mut plan).await;
             self.plan_queues(caller, &desired, image, &mut plan)?;
             self.plan_connectors(caller, request, image, &mut plan).await?;
             self.access.plan_access(caller, &request.files, image, &mut plan).await?;
@@ -202,6 +203,11 @@ impl FileService {
                 places.entry(input.id).or_insert_with(|| inputs.place.clone());
             }
         }
+        for name in applied.iter().map(|topic| &topic.file.name) {
+            for (input, ..) in image.topic(&name.value).map(|topic| image.query_steps(topic)).unwrap_or_default() {
+                places.entry(input.id).or_insert_with(|| name.place.clone());
+            }
+        }
         let failed = in_force(&*self.metadata, &*self.store, places.keys().copied().collect()).await;
         let problem = |(topic, error): (TopicId, PluginError)| {
             let place = FileLocation { key: "topic".to_owned(), ..places.get(&topic)?.clone() };
@@ -225,11 +231,9 @@ impl FileService {
 /// Returns the attachments that their topics do not have yet, each with the name of the topic and its table in the file.
 fn new_attachments<'a>(desired: &'a [Desired], image: &Image) -> Vec<(&'a str, &'a PluginUse, &'a Attachment)> {
     let all = desired.iter().flat_map(|topic| {
-        let attached = topic.file.plugins.iter().zip(&topic.attachments);
-        attached.map(|(plugin, attachment)| (topic.file.name.value.as_str(), plugin, attachment))
+        topic.plugins().map(|(plugin, attachment)| (topic.file.name.value.as_str(), plugin, attachment))
     });
-    all.filter(|(name, _, attachment)| image.topic(name).is_none_or(|it| !it.attachments.contains(attachment)))
-        .collect()
+    all.filter(|(name, _, new)| image.topic(name).is_none_or(|topic| topic.plugins().all(|it| it != *new))).collect()
 }
 
 fn components(desired: &[Desired], plan: &Plan) -> BTreeSet<ContentHash> {
@@ -237,7 +241,7 @@ fn components(desired: &[Desired], plan: &Plan) -> BTreeSet<ContentHash> {
         Command::Connector { change: ConnectorChange::Put(spec), .. } => Some(spec.plugins()),
         _ => None,
     });
-    let attached = desired.iter().flat_map(|topic| &topic.attachments).map(|attachment| &attachment.plugin);
+    let attached = desired.iter().flat_map(Desired::plugins).map(|(_, attachment)| &attachment.plugin);
     attached.chain(connectors.flatten()).map(|plugin| plugin.hash).collect()
 }
 

@@ -1,6 +1,7 @@
 //! Describes the cluster as files, as far as the caller may compare these files with it. `millrace_export` writes the texts.
 
 use super::FileService;
+use crate::queries::StoredTypes;
 use crate::requests::refusal;
 use crate::topics::existing;
 use crate::{ControlError, Operation, Resource, required};
@@ -174,7 +175,10 @@ impl<'a> Exporter<'a> {
             subjects.into_iter().partition(|it| self.may_export_subject(it));
         let latest = Vec::from_iter(permitted.iter().filter_map(|subject| schemas.latest(subject)));
         let (mut numbered, mut exported) = (numbered_versions(schemas, &latest), Vec::new());
-        for subject in permitted {
+        // A query derives its schemas again, and could not change if a file described them.
+        let queries = self.image.topics().flat_map(|topic| StoredTypes::of_topic(topic));
+        let derived = BTreeSet::from_iter(queries.flat_map(|query| query.subjects));
+        for subject in permitted.into_iter().filter(|it| !derived.contains(*it) || schemas.own_config(it).is_some()) {
             let (file, texts) = schema_file(schemas, subject, &numbered.remove(subject).unwrap_or_default());
             if texts.is_empty() {
                 continue;

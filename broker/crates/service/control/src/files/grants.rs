@@ -7,16 +7,16 @@ use millrace_files::topic::PluginUse;
 use millrace_metadata::{Grants, Image};
 
 /// Takes away the unstated grants that components do not need. Returns a note for each new attachment that keeps one.
-pub(super) async fn settle_grants(store: &dyn PluginStore, desired: &mut [Desired], image: &Image) -> Vec<String> {
+pub(crate) async fn settle_grants(store: &dyn PluginStore, desired: &mut [Desired], image: &Image) -> Vec<String> {
     let mut notes = Vec::new();
-    for Desired { file, attachments, .. } in desired {
-        let topic = &file.name.value;
-        for (plugin, attachment) in file.plugins.iter().zip(attachments) {
+    for wanted in desired {
+        let topic = &wanted.file.name.value.clone();
+        for (plugin, attachment) in wanted.plugins_mut() {
             let Some(grants) = &mut attachment.host_grants else { continue };
             let (unstated, needed) = (plugin.unstated_grants, store.needed_grants(attachment.plugin.hash).await);
             grants.clock &= needed.clock || !unstated.clock;
             grants.random &= needed.random || !unstated.random;
-            if image.topic(topic).is_some_and(|topic| topic.attachments.iter().any(|it| it.is_like(attachment))) {
+            if image.topic(topic).is_some_and(|topic| topic.plugins().any(|it| it.is_like(attachment))) {
                 continue;
             }
             let kept = [

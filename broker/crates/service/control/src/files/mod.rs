@@ -5,12 +5,14 @@ mod apply;
 mod connectors;
 mod export;
 mod grants;
+mod queries;
 mod queues;
 mod schemas;
 mod start;
 mod trial;
 
 pub(crate) use apply::refused;
+pub(crate) use grants::settle_grants;
 pub use start::AtStart;
 
 use crate::guard::Guard;

@@ -5,16 +5,18 @@
 
 use super::FileService;
 use crate::plan::{Differences, Plan};
+use crate::queries::Planned;
 use crate::{ControlError, Operation, Resource};
 use millrace_access::{Authorizer, Caller};
 use millrace_api::ApplyRequest;
 use millrace_config::kafka_keys::TopicSchemas;
 use millrace_config::registries::BUILT_IN;
-use millrace_config::{Problem, Problems};
+use millrace_config::{FileLocation, Problem, Problems};
+use millrace_files::Located;
 use millrace_files::schema_file::{SchemaFile, parse_schemas};
 use millrace_files::topic::TopicFile;
 use millrace_metadata::schemas::{
-    Compatibility, SchemaChange, SchemaReference, SubjectConfig, Version, qualify, split,
+    Compatibility, SchemaChange, SchemaReference, SchemaType, SubjectConfig, Version, qualify, split,
 };
 use millrace_metadata::{Command, Image};
 use millrace_registry::{
@@ -26,6 +28,15 @@ use std::sync::Arc;
 
 /// The most reasons that are shown for one incompatible schema.
 const MOST_REASONS: usize = 20;
+
+/// The plan for the schemas of some files. Its commands must precede those for the topics.
+pub(crate) struct SchemaPlan {
+    pub plan: Plan,
+    /// The metadata after it.
+    pub image: Image,
+    /// The subjects whose latest version it has decided, each with the table or the query that did.
+    described: BTreeMap<String, FileLocation>,
+}
 
 /// The plan for the schemas so far.
 struct Planner<'a> {
@@ -42,27 +53,22 @@ struct Planner<'a> {
 }
 
 impl FileService {
-    /// Returns the plan for the schemas of the files, and the metadata after it. Its commands must precede those for the topics.
+    /// Returns the plan for the schemas of the files.
     pub(super) async fn plan_schemas(
         &self,
         caller: &Caller,
         (request, topics): (&ApplyRequest, &[TopicFile]),
         image: &Image,
-    ) -> Result<(Plan, Image), ControlError> {
+    ) -> Result<SchemaPlan, ControlError> {
         let schemas = parse_schemas(&request.files, topics)?;
         if schemas.is_empty() {
-            return Ok((Plan::default(), image.clone()));
+            return Ok(SchemaPlan { plan: Plan::default(), image: image.clone(), described: BTreeMap::new() });
         }
         Problems::check(topics.iter().filter_map(|topic| self.outside_registry(topic)).collect())?;
         let subjects = schemas.iter().map(|schema| &schema.subject.value);
         let mut planner = Planner {
-            authorizer: self.guard.authorizer(),
-            registry: self.schemas.registry()?,
-            caller,
-            image: image.clone(),
-            plan: Plan::default(),
-            numbers: BTreeMap::new(),
             new_subjects: subjects.filter(|it| image.schemas().versions(it).next().is_none()).cloned().collect(),
+            ..self.schema_planner(caller, image)?
         };
         let latest = schemas.iter().filter(|schema| schema.version.is_none());
         let latest = BTreeMap::from_iter(latest.map(|schema| (&schema.subject.value, schema)));
@@ -84,7 +90,49 @@ impl FileService {
             }
         }
         Problems::check(problems)?;
-        Ok((planner.plan, planner.image))
+        let described = latest.into_iter().map(|(subject, schema)| (subject.clone(), schema.path.place.clone()));
+        Ok(SchemaPlan { plan: planner.plan, image: planner.image, described: described.collect() })
+    }
+
+    fn schema_planner<'a>(&'a self, caller: &'a Caller, image: &Image) -> Result<Planner<'a>, ControlError> {
+        Ok(Planner {
+            authorizer: self.guard.authorizer(),
+            registry: self.schemas.registry()?,
+            caller,
+            image: image.clone(),
+            plan: Plan::default(),
+            numbers: BTreeMap::new(),
+            new_subjects: BTreeSet::new(),
+        })
+    }
+
+    /// Adds the schemas that are derived from a query to a plan.
+    pub(super) async fn derive_schemas(
+        &self,
+        caller: &Caller,
+        query: &Planned,
+        schemas: &mut SchemaPlan,
+    ) -> Result<(), ControlError> {
+        let refused = |reason: String| ControlError::from(Problems::from(query.place.problem(reason)));
+        for (subject, text) in &query.schemas {
+            let mut planner = self.schema_planner(caller, &schemas.image)?;
+            match planner.add(&derived(subject, &query.place), None, text).await {
+                Ok(()) => {}
+                Err(error @ (RegistryError::Forbidden(_) | RegistryError::Unavailable(_))) => return Err(error.into()),
+                Err(RegistryError::Incompatible(conflict)) => return Err(refused(incompatible_results(&conflict))),
+                Err(error) => return Err(refused(format!("the schema of the results cannot be registered: {error}"))),
+            }
+            let other = schemas.described.insert(subject.clone(), query.place.clone());
+            if let Some(FileLocation { file, line, .. }) = other.filter(|_| !planner.plan.commands.is_empty()) {
+                return Err(refused(format!(
+                    "the results have another schema than {file}:{line} gives the subject {subject}; remove that, or select the same columns"
+                )));
+            }
+            schemas.plan.commands.extend(planner.plan.commands);
+            schemas.plan.differences.extend(planner.plan.differences);
+            schemas.image = planner.image;
+        }
+        Ok(())
     }
 
     /// Returns the problem of a topic file with schemas that its topic would not find.
@@ -243,6 +291,30 @@ impl Planner<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the table that a derived schema would have in a file.
+fn derived(subject: &str, place: &FileLocation) -> SchemaFile {
+    let at = |value: &str| Located { value: value.to_owned(), place: place.clone() };
+    SchemaFile {
+        subject: at(subject),
+        path: at(""),
+        schema_type: SchemaType::Avro,
+        compatibility: None,
+        normalize: false,
+        references: Vec::new(),
+        version: None,
+        tags: None,
+    }
+}
+
+fn incompatible_results(Conflict { subject, backward, forward, reserved, .. }: &Conflict) -> String {
+    let reason = backward.iter().chain(forward).map(|it| &it.description).chain(reserved).next();
+    format!(
+        "the schema of the new results is not compatible with that of {subject}: {}; cast the column to its former type, \
+         give it another name, or set the compatibility of the subject to none",
+        reason.map_or("", |reason| reason.trim_end_matches('.'))
+    )
 }
 
 fn references(all: &[SchemaReference]) -> Option<Value> {

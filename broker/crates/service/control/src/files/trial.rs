@@ -2,8 +2,9 @@
 
 use super::FileService;
 use super::grants::settle_grants;
+use super::schemas::SchemaPlan;
 use crate::ControlError;
-use crate::plan::{self, Desired, Plan};
+use crate::plan::{Desired, Plan};
 use crate::records::read::invalid;
 use millrace_access::{Caller, rights};
 use millrace_api::ApplyRequest;
@@ -22,9 +23,7 @@ impl FileService {
         if files.iter().all(|file| file.name.value != name) {
             return Err(invalid(format!("no file describes the topic {name}; give its [topic] this name")));
         }
-        files.iter().try_for_each(|file| self.guard.authorize_file(caller, &image, &file.name.value))?;
-        let (_, with_schemas) = self.plan_schemas(caller, (request, &files), &image).await?;
-        let mut desired = plan::resolve(files, &image, &request.components)?;
+        let (mut desired, SchemaPlan { image: with_schemas, .. }) = self.desired(caller, request, &image).await?;
         settle_grants(&*self.store, &mut desired, &image).await;
         desired.iter_mut().try_for_each(|topic| self.guard.authorize_changes(caller, &image, topic))?;
         let mut plan = Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, &*self.random)?;

@@ -27,7 +27,7 @@ impl Guard {
         &self,
         caller: &Caller,
         image: &Image,
-        Desired { file, attachments, register }: &mut Desired,
+        Desired { file, attachments, register, query, .. }: &mut Desired,
     ) -> Result<(), ControlError> {
         let name = &file.name.value;
         if let Some(existing) = image.topic(name) {
@@ -46,6 +46,8 @@ impl Guard {
         for plugin in register {
             self.authorize(caller, Operation::Write, Resource::plugin(&plugin.name))?;
         }
+        let owner = file.query.as_ref().and_then(|query| query.plugin.owner.as_ref());
+        self.authorize_query(caller, image, name, query.as_mut().map(|wanted| &mut wanted.query), owner)?;
         // A file cannot give a view another source. The planner says so.
         let input = match (&file.view_of, image.topic(name)) {
             (Some(source), None) => &source.value,

@@ -7,6 +7,7 @@
 mod differences;
 mod links;
 mod preconditions;
+mod queries;
 mod resolve;
 mod rollback;
 mod state_budget;
@@ -18,19 +19,20 @@ mod unsorted;
 mod warnings;
 
 pub(crate) use differences::Differences;
+pub use queries::DesiredQuery;
 pub(crate) use resolve::component;
 pub use resolve::{Desired, resolve};
 pub(crate) use rollback::Rollback;
 pub(crate) use warnings::{lost_history, reordered_jobs};
 
-use millrace_api::{Difference, PlanAnswer};
+use millrace_api::{Difference, PlanAnswer, PlannedQuery};
 use millrace_config::{Problem, Problems};
 use millrace_files::Located;
 use millrace_files::follow::StateLimits;
 use millrace_files::topic::{Component, TopicFile};
 use millrace_metadata::{
-    ApplyError, Attachment, Command, Follow, Image, NewPartitions, NewTopic, Placement, Plugin, REPARTITION_PREFIX,
-    StartAt, Topic, chains, is_merged, topic_of_file,
+    ApplyError, Attachment, Command, Follow, Image, NewPartitions, NewTopic, Placement, Plugin, QueryChange,
+    REPARTITION_PREFIX, StartAt, Topic, chains, is_merged, topic_of_file,
 };
 use millrace_model::{NodeId, PartitionId, Random, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +62,8 @@ pub struct Plan {
     pub new_followers: Vec<(Arc<Topic>, Follow)>,
     /// Consequences that the differences do not show.
     pub warnings: Vec<String>,
+    /// The queries that are new or changed.
+    pub queries: Vec<PlannedQuery>,
 }
 
 impl Plan {
@@ -110,7 +114,8 @@ impl Plan {
             plan.warnings.push(warning);
         }
         if problems.is_empty() {
-            problems = links::check(desired, &tried);
+            problems = plan.set_queries(desired, image, &mut tried);
+            problems.extend(links::check(desired, &tried));
             problems.extend(desired.iter().filter_map(|topic| {
                 let reason = links::check_unused(&topic.file.name.value, &topic.attachments, image).err()?;
                 Some(topic.file.name.place.problem(reason))
@@ -140,8 +145,8 @@ impl Plan {
 }
 
 impl From<Plan> for PlanAnswer {
-    fn from(Plan { differences, unnamed, unnamed_access, warnings, .. }: Plan) -> Self {
-        Self { differences, unnamed, unnamed_access, warnings, ..Self::default() }
+    fn from(Plan { differences, unnamed, unnamed_access, warnings, queries, .. }: Plan) -> Self {
+        Self { differences, unnamed, unnamed_access, warnings, queries, ..Self::default() }
     }
 }
 
@@ -205,6 +210,7 @@ fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Rando
     let mut differences = Differences::of(name);
     let placement = placement(&topic.file, image, defaults, random, &mut differences)?;
     differences.configs(&BTreeMap::new(), &topic.file.configs());
+    differences.query_of(None, topic);
     differences.attachments(&[], &topic.attachments);
     let mut commands = registrations(topic, image);
     let (config, attachments) = (topic.file.configs(), topic.attachments.clone());
@@ -216,6 +222,9 @@ fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Rando
 fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random) -> PlannedPart {
     let mut differences = Differences::of(&topic.file.name.value);
     let mut commands = registrations(topic, image);
+    if topic.query.is_none() && existing.query().is_some() {
+        commands.push(Command::Query { topic: existing.id, change: QueryChange::Remove });
+    }
     partitions(topic, (existing, image), random, &mut differences, &mut commands)?;
     let configs = topic.file.configs();
     if existing.config != configs {
@@ -223,6 +232,7 @@ fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random)
         let set = configs.into_iter().map(|(key, text)| (key, Some(text))).collect();
         commands.push(Command::SetTopicConfig { topic: existing.id, set, replace: true });
     }
+    differences.query_of(Some(existing), topic);
     if existing.attachments != topic.attachments {
         check_names(topic, existing)?;
         differences.attachments(&existing.attachments, &topic.attachments);
@@ -342,7 +352,7 @@ fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
 fn without_files(desired: &[Desired], image: &Image) -> Vec<String> {
     let is_named = |name: &str| desired.iter().any(|it| it.file.name.value == name);
     let mut names = BTreeSet::new();
-    for topic in image.topics().filter(|topic| !topic.attachments.is_empty() && !is_named(&topic.name)) {
+    for topic in image.topics().filter(|topic| topic.plugins().next().is_some() && !is_named(&topic.name)) {
         let file = topic_of_file(&topic.name);
         let is_left_behind = is_named(file) || image.topic(file).is_none();
         names.insert(if is_left_behind { topic.name.clone() } else { file.to_owned() });

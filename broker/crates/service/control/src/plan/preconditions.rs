@@ -36,7 +36,9 @@ fn topics(command: &Command) -> Vec<TopicId> {
     match command {
         Command::CreateTopics { topics } => topics.iter().map(|topic| topic.id).collect(),
         Command::CreatePartitions { topics } => topics.iter().map(|more| more.topic).collect(),
-        Command::SetTopicConfig { topic, .. } | Command::SetAttachments { topic, .. } => vec![*topic],
+        Command::SetTopicConfig { topic, .. }
+        | Command::SetAttachments { topic, .. }
+        | Command::Query { topic, .. } => vec![*topic],
         _ => Vec::new(),
     }
 }

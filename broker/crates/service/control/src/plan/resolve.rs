@@ -1,5 +1,6 @@
 //! Turns the plugins that topic files name into attachments, each with a stored component or an uploaded one.
 
+use super::queries::{DesiredQuery, QueryReport};
 use millrace_api::Upload;
 use millrace_builtins::builtins;
 use millrace_config::component::newest;
@@ -21,6 +22,10 @@ pub struct Desired {
     pub attachments: Vec<Attachment>,
     /// Components that must be registered first.
     pub register: Vec<Plugin>,
+    /// The query that defines the topic, once it is planned.
+    pub query: Option<DesiredQuery>,
+    /// The attached queries.
+    pub(super) reports: Vec<QueryReport>,
 }
 
 /// Resolves the components that topic files name.
@@ -31,14 +36,17 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
     let mut problems = Vec::new();
     let mut all = Vec::new();
     for file in files {
-        let mut desired = Desired { attachments: Vec::new(), register: Vec::new(), file };
+        let mut desired =
+            Desired { attachments: Vec::new(), register: Vec::new(), query: None, reports: Vec::new(), file };
+        let name = &desired.file.name.value;
+        let present = image.topic(name).map_or(&[][..], |topic| &topic.attachments);
         for plugin in &desired.file.plugins {
             // An older node would give the plugin the reference, which it might use as its key.
             if image.version() < MetadataVersion::V7 && millrace_secrets::has_references(&plugin.config.value) {
                 let reason = "references to secrets need metadata version 7; raise it when all nodes are upgraded";
                 problems.push(plugin.config.place.problem(reason));
             }
-            match resolved(&desired, plugin, image, uploads) {
+            match resolved(name, plugin, (&desired.attachments, present), image, uploads) {
                 Ok((attachment, register)) => {
                     desired.attachments.push(attachment);
                     desired.register.extend(register);
@@ -54,15 +62,21 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
     Ok(all)
 }
 
-/// Returns the next attachment of a topic, and the entry of its plugin for the store if that has none yet.
-fn resolved(
-    desired: &Desired,
+/// Returns the next attachment of a topic, and the entry of its plugin for the store if that has none yet. `earlier` are the
+/// attachments before it, and `present` those that the topic has.
+pub(super) fn resolved(
+    name: &str,
     plugin: &PluginUse,
+    (earlier, present): (&[Attachment], &[Attachment]),
     image: &Image,
     uploads: &[Upload],
 ) -> Result<(Attachment, Option<Plugin>), Problem> {
-    let name = &desired.file.name.value;
-    let present = image.topic(name).map_or(&[][..], |topic| &topic.attachments);
+    if plugin.query.is_some() {
+        return Err(plugin
+            .component
+            .place
+            .problem("this command cannot plan the query; try it with `millrace plugin test`"));
+    }
     let (mut reference, register) = component(&plugin.component, image, uploads)?;
     if plugin.component.value.is_uploaded() {
         // The store can have one component under several versions.
@@ -70,7 +84,10 @@ fn resolved(
         reference = attached.map_or(reference, |it| it.plugin.clone());
     }
     let mut attachment = attachment(name, plugin, reference, image.version());
-    withheld::restore(&mut attachment, &desired.attachments, present).map_err(|it| plugin.config.place.problem(it))?;
+    if millrace_secrets::is_query_step(&attachment.config) {
+        return Ok((attachment, register));
+    }
+    withheld::restore(&mut attachment, earlier, present).map_err(|it| plugin.config.place.problem(it))?;
     // Earlier releases took such a reference for a text, so a stored one stays.
     if millrace_secrets::has_unknown_provider(&attachment.config)
         && present.iter().all(|it| it.config != attachment.config)
@@ -141,6 +158,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         retracts: options.retracts,
         inputs: options.inputs.value.clone(),
         feed: None,
+        query: None,
         continues: None,
     });
     Attachment {

@@ -12,10 +12,10 @@ pub(super) fn check_files(
     before: &Image,
     after: &Image,
 ) -> Result<(), Problem> {
-    let mut places = desired.iter().flat_map(|topic| &topic.file.plugins).filter_map(|plugin| {
+    let places = desired.iter().flat_map(Desired::plugins).filter_map(|(plugin, _)| {
         plugin.lookup_table().map(|it| &it.place).or_else(|| Some(&plugin.follow.as_ref()?.state.as_ref()?.place))
     });
-    let Some(place) = places.next_back() else { return Ok(()) };
+    let Some(place) = places.last() else { return Ok(()) };
     check_images(limits, before, after).map_err(|reason| place.problem(reason))
 }
 

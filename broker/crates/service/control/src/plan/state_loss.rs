@@ -67,7 +67,7 @@ fn steps<'a>(image: &'a Image, file: &str) -> Vec<FileStep<'a>> {
         if steps.iter().any(|step| step.topic == topic.name) {
             continue;
         }
-        for (attachment, follow) in topic.followers() {
+        for (attachment, follow) in topic.followers().filter(|(_, follow)| follow.query.is_none()) {
             let next = attachment.next_steps(&topic.name).filter(|name| topic_of_file(name) == file);
             topics.extend(next.filter_map(|name| image.topic(name)));
             steps.push(FileStep { topic: &topic.name, attachment, follow });

@@ -15,7 +15,7 @@ pub(super) fn of_aggregates(before: &Image, after: &Image) -> Vec<String> {
     let mut warnings = Vec::new();
     for topic in after.topics() {
         for (attachment, follow) in topic.followers() {
-            if follow.state_bytes.is_none() || ANY_ORDER.contains(&&*attachment.plugin.name) {
+            if follow.state_bytes.is_none() || follow.query.is_some() || ANY_ORDER.contains(&&*attachment.plugin.name) {
                 continue;
             }
             let unchanged = before.topic(&topic.name).filter(|old| old.attachments.contains(attachment));

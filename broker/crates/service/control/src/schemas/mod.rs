@@ -1,6 +1,7 @@
 //! The operations on schemas that Confluent's API lacks: the look-up for a topic, whichever registry it uses, the
 //! import, and the comparison of plugins with the schemas of their topics (`typed`).
 
+mod columns;
 mod typed;
 
 use crate::guard::Guard;

@@ -12,9 +12,11 @@ mod watch;
 use super::SchemaService;
 use crate::ControlError;
 use crate::plan::{Desired, Plan};
+use crate::queries::StoredTypes;
 use fields::Root;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key};
 use millrace_config::{Problem, Problems};
+use millrace_files::query::Definition;
 use millrace_metadata::{Attachment, Command, Image, REPARTITION_PREFIX, Stage, Topic, topic_of_file};
 use millrace_plugins::typed::PipelineTraits;
 use millrace_schema::{
@@ -201,7 +203,11 @@ impl SchemaService {
             }
             let own = if attachment.stage == Stage::Follow { self.latest(image, target).await } else { None };
             values.keeps_schema = own.is_none();
-            if let Some((read, own)) = values.read.last().zip(own.as_ref()) {
+            // Values that a query has computed are no copies.
+            let mut steps = values.earlier.iter().map(|it| it.attachment).chain([attachment]);
+            let is_copy =
+                !steps.any(|it| Definition::of_attachment(it).is_some_and(|it| !StoredTypes::of(&it).keeps_values));
+            if let Some((read, own)) = values.read.last().zip(own.as_ref()).filter(|_| is_copy) {
                 findings.compare_versions(&target.name, read, own);
             }
             let needs_own = attachment.stage == Stage::Follow && (is_aggregate || !is_typed(source));

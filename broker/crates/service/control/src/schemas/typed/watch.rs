@@ -3,6 +3,7 @@
 
 use super::has_schemas;
 use crate::SchemaService;
+use crate::queries::StoredTypes;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
 use millrace_metadata::{Image, Topic};
@@ -24,6 +25,9 @@ const NEXT_STEP: &str = "apply a topic file whose plugin config matches the sche
      version. If a masked field was renamed, list both its old and its new path while stored \
      records still use the old one, or select the field by `tags`";
 
+const NEXT_STEP_OF_QUERY: &str = "apply the file of this topic again, so that its query is planned for the present columns, \
+     or undo the change of the source";
+
 /// The id of each version, and whether it is deleted.
 type Versions = Vec<(i32, bool)>;
 
@@ -40,20 +44,23 @@ impl Inputs {
                 .flat_map(|it| Vec::from_iter(image.schemas().versions(&it).map(|it| (it.schema.id, it.is_deleted))))
                 .collect()
         };
-        let topics = image.topics().filter(|topic| has_schemas(topic) || has_schemas(image.source(topic)));
+        let topics = image.topics().filter(|topic| {
+            has_schemas(topic) || has_schemas(image.source(topic)) || image.source(topic).query().is_some()
+        });
         Self(topics.map(|topic| (Arc::clone(topic), versions(topic))).collect())
     }
 
     fn is_same(&self, other: &Self) -> bool {
         let is_same = |one: &Topic, other: &Topic| {
             (&one.name, &one.config, &one.attachments) == (&other.name, &other.config, &other.attachments)
+                && one.query() == other.query()
         };
         self.0.len() == other.0.len()
             && self.0.iter().zip(&other.0).all(|(one, other)| one.1 == other.1 && is_same(&one.0, &other.0))
     }
 
     fn with_plugins(&self) -> impl Iterator<Item = &Topic> {
-        self.0.iter().map(|(topic, _)| &**topic).filter(|topic| !topic.attachments.is_empty())
+        self.0.iter().map(|(topic, _)| &**topic).filter(|topic| topic.plugins().next().is_some())
     }
 }
 
@@ -67,14 +74,16 @@ impl SchemaService {
             let inputs = Inputs::of(&image);
             if !inputs.is_same(&checked) || due.is_some_and(|due| tokio::time::Instant::now() >= due) {
                 let mut listed = BTreeMap::new();
-                for (subject, cause) in self.conflicts(&image, &inputs).await {
+                for ((subject, next_step), cause) in self.conflicts(&image, &inputs).await {
                     let slot = slots
                         .remove(&subject)
                         .unwrap_or_else(|| cluster.problems().slot(Code::SchemaConflict, &subject));
-                    slot.report(cause, NEXT_STEP);
+                    slot.report(cause, next_step);
                     listed.insert(subject, slot);
                 }
-                let has_outside = inputs.with_plugins().any(|topic| self.is_outside(image.source(topic)));
+                let has_outside = inputs.0.iter().any(|(topic, _)| {
+                    !(topic.attachments.is_empty() && topic.feeds.is_empty()) && self.is_outside(image.source(topic))
+                });
                 (slots, checked, due) = (listed, inputs, has_outside.then(|| tokio::time::Instant::now() + OUTSIDE));
             }
             sleep(PAUSE).await;
@@ -88,27 +97,33 @@ impl SchemaService {
         }
     }
 
-    /// Returns the causes by their subjects.
-    async fn conflicts(&self, image: &Image, inputs: &Inputs) -> BTreeMap<String, String> {
-        let mut found = BTreeMap::<String, Vec<String>>::new();
+    /// Returns the causes by their subjects and next steps.
+    async fn conflicts(&self, image: &Image, inputs: &Inputs) -> BTreeMap<(String, &'static str), String> {
+        let mut found = BTreeMap::<_, Vec<String>>::new();
         for topic in Vec::from_iter(inputs.with_plugins()) {
             for (at, attachment) in topic.attachments.iter().enumerate() {
                 let findings = self.findings(image, topic, at).await.0;
                 let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
                 for cause in findings.refusals.into_iter().chain(findings.conflicts) {
-                    found.entry(format!("topic {}, plugin {name}", topic.name)).or_default().push(cause);
+                    found.entry((format!("topic {}, plugin {name}", topic.name), NEXT_STEP)).or_default().push(cause);
+                }
+            }
+            for query in StoredTypes::of_topic(topic) {
+                for cause in self.conflicts_of_query(image, &query).await {
+                    found.entry((format!("topic {}, query", topic.name), NEXT_STEP_OF_QUERY)).or_default().push(cause);
                 }
             }
             tokio::task::yield_now().await;
         }
         let more = found.len().saturating_sub(MOST_PLUGINS);
-        let rest = (more > 0).then(|| ("topics".to_owned(), format!("{more} more plugins have the same problem")));
+        let rest = (more > 0)
+            .then(|| (("topics".to_owned(), NEXT_STEP), format!("{more} more plugins have the same problem")));
         let cause = |all: Vec<String>| Vec::from_iter(all.into_iter().take(MOST_FINDINGS)).join(". ");
         found.into_iter().take(MOST_PLUGINS).map(|(subject, all)| (subject, cause(all))).chain(rest).collect()
     }
 
     fn is_outside(&self, topic: &Topic) -> bool {
         let registry = TopicSchemas::of(&topic.name, &topic.config).registry;
-        self.outside().is_ok_and(|it| matches!(it.choose(registry.as_deref()), Ok(Some(_))))
+        self.is_outside_registry(registry.as_deref())
     }
 }

@@ -1,0 +1,35 @@
+//! Turns the queries of topic files into plugins and schemas. `millrace-sql` plans the SQL itself.
+//!
+//! ```text
+//! versions of a subject ─shapes─▶ columns ─planner─▶ plan ─steps─▶ plugins (attached), or the tasks of a topic (topic)
+//!                                                     └─results─▶ a derived schema (avro), or the forms of a given one
+//! ```
+//!
+//! Invariants:
+//! - The same file and the same schemas give the same configs, so a second apply changes nothing.
+//! - A column means the same in the records of all versions, or a query that reads it is refused.
+//! - A result that is stored under a schema has the tags of the columns that it was computed from.
+//!
+//! This module performs no I/O and knows no caller. `control/files/queries.rs` authorizes, and finds the schemas.
+
+mod attached;
+mod avro;
+mod columns;
+mod planner;
+mod results;
+mod shapes;
+mod steps;
+mod stored;
+mod tags;
+mod topic;
+
+pub use attached::expand_attached;
+pub(crate) use attached::{FILTERS, expand};
+pub(crate) use avro::record_name;
+pub use columns::{TopicColumns, Versions};
+pub(crate) use planner::{Planned, located, parse_columns, signature};
+pub(crate) use results::{GivenSchema, Target};
+pub use steps::{describe_steps, step_config, step_plugin};
+pub(crate) use stored::StoredTypes;
+pub use topic::plan_topic;
+pub(crate) use topic::{Surroundings, plan_for_broker};

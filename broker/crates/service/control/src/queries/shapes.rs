@@ -1,0 +1,257 @@
+//! Finds the SQL type of a typed key or value, and its form in JSON.
+//!
+//! A plugin gets each record as JSON of the version that has written it. So all versions are walked side by side.
+
+use millrace_schema::{TimeUnit, Type, TypeId, Types, Writer};
+use sql_expr::Type as SqlType;
+use sql_expr::json::{Field, Shape, Unit};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of levels of a type. What is deeper is `ANY`.
+const MAX_DEPTH: usize = 12;
+/// Maximum number of fields. Further records are `ANY`, because a small schema can repeat a record very often.
+const MAX_FIELDS: usize = 5000;
+/// The largest precision that `NUMERIC` can declare.
+const MAX_PRECISION: u16 = 1000;
+const ANY: Shape = Shape::Plain(SqlType::Any);
+
+/// What the versions of a subject have in common.
+#[derive(Debug)]
+pub(super) struct CommonShape {
+    /// The fields of the latest version, with types that hold the values of all.
+    pub shape: Shape,
+    /// By outermost field, why it cannot be read from all versions.
+    pub conflicts: BTreeMap<String, String>,
+    /// By outermost field, a version that lacks it or a part of it.
+    pub gaps: BTreeMap<String, String>,
+}
+
+type Renames = BTreeMap<(TypeId, String), String>;
+
+struct Version<'a> {
+    id: i32,
+    types: &'a Types,
+    /// Its names for the fields of the next version, and for those of the latest one.
+    renames: [Renames; 2],
+}
+
+/// For each version, the latest first, the types that a value can have at one place.
+type Candidates = Vec<Vec<TypeId>>;
+
+struct Walk<'a> {
+    versions: &'a [Version<'a>],
+    path: Vec<&'a str>,
+    /// The types of the latest version around the present place.
+    outer: Vec<Vec<TypeId>>,
+    fields: usize,
+    found: CommonShape,
+}
+
+/// Returns the shape of these versions, of which the latest is the last.
+pub(super) fn common_shape(writers: &[Writer]) -> CommonShape {
+    let versions = writers.iter().enumerate().rev().map(|(at, writer)| {
+        let (schema, next) = (&writer.registered.schema, writers.get(at + 1));
+        let renames =
+            |later: Option<&Writer>| later.map(|it| it.registered.schema.renamed_fields(schema)).unwrap_or_default();
+        Version {
+            id: writer.registered.id,
+            types: schema.types(),
+            renames: [next, next.and(writers.last())].map(renames),
+        }
+    });
+    let versions = Vec::from_iter(versions);
+    let found = CommonShape { shape: ANY, conflicts: BTreeMap::new(), gaps: BTreeMap::new() };
+    let mut walk = Walk { versions: &versions, path: Vec::new(), outer: Vec::new(), fields: 0, found };
+    let shape = walk.shape(writers.iter().rev().map(|writer| vec![writer.root]).collect());
+    CommonShape { shape, ..walk.found }
+}
+
+/// Returns a shape without the former names of its field.
+pub(super) fn bare(shape: &Shape) -> &Shape {
+    if let Shape::Renamed(_, inner) = shape { inner } else { shape }
+}
+
+impl<'a> Version<'a> {
+    /// Replaces unions by their branches, and leaves out null.
+    fn branches(&self, mut open: Vec<TypeId>) -> Vec<TypeId> {
+        let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+        open.reverse();
+        while let Some(id) = open.pop() {
+            match self.types.get(id) {
+                _ if !seen.insert(id) => {}
+                Type::Union(branches) => open.extend(branches.iter().rev()),
+                Type::Null => {}
+                _ => found.push(id),
+            }
+        }
+        found
+    }
+
+    fn fields(&self, records: &[TypeId]) -> impl Iterator<Item = &'a millrace_schema::Field> {
+        let types = self.types;
+        records
+            .iter()
+            .flat_map(move |id| if let Type::Record { fields, .. } = types.get(*id) { &fields[..] } else { &[] })
+    }
+
+    /// Returns the outermost level of the shape of these branches, unless there are none.
+    fn outline(&self, branches: &[TypeId]) -> Option<Shape> {
+        branches.iter().map(|id| outline(self.types.get(*id))).reduce(|one, other| widen(&one, &other).unwrap_or(ANY))
+    }
+}
+
+impl<'a> Walk<'a> {
+    fn shape(&mut self, candidates: Candidates) -> Shape {
+        let versions = self.versions;
+        let candidates = Vec::from_iter(versions.iter().zip(candidates).map(|(version, ids)| version.branches(ids)));
+        let (outline, own) = (self.common_outline(&candidates), candidates.first().cloned().unwrap_or_default());
+        if !matches!(outline, Shape::Array(_) | Shape::Map(_) | Shape::Row(_)) {
+            return outline;
+        } else if self.outer.len() == MAX_DEPTH || self.fields > MAX_FIELDS || self.outer.contains(&own) {
+            return ANY;
+        }
+        let elements = versions.iter().zip(&candidates).map(|(version, ids)| {
+            Vec::from_iter(ids.iter().filter_map(|id| match version.types.get(*id) {
+                Type::Array(inner) | Type::Map(inner) => Some(*inner),
+                _ => None,
+            }))
+        });
+        self.outer.push(own);
+        let shape = match outline {
+            Shape::Array(_) => Shape::Array(self.shape(elements.collect()).into()),
+            Shape::Map(_) => Shape::Map(self.shape(elements.collect()).into()),
+            _ => self.row(&candidates),
+        };
+        self.outer.pop();
+        shape
+    }
+
+    fn common_outline(&mut self, candidates: &Candidates) -> Shape {
+        let mut all = self.versions.iter().zip(candidates).map(|(version, ids)| (version.id, version.outline(ids)));
+        let Some((latest, Some(mut common))) = all.next() else { return ANY };
+        for (id, older) in all.filter_map(|(id, older)| Some((id, older.filter(|it| *it != ANY)?))) {
+            match widen(&common, &older) {
+                Some(wider) => common = wider,
+                None => {
+                    let [old, new] = [&older, &common].map(describe);
+                    let reason = format!("is {old} in the schema {id}, and {new} in the schema {latest}");
+                    note(&mut self.found.conflicts, &self.path, &reason);
+                }
+            }
+        }
+        common
+    }
+
+    /// A union of records has the fields of all of them.
+    fn row(&mut self, records: &Candidates) -> Shape {
+        let (Some((latest, own)), mut seen) = (self.versions.first().zip(records.first()), BTreeSet::new()) else {
+            return ANY;
+        };
+        let names = latest.fields(own).map(|field| field.name.as_str()).filter(|name| seen.insert(*name));
+        Shape::Row(names.map(|name| self.field(records, name)).collect())
+    }
+
+    fn field(&mut self, records: &Candidates, name: &'a str) -> Field {
+        self.fields += 1;
+        self.path.push(name);
+        let (names, mut candidates) = (self.names(records, name), Vec::new());
+        let mut former = BTreeSet::from_iter(names.iter().filter(|it| **it != name).map(|it| (*it).to_owned()));
+        for ((version, ids), own) in self.versions.iter().zip(records).zip(&names) {
+            let (same, others): (Vec<_>, Vec<_>) =
+                version.fields(ids).filter(|it| names.contains(&it.name.as_str())).partition(|it| it.name == *own);
+            if let Some(other) = others.first() {
+                let reason =
+                    format!("was renamed, and {:.100} is another field in the schema {}", other.name, version.id);
+                note(&mut self.found.conflicts, &self.path, &reason);
+                former.clear();
+            } else if same.is_empty() && !ids.is_empty() {
+                note(&mut self.found.gaps, &self.path, &format!("is not in the schema {}", version.id));
+            }
+            candidates.push(same.iter().map(|field| field.of).collect());
+        }
+        let shape = self.shape(candidates);
+        self.path.pop();
+        let shape = if former.is_empty() { shape } else { Shape::Renamed(Vec::from_iter(former), shape.into()) };
+        Field { name: name.to_owned(), shape }
+    }
+
+    /// Returns the name that a field of the latest version has in each version.
+    fn names(&self, records: &Candidates, latest: &'a str) -> Vec<&'a str> {
+        let find = |renames: &'a Renames, ids: &[TypeId], name: &str| {
+            ids.iter().find_map(|id| renames.get(&(*id, name.to_owned()))).map(String::as_str)
+        };
+        let (mut names, mut name) = (vec![latest], latest);
+        for (Version { renames: [of_next, of_latest], .. }, next) in self.versions.iter().skip(1).zip(records) {
+            name = find(of_next, next, name).or_else(|| find(of_latest, records.first()?, latest)).unwrap_or(name);
+            names.push(name);
+        }
+        names
+    }
+}
+
+fn note(notes: &mut BTreeMap<String, String>, path: &[&str], reason: &str) {
+    let subject = if path.is_empty() { "it".to_owned() } else { format!("the field {:.200}", path.join(".")) };
+    notes.entry(path.first().copied().unwrap_or_default().to_owned()).or_insert_with(|| format!("{subject} {reason}"));
+}
+
+/// Returns the shape of a type without its parts.
+fn outline(of: &Type) -> Shape {
+    let unit = |unit: &TimeUnit| match unit {
+        TimeUnit::Millis => Unit::Millis,
+        TimeUnit::Micros => Unit::Micros,
+        TimeUnit::Nanos => Unit::Nanos,
+    };
+    let digits = |count: &Option<u32>| u16::try_from((*count)?).ok().filter(|count| *count <= MAX_PRECISION);
+    match of {
+        Type::Any | Type::Null | Type::Union(_) => ANY,
+        Type::Boolean => Shape::Plain(SqlType::Boolean),
+        Type::Integer { bits: 32, is_signed: true } => Shape::Plain(SqlType::Integer),
+        Type::Integer { bits: 64, is_signed: false } => Shape::Plain(SqlType::Numeric(Some((20, 0)))),
+        Type::Integer { .. } => Shape::Plain(SqlType::BigInt),
+        Type::Float { bits: 32 } => Shape::Plain(SqlType::Real),
+        Type::Float { .. } => Shape::Plain(SqlType::Double),
+        Type::Decimal { precision, scale } => Shape::DecimalText(digits(precision).zip(digits(scale))),
+        Type::Text | Type::Uuid | Type::Enum(_) => Shape::Plain(SqlType::Text),
+        Type::Bytes => Shape::Plain(SqlType::Bytes),
+        Type::Date => Shape::Days,
+        Type::Time(of) => Shape::Time(unit(of)),
+        Type::Timestamp { unit: of, is_local: true } => Shape::Timestamp(unit(of)),
+        Type::Timestamp { unit: of, is_local: false } => Shape::TimestampTz(unit(of)),
+        Type::TimestampText => Shape::Plain(SqlType::TimestampTz),
+        Type::Array(_) => Shape::Array(ANY.into()),
+        Type::Map(_) => Shape::Map(ANY.into()),
+        Type::Record { name, .. } if name == "google.type.Date" => Shape::DateMessage,
+        Type::Record { name, .. } if name == "google.type.TimeOfDay" => Shape::TimeMessage,
+        Type::Record { fields, is_open: true, .. } if fields.is_empty() => ANY,
+        Type::Record { .. } => Shape::Row(Vec::new()),
+    }
+}
+
+/// Returns an outline that reads the JSON of both with its meaning, if there is one.
+fn widen(one: &Shape, other: &Shape) -> Option<Shape> {
+    use SqlType::{BigInt, Double, Numeric, Real};
+    if one == other || *one == ANY {
+        return Some(one.clone());
+    }
+    match (one.sql_type(), other.sql_type()) {
+        (a, b) if !a.is_number() || !b.is_number() => None,
+        (a, b) if a.is_integer() && b.is_integer() => Some(Shape::Plain(BigInt)),
+        (Numeric(Some(a)), Numeric(Some(b))) if a.1 == b.1 => Some(Shape::DecimalText(Some(a.max(b)))),
+        (Numeric(_), _) | (_, Numeric(_)) => Some(Shape::DecimalText(None)),
+        (Real | Double, _) | (_, Real | Double) => Some(Shape::Plain(Double)),
+        _ => None,
+    }
+}
+
+/// Describes a shape for a message, with the unit of a time.
+pub(super) fn describe(shape: &Shape) -> String {
+    match bare(shape) {
+        Shape::Time(unit) | Shape::Timestamp(unit) | Shape::TimestampTz(unit) => {
+            format!("{} in {}econds", shape.sql_type(), format!("{unit:?}").to_lowercase())
+        }
+        Shape::Array(_) => "an array".to_owned(),
+        Shape::Map(_) => "a map".to_owned(),
+        Shape::Row(_) => "a record".to_owned(),
+        _ => shape.sql_type().to_string(),
+    }
+}

@@ -1,0 +1,80 @@
+//! The plugin that runs a step of a plan, and the words for that step.
+
+use super::planner::function_of;
+use millrace_api::QueryStep;
+use millrace_export::duration;
+use millrace_files::follow::{FollowOptions, TABLE_MEMORY};
+use millrace_files::query::{AGGREGATE, Definition, PLUGIN};
+use millrace_files::topic::{Component, PluginUse};
+use millrace_files::{Located, TopicFile};
+use millrace_metadata::{HostGrants, LookupTable, TimeOptions};
+use millrace_secrets::QUERY_STEP;
+use millrace_sql::{Plan, Program, StateBound, Step, StepState, TaskInput};
+use serde_json::json;
+
+/// Returns the name and the config of the built-in plugin that runs a step, unless a function does.
+pub fn step_config(step: &Step) -> Option<(&'static str, String)> {
+    config_with(step, None)
+}
+
+/// Like [`step_config`]. The first step of an attached query also has its definition.
+pub(super) fn config_with(step: &Step, definition: Option<&Definition>) -> Option<(&'static str, String)> {
+    let Program::Sql(config) = &step.program else { return None };
+    let query = definition.map(|definition| format!(",\"query\":{}", json!(definition))).unwrap_or_default();
+    let text =
+        format!("{QUERY_STEP}{},\"new-values\":true,\"summary\":{}{query}}}", json!(config), json!(step.summary));
+    // Only a string can have these characters. In this spelling, no node takes them for a reference to a secret.
+    Some((if config.stateful.is_some() { AGGREGATE } else { PLUGIN }, text.replace("${", "\\u0024{")))
+}
+
+/// Returns the plugin of a step, under the step's name and without outputs. `query` has the settings of its query.
+pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUse {
+    let place = &query.component.place;
+    let mut plugin = match function_of(file, step) {
+        Some(function) => function.plugin.clone(),
+        None => {
+            PluginUse { query: None, host_grants: HostGrants::ALL, unstated_grants: HostGrants::ALL, ..query.clone() }
+        }
+    };
+    if let Some((name, config)) = step_config(step) {
+        plugin.component.value = Component::Registered { name: name.to_owned(), version: Some("1".to_owned()) };
+        plugin.config = Located { value: config, place: place.clone() };
+    }
+    let table = step.table.clone().map(|topic| LookupTable { topic, memory_bytes: TABLE_MEMORY, history_ms: None });
+    let follow = query.follow.as_ref().map(|options| FollowOptions {
+        name: Some(step.name.clone()),
+        state: options.state.clone().filter(|_| step.state.is_some()),
+        standby: options.standby && step.state.is_some(),
+        time: match &step.state {
+            Some(state) if state.uses_time => options.time,
+            Some(_) => TimeOptions { upstream_idle_ms: options.time.upstream_idle_ms, ..TimeOptions::default() },
+            None => TimeOptions::default(),
+        },
+        table: table.map(|value| Located { value, place: place.clone() }),
+        ..FollowOptions::new(place)
+    });
+    let (dead_letter_topic, owner) = (query.dead_letter_topic.clone(), query.owner.clone());
+    PluginUse { stage: query.stage, on_fault: query.on_fault, dead_letter_topic, owner, follow, ..plugin }
+}
+
+/// Returns the steps of a plan as `plan` shows them.
+pub fn describe_steps(plan: &Plan) -> Vec<QueryStep> {
+    let state = |StepState { content, bound, .. }: &StepState| match bound {
+        StateBound::Window(window) => format!("{content}; bounded by {window}"),
+        StateBound::Expiry(expiry) => format!(
+            "{content}; bounded by an expiry of {}",
+            duration(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX))
+        ),
+        StateBound::Size => format!("{content}; bounded only by the limit on its size"),
+    };
+    let mut all = Vec::new();
+    for task in &plan.tasks {
+        let mut source = if let TaskInput::Topic(name) = &task.input { Some(name) } else { None };
+        all.extend(task.steps.iter().map(|Step { name, summary, state: own, .. }| QueryStep {
+            name: name.clone(),
+            summary: source.take().map_or_else(|| summary.clone(), |topic| format!("from {topic}: {summary}")),
+            state: own.as_ref().map(state),
+        }));
+    }
+    all
+}

@@ -1,0 +1,69 @@
+//! Queries in topic files and on the command line. This file has what the tests of the files share.
+
+mod files;
+mod operating;
+mod tutorial;
+mod typed;
+
+use crate::commands::{done, run};
+use millrace_tests::broker::{Broker, skipped_on_kafka};
+use millrace_tests::patience::until;
+use serde_json::Value;
+use std::path::Path;
+
+fn start() -> Option<Broker> {
+    (!skipped_on_kafka("it has no queries")).then(Broker::start)
+}
+
+/// Runs `plan` or `apply`, and returns all that it prints, without the name of the directory.
+#[track_caller]
+fn run_on(broker: &Broker, command: &str, dir: &Path, expected_code: i32) -> String {
+    let (code, out, err) = run(broker, &[command, dir.to_str().unwrap()], "");
+    assert_eq!(code, expected_code, "{out}{err}");
+    (out + &err).replace(&format!("{}/", dir.display()), "")
+}
+
+/// Applies the files of these topics, and checks that nothing is left for a second apply.
+#[track_caller]
+fn apply(broker: &Broker, topics: &[(&str, &str)]) -> String {
+    let dir = crate::aggregates::files(topics);
+    let said = run_on(broker, "apply", dir.path(), 0);
+    has(&run_on(broker, "plan", dir.path(), 0), &["no differences"]);
+    said
+}
+
+#[track_caller]
+fn refused(broker: &Broker, topics: &[(&str, &str)]) -> String {
+    run_on(broker, "plan", crate::aggregates::files(topics).path(), 1)
+}
+
+/// Checks that an export describes the cluster. Returns the file of one topic.
+#[track_caller]
+fn exported(broker: &Broker, topic: &str) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    run_on(broker, "export", dir.path(), 0);
+    has(&run_on(broker, "plan", dir.path(), 0), &["no differences"]);
+    std::fs::read_to_string(dir.path().join(format!("topic-{topic}.toml"))).unwrap()
+}
+
+#[track_caller]
+fn produce(broker: &Broker, topic: &str, values: &[Value]) {
+    done(broker, &["produce", topic], &String::from_iter(values.iter().map(|value| format!("{value}\n"))));
+}
+
+/// Waits until a topic has as many values, and compares them.
+#[track_caller]
+fn expect(broker: &Broker, topic: &str, expected: &[Value]) {
+    let lines =
+        until(|| done(broker, &["consume", topic, "--json"], ""), |lines| lines.lines().count() >= expected.len());
+    let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap();
+    let values = lines.lines().map(|line| parse(parse(line)["value"].as_str().unwrap_or("null")));
+    assert_eq!(Vec::from_iter(values), expected, "{topic}");
+}
+
+#[track_caller]
+fn has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in {text}");
+    }
+}
