@@ -49,6 +49,8 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "model/src/seams.rs",
             "plugin-host/src/threads.rs",
             "plugin-host/src/compiler.rs",
+            // A limit on processor time, as for plugins.
+            "sql/src/bind/builder.rs",
             "src/cli/",
             "storage/src/io/removal.rs",
         ],
@@ -64,6 +66,8 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "plugin-host/src/ticker.rs",
             "plugin-host/src/compiler.rs",
             "plugin-host/src/shortage.rs",
+            // Only for a larger stack. The caller waits for it.
+            "sql/src/lib.rs",
             "src/cli/attached/logs.rs",
             "src/cli/cluster/moves.rs",
             "src/cli/connector/operate.rs",
