@@ -46,7 +46,9 @@ impl Shape {
         let last = plugins.last()?;
         let is_aggregate = plugins.iter().flat_map(|it| &it.follow).any(|follow| follow.state_bytes.is_some());
         let tags = plugins.iter().flat_map(|it| PipelineTraits::tags_in(&it.config)).collect();
-        Some(Self::new(last.stage, last.outputs.clone(), is_aggregate, tags))
+        let mut shape = Self::new(last.stage, last.outputs.clone(), is_aggregate, tags);
+        shape.traits.has_new_values = plugins.iter().any(|it| PipelineTraits::has_new_values(it.stage, &it.config));
+        Some(shape)
     }
 
     pub const fn new(stage: Stage, outputs: Vec<String>, is_aggregate: bool, tags: Vec<String>) -> Self {
@@ -54,7 +56,13 @@ impl Shape {
         Self {
             stage,
             outputs,
-            traits: PipelineTraits { is_aggregate, has_dead_letters: true, has_plugins: true, tags },
+            traits: PipelineTraits {
+                is_aggregate,
+                has_dead_letters: true,
+                has_plugins: true,
+                tags,
+                has_new_values: false,
+            },
             gets_results: false,
         }
     }

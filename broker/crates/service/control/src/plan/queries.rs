@@ -213,8 +213,10 @@ fn report_of_change(DesiredQuery { query, report, .. }: &DesiredQuery, existing:
         (Some(false), is_updating) => {
             notes.push(format!("the state is rebuilt: the query reads what its sources still have, from {start}"));
             warnings.push(match is_updating {
-                true => format!("the query of {topic} starts over, so each of its rows gets a tombstone before the new results come, \
-                     and records that its sources have deleted no longer count"),
+                true => format!(
+                    "the query of {topic} starts over, so each of its rows gets a tombstone before the new results \
+                     come, and records that its sources have deleted no longer count"
+                ),
                 false => format!(
                     "the query of {topic} starts over and its earlier results stay, so a record that it reads again has a \
                      result twice; to avoid that, delete {topic} first, or set from = \"now\" in [query]"

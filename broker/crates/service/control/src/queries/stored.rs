@@ -125,6 +125,8 @@ impl StoredTypes {
         for Column { field: Field { name, shape }, tags } in read.iter().map(StoredColumn::column) {
             let change = match (present.column(&name), present.conflicts.get(&name)) {
                 (_, Some(reason)) => format!("but {reason}"),
+                // An earlier query may have set the key.
+                (None, _) if name == KEY => continue,
                 (None, _) => "which is now missing or has another name, so it is null for new records".to_owned(),
                 (Some(now), _) if !reads_alike(&shape, &now.field.shape) => {
                     "whose type or fields have changed".to_owned()
