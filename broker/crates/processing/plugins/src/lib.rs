@@ -417,6 +417,10 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
     let has_state = follow.is_some_and(|follow| follow.state_bytes.is_some());
     let table = attachment.lookup_table();
     let (has_table, has_history) = (table.is_some(), table.is_some_and(|table| table.history_ms.is_some()));
+    let is_table_optional = || {
+        let config: serde_json::Value = serde_json::from_str(&attachment.config).unwrap_or_default();
+        config.get("optional-table").is_some_and(|flag| flag == true)
+    };
     match (kind, attachment.stage) {
         (Kind::Aggregate, _) if !has_state => {
             Err("this plugin is an aggregate, which needs stage = \"follow\" and a limit such as state = \"64MiB\"")
@@ -431,8 +435,7 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
         _ if plugin.uses_table_history() && !has_history => {
             Err("this plugin looks up keys as of a time, which needs table = { topic = \"TOPIC\", history = \"7d\" }")
         }
-        // The planner gives a table to exactly those steps of a query that look up keys.
-        _ if plugin.uses_table() && !has_table && !millrace_secrets::is_query_step(&attachment.config) => {
+        _ if plugin.uses_table() && !has_table && !is_table_optional() => {
             Err("this plugin looks up keys, which needs table = { topic = \"TOPIC\" }")
         }
         _ if has_table && !plugin.uses_table() => Err("this plugin does not look up keys in a table"),

@@ -21,8 +21,11 @@ pub fn step_config(step: &Step) -> Option<(&'static str, String)> {
 pub(super) fn config_with(step: &Step, definition: Option<&Definition>) -> Option<(&'static str, String)> {
     let Program::Sql(config) = &step.program else { return None };
     let query = definition.map(|definition| format!(",\"query\":{}", json!(definition))).unwrap_or_default();
-    let text =
-        format!("{QUERY_STEP}{},\"new-values\":true,\"summary\":{}{query}}}", json!(config), json!(step.summary));
+    let text = format!(
+        "{QUERY_STEP}{},\"new-values\":true,\"optional-table\":true,\"summary\":{}{query}}}",
+        json!(config),
+        json!(step.summary)
+    );
     // Only a string can have these characters. In this spelling, no node takes them for a reference to a secret.
     Some((if config.stateful.is_some() { AGGREGATE } else { PLUGIN }, text.replace("${", "\\u0024{")))
 }
