@@ -43,7 +43,7 @@ fn a_query_needs_its_sources_while_it_runs_and_so_does_everything_that_shows_the
     site.grant("bob", &["all topic orders"]);
     assert!(!site.get("bob", "/v1/topics/orders").to_string().contains("totals"));
     let steps = site.get("admin", "/v1/attachments?topic=totals");
-    let steps = steps.as_array().unwrap().iter().map(|step| &step["info"]["follow"]);
+    let steps = steps["attachments"].as_array().unwrap().iter().map(|step| &step["info"]["follow"]);
     let name = steps.filter(|it| it["query"]["source"] == "orders").find_map(|it| it["name"].as_str()).unwrap();
     let (_, answer) = site.ask("bob", &format!("POST /v1/topics/orders/plugins/{name}"), &json!("pause"));
     assert!(answer.to_string().contains("orders has no plugin"), "{answer}");
