@@ -35,7 +35,8 @@ impl AbsentFields {
                 [] => slot.clear(),
                 fields if *is_query => slot.report(
                     format!(
-                        "the query has not found {} in any record. Such a name is null, and leaves nothing out after EXCEPT",
+                        "the query has not found {} in any record since it last started on this node. \
+                         Such a name is null, and leaves nothing out after EXCEPT",
                         named(fields)
                     ),
                     "compare a record with the query, in which names are case-sensitive. If the field is merely rare, \
