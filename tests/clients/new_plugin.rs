@@ -101,6 +101,7 @@ impl Author {
         let last = match kind {
             "transform" => "\tan error!\n",
             "aggregate" => "\tada\t1\n",
+            "function" => "\"path\":\"hello-wide\"}\n",
             _ => "\tan error\n",
         };
         assert!(shown.ends_with(last), "{name}: {shown}");
@@ -136,7 +137,7 @@ fn a_new_plugin_processes_records_after_the_commands_of_its_readme_in_every_lang
 fn every_kind_of_new_plugin_works_in_every_language() {
     for (language, _) in LANGUAGES {
         let Some(author) = Author::new() else { return };
-        for kind in ["filter", "transform", "validate", "route", "aggregate"] {
+        for kind in ["filter", "transform", "validate", "route", "aggregate", "function"] {
             let project = author.follows_the_readme(language, kind);
             match language {
                 "js" => author.types("npx --yes --package typescript@5.9.3 tsc", &project),
@@ -192,11 +193,13 @@ pub fn with_grants(attachment: &str, language: &str) -> String {
 }
 
 /// Builds a plugin in `tests/guests/languages`. Returns `None` if the test is skipped.
-fn build_guest(name: &str, language: &str, kind: &str) -> Option<Vec<u8>> {
+pub fn build_guest(name: &str, language: &str, kind: &str) -> Option<Vec<u8>> {
     let author = Author::new()?;
-    let (project, extension) = (author.creates("swap", language, kind), language.replace("python", "py"));
+    let (project, extension) =
+        (author.creates("swap", language, kind), language.replace("python", "py").replace("rust", "rs"));
     let source = paths::root().join(format!("tests/guests/languages/{name}.{extension}"));
-    std::fs::copy(source, project.join(format!("plugin.{extension}"))).expect("the source");
+    let target = if language == "rust" { "src/lib.rs".to_owned() } else { format!("plugin.{extension}") };
+    std::fs::copy(source, project.join(target)).expect("the source");
     author.types("millrace plugin build", &project);
     Some(std::fs::read(project.join("swap.wasm")).expect("the component"))
 }
@@ -317,7 +320,7 @@ pub fn project_of(component: &[u8], attachment: &str) -> TempDir {
     dir
 }
 
-fn results_in(dir: &Path, records: &[Value]) -> Vec<Value> {
+pub fn results_in(dir: &Path, records: &[Value]) -> Vec<Value> {
     let input: String = records.iter().map(|record| format!("{record}\n")).collect();
     std::fs::write(dir.join("test/input.jsonl"), input).expect("a file");
     let (code, said) = run(&["plugin", "test", "--update"], dir);
