@@ -145,11 +145,13 @@ impl QuerySession<'_> {
             self.spinner.set_message(describe(progress));
         }
         let is_last = matches!(event, SqlEvent::End(_)) || self.options.explain;
-        self.spinner.clone().suspend(|| self.print(event, output))?;
+        // A suspended spinner is locked, so `print` must not use it.
+        let elapsed = self.spinner.elapsed();
+        self.spinner.clone().suspend(|| self.print(event, elapsed, output))?;
         Ok(if is_last || self.printer.is_closed() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
-    fn print(&mut self, event: SqlEvent, output: &mut Output) -> Result<(), CliError> {
+    fn print(&mut self, event: SqlEvent, elapsed: Duration, output: &mut Output) -> Result<(), CliError> {
         match event {
             SqlEvent::Plan(plan) => {
                 plan.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
@@ -168,7 +170,7 @@ impl QuerySession<'_> {
                 self.printer.flush(output);
                 if output.is_terminal() {
                     let (rows, read) = (counted(HumanCount(progress.rows), "row"), show_bytes(progress.scanned_bytes));
-                    output.note(format!("{rows}; read {read} in {:.1?}", self.spinner.elapsed()));
+                    output.note(format!("{rows}; read {read} in {elapsed:.1?}"));
                 }
                 self.warn(progress, output);
             }
