@@ -3,6 +3,7 @@
 mod capture;
 mod cost;
 mod ddl;
+mod expressions;
 mod generated;
 mod identity;
 mod keys;

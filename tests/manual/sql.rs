@@ -1,0 +1,123 @@
+//! The reference of SQL's functions, from their registry. The result of each example is computed.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use crate::{expect_generated, expect_listed};
+use millrace_sql::{Catalog, Place, Program, Request, Settings, Source};
+use sql_expr::functions::{ALIASES, Function, SECTIONS};
+use sql_expr::time::Zone;
+use sql_expr::{Value, cast};
+use sql_plan::{Operator, Stateful, StepConfig};
+
+/// The names, the description and an example of each aggregate function.
+const AGGREGATES: [(&str, &str, &str); 12] = [
+    ("count", "The number of values, or with `*` of rows, as `BIGINT`.", "count(x)"),
+    (
+        "sum",
+        "The sum of numbers or intervals. That of `INT` is a `BIGINT`, and that of `BIGINT` a `NUMERIC`.",
+        "sum(x)",
+    ),
+    ("avg", "The mean of numbers or intervals. That of integers is a `NUMERIC`.", "avg(x)"),
+    ("min max", "The smallest or the largest value.", "max(x)"),
+    ("bool_and every", "Whether all values are true.", "bool_and(x > 1)"),
+    ("bool_or", "Whether any value is true.", "bool_or(x > 1)"),
+    ("var_samp variance", "The variance of a sample.", "variance(x)"),
+    ("var_pop", "The variance of a population.", "var_pop(x)"),
+    ("stddev_samp stddev", "The standard deviation of a sample.", "stddev(x)"),
+    ("stddev_pop", "The standard deviation of a population.", "stddev_pop(x)"),
+    (
+        "approx_count_distinct",
+        "The number of distinct values. Above 512 it is an estimate with a standard error of 1.6%.",
+        "approx_count_distinct(x)",
+    ),
+    (
+        "approx_percentile",
+        "The value at a constant fraction of the sorted values, from a histogram of bounded size.",
+        "approx_percentile(x, 0.5)",
+    ),
+];
+const HEAD: &str = "| Function | Description | Example |\n|---|---|---|\n";
+
+fn steps(expression: &str) -> Vec<StepConfig> {
+    let source = Source { columns: Some(millrace_sql::parse_columns("x INT").unwrap()), ..Source::default() };
+    let planned = millrace_sql::plan(Request {
+        text: &format!("SELECT {expression} AS result FROM t"),
+        place: &Place::AdHoc { follows: false },
+        settings: &Settings::default(),
+        catalog: &Catalog { sources: [("t".to_owned(), source)].into(), ..Catalog::default() },
+    });
+    let tasks = planned.unwrap_or_else(|error| panic!("{expression}: {error}")).tasks;
+    let programs = tasks.into_iter().flat_map(|task| task.steps).map(|step| step.program);
+    programs.filter_map(|program| if let Program::Sql(step) = program { Some(*step) } else { None }).collect()
+}
+
+/// Evaluates a constant, or an aggregate over the rows that the page names.
+fn evaluate(expression: &str) -> Value {
+    let mut rows = [1, 2, 2, 7].map(|x| vec![Value::Integer(x)]);
+    for step in steps(expression) {
+        for operator in &step.before {
+            let Operator::Project(columns) = operator else { panic!("{expression}: {operator:?}") };
+            rows = rows.map(|row| columns.iter().map(|column| column.compile().unwrap().eval(&row).unwrap()).collect());
+        }
+        if let Some(Stateful::Aggregate(aggregate)) = step.stateful {
+            let call = aggregate.calls.first().unwrap();
+            let mut accumulator = call.function.start();
+            for row in rows {
+                accumulator.add(row.get(call.argument.unwrap()).unwrap()).unwrap();
+            }
+            return call.function.finish(&accumulator);
+        }
+    }
+    rows[0].first().unwrap().clone()
+}
+
+fn row(names: impl Iterator<Item = String>, description: &str, example: &str) -> String {
+    let result = match evaluate(example) {
+        Value::Null => panic!("the example {example} is null"),
+        Value::Boolean(truth) => truth.to_string(),
+        other => cast::to_text(&other, &Zone::UTC).unwrap().to_string(),
+    };
+    let cells = [&Vec::from_iter(names).join("<br>"), description, &format!("`{example}` → `{result}`")];
+    format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|")).join(" | "))
+}
+
+/// Returns an overload as a query writes it.
+fn signature(function: &Function) -> String {
+    let parameters = Vec::from_iter(function.parameters.iter().map(|kind| kind.name()));
+    let call = match (function.name, parameters.as_slice()) {
+        (name @ ("like" | "ilike" | "similar_to"), [_, _, escape @ ..]) => {
+            format!("text {} text{}", name.replace('_', " ").to_uppercase(), " ESCAPE text".repeat(escape.len()))
+        }
+        ("overlay", [_, _, _, length @ ..]) => {
+            format!("overlay(text PLACING text FROM int{})", " FOR int".repeat(length.len()))
+        }
+        ("extract", [_, source]) => format!("extract(field FROM {source})"),
+        ("timezone", [zone, time]) => format!("{time} AT TIME ZONE {zone}"),
+        (name, _) if name.starts_with(char::is_alphabetic) => function.id(),
+        (symbol, [operand]) => format!("{symbol} {operand}"),
+        (symbol, operands) => operands.join(&format!(" {symbol} ")),
+    };
+    format!("`{call}` → {}", function.result.name()).replace("double precision", "double")
+}
+
+#[test]
+fn the_reference_has_each_function_of_sql_with_the_result_of_an_example() {
+    let mut text = String::new();
+    for (title, functions) in SECTIONS {
+        text += &format!("\n## {title}\n\n{HEAD}");
+        for overloads in functions.chunk_by(|_, next| next.description.is_empty()) {
+            let first = overloads.first().unwrap();
+            text += &row(overloads.iter().map(signature), first.description, first.example);
+        }
+    }
+    text += "\n## Aggregates\n\nAggregates ignore nulls, and take `DISTINCT` and `FILTER (WHERE ...)`. ";
+    text += &format!("In the examples, `x` is 1, 2, 2 and 7.\n\n{HEAD}");
+    for (names, description, example) in AGGREGATES {
+        text += &row(names.split(' ').map(|name| format!("`{name}`")), description, example);
+    }
+    text += "\n## Other names\n\n| Name | Function |\n|---|---|\n| `json_...` | `jsonb_...` |\n";
+    text.extend(ALIASES.map(|(alias, name)| format!("| `{alias}` | `{name}` |\n")));
+    expect_generated("../sql/functions.md", &text);
+
+    let listed = AGGREGATES.iter().flat_map(|(names, ..)| names.split(' ')).map(str::to_owned).collect();
+    expect_listed("the table of aggregates", &listed, &millrace_sql::AGGREGATE_NAMES.map(str::to_owned).into());
+}
