@@ -399,11 +399,12 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
     );
     let plugins = plugins.as_str();
     let file = format!("partitions = 2\n{}", plugins.replace("= 4", "= 1"));
-    let (mut broker, internal) = (Broker::start(), "__repartition.clicks.set-key");
+    let env = vec![("MILLRACE_PLUGINS_STATE_MEMORY", "256KiB".to_owned())];
+    let (mut broker, internal) = (Broker::with(Options { env, ..Options::default() }), "__repartition.clicks.set-key");
     apply(&broker, &[("clicks", &file), ("first-clicks", "")]);
     // A thousand of these keys exceed the memory of a state.
     let click = |broker: &Broker, partition, users: std::ops::Range<usize>, expected| {
-        let lines: String = users.map(|user| format!("{{\"user\":\"{user:020000}\"}}\n")).collect();
+        let lines: String = users.map(|user| format!("{{\"user\":\"{user:0200}\"}}\n")).collect();
         done(broker, &["produce", "clicks", "--partition", partition], &lines);
         assert_eq!(until(|| read(&broker.bootstrap(), "first-clicks").len(), |found| *found >= expected), expected);
     };
