@@ -20,6 +20,12 @@ enum Storage {
 }
 
 impl Text {
+    /// Copies bytes if they are UTF-8.
+    #[inline]
+    pub fn from_utf8(bytes: &[u8]) -> Option<Self> {
+        as_str(bytes).map(Self::from)
+    }
+
     /// Copies bytes that the caller knows to be UTF-8.
     pub(crate) fn from_checked(bytes: &[u8]) -> Self {
         as_str(bytes).unwrap_or_default().into()

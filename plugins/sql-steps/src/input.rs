@@ -7,7 +7,7 @@ use crate::undeclared::UndeclaredNames;
 use crate::{Outcome, results};
 use millrace::{Caller, Reads, Record};
 use sql_expr::json::{self, Reader, Shape};
-use sql_expr::{Type, Value};
+use sql_expr::{Text, Type, Value};
 use sql_plan::{Encoding, Input, RecordPart, StepConfig};
 use std::cell::RefCell;
 
@@ -47,6 +47,7 @@ impl RowSource {
         let changes = match self {
             Self::Record(_) if record.value().is_none() => return Ok(delta),
             Self::Record(scan) => {
+                delta.changes = Vec::with_capacity(1);
                 return scan.with_row(record, &mut |row| delta.add(row, true, operators)).map(|()| delta);
             }
             Self::Rows => {
@@ -140,7 +141,8 @@ impl Scan {
     /// Lends the row of a record to a function. The fields of a tombstone are null.
     pub fn with_row(&self, record: &Record, receive: &mut dyn FnMut(&mut Row) -> Outcome) -> Outcome {
         let row = &mut *self.row.borrow_mut();
-        if row.len() != self.width {
+        row.truncate(self.width);
+        if row.len() < self.width {
             row.resize(self.width, Value::Null);
         }
         match (&self.fields, record.value()) {
@@ -169,7 +171,7 @@ fn read_part(part: &RecordPart, record: &Record) -> Outcome<Value> {
         RecordPart::Timestamp if record.timestamp() < 0 => Value::Null,
         RecordPart::Timestamp => {
             let too_large = || format!("the timestamp {} is no time in milliseconds", record.timestamp());
-            Value::TimestampTz(record.timestamp().checked_mul(1000).ok_or_else(too_large)?)
+            Value::TimestampTz(rows::checked_micros(record.timestamp()).ok_or_else(too_large)?)
         }
         RecordPart::Partition => record.origin().map_or(Value::Null, |origin| Value::Integer(origin.partition.into())),
         RecordPart::Offset => record.origin().map_or(Value::Null, |origin| Value::Integer(origin.offset)),
@@ -184,11 +186,12 @@ fn caller() -> Result<&'static Caller, &'static str> {
     millrace::caller().ok_or("the query uses the caller, but this record is from a plugin, a connector or a redrive")
 }
 
+#[inline(always)]
 fn decode(bytes: Option<&[u8]>, encoding: &Encoding) -> Outcome<Value> {
     let Some(bytes) = bytes else { return Ok(Value::Null) };
     Ok(match encoding {
         Encoding::Bytes => Value::bytes(bytes),
-        Encoding::Text => Value::text(str::from_utf8(bytes).map_err(|_| "it is not text in UTF-8; cast it to BYTEA")?),
+        Encoding::Text => Value::Text(Text::from_utf8(bytes).ok_or("it is not text in UTF-8; cast it to BYTEA")?),
         Encoding::Json(shape) => json::read(bytes, shape)?,
     })
 }

@@ -130,7 +130,7 @@ fn run(operators: &[Compiled], row: &mut Row, timestamp: Option<i64>, receive: &
         Compiled::Windows { time, windows } => bounds(windows, rows::millis(&row[*time])?).try_for_each(|bounds| {
             row.truncate(width);
             for bound in bounds {
-                let micros = bound.checked_mul(1000).ok_or("the time of the row is too far away for a window")?;
+                let micros = rows::checked_micros(bound).ok_or("the time of the row is too far away for a window")?;
                 row.push(rows::time_like(&row[*time], micros));
             }
             next(row)

@@ -180,6 +180,11 @@ pub fn millis(time: &Value) -> Outcome<i64> {
     Ok(micros(time)?.div_euclid(1000))
 }
 
+/// Converts milliseconds to microseconds. In WebAssembly, `checked_mul` would call a routine for 128 bits.
+pub fn checked_micros(millis: i64) -> Option<i64> {
+    (i64::MIN / 1000..=i64::MAX / 1000).contains(&millis).then(|| millis * 1000)
+}
+
 /// Returns a time with the type of another one.
 pub const fn time_like(other: &Value, micros: i64) -> Value {
     if matches!(other, Value::Timestamp(_)) { Value::Timestamp(micros) } else { Value::TimestampTz(micros) }

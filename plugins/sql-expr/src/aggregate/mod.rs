@@ -147,7 +147,12 @@ impl AggregateFunction {
     ///
     /// # Errors
     /// Fails if no accumulator of this function has written these bytes.
+    #[inline]
     pub fn read(&self, input: &mut &[u8]) -> Result<Accumulator, Error> {
+        if matches!(self, Self::Count) {
+            let count = codec::read_integer(input).ok_or_else(codec::malformed)?;
+            return Ok(Accumulator { count, summary: Summary::None });
+        }
         let mut accumulator = self.start();
         accumulator.load(input).map(|()| accumulator).ok_or_else(codec::malformed)
     }

@@ -69,6 +69,7 @@ pub fn runs(changes: &[RowChange], keys: usize) -> impl Iterator<Item = &[RowCha
 }
 
 /// Brings the rows of each window together. A mini-batch has all windows of one row, and then those of the next one.
+#[inline]
 pub fn sort_by_window(changes: &mut [RowChange], window_end: Option<usize>) {
     if let Some(column) = window_end.filter(|_| changes.len() > 1) {
         changes.sort_by_cached_key(|change| rows::micros(&change.row[column]).unwrap_or_default());
