@@ -34,6 +34,8 @@ enum Field {
     Weekday,
     /// The week, if the first begins on the first day of the month or the year.
     WeekBy(Unit),
+    /// The Monday of the first week of ISO 8601 is 1.
+    IsoDayOfYear,
     MonthName,
     WeekdayName,
     Meridiem,
@@ -43,7 +45,7 @@ enum Field {
 }
 
 /// The spellings of each field, and its width. A pattern stands before those that it begins with.
-const PATTERNS: [(&str, Field, usize); 38] = [
+const PATTERNS: [(&str, Field, usize); 39] = [
     ("YYYY yyyy", Field::Number(Unit::Year), 4),
     ("YYY yyy", Field::Number(Unit::Year), 3),
     ("YY yy", Field::Number(Unit::Year), 2),
@@ -52,6 +54,7 @@ const PATTERNS: [(&str, Field, usize); 38] = [
     ("IYY iyy", Field::Number(Unit::IsoYear), 3),
     ("IY iy", Field::Number(Unit::IsoYear), 2),
     ("IW iw", Field::Number(Unit::Week), 2),
+    ("IDDD iddd", Field::IsoDayOfYear, 3),
     ("ID id", Field::Number(Unit::IsoDayOfWeek), 1),
     ("I i", Field::Number(Unit::IsoYear), 1),
     ("Q q", Field::Number(Unit::Quarter), 1),
@@ -85,7 +88,7 @@ const PATTERNS: [(&str, Field, usize); 38] = [
 ];
 
 /// PostgreSQL's other patterns, which must not pass as plain text.
-const UNSUPPORTED: &str = "Y,YYY y,yyy IDDD iddd AD ad A.D. a.d. BC bc B.C. b.c. J j RM rm TZ tz TM tm FX fx SP";
+const UNSUPPORTED: &str = "Y,YYY y,yyy AD ad A.D. a.d. BC bc B.C. b.c. J j RM rm TZ tz TM tm FX fx SP";
 
 #[derive(Clone, Copy, Debug)]
 struct Pattern {
@@ -222,7 +225,7 @@ impl Pattern {
             Field::Number(unit) => {
                 matches!(unit, Unit::Month | Unit::Day | Unit::DayOfYear | Unit::Hour | Unit::Minute)
             }
-            field => !matches!(field, Field::SecondOfDay | Field::Weekday | Field::WeekBy(_)),
+            field => !matches!(field, Field::SecondOfDay | Field::Weekday | Field::WeekBy(_) | Field::IsoDayOfYear),
         }
     }
 
@@ -253,6 +256,7 @@ impl Pattern {
             Field::SecondOfDay => local.rem_euclid(DAY) / SECOND,
             Field::Weekday => of(Unit::DayOfWeek) + 1,
             Field::WeekBy(unit) => (of(unit) + 6) / 7,
+            Field::IsoDayOfYear => (of(Unit::Week) - 1) * 7 + of(Unit::IsoDayOfWeek),
             Field::MonthName => of(Unit::Month) - 1,
             Field::WeekdayName => of(Unit::DayOfWeek),
             Field::Meridiem => of(Unit::Hour) / 12,

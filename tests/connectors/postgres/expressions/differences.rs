@@ -26,6 +26,14 @@ fn are_close(a: &str, b: &str) -> bool {
     matches!((a.parse::<f64>(), b.parse::<f64>()), (Ok(a), Ok(b)) if a.to_bits().abs_diff(b.to_bits()) <= 4)
 }
 
+/// A power of 1.00…01 can be so close to a half in its last place that PostgreSQL rounds it the wrong way.
+fn are_neighbors_near_one(a: &str, b: &str) -> bool {
+    let digits = |number: &str| number.replace('.', "").parse::<u128>().ok();
+    (a.starts_with("1.000000000000") || a.starts_with("0.999999999999"))
+        && (a.len(), a.find('.')) == (b.len(), b.find('.'))
+        && digits(a).zip(digits(b)).is_some_and(|(a, b)| a.abs_diff(b) == 1)
+}
+
 fn is_outside_years(time: &str) -> bool {
     has(time, &[" BC", "infinity"]) || time.find('-') > Some(4)
 }
@@ -60,6 +68,8 @@ impl Difference<'_> {
             {
                 "times as text"
             }
+            _ if has(error, &["valid INTERVAL"]) && error.contains(['\\', '[', '{', '"']) => "times as text",
+            _ if has(error, &["substring with a pattern of SIMILAR TO"]) => "`substring`",
             _ if has(error, &["valid NUMERIC"]) && has(&error.to_lowercase(), &["'nan'", "'inf", "'-inf"]) => {
                 "`NUMERIC`"
             }
@@ -118,10 +128,7 @@ impl Difference<'_> {
             {
                 "last digits"
             }
-            // This power is just above a half in its last place, and PostgreSQL rounds it down.
-            "numeric" if (ours, theirs) == ("1.000000000000000000032768", "1.000000000000000000032767") => {
-                "last digits"
-            }
+            "numeric" if self.form_has(&["pow", " ^ "]) && are_neighbors_near_one(ours, theirs) => "last digits",
             "numeric" if theirs.len() > 2000 && differs_in_zeros => "`NUMERIC`",
             "timestamptz" if is_outside_years(theirs) && has(ours, &["0001-01-01", "9999-12-31"]) => "range of times",
             "text" | "text[]" if self.shows_ambiguous_groups() => "groups of a match",

@@ -36,6 +36,11 @@ struct Score {
 
 impl Builder<'_> {
     pub fn call_overload(self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed, String> {
+        if name == "substring" && has_pattern_and_escape(&arguments) {
+            return Err("substring with a pattern of SIMILAR TO and an escape character is not supported; write \
+                        positions as numbers, or use substring(text FROM 'regular expression')"
+                .to_owned());
+        }
         if let Some(ty) = type_of_undeclared(name, &arguments) {
             for argument in arguments.iter_mut().filter(|argument| argument.ty == Type::Any) {
                 *argument = self.cast(argument.clone(), &ty)?;
@@ -99,6 +104,12 @@ impl Score {
             _ => self.preferred += usize::from(is_preferred),
         }
     }
+}
+
+/// Returns true if PostgreSQL takes these arguments of `substring` for a text, a pattern and its escape character.
+fn has_pattern_and_escape(arguments: &[Typed]) -> bool {
+    let is_text = |it: &Typed| matches!(it.ty, Type::Text | Type::Unknown) && !it.is_null();
+    matches!(arguments, [text, pattern, escape] if text.ty != Type::Bytes && is_text(pattern) && is_text(escape))
 }
 
 /// Returns the type for `ANY` arguments where the best overload would narrow a number, or take it for a time.

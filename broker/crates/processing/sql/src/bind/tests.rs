@@ -152,6 +152,27 @@ fn rows_maps_and_the_forms_of_other_engines_work() {
 }
 
 #[test]
+fn the_days_of_an_iso_year_count_from_its_first_monday() {
+    check(
+        "to_char(TIMESTAMP '2100-03-27', 'IDDDDth') => 0837th TEXT
+        to_char(TIMESTAMP '2021-01-03', 'IYYY-IDDD') => 2020-371 TEXT
+        to_char(TIMESTAMP '2024-12-30', 'iyyy-iddd FMIDDDth') => 2025-001 1st TEXT
+        to_date(name, 'YYYY-IDDD') => 1: cannot use 'YYYY-IDDD': the pattern IDDD is not supported for reading",
+    );
+}
+
+#[test]
+fn two_texts_in_substring_are_not_taken_for_positions() {
+    check(
+        "substring(name FROM '1' FOR '2') => 11: substring with a pattern of SIMILAR TO
+        substring(at, name, '#') => 11: substring with a pattern of SIMILAR TO
+        substring(name FROM '2' FOR 1) || substr(name, '1', '1') || substring(name, doc.i, doc.i) => nAnn TEXT
+        substring(name FROM '1' FOR NULL) => NULL TEXT
+        length(substring(X'0102' FROM '2' FOR '1')) => 1 INTEGER",
+    );
+}
+
+#[test]
 fn a_wrong_expression_is_refused_with_its_place() {
     check(
         "1 + lenght(name) => 5: there is no function `lenght`; did you mean `length`?
