@@ -1,9 +1,11 @@
 //! What can go wrong around a running query: bad records, redrives, other writers, and sources that change.
 
-use super::{apply, expect, has, produce, refused, start};
-use crate::aggregates::read;
+use super::typed::TYPED;
+use super::{apply, expect, has, produce, refused, run_on, start};
+use crate::aggregates::{files, read};
 use crate::commands::{done, run};
 use crate::problems::{await_problem, list};
+use crate::schemas::register;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
 use millrace_tests::patience::until;
 use millrace_tests::rest;
@@ -97,6 +99,35 @@ fn the_row_of_a_later_step_is_readable_and_goes_back_only_if_it_cannot_falsify_t
 }
 
 #[test]
+fn a_typed_record_that_fails_in_a_mini_batch_is_set_aside_alone_and_counts_once_after_a_redrive() {
+    let Some(broker) = start() else { return };
+    let fields = json!([{"name": "shop", "type": "string"}, {"name": "n", "type": "int"}]);
+    let schema = json!({"type": "record", "name": "Order", "fields": fields});
+    register(broker.http(), "orders-value", "AVRO", &schema.to_string());
+    apply(&broker, &[("orders", TYPED), ("prices", TABLE), ("sums-dead-letters", "")]);
+    put(&broker, "east", "0");
+    let row = |n: i32| json!({"shop": "east", "n": n});
+    produce(&broker, "orders", &[1, 2, 0, 3].map(row));
+    let sql = "SELECT o.shop, sum(12 / (o.n + p.n::int)) AS n FROM orders o \
+        JOIN prices FOR SYSTEM_TIME AS OF PROCTIME() p ON p._key = o.shop GROUP BY o.shop";
+    apply(&broker, &[("sums", &(query(sql, SETS_ASIDE) + "mini-batch = true"))]);
+    // The rows are in two mini-batches if a second ends between them.
+    let updates = await_said(&broker, "consume sums", r#""n":22}"#).lines().count();
+    assert!(updates < 3, "each row has updated the sum");
+    let letters = await_said(&broker, "dead-letters list sums-dead-letters", "orders 0:2\tquery sums, step scan-1");
+    assert_eq!(letters.lines().count(), 1, "{letters}");
+
+    // The record fails again until the look-up sees the new price.
+    put(&broker, "east", "1");
+    let redrive = || {
+        run(&broker, &["dead-letters", "redrive", "sums-dead-letters"], "");
+        done(&broker, &["consume", "sums"], "")
+    };
+    let results = until(redrive, |results| results.lines().count() > updates);
+    assert!(results.trim_end().ends_with(r#""n":34}"#), "{results}");
+}
+
+#[test]
 fn a_window_that_waits_for_the_open_window_of_another_query_is_listed_with_that_query() {
     let Some(broker) = start() else { return };
     let hourly = |settings| {
@@ -130,6 +161,25 @@ fn nothing_else_writes_to_the_results_and_keys_with_state_stay_in_their_partitio
     apply(&broker, &[("counts", &counts("repartition = true")), ("sum", TABLE)]);
     done(&broker, &["topic", "add-partitions", "orders", "-p", "2"], "");
     done(&broker, &["produce", "sum", "--key", "k", "{}"], "");
+}
+
+#[test]
+fn a_plan_lets_no_connector_and_no_queue_write_to_the_results() {
+    let Some(broker) = start() else { return };
+    let accepts = "config.'errors.deadletterqueue.group.enable' = true\n";
+    let sum = accepts.to_owned() + &query(SUM, "");
+    let jobs = |to: &str| format!("[[queue]]\ngroup = 'workers'\ndead-letter-topic = '{to}'");
+    apply(&broker, &[("prices", TABLE), ("dlq.sum", &sum), ("dlq.jobs", accepts), ("jobs", &jobs("dlq.jobs"))]);
+    has(&refused(&broker, &[("jobs", &jobs("dlq.sum"))]), &["jobs.toml", "to dlq.sum, so the queue workers cannot"]);
+    has(&refused(&broker, &[("dlq.jobs", &sum)]), &["dlq.jobs.toml", "to dlq.jobs, so the queue workers cannot"]);
+
+    let (dir, address) = (files(&[]), format!("127.0.0.1:{}", broker.http()));
+    let source = format!(
+        "[connector]\nname = 'poll'\nuse = 'http-source'\ngrants.network = ['{address}']\n\
+         config = {{ url = 'http://{address}/', topic = 'dlq.sum' }}"
+    );
+    std::fs::write(dir.path().join("poll.toml"), source).unwrap();
+    has(&run_on(&broker, "plan", dir.path(), 1), &["poll.toml", "to dlq.sum, so the connector poll cannot"]);
 }
 
 #[test]

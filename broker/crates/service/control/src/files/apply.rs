@@ -171,7 +171,8 @@ impl FileService {
             self.schemas.check_types(&desired, image, &mut plan).await?;
             self.schemas.check_other_queries(caller, image, &mut plan).await;
             self.plan_queues(caller, &desired, image, &mut plan)?;
-            self.plan_connectors(caller, request, image, &mut plan).await?;
+            self.plan_connectors(caller, request, &desired, image, &mut plan).await?;
+            self.check_writers(caller, request, &desired, image, &plan)?;
             self.access.plan_access(caller, &request.files, image, &mut plan).await?;
             Ok((desired, plan))
         }

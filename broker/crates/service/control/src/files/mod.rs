@@ -5,11 +5,13 @@ mod apply;
 mod connectors;
 mod export;
 mod grants;
+mod iceberg;
 mod queries;
 mod queues;
 mod schemas;
 mod start;
 mod trial;
+mod writers;
 
 pub(crate) use apply::refused;
 pub(crate) use grants::settle_grants;
