@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 /// Appends a string with its quotes. `text` is UTF-8.
 #[inline]
-pub(crate) fn write_text(text: &[u8], out: &mut Vec<u8>) {
+pub fn write_text(text: &[u8], out: &mut Vec<u8>) {
     write_quoted(text, survey(text).needs_escapes, out);
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn write_float(number: impl zmij::Float + Into<f64> + Copy, out: &mut
 }
 
 /// Appends bytes as a string in Base64.
-pub(crate) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+pub fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
@@ -100,7 +100,7 @@ pub(crate) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Returns the error for JSON of another kind than `expected`, which is a name with its article.
 #[cold]
-pub(crate) fn mismatch(expected: &str, found: Kind) -> ValueError {
+pub fn mismatch(expected: &str, found: Kind) -> ValueError {
     let found = match found {
         Kind::Object => "an object",
         Kind::Array => "an array",
@@ -114,7 +114,7 @@ pub(crate) fn mismatch(expected: &str, found: Kind) -> ValueError {
 
 /// Like [`Json::content_bytes`], but faster for the short strings of most records.
 #[inline(always)]
-pub(crate) fn content(value: Json<'_>) -> Cow<'_, [u8]> {
+pub fn content(value: Json<'_>) -> Cow<'_, [u8]> {
     match value.text {
         [b'"', raw @ .., _] if !survey(raw).needs_escapes => raw.into(),
         _ => value.content_bytes(),
@@ -122,10 +122,10 @@ pub(crate) fn content(value: Json<'_>) -> Cow<'_, [u8]> {
 }
 
 /// A field of an object with its name, or an element of an array with an empty one.
-pub(crate) type Member<'a> = (Cow<'a, [u8]>, Json<'a>);
+pub type Member<'a> = (Cow<'a, [u8]>, Json<'a>);
 
 /// Returns the fields of an object or the elements of an array. Other values have none.
-pub(crate) fn members(value: Json<'_>) -> Result<Vec<Member<'_>>, ValueError> {
+pub fn members(value: Json<'_>) -> Result<Vec<Member<'_>>, ValueError> {
     let (mut scanner, mut members) = (Scanner::new(value.text)?, Vec::new());
     match scanner.kind()? {
         Kind::Object => {
@@ -147,7 +147,7 @@ pub(crate) fn members(value: Json<'_>) -> Result<Vec<Member<'_>>, ValueError> {
 
 /// Reads an integer. `7.0` and `7e2` are integers, because JavaScript and Python write them so.
 #[inline]
-pub(crate) fn read_integer<T: TryFrom<i128>>(value: Json<'_>, expected: &str) -> Result<T, ValueError> {
+pub fn read_integer<T: TryFrom<i128>>(value: Json<'_>, expected: &str) -> Result<T, ValueError> {
     if value.kind != Kind::Number {
         return Err(mismatch(expected, value.kind));
     }
@@ -180,10 +180,7 @@ fn whole(number: &[u8]) -> Option<u64> {
 
 /// Reads an `f32` or an `f64`. A number becomes the nearest one, unless it is beyond the largest.
 #[inline]
-pub(crate) fn read_float<T: std::str::FromStr + Into<f64> + Copy>(
-    value: Json<'_>,
-    expected: &str,
-) -> Result<T, ValueError> {
+pub fn read_float<T: std::str::FromStr + Into<f64> + Copy>(value: Json<'_>, expected: &str) -> Result<T, ValueError> {
     let parsed = |text: &[u8]| str::from_utf8(text).ok()?.parse::<T>().ok();
     match (value.kind, value.text) {
         (Kind::Number, text) => parsed(text)
@@ -197,13 +194,13 @@ pub(crate) fn read_float<T: std::str::FromStr + Into<f64> + Copy>(
 }
 
 /// Reads a string in Base64, with either alphabet.
-pub(crate) fn read_bytes(value: Json<'_>) -> Result<Vec<u8>, ValueError> {
+pub fn read_bytes(value: Json<'_>) -> Result<Vec<u8>, ValueError> {
     let mut bytes = Vec::new();
     append_bytes(value, &mut bytes).map(|()| bytes)
 }
 
 /// Like [`read_bytes`], but appends them.
-pub(crate) fn append_bytes(value: Json<'_>, out: &mut Vec<u8>) -> Result<(), ValueError> {
+pub fn append_bytes(value: Json<'_>, out: &mut Vec<u8>) -> Result<(), ValueError> {
     if value.kind != Kind::String {
         return Err(mismatch("bytes in Base64", value.kind));
     }

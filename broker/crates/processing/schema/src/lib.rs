@@ -12,7 +12,7 @@
 //!
 //! This crate does not know topics, or where schemas are stored: that is behind [`Catalog`].
 
-mod avro;
+pub mod avro;
 mod catalog;
 pub mod connect;
 mod conversion;
@@ -20,7 +20,7 @@ mod error;
 mod exact;
 mod field_types;
 mod input;
-mod json;
+pub mod json;
 mod json_schema;
 pub mod limits;
 mod lookups;

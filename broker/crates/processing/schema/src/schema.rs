@@ -242,6 +242,11 @@ impl Schema {
         self.codec().compiled_bytes() / 8
     }
 
+    /// Returns the `format` that a JSON Schema gives the strings of a type, such as `date`.
+    pub fn string_format(&self, id: TypeId) -> Option<&str> {
+        if let Parsed::Json(schema) = &self.0 { schema.formats.get(&id).map(String::as_str) } else { None }
+    }
+
     /// Returns the size of a `fixed` of Avro.
     pub(crate) fn fixed_size(&self, id: TypeId) -> Option<usize> {
         self.codec().fixed_size(id)

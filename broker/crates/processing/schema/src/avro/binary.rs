@@ -4,7 +4,7 @@ use crate::ValueError;
 
 /// The bytes of a payload that are not read yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Input<'a>(pub &'a [u8]);
+pub struct Input<'a>(pub &'a [u8]);
 
 #[cold]
 fn ends_early() -> ValueError {
@@ -12,6 +12,7 @@ fn ends_early() -> ValueError {
 }
 
 impl<'a> Input<'a> {
+    /// Reads a `long`.
     #[inline(always)]
     pub fn long(&mut self) -> Result<i64, ValueError> {
         let zigzag = match *self.0 {
@@ -39,6 +40,7 @@ impl<'a> Input<'a> {
         Err(ends_early())
     }
 
+    /// Reads an `int`.
     #[inline]
     pub fn int(&mut self) -> Result<i32, ValueError> {
         i32::try_from(self.long()?).map_err(|_| ValueError::new("an int has more than 32 bits"))
@@ -50,11 +52,13 @@ impl<'a> Input<'a> {
         usize::try_from(self.long()?).map_err(|_| ValueError::new("a length or an index is negative"))
     }
 
+    /// Reads so many bytes.
     #[inline(always)]
     pub fn take(&mut self, length: usize) -> Result<&'a [u8], ValueError> {
         self.0.split_off(..length).ok_or_else(ends_early)
     }
 
+    /// Reads `N` bytes.
     #[inline]
     pub fn fixed<const N: usize>(&mut self) -> Result<[u8; N], ValueError> {
         self.take(N)?.try_into().map_err(|_| ends_early())
@@ -70,7 +74,7 @@ impl<'a> Input<'a> {
 
 /// The position in the blocks of an array or a map.
 #[derive(Default)]
-pub(super) struct Blocks {
+pub struct Blocks {
     /// The elements that are left in this block.
     left: u64,
     /// The bytes that follow this block, if it states its size.
@@ -102,8 +106,9 @@ impl Blocks {
     }
 }
 
+/// Appends an `int` or a `long`.
 #[inline(always)]
-pub(super) fn write_long(number: i64, out: &mut Vec<u8>) {
+pub fn write_long(number: i64, out: &mut Vec<u8>) {
     let mut zigzag = (number << 1 ^ number >> 63).cast_unsigned();
     while zigzag >= 0x80 {
         out.push(zigzag as u8 | 0x80);
@@ -114,7 +119,7 @@ pub(super) fn write_long(number: i64, out: &mut Vec<u8>) {
 
 /// Appends a length, or the position of a symbol or a branch.
 #[inline(always)]
-pub(super) fn write_length(length: usize, out: &mut Vec<u8>) {
+pub fn write_length(length: usize, out: &mut Vec<u8>) {
     write_long(length as i64, out);
 }
 

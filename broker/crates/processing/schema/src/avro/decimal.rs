@@ -16,7 +16,7 @@ fn too_long() -> ValueError {
 }
 
 /// A decimal in a payload.
-pub(super) struct Stored<'a> {
+pub struct Stored<'a> {
     /// The number without its point, in big-endian two's complement.
     unscaled: &'a [u8],
     scale: i64,
@@ -72,7 +72,7 @@ fn without_padding(mut bytes: &[u8]) -> &[u8] {
 }
 
 /// A decimal in JSON.
-pub(super) struct Written<'a> {
+pub struct Written<'a> {
     is_negative: bool,
     whole: &'a [u8],
     fraction: &'a [u8],

@@ -46,17 +46,22 @@ fn whole<const WRITES: bool>(
 }
 
 /// Returns the bytes after a value, if it is valid.
-pub(super) fn skip<'a>(model: &Model, id: TypeId, input: Input<'a>) -> Option<Input<'a>> {
+pub fn skip<'a>(model: &Model, id: TypeId, input: Input<'a>) -> Option<Input<'a>> {
     let mut unused = Vec::new();
     let mut reader = Reader::<false>::new(model, input, &mut unused);
     reader.value(id, 0).ok().map(|()| reader.input)
 }
 
 /// Returns the JSON of the next value.
-pub(super) fn json_of(model: &Model, id: TypeId, input: Input<'_>) -> Result<Vec<u8>, ValueError> {
+pub(super) fn json_of(model: &Model, id: TypeId, mut input: Input<'_>) -> Result<Vec<u8>, ValueError> {
     let mut json = Vec::new();
-    Reader::<true>::new(model, input, &mut json).value(id, 0)?;
-    Ok(json)
+    append_json(model, id, &mut input, &mut json).map(|()| json)
+}
+
+/// Reads the next value, and appends its JSON.
+pub fn append_json(model: &Model, id: TypeId, input: &mut Input<'_>, json: &mut Vec<u8>) -> Result<(), ValueError> {
+    let mut reader = Reader::<true>::new(model, *input, json);
+    reader.value(id, 0).map(|()| *input = reader.input)
 }
 
 /// Reads the content of bytes or of a fixed.
@@ -86,13 +91,15 @@ pub(super) fn deeper(depth: usize) -> Result<usize, ValueError> {
     Err(ValueError::new(format!("the value is nested deeper than {} levels", limits::DEPTH)))
 }
 
+/// Returns the error for [`limits::EMPTY_ELEMENTS`].
 #[cold]
-pub(super) fn too_many_empty() -> ValueError {
+pub fn too_many_empty() -> ValueError {
     ValueError::new(format!("the value has more than {} elements that take no bytes", limits::EMPTY_ELEMENTS))
 }
 
+/// Returns the error for [`limits::JSON_BYTES`].
 #[cold]
-pub(super) fn too_large() -> ValueError {
+pub fn too_large() -> ValueError {
     ValueError::new(format!("the value has more than {} bytes once it is converted", limits::JSON_BYTES))
 }
 
@@ -273,14 +280,14 @@ impl<'a, 'r, const WRITES: bool> Reader<'a, 'r, WRITES> {
 
 /// The keys of a map. A small one needs no allocation.
 #[derive(Default)]
-struct Keys<'a> {
+pub struct Keys<'a> {
     first: [&'a [u8]; 16],
     others: BTreeSet<&'a [u8]>,
 }
 
 impl<'a> Keys<'a> {
     /// Adds the key that follows `count` others. Returns false if it is one of them.
-    fn insert(&mut self, count: usize, key: &'a [u8]) -> bool {
+    pub fn insert(&mut self, count: usize, key: &'a [u8]) -> bool {
         let is_new = !self.first.iter().take(count).any(|earlier| *earlier == key);
         match self.first.get_mut(count) {
             Some(place) => *place = key,

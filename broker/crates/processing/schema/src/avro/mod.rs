@@ -24,12 +24,15 @@ mod tagged;
 mod tests;
 mod tree;
 
-use crate::schema::Codec;
+pub use binary::{Blocks, Input, write_length, write_long};
+pub use decimal::{Stored, Written};
+pub use decode::{Keys, append_json, skip, too_large, too_many_empty};
+pub use model::{Enum, Field, Model, Node, Record, Shape, Union};
+
+use crate::schema::{Codec, Parsed};
 use crate::{
     Earlier, FieldEnd, Format, Incompatibility, Reference, Schema, SchemaError, TypeId, Types, ValueError, limits,
 };
-use binary::Input;
-use model::{Model, Shape};
 use print::Form;
 use std::collections::BTreeSet;
 
@@ -144,6 +147,11 @@ fn ambiguous(model: &Model, types: &Types) -> BTreeSet<TypeId> {
 }
 
 impl Schema {
+    /// Returns the types of an Avro schema, for code that reads payloads without JSON.
+    pub fn avro(&self) -> Option<&Model> {
+        if let Parsed::Avro(schema) = &self.0 { Some(&schema.model) } else { None }
+    }
+
     /// Checks what Confluent's registry demands of a schema that is registered, but not of one that is imported or stored: the names and namespaces
     /// of Avro have only ASCII letters, digits and `_`, and defaults have the types of their fields. Other formats have no such rules.
     ///

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The types of a schema and its references.
 #[derive(Debug)]
-pub(super) struct Model {
-    pub nodes: Vec<Node>,
-    pub root: TypeId,
+pub struct Model {
+    pub(super) nodes: Vec<Node>,
+    pub(super) root: TypeId,
     /// The outermost types of the references.
     pub referenced: BTreeSet<TypeId>,
 }
@@ -27,32 +27,47 @@ impl std::ops::Index<TypeId> for Model {
 
 /// One type.
 #[derive(Debug)]
-pub(super) struct Node {
+pub struct Node {
+    /// What decides its bytes.
     pub shape: Shape,
-    pub logical: Option<Logical>,
+    pub(super) logical: Option<Logical>,
     /// A record, an enum and a fixed have one.
-    pub title: Option<Box<Title>>,
+    pub(super) title: Option<Box<Title>>,
     /// The attributes that Avro does not reserve, in their order.
-    pub properties: Members,
+    pub(super) properties: Members,
 }
 
 /// What decides the bytes of a type.
 #[derive(Debug)]
 #[repr(u8)]
-pub(super) enum Shape {
+pub enum Shape {
+    /// `null`.
     Null,
+    /// `boolean`.
     Boolean,
+    /// `int`.
     Int,
+    /// `long`.
     Long,
+    /// `float`.
     Float,
+    /// `double`.
     Double,
+    /// `bytes`.
     Bytes,
+    /// `string`.
     String,
+    /// A `fixed` of this size.
     Fixed(usize),
+    /// An `enum`.
     Enum(Box<Enum>),
+    /// An `array` with these items.
     Array(TypeId),
+    /// A `map` with these values.
     Map(TypeId),
+    /// A `record`.
     Record(Box<Record>),
+    /// A union.
     Union(Box<Union>),
 }
 
@@ -71,17 +86,21 @@ pub(super) struct Title {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(pub String);
 
+/// The definition of an enum.
 #[derive(Debug)]
-pub(super) struct Enum {
+pub struct Enum {
+    /// Its symbols, in their order.
     pub symbols: Vec<String>,
-    pub positions: Positions,
-    pub default: Option<String>,
+    pub(super) positions: Positions,
+    pub(super) default: Option<String>,
 }
 
+/// The definition of a record.
 #[derive(Debug)]
-pub(super) struct Record {
+pub struct Record {
+    /// Its fields, in their order.
     pub fields: Vec<Field>,
-    pub positions: Positions,
+    pub(super) positions: Positions,
     /// True if its type is written as `error`.
     pub is_error: bool,
 }
@@ -89,24 +108,31 @@ pub(super) struct Record {
 /// The positions of fields or symbols by their names.
 pub(super) type Positions = BTreeMap<Box<[u8]>, usize>;
 
+/// A field of a record.
 #[derive(Debug)]
-pub(super) struct Field {
+pub struct Field {
+    /// Its name.
     pub name: String,
+    /// Its type.
     pub of: TypeId,
     /// What precedes its value in JSON: a comma unless it is the first field, the name in quotes, and a colon.
     pub key: Box<[u8]>,
     /// The bytes that are written if the JSON lacks the field.
     pub fallback: Option<Box<[u8]>>,
-    pub default: Option<Tree>,
+    pub(super) default: Option<Tree>,
+    /// Its description.
     pub doc: Option<String>,
     /// The sort order, unless it is `ascending`.
     pub order: Option<&'static str>,
+    /// Its earlier names.
     pub aliases: Vec<String>,
-    pub properties: Members,
+    pub(super) properties: Members,
 }
 
+/// The definition of a union.
 #[derive(Debug)]
-pub(super) struct Union {
+pub struct Union {
+    /// Its branches, in their order.
     pub branches: Vec<TypeId>,
     /// For each kind of JSON, the branches that can have it, with their positions.
     pub by_kind: [Vec<(usize, TypeId)>; 7],
@@ -172,7 +198,7 @@ impl Node {
         self.title.as_ref().map_or(self.shape.keyword(), |title| &title.name.0)
     }
 
-    pub const fn is_decimal(&self) -> bool {
+    pub(super) const fn is_decimal(&self) -> bool {
         matches!(self.logical, Some(Logical::Decimal { .. } | Logical::BigDecimal))
     }
 
@@ -215,6 +241,11 @@ impl Node {
 }
 
 impl Field {
+    /// Returns a property that is an integer, such as the `field-id` of Iceberg.
+    pub fn integer_property(&self, name: &str) -> Option<i32> {
+        member(&self.properties, name)?.integer()
+    }
+
     /// Tags select what is masked, so they also count if they are one text, or stand in the field's type, its items or its values. Those of a record
     /// are not its fields'.
     fn common_field(&self, model: &Model) -> crate::Field {

@@ -33,7 +33,7 @@ pub(super) fn unscaled(value: Json<'_>, wanted: Option<usize>) -> Result<(Vec<u8
 }
 
 /// Returns the digits of a decimal whose unscaled bytes are in Base64.
-pub(super) fn scaled(value: Json<'_>, scale: Option<i32>) -> Result<String, ValueError> {
+pub fn scaled(value: Json<'_>, scale: Option<i32>) -> Result<String, ValueError> {
     let bytes = json::read_bytes(value)?;
     let scale = scale.filter(|scale| scale.unsigned_abs() as usize <= MOST_DIGITS && bytes.len() <= MOST_DIGITS / 2);
     let scale = scale
@@ -64,7 +64,7 @@ fn number<T: std::str::FromStr>(message: Json<'_>, field: &str) -> Option<T> {
 }
 
 /// Returns the days since 1970, unless the `google.type.Date` is only a part of a date.
-pub(super) fn days(date: Json<'_>) -> Option<i64> {
+pub fn days(date: Json<'_>) -> Option<i64> {
     let year = number(date, "year").filter(|year| *year > 0)?;
     Some(NaiveDate::from_ymd_opt(year, number(date, "month")?, number(date, "day")?)?.to_epoch_days().into())
 }
@@ -77,7 +77,7 @@ pub(super) fn time_message(millis: i32) -> String {
 }
 
 /// Returns the nanoseconds since midnight for a `google.type.TimeOfDay`.
-pub(super) fn nanos_of_day(time: Json<'_>) -> Option<i64> {
+pub fn nanos_of_day(time: Json<'_>) -> Option<i64> {
     let units = [("hours", 3600 * NANOS), ("minutes", 60 * NANOS), ("seconds", NANOS), ("nanos", 1)];
     units.iter().try_fold(0_i64, |sum, (field, unit)| sum.checked_add(number::<i64>(time, field)?.checked_mul(*unit)?))
 }

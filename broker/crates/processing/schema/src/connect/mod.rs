@@ -13,7 +13,7 @@
 mod derive;
 mod evolve;
 mod learn;
-mod logical;
+pub mod logical;
 mod notes;
 mod read;
 #[cfg(test)]
@@ -29,21 +29,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+/// The name of a decimal.
+pub const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
 const DATE: &str = "org.apache.kafka.connect.data.Date";
 const TIME: &str = "org.apache.kafka.connect.data.Time";
 const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
-const ZONED_TIMESTAMP: &str = "io.debezium.time.ZonedTimestamp";
-const UUID: &str = "io.debezium.data.Uuid";
+/// The name of a timestamp as text.
+pub const ZONED_TIMESTAMP: &str = "io.debezium.time.ZonedTimestamp";
+/// The name of a UUID.
+pub const UUID: &str = "io.debezium.data.Uuid";
 /// The record as which Avro and JSON Schema have a decimal without a fixed scale.
-const VARIABLE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
+pub const VARIABLE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
 
-const SCALE: &str = "scale";
-const PRECISION: &str = "connect.decimal.precision";
+/// The parameter with the scale of a decimal.
+pub const SCALE: &str = "scale";
+/// The parameter with the precision of a decimal.
+pub const PRECISION: &str = "connect.decimal.precision";
 /// The parameter with the number of a field in Protobuf.
-const NUMBER: &str = "io.confluent.connect.protobuf.Tag";
+pub const NUMBER: &str = "io.confluent.connect.protobuf.Tag";
 /// The parameter of a timestamp that is an instant, and not the time of a clock in some zone.
-const UTC: &str = "millrace.utc";
+pub const UTC: &str = "millrace.utc";
 /// The parameter of a timestamp as text that can have nanoseconds.
 const NANOS: &str = "millrace.nanos";
 /// The property of a registered field whose name the format does not allow.
@@ -55,20 +60,33 @@ const NULL_OF: &str = "millrace.null.of";
 /// The most types of a schema that is read or inferred.
 const MOST_TYPES: usize = 10_000;
 
+/// A type of Kafka Connect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Kind {
+pub enum Kind {
+    /// True or false.
     Boolean,
+    /// An integer of 8 bits.
     Int8,
+    /// An integer of 16 bits.
     Int16,
+    /// An integer of 32 bits.
     Int32,
+    /// An integer of 64 bits.
     Int64,
+    /// A float of 32 bits.
     Float,
+    /// A float of 64 bits.
     Double,
+    /// Text.
     String,
+    /// Bytes, or a decimal.
     Bytes,
+    /// An array.
     Array,
+    /// A map whose keys are strings.
     Map,
+    /// A record with named fields.
     Struct,
     /// Any JSON. Kafka Connect lacks this; it stands for unions and for types that contain themselves.
     Any,
@@ -89,7 +107,8 @@ impl Kind {
 
 /// How a registered schema holds a value, if that differs from the JSON of connectors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Notation {
+pub enum Notation {
+    /// It does not differ.
     #[default]
     Same,
     /// A decimal as its unscaled bytes.
@@ -108,7 +127,8 @@ enum Notation {
 
 /// How the type of a field is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Evidence {
+pub enum Evidence {
+    /// By a schema.
     #[default]
     Declared,
     /// By the JSON of its values.
@@ -121,44 +141,53 @@ enum Evidence {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConnectSchema {
+    /// Its type.
     #[serde(rename = "type")]
-    kind: Kind,
-    optional: bool,
+    pub kind: Kind,
+    /// Whether it can be null.
+    pub optional: bool,
     /// The name of a struct or of a logical type.
     #[serde(skip_serializing_if = "String::is_empty")]
-    name: String,
+    pub name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
+    /// The parameters of a logical type.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    parameters: BTreeMap<String, String>,
+    pub parameters: BTreeMap<String, String>,
     /// Its name in the struct that has it.
     #[serde(skip_serializing_if = "String::is_empty")]
-    field: String,
+    pub field: String,
+    /// The fields of a struct.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    fields: Vec<Self>,
+    pub fields: Vec<Self>,
     /// The elements of an array, or the values of a map.
     #[serde(alias = "values", skip_serializing_if = "Option::is_none")]
-    items: Option<Box<Self>>,
+    pub items: Option<Box<Self>>,
     /// The name of the field in a registered schema, if that is another one.
     #[serde(skip)]
     label: Option<String>,
     /// The name of the field with [`NULL_OF`] for this one.
     #[serde(skip)]
-    null_flag: Option<String>,
+    pub null_flag: Option<String>,
+    /// How a registered schema holds its values.
     #[serde(skip)]
-    notation: Notation,
+    pub notation: Notation,
+    /// How its type is known.
     #[serde(skip)]
-    evidence: Evidence,
+    pub evidence: Evidence,
     /// Whether a struct of JSON Schema allows further fields.
     #[serde(skip)]
-    is_open: bool,
+    pub is_open: bool,
 }
 
 /// What the number of a logical type counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Count {
+pub enum Count {
+    /// Days since 1970.
     Days,
+    /// Units since midnight, or those of a duration.
     Time(TimeUnit),
+    /// Units since 1970.
     Timestamp(TimeUnit),
 }
 
@@ -181,24 +210,28 @@ impl ConnectSchema {
         self.kind == Kind::String
     }
 
-    fn new(kind: Kind, name: &str) -> Self {
+    /// Creates a schema that is not optional. `name` is that of a struct or a logical type, or empty.
+    pub fn new(kind: Kind, name: &str) -> Self {
         Self { kind, name: name.to_owned(), ..Self::default() }
     }
 
-    fn label(&self) -> &str {
+    /// Returns the name of the field in a registered schema.
+    pub fn label(&self) -> &str {
         self.label.as_deref().unwrap_or(&self.field)
     }
 
-    fn parameter<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
+    /// Returns a parameter, if it is valid.
+    pub fn parameter<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
         self.parameters.get(name)?.parse().ok()
     }
 
-    fn is_decimal(&self) -> bool {
+    /// Returns true if its values are decimals.
+    pub fn is_decimal(&self) -> bool {
         self.name == DECIMAL
     }
 
     /// Returns true if the type, or that of its elements, is not known.
-    fn is_unknown(&self) -> bool {
+    pub fn is_unknown(&self) -> bool {
         self.kind == Kind::Unknown || self.items.as_ref().is_some_and(|items| items.is_unknown())
     }
 
@@ -215,7 +248,8 @@ impl ConnectSchema {
         })
     }
 
-    fn count(&self) -> Option<Count> {
+    /// Returns what its numbers count, if they are dates or times.
+    pub fn count(&self) -> Option<Count> {
         let name = self.name.strip_prefix("io.debezium.time.");
         Some(match name.or(self.name.strip_prefix("org.apache.kafka.connect.data."))? {
             "Date" => Count::Days,

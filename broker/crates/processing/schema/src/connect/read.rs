@@ -16,13 +16,20 @@ struct Reader<'a> {
     /// The types that are being read. One that contains itself is any JSON there.
     open: Vec<&'a Type>,
     count: usize,
+    lists_branches: bool,
 }
 
 impl ConnectSchema {
     /// Returns the schema for the values of a type.
     pub fn of(schema: &Schema, root: TypeId) -> Self {
         let notes = &Notes::of(schema);
-        Reader { schema, notes, open: Vec::new(), count: 0 }.read(root, &notes.root)
+        Reader { schema, notes, open: Vec::new(), count: 0, lists_branches: false }.read(root, &notes.root)
+    }
+
+    /// Like [`Self::of`], but a union of Avro, which is any JSON, has its branches other than null as its fields.
+    pub fn with_branches(schema: &Schema, root: TypeId) -> Self {
+        let (notes, lists_branches) = (&Notes::of(schema), schema.format() == Format::Avro);
+        Reader { schema, notes, open: Vec::new(), count: 0, lists_branches }.read(root, &notes.root)
     }
 
     fn with(mut self, parameter: &str, value: Option<impl ToString>) -> Self {
@@ -49,12 +56,21 @@ impl<'a> Reader<'a> {
                 self.open.pop();
                 read
             }
+            [_, _, ..] if has_room && self.lists_branches => {
+                ConnectSchema { fields: self.branches(id), ..ConnectSchema::new(Kind::Any, "") }
+            }
             _ => ConnectSchema::new(Kind::Any, ""),
         };
         for (name, value) in &note.parameters {
             read.parameters.entry(name.clone()).or_insert_with(|| value.clone());
         }
         ConnectSchema { optional, version: note.version, ..read }
+    }
+
+    fn branches(&mut self, union: TypeId) -> Vec<ConnectSchema> {
+        let types = self.schema.types();
+        let Type::Union(all) = types.get(union) else { return Vec::new() };
+        all.iter().filter(|id| *types.get(**id) != Type::Null).map(|id| self.read(*id, &Note::default())).collect()
     }
 
     fn present(&mut self, of: &'a Type, note: &Note) -> ConnectSchema {

@@ -31,6 +31,7 @@ use crate::{Incompatibility, Reference, SchemaError, TypeId, Types, ValueError};
 use graph::Graph;
 use json_scan::types::Field;
 use sources::Sources;
+use std::collections::BTreeMap;
 pub(crate) use tagged::Tagged;
 use tree::{Order, Tree};
 
@@ -40,6 +41,7 @@ pub(crate) struct JsonSchema {
     normalized: String,
     graph: Graph,
     types: Types,
+    pub formats: BTreeMap<TypeId, String>,
 }
 
 impl JsonSchema {
@@ -51,8 +53,8 @@ impl JsonSchema {
         });
         let others = others.collect::<Result<Vec<_>, _>>()?;
         let graph = load::graph(&Sources::new(&root, &others)?)?;
-        let types = types::of(&graph)?;
-        Ok(Self { canonical: root.text(Order::Written), normalized: root.text(Order::Sorted), graph, types })
+        let (types, formats) = types::of(&graph)?;
+        Ok(Self { canonical: root.text(Order::Written), normalized: root.text(Order::Sorted), graph, types, formats })
     }
 
     pub fn describe(&self, path: &[String], texts: &[String], named: &[Field]) -> Vec<Field> {

@@ -13,7 +13,8 @@ const STEPS: usize = 2_000_000;
 
 type Result<T> = std::result::Result<T, SchemaError>;
 
-pub(super) fn of(graph: &Graph) -> Result<Types> {
+/// Returns the types, and the `format` of those that have one.
+pub(super) fn of(graph: &Graph) -> Result<(Types, BTreeMap<TypeId, String>)> {
     let has_tags = graph.nodes.iter().any(|node| !node.notes.tags.is_empty());
     let (ids, queue) = (BTreeMap::from([(Graph::ROOT, ROOT)]), vec![(Graph::ROOT, ROOT)]);
     let mut builder = Builder { graph, has_tags, types: vec![Type::Any], null: None, ids, queue, steps: 0 };
@@ -24,7 +25,8 @@ pub(super) fn of(graph: &Graph) -> Result<Types> {
             *slot = built;
         }
     }
-    Ok(Types(builder.types))
+    let formats = builder.ids.iter().filter_map(|(node, id)| Some((*id, graph[*node].notes.format.clone()?)));
+    Ok((Types(builder.types), formats.collect()))
 }
 
 /// How far a search follows the edges of the graph. Each includes those before it.
