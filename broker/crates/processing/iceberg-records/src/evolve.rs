@@ -1,0 +1,141 @@
+//! Adds and widens columns, so that a table can hold the records of a schema.
+//!
+//! Versions can come in any order. So a column whose field a schema lacks stays, and so does one that is wider than its
+//! field. A declared column keeps its type, and each value is checked against that.
+
+use crate::names::{self, Version};
+use crate::shape::{Form, Member, Shape};
+use millrace_iceberg_format::{Field, FieldId, Type};
+use millrace_schema::ValueError;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The only field of the struct for a record without fields, because Parquet has no empty groups. It is always null.
+const FILLER: &str = "_empty";
+
+/// Makes the fields of a struct hold these members. New fields have no ids yet.
+pub(crate) fn fields(columns: &mut Vec<Field>, members: &[Member], declared: &Shape) -> Result<(), ValueError> {
+    let positions = names::positions(columns, members);
+    let mut folded = BTreeSet::from_iter(columns.iter().map(|it| it.name.to_lowercase()));
+    for (member, position) in members.iter().zip(&positions).filter(|(it, _)| it.shape != Shape::Unknown) {
+        let located = |error: ValueError| error.in_field(&member.name);
+        if position.is_none() {
+            if !folded.insert(member.name.to_lowercase()) {
+                return Err(located(ValueError::new(
+                    "its name differs from another one only in case, which query engines cannot tell apart; rename \
+                     one of them in a view or a transform",
+                )));
+            }
+            let column = Field::new(FieldId::UNASSIGNED, &member.name, outline(&member.shape), false);
+            columns.push(Field { doc: member.doc.clone(), ..column });
+        }
+        let position = position.unwrap_or(columns.len() - 1);
+        let Some(column) = columns.get_mut(position) else { continue };
+        names::note(column, member);
+        widen(&mut column.of, &member.shape, declared.member(&column.name)).map_err(located)?;
+    }
+    Ok(())
+}
+
+/// Gives a struct without fields one.
+pub(crate) fn fill(columns: &mut Vec<Field>) {
+    if columns.is_empty() {
+        columns.push(Field::new(FieldId::UNASSIGNED, FILLER, Type::Boolean, false));
+    }
+}
+
+/// Returns the type of a new column, without the fields of its structs.
+fn outline(shape: &Shape) -> Type {
+    match shape {
+        Shape::Scalar(of, _) => of.clone(),
+        Shape::List(items) => Type::list(outline(items), false),
+        Shape::Map(items) => Type::map(Type::String, outline(items), false),
+        Shape::Struct(_) | Shape::Union(_) => Type::Struct(Vec::new()),
+        Shape::Json | Shape::Unknown => Type::String,
+    }
+}
+
+fn widen(column: &mut Type, shape: &Shape, declared: &Shape) -> Result<(), ValueError> {
+    match (&mut *column, shape) {
+        (Type::Struct(columns), Shape::Struct(members) | Shape::Union(members)) => {
+            fields(columns, members, declared)?;
+            fill(columns);
+        }
+        (Type::List(element), Shape::List(items)) => widen(&mut element.of, items, declared.items())?,
+        (Type::Map(entry), Shape::Map(items)) => {
+            let [_, value] = &mut **entry;
+            widen(&mut value.of, items, declared.items())?;
+        }
+        (_, Shape::Json | Shape::Unknown) => {}
+        _ if *declared != Shape::Unknown => {}
+        (narrow, Shape::Scalar(wide, _)) if narrow.promotes_to(wide) => *narrow = wide.clone(),
+        (column, Shape::Scalar(of, form)) if holds(column, of, *form) => {}
+        _ => return Err(retyped(column, &outline(shape))),
+    }
+    Ok(())
+}
+
+/// Returns true if a column of another type keeps the meaning of a field. Single values may still be too large for it.
+fn holds(column: &Type, field: &Type, form: Form) -> bool {
+    match (field, column) {
+        (Type::Decimal { scale, .. }, Type::Decimal { scale: more, .. }) => scale <= more,
+        (Type::String, Type::Decimal { .. }) => matches!(form, Form::Decimal(_)),
+        (Type::String, Type::Binary) => form == Form::Text,
+        (Type::Int | Type::Long, Type::Float | Type::Double | Type::Decimal { .. })
+        | (Type::Uuid | Type::Decimal { .. }, Type::String)
+        | (Type::String, Type::Uuid)
+        | (Type::Fixed(_), Type::Binary)
+        | (Type::Binary, Type::Fixed(_)) => true,
+        _ => field.promotes_to(column),
+    }
+}
+
+/// Returns the name of a type without its parts.
+pub(crate) fn type_name(of: &Type) -> String {
+    match of {
+        Type::Struct(_) => "struct".to_owned(),
+        Type::List(_) => "list".to_owned(),
+        Type::Map(_) => "map".to_owned(),
+        primitive => primitive.to_string(),
+    }
+}
+
+fn retyped(column: &Type, field: &Type) -> ValueError {
+    ValueError::new(format!(
+        "it has the type {}, and Iceberg cannot change its column from {}; declare the column with its present type \
+         in the setting columns to convert each value, or write to a new table",
+        type_name(field),
+        type_name(column)
+    ))
+}
+
+/// Notes the version in the columns that it has. Fails if it lacks one that an earlier version has had.
+pub(crate) fn check_removals(
+    columns: &mut [Field],
+    members: &[Member],
+    version: Version<'_>,
+) -> Result<(), ValueError> {
+    let mut by_position = BTreeMap::from_iter(names::positions(columns, members).into_iter().zip(members));
+    for (position, column) in columns.iter_mut().enumerate() {
+        let outcome = match (by_position.remove(&Some(position)), version.noted_in(column)) {
+            (Some(member), _) => {
+                version.note(column);
+                check_parts(&mut column.of, &member.shape, version)
+            }
+            (None, Some(earlier)) if earlier < version.id => Err(ValueError::new(format!(
+                "it was removed or renamed after the schema {earlier}; set allow.removed.fields to keep its column \
+                 with nulls in new rows, or write to a new table"
+            ))),
+            (None, _) => Ok(()),
+        };
+        outcome.map_err(|error| error.in_field(&column.name))?;
+    }
+    Ok(())
+}
+
+fn check_parts(column: &mut Type, shape: &Shape, version: Version<'_>) -> Result<(), ValueError> {
+    match (column.fields_mut(), shape) {
+        (columns, Shape::Struct(members) | Shape::Union(members)) => check_removals(columns, members, version),
+        ([.., last], Shape::List(items) | Shape::Map(items)) => check_parts(&mut last.of, items, version),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,176 @@
+//! Chooses the columns that identify a row, and reads them from the key of a record.
+
+use crate::mapping::OpenedRecord;
+use crate::plan::Plan;
+use crate::read::{self, Reader};
+use crate::shape::Shape;
+use crate::source::Body;
+use crate::{Mode, Options, RecordColumn, RecordError, names};
+use json_scan::{Json, Kind};
+use millrace_iceberg_format::{Cell, Field, Rows, Schema, Span, Type};
+use millrace_schema::{ValueError, json};
+use std::collections::BTreeSet;
+
+pub(crate) const fn can_identify(of: &Type) -> bool {
+    of.is_primitive() && !matches!(of, Type::Float | Type::Double)
+}
+
+/// Returns the fields of a key that is an object.
+fn fields_of(key: Body<'_>) -> Option<Vec<json::Member<'_>>> {
+    let (Body::Json(text) | Body::Plain(text)) = key else { return None };
+    json::members(Json::parse(text).ok().filter(|it| it.kind == Kind::Object)?).ok()
+}
+
+fn needs_key(options: &Options, record: &OpenedRecord<'_>) -> bool {
+    let is_keyed = record.record.is_compacted || record.event.is_change() && record.key.is_some();
+    options.mode == Mode::Upsert || options.mode == Mode::Auto && (is_keyed || !options.key_columns.is_empty())
+}
+
+/// Returns the names of the key columns of a new table. Only a change event is known to repeat its key in its row.
+pub(crate) fn of_new_table(options: &Options, record: &OpenedRecord<'_>, columns: &[Field]) -> Vec<String> {
+    if !options.key_columns.is_empty() || !needs_key(options, record) {
+        return options.key_columns.clone();
+    }
+    let column = |(name, _): &json::Member<'_>| {
+        columns.iter().find(|it| *it.name.as_bytes() == **name && can_identify(&it.of)).map(|it| it.name.clone())
+    };
+    let fields = record.key.filter(|_| record.event.is_change()).and_then(|key| fields_of(key.body));
+    let names = fields.filter(|it| !it.is_empty()).and_then(|it| it.iter().map(column).collect());
+    names.unwrap_or_else(|| vec![RecordColumn::Key.name().to_owned()])
+}
+
+/// Returns the names of the key columns of a table, or the reason why they do not suit the settings or the record.
+pub(crate) fn of_table(options: &Options, record: &OpenedRecord<'_>, table: &Schema) -> Result<Vec<String>, String> {
+    let columns = table.fields.iter().filter(|it| table.identifier_field_ids.contains(&it.id));
+    let names = Vec::from_iter(columns.map(|it| it.name.clone()));
+    let folded = |names: &[String]| BTreeSet::from_iter(names.iter().map(|it| it.to_lowercase()));
+    Err(if names.len() < table.identifier_field_ids.len() {
+        "an identifier field of the table is within a struct; use a table whose identifier fields are columns"
+            .to_owned()
+    } else if names.is_empty() && needs_key(options, record) {
+        "the records replace rows by their keys, but the table has no identifier fields; set mode to append, or write \
+         to a new table, with key.columns if earlier records have no key"
+            .to_owned()
+    } else if !names.is_empty() && options.mode == Mode::Append {
+        format!(
+            "the table has the key ({}), which appends would repeat; remove mode, or write to a new table",
+            names.join(", ")
+        )
+    } else if !options.key_columns.is_empty() && folded(&options.key_columns) != folded(&names) {
+        format!("the table has the key ({}); set key.columns to that, or write to a new table", names.join(", "))
+    } else {
+        return Ok(names);
+    })
+}
+
+/// Makes these columns the key of a new table whose fields have their ids.
+pub(crate) fn set(table: &mut Schema, names: &[String]) -> Result<(), String> {
+    for name in names {
+        let Some(column) = table.fields.iter_mut().find(|it| it.name.eq_ignore_ascii_case(name)) else {
+            return Err(format!(
+                "key.columns has {name}, which is no field of the value; correct it, or declare it in the setting columns"
+            ));
+        };
+        if !can_identify(&column.of) {
+            return Err(format!(
+                "the column {name} cannot be in the key, because it is nested or a float; change key.columns"
+            ));
+        }
+        column.required = true;
+        table.identifier_field_ids.push(column.id);
+    }
+    Ok(())
+}
+
+/// The key of a table.
+#[derive(Debug)]
+pub(crate) struct KeyPlan {
+    /// The positions and the names of its columns.
+    pub columns: Vec<(usize, String)>,
+    /// Those that are no record columns, with their names and plans in the key of a record.
+    fields: Vec<(usize, String, Plan)>,
+    /// Whether the settings have chosen it, so that the key of a record may have further fields.
+    is_chosen: bool,
+}
+
+impl KeyPlan {
+    /// Returns `None` for a table without a key.
+    pub fn new(table: &Schema, key: &Shape, options: &Options) -> Option<Self> {
+        let columns = || table.fields.iter().enumerate().filter(|(_, it)| table.identifier_field_ids.contains(&it.id));
+        let positions = names::positions(&table.fields, key.members());
+        let field = |(at, column): (usize, &Field)| {
+            let member = key.members().iter().zip(&positions).find(|(_, position)| **position == Some(at));
+            let (name, shape) = member.map_or((&column.name, key), |(it, _)| (&it.name, &it.shape));
+            (at, name.clone(), Plan::new(&column.of, shape, options.columns.0.member(&column.name)))
+        };
+        columns().next().map(|_| Self {
+            columns: columns().map(|(at, it)| (at, it.name.clone())).collect(),
+            fields: columns().filter(|(_, it)| RecordColumn::named(&it.name).is_none()).map(field).collect(),
+            is_chosen: !options.key_columns.is_empty(),
+        })
+    }
+
+    /// Sets the key columns of a row from the key of its record. Those that the row has must agree with that, because a
+    /// deletion would not find the row otherwise.
+    pub fn read(&self, reader: &mut Reader<'_>, key: Body<'_>, row: Span, is_event: bool) -> Result<(), RecordError> {
+        if self.fields.is_empty() {
+            return Ok(());
+        }
+        let object = fields_of(key);
+        let count = object.as_ref().map_or(1, Vec::len);
+        if count < self.fields.len() || count > self.fields.len() && !self.is_chosen {
+            return Err(self.mismatch(is_event));
+        }
+        for (position, name, plan) in &self.fields {
+            let field = object.as_ref().map(|all| all.iter().find(|it| it.0.eq_ignore_ascii_case(name.as_bytes())));
+            let body = field.map_or(Some(key), |found| Some(Body::Json(found?.1.text)));
+            let cell = reader.whole(body.ok_or_else(|| self.mismatch(is_event))?, plan);
+            let cell = cell.map_err(|error| in_key(&error.in_field(name)))?;
+            match reader.rows.get(row, *position) {
+                Cell::Null => reader.rows.set(row, *position, cell),
+                own if are_equal(reader.rows, own, cell) => {}
+                _ => return Err(ValueError::new("it differs between the key and the value").in_field(name).into()),
+            }
+        }
+        Ok(())
+    }
+
+    fn mismatch(&self, is_event: bool) -> RecordError {
+        let names = Vec::from_iter(self.fields.iter().map(|it| it.1.as_str())).join(", ");
+        let reason = format!("the key of the record does not consist of the table's key ({names})");
+        match is_event {
+            true => RecordError::Incompatible(format!(
+                "{reason}; set message.key.columns of the source, or write to a new table"
+            )),
+            false => RecordError::Refused(reason),
+        }
+    }
+
+    /// Returns a row with only the key of another.
+    pub fn extract(&self, rows: &mut Rows, row: Span) -> Result<Span, ValueError> {
+        let key = rows.reserve(row.len());
+        for (position, name) in &self.columns {
+            match rows.get(row, *position) {
+                Cell::Null => return Err(read::missing().in_field(name)),
+                cell => rows.set(key, *position, cell),
+            }
+        }
+        Ok(key)
+    }
+
+    pub fn differs(&self, rows: &Rows, one: Span, other: Span) -> bool {
+        self.columns.iter().any(|(at, _)| !are_equal(rows, rows.get(one, *at), rows.get(other, *at)))
+    }
+}
+
+pub(crate) fn in_key(error: &ValueError) -> RecordError {
+    RecordError::Refused(format!("its key: {error}"))
+}
+
+fn are_equal(rows: &Rows, one: Cell, other: Cell) -> bool {
+    if let (Cell::Bytes(one), Cell::Bytes(other)) = (one, other) {
+        rows.bytes(one) == rows.bytes(other)
+    } else {
+        one == other
+    }
+}

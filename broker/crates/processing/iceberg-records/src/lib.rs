@@ -1,0 +1,36 @@
+//! Turns records into the changes of an Iceberg table, and derives and evolves its schema.
+//! `broker/docs/iceberg/schemas.md` describes it for users.
+//!
+//! ```text
+//! once for a schema:  schema ─▶ Shape ─evolve─▶ columns of the table ─▶ Plan
+//! for each record:    Avro or JSON ─Event─▶ row ─Reader, by the Plan─▶ cells ─▶ Changes
+//! ```
+//!
+//! Invariants:
+//! - A record's changes depend only on the record, the settings and the table's schema. All other state is a cache.
+//! - A record that fails leaves the changes and the schema as they were.
+//! - A schema only gains optional fields at the ends of its structs, or wider types. Its key never changes.
+//! - Every cell fits its column, so no row can fail its file. A value is cut or left out only if a setting asks for it.
+//! - An error names the field, and never contains a value.
+//!
+//! This crate does no I/O, and knows no registry, catalog or file.
+
+mod event;
+mod evolve;
+mod key;
+mod mapper;
+mod mapping;
+mod names;
+mod options;
+mod plan;
+mod read;
+mod record;
+mod record_columns;
+mod shape;
+mod source;
+#[cfg(test)]
+mod tests;
+
+pub use mapper::Mapper;
+pub use options::{Columns, Mode, Options, RecordColumn};
+pub use record::{Content, Outcome, Record, RecordError};

@@ -1,0 +1,203 @@
+//! Decides what each record does to its table.
+
+use crate::event::{Action, Event};
+use crate::mapping::{Mapping, OpenedRecord, TableSchema};
+use crate::read::{Buffers, Reader};
+use crate::source::{Body, MOST_SCHEMAS, Sources};
+use crate::{Content, Mode, Options, Outcome, Record, RecordColumn, RecordError, key};
+use json_scan::Json;
+use millrace_iceberg_format::{Changes, FieldId, Operation, Schema, Span};
+use millrace_schema::{Part, ValueError};
+
+/// The header with which postgres-cdc marks an event whose row may be missing. A later event brings or deletes it.
+const PROVISIONAL: &[u8] = b"__millrace.provisional";
+
+/// All of a record that its [`Mapping`] depends on.
+#[derive(Debug, PartialEq, Eq)]
+struct MappingId {
+    key: Option<u64>,
+    value: Option<u64>,
+    is_change: bool,
+    is_compacted: bool,
+}
+
+/// Turns the records of one table into its changes.
+#[derive(Debug, Default)]
+pub struct Mapper {
+    options: Options,
+    table: Option<TableSchema>,
+    has_evolved: bool,
+    keys: Sources,
+    values: Sources,
+    /// The mappings to the present schema, the newest first.
+    mappings: Vec<(MappingId, Mapping)>,
+    buffers: Buffers,
+}
+
+impl Mapper {
+    /// Creates the mapper for a table that does not exist yet.
+    pub fn new(mut options: Options) -> Self {
+        // With the whole value in a column, no field is lost.
+        options.ignores_other_fields |= options.record_columns.contains(&RecordColumn::Value);
+        Self { options, ..Self::default() }
+    }
+
+    /// Sets the schema that the table has, and the last id that it has given to a field.
+    pub fn set_table(&mut self, schema: &Schema, last_column_id: i32) {
+        let last_id = schema.highest_field_id().max(FieldId(last_column_id));
+        (self.table, self.has_evolved) = (Some(TableSchema { schema: schema.clone(), last_id }), false);
+        self.mappings.clear();
+    }
+
+    /// Returns the schema that all changes so far fit.
+    pub fn schema(&self) -> Option<&Schema> {
+        self.table.as_ref().map(|it| &it.schema)
+    }
+
+    /// Returns the schema if it has changed since the last call. The table must get it before the changes.
+    pub fn take_schema(&mut self) -> Option<Schema> {
+        if std::mem::take(&mut self.has_evolved) { self.schema().cloned() } else { None }
+    }
+
+    /// Adds the changes of a record. Even a small one can take up to 64 MiB, so the caller must watch their size.
+    ///
+    /// # Errors
+    /// Fails if the record or its schema does not fit the table. The changes and the schema are then as they were.
+    pub fn push(&mut self, record: &Record<'_>, changes: &mut Changes) -> Result<Outcome, RecordError> {
+        let mark = changes.rows.mark();
+        self.try_push(record, changes).inspect_err(|_| changes.roll_back(mark))
+    }
+
+    #[inline]
+    fn try_push(&mut self, record: &Record<'_>, changes: &mut Changes) -> Result<Outcome, RecordError> {
+        let Self { options, table, has_evolved, keys, values, mappings, buffers } = self;
+        let (appends, stores_key) = (options.mode == Mode::Append, options.record_columns.contains(&RecordColumn::Key));
+        let has_key = table.as_ref().map(|it| !it.schema.identifier_field_ids.is_empty());
+        let value = values.open(Part::Value, record.value)?;
+        let event = if appends { Event::of_row(value) } else { Event::of(value)? };
+        let may_upsert = has_key
+            .unwrap_or_else(|| options.mode == Mode::Upsert || record.is_compacted || !options.key_columns.is_empty());
+        let key = match stores_key || event.is_change() || may_upsert && !appends {
+            true => keys.open(Part::Key, record.key).map_err(|error| key::in_key(&error))?,
+            false => None,
+        };
+        match event.action {
+            Action::Truncate if !record.is_in_only_partition => return Err(RecordError::UnorderedTruncation),
+            Action::Truncate if table.is_some() => {
+                changes.push(Operation::Truncate, Span::EMPTY);
+                return Ok(Outcome::Changed);
+            }
+            Action::Delete if key.is_some() && (appends || has_key == Some(true)) => {}
+            Action::Delete if event.is_change() && table.is_some() => {}
+            Action::Delete | Action::Truncate | Action::Message => return Ok(Outcome::Skipped),
+            Action::Read | Action::Create | Action::Update => {}
+        }
+        let record = &OpenedRecord { record, key, value, event };
+        let id = MappingId::of(record);
+        if let Some((_, mapping)) = mappings.iter().find(|(known, _)| *known == id) {
+            return apply(mapping, record, options, buffers, changes);
+        }
+        let (mapping, evolved) =
+            Mapping::new(options, table.as_ref(), record).map_err(|it| incompatible(record, it))?;
+        let outcome = apply(&mapping, record, options, buffers, changes);
+        if table.as_ref().is_none_or(|it| it.schema != evolved.schema) {
+            outcome.clone()?;
+            (*table, *has_evolved) = (Some(evolved), true);
+            mappings.clear();
+        }
+        mappings.insert(0, (id, mapping));
+        mappings.truncate(MOST_SCHEMAS);
+        outcome
+    }
+}
+
+impl MappingId {
+    #[inline]
+    fn of(OpenedRecord { record, key, value, event }: &OpenedRecord<'_>) -> Self {
+        let (key, value) = (key.map(|it| it.source.serial), value.map(|it| it.source.serial));
+        Self { key, value, is_change: event.is_change(), is_compacted: record.is_compacted }
+    }
+}
+
+/// Returns the error for a schema that the table cannot take. A damaged record is only refused.
+fn incompatible(record: &OpenedRecord<'_>, reason: String) -> RecordError {
+    match (record.record.value, record.value.map(|it| it.body)) {
+        (Content::Registered(datum), _) => match datum.validate() {
+            Ok(()) => RecordError::Incompatible(format!("schema {}: {reason}", datum.writer.registered.id)),
+            Err(error) => RecordError::Refused(error.to_string()),
+        },
+        (_, Some(Body::Plain(bytes))) if Json::parse(bytes).is_err() => RecordError::Refused(
+            "the value has no schema and is not JSON; to store such values, add value to record.columns".to_owned(),
+        ),
+        _ => RecordError::Incompatible(reason),
+    }
+}
+
+/// Adds the changes of a record that writes or deletes a row.
+fn apply(
+    mapping: &Mapping,
+    record: &OpenedRecord<'_>,
+    options: &Options,
+    buffers: &mut Buffers,
+    changes: &mut Changes,
+) -> Result<Outcome, RecordError> {
+    let (event, mut kept) = (&record.event, Vec::new());
+    let reader = &mut Reader::new(&mut changes.rows, buffers, options, event.dialect);
+    if event.after.is_none() && event.action != Action::Delete {
+        return Err(ValueError::new("the event has no row").in_field("after").into());
+    }
+    let Some(key) = &mapping.key else {
+        let row = appended_row(mapping, record, reader)?;
+        changes.push(Operation::Append, row);
+        return Ok(Outcome::Changed);
+    };
+    // With a key, `before` is not needed: a change of the key comes as two events.
+    let before = event.before.filter(|_| record.key.is_none());
+    let body = if event.action == Action::Delete { before } else { event.after };
+    let row = mapping.read(reader, record, body, (event.action != Action::Read).then_some(&mut kept))?;
+    // Any other record may have a key that is unrelated to that of the table.
+    if let Some(own) = record.key.filter(|_| event.is_change() || record.record.is_compacted || body.is_none()) {
+        key.read(reader, own.body, row, event.is_change())?;
+    }
+    if event.action == Action::Delete {
+        let row = key.extract(reader.rows, row)?;
+        changes.push(Operation::Delete, row);
+        return Ok(Outcome::Changed);
+    }
+    let old = before.map(|it| mapping.read(reader, record, Some(it), None)).transpose()?;
+    let old =
+        old.filter(|old| key.differs(reader.rows, *old, row)).map(|it| key.extract(reader.rows, it)).transpose()?;
+    kept.retain(|position| key.columns.iter().all(|(at, _)| at != position));
+    let is_provisional = !kept.is_empty() && record.record.headers.to_pairs().iter().any(|it| it.0 == PROVISIONAL);
+    if old.is_some() || event.action == Action::Create && !is_provisional {
+        refuse_placeholders(mapping, &kept)?;
+    }
+    reader.check_required(row, &mapping.row, if is_provisional { &[] } else { &kept })?;
+    old.into_iter().for_each(|old| changes.push(Operation::Delete, old));
+    changes.push(Operation::Upsert { kept, is_provisional }, row);
+    Ok(Outcome::Changed)
+}
+
+#[inline]
+fn appended_row(mapping: &Mapping, record: &OpenedRecord<'_>, reader: &mut Reader<'_>) -> Result<Span, ValueError> {
+    let (event, mut kept) = (&record.event, Vec::new());
+    if event.is_change() && matches!(event.action, Action::Update | Action::Delete) {
+        return Err(ValueError::new(
+            "it updates or deletes a row of a table without a key; write to a new table with key.columns, or with the \
+             mode append to store the events",
+        ));
+    }
+    let row = mapping.read(reader, record, event.after, (event.action == Action::Create).then_some(&mut kept))?;
+    refuse_placeholders(mapping, &kept)?;
+    reader.check_required(row, &mapping.row, &[]).map(|()| row)
+}
+
+/// Fails if a new row has a placeholder, as Debezium writes it when a key changes. The old row is deleted by then.
+#[inline]
+fn refuse_placeholders(mapping: &Mapping, kept: &[usize]) -> Result<(), ValueError> {
+    match kept.first().and_then(|position| mapping.row.fields.iter().find(|it| it.position == *position)) {
+        Some(field) => Err(ValueError::new(format!("the row is new, but this {}", json_scan::unavailable::REASON))
+            .in_field(&field.name)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,211 @@
+//! Evolves a table for the schemas of a record, and plans how such records become its rows.
+
+use crate::event::Event;
+use crate::key::{self, KeyPlan};
+use crate::plan::StructPlan;
+use crate::read::{self, Reader};
+use crate::record_columns::RecordColumnPlan;
+use crate::shape::{Member, Shape};
+use crate::source::{Body, Opened};
+use crate::{Content, Options, Record, RecordColumn, evolve, names};
+use millrace_iceberg_format::{Field, FieldId, Schema, Span};
+use millrace_schema::Format;
+
+/// The column of a value that has no fields.
+const VALUE: &str = "value";
+/// The most fields of a table, at all depths. Producers with ever new schemas cannot grow it without end.
+const MOST_FIELDS: usize = 20_000;
+
+/// A record whose schemas are known.
+pub(crate) struct OpenedRecord<'a> {
+    pub record: &'a Record<'a>,
+    /// It is also `None` if nothing needs it.
+    pub key: Option<Opened<'a>>,
+    pub value: Option<Opened<'a>>,
+    pub event: Event<'a>,
+}
+
+impl OpenedRecord<'_> {
+    pub fn key_shape(&self) -> &Shape {
+        self.key.map_or(&Shape::Unknown, |it| &it.source.shape)
+    }
+
+    pub fn row_shape(&self) -> &Shape {
+        let whole = self.value.map_or(&Shape::Unknown, |it| &it.source.shape);
+        match whole.member("after") {
+            _ if !self.event.is_change() => whole,
+            Shape::Unknown => whole.member("before"),
+            after => after,
+        }
+    }
+}
+
+/// The schema of a table, and the last id that a field of it has had.
+#[derive(Clone, Debug)]
+pub(crate) struct TableSchema {
+    pub schema: Schema,
+    pub last_id: FieldId,
+}
+
+/// How a value fills a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Layout {
+    /// Each field has a column.
+    Fields,
+    /// It has one column.
+    Single,
+    /// The table has only record columns, so the value can be any bytes.
+    Opaque,
+}
+
+/// The plans for the records with one pair of schemas.
+#[derive(Debug)]
+pub(crate) struct Mapping {
+    pub row: StructPlan,
+    pub key: Option<KeyPlan>,
+    layout: Layout,
+    record_columns: Vec<RecordColumnPlan>,
+}
+
+impl Mapping {
+    /// Returns the mapping and the schema that it needs, or the reason why the table cannot have that.
+    pub fn new(
+        options: &Options,
+        table: Option<&TableSchema>,
+        record: &OpenedRecord<'_>,
+    ) -> Result<(Self, TableSchema), String> {
+        let (declared, shape) = (&options.columns.0, record.row_shape());
+        let declares_fields =
+            || declared.members().iter().any(|it| it.name != VALUE && RecordColumn::named(&it.name).is_none());
+        let (mut layout, members) = match shape {
+            Shape::Struct(_) | Shape::Union(_) | Shape::Unknown => (Layout::Fields, shape.members()),
+            Shape::Json | Shape::Map(_) if declares_fields() => (Layout::Fields, &[][..]),
+            _ => (Layout::Single, &[Member::new(VALUE, shape.clone())][..]),
+        };
+        let (evolved, wanted) = evolved(options, table, record, members)?;
+        let columns = &evolved.schema.fields;
+        let record_columns = Vec::from_iter(wanted.iter().filter_map(|it| it.plan(columns, record, declared)));
+        let row =
+            StructPlan::new(columns, members, declared, &Vec::from_iter(record_columns.iter().map(|it| it.position)));
+        if row.fields.is_empty() && *shape == Shape::Unknown {
+            if record.value.is_some() && !wanted.contains(&RecordColumn::Value) {
+                return Err(
+                    "the value has no schema; declare its fields in the setting columns, such as `id BIGINT, name \
+                            TEXT`, or store it whole by adding value to record.columns"
+                        .to_owned(),
+                );
+            }
+            layout = Layout::Opaque;
+        }
+        evolved
+            .schema
+            .check()
+            .map_err(|error| format!("{error}; rename or remove the field in a view or a transform"))?;
+        let key = KeyPlan::new(&evolved.schema, record.key_shape(), options);
+        Ok((Self { row, key, layout, record_columns }, evolved))
+    }
+
+    /// Reads a row with its record columns, like [`Reader::row`].
+    #[inline]
+    pub fn read(
+        &self,
+        reader: &mut Reader<'_>,
+        record: &OpenedRecord<'_>,
+        body: Option<Body<'_>>,
+        kept: Option<&mut Vec<usize>>,
+    ) -> read::Result<Span> {
+        let row = match (body, self.layout, self.row.fields.first()) {
+            (Some(body), Layout::Fields, _) => reader.row(body, &self.row, kept)?,
+            (Some(body), Layout::Single, Some(only)) => {
+                let (cell, row) = (reader.whole(body, &only.plan)?, reader.rows.reserve(self.row.width));
+                reader.rows.set(row, only.position, cell);
+                row
+            }
+            _ => reader.rows.reserve(self.row.width),
+        };
+        for column in &self.record_columns {
+            let cell = column.read(reader, record)?;
+            reader.rows.set(row, column.position, cell);
+        }
+        Ok(row)
+    }
+}
+
+/// Returns the schema of the table after a record, and the record columns that the settings or the key need.
+fn evolved(
+    options: &Options,
+    table: Option<&TableSchema>,
+    record: &OpenedRecord<'_>,
+    members: &[Member],
+) -> Result<(TableSchema, Vec<RecordColumn>), String> {
+    let (mut schema, last_id) = table.map_or((Schema::default(), FieldId(0)), |it| (it.schema.clone(), it.last_id));
+    let (declared, columns) = (&options.columns.0, &mut schema.fields);
+    add_fields(columns, options, record, members)?;
+    let key = match table {
+        Some(table) => key::of_table(options, record, &table.schema)?,
+        None => {
+            sort_like(columns, members);
+            key::of_new_table(options, record, columns)
+        }
+    };
+    let identifies = |column: RecordColumn| key.iter().any(|name| RecordColumn::named(name) == Some(column));
+    let wanted = Vec::from_iter(
+        RecordColumn::ALL.into_iter().filter(|it| options.record_columns.contains(it) || identifies(*it)),
+    );
+    for column in &wanted {
+        if members.iter().any(|it| RecordColumn::named(&it.name) == Some(*column)) {
+            return Err(format!(
+                "field {}: a record column has this name; rename the field in a view or a transform",
+                column.name()
+            ));
+        }
+        column.add_to(columns, record, declared, identifies(*column)).map_err(|it| it.to_string())?;
+    }
+    if *record.row_shape() != Shape::Unknown {
+        evolve::fill(columns);
+    }
+    let last_id = schema.assign_ids(last_id);
+    if table.is_none() {
+        key::set(&mut schema, &key)?;
+    }
+    if schema.all_fields().len() > MOST_FIELDS {
+        return Err(format!(
+            "the table would have more than {MOST_FIELDS} fields; write to a new table, and declare nested columns as JSON"
+        ));
+    }
+    Ok((TableSchema { schema, last_id }, wanted))
+}
+
+/// Evolves the columns for the declaration and for the fields of a value.
+fn add_fields(
+    columns: &mut Vec<Field>,
+    options: &Options,
+    record: &OpenedRecord<'_>,
+    members: &[Member],
+) -> Result<(), String> {
+    let writer = if let Content::Registered(datum) = record.record.value { Some(&datum.writer) } else { None };
+    // All tables of a connector share the declaration, so a table gets only the columns that its records can have.
+    let is_closed = record.value.is_none()
+        || !members.is_empty() && writer.is_some_and(|it| it.registered.schema.format() != Format::Json);
+    let applies = |column: &&Member| {
+        let mut names = members.iter().map(|it| &it.name).chain(&options.key_columns);
+        !is_closed
+            || RecordColumn::named(&column.name).is_some()
+            || names.any(|it| it.eq_ignore_ascii_case(&column.name))
+    };
+    let declared = Vec::from_iter(options.columns.0.members().iter().filter(applies).cloned());
+    evolve::fields(columns, &declared, &Shape::Unknown)
+        .map_err(|it| format!("the setting columns differs from the table: {it}"))?;
+    evolve::fields(columns, members, &options.columns.0).map_err(|it| it.to_string())?;
+    let Some(writer) = writer.filter(|_| !options.allows_removed_fields) else { return Ok(()) };
+    let record = writer.registered.schema.record_name(writer.root).unwrap_or_default();
+    evolve::check_removals(columns, members, names::Version { id: writer.registered.id, record })
+        .map_err(|it| it.to_string())
+}
+
+/// Puts the columns of a new table in the order of the schema. Those that are only declared come last.
+fn sort_like(columns: &mut Vec<Field>, members: &[Member]) {
+    let order = names::positions(columns, members).into_iter().flatten().chain(0..columns.len());
+    let mut unsorted = Vec::from_iter(columns.drain(..).map(Some));
+    columns.extend(order.filter_map(|at| unsorted.get_mut(at)?.take()));
+}

@@ -1,0 +1,78 @@
+//! Finds the columns of a record's fields.
+//!
+//! After a restart, only the table's schema tells which fields other versions had. So the description of a column
+//! has a note `Also named: NAME` for each alias of Avro, and `From schema: ID RECORD`. Tables store these
+//! notes, so they must not change.
+
+use crate::shape::Member;
+use millrace_iceberg_format::Field;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Query engines show a description as a comment of one line.
+const SEPARATOR: &str = " | ";
+const ALIAS: &str = "Also named: ";
+const SCHEMA: &str = "From schema: ";
+
+fn notes<'a>(column: &'a Field, label: &'a str) -> impl Iterator<Item = &'a str> {
+    column.doc.iter().flat_map(|doc| doc.split(SEPARATOR)).filter_map(move |note| note.strip_prefix(label))
+}
+
+fn add_note(column: &mut Field, label: &str, text: &str) {
+    if !text.contains(['\r', '\n', '|']) && notes(column, label).all(|known| known != text) {
+        let earlier = column.doc.take().map(|doc| doc + SEPARATOR).unwrap_or_default();
+        column.doc = Some(format!("{earlier}{label}{text}"));
+    }
+}
+
+/// Notes in a column how the field that it holds can be recognized.
+pub(crate) fn note(column: &mut Field, member: &Member) {
+    for name in member.aliases.iter().chain([&member.name]) {
+        if name.to_lowercase() != column.name.to_lowercase() {
+            add_note(column, ALIAS, name);
+        }
+    }
+}
+
+/// A registered schema. Of two with the same name of their record, that with the smaller id counts as earlier.
+#[derive(Clone, Copy)]
+pub(crate) struct Version<'a> {
+    pub id: i32,
+    /// The name of its record, which can be empty.
+    pub record: &'a str,
+}
+
+impl Version<'_> {
+    /// Returns the id of the first schema of this record that has filled a column.
+    pub fn noted_in(self, column: &Field) -> Option<i32> {
+        let mut noted = notes(column, SCHEMA).map(|note| note.split_once(' ').unwrap_or((note, "")));
+        noted.find(|(_, record)| *record == self.record.trim())?.0.parse().ok()
+    }
+
+    pub fn note(self, column: &mut Field) {
+        if self.noted_in(column).is_none() {
+            add_note(column, SCHEMA, format!("{} {}", self.id, self.record.trim()).trim_end());
+        }
+    }
+}
+
+/// Returns the position of each member's column: that with its name, in any case, or else with one of its other names.
+/// No two members get the same column.
+pub(crate) fn positions(columns: &[Field], members: &[Member]) -> Vec<Option<usize>> {
+    let all = || columns.iter().enumerate();
+    let exact = BTreeMap::from_iter(all().map(|(at, it)| (it.name.as_str(), at)));
+    let folded = BTreeMap::from_iter(all().map(|(at, it)| (it.name.to_lowercase(), at)));
+    let noted = BTreeMap::from_iter(all().flat_map(|(at, it)| notes(it, ALIAS).map(move |name| (name, at))));
+    let (mut found, mut taken) = (vec![None; members.len()], BTreeSet::new());
+    let mut pass = |candidates: &dyn Fn(&Member) -> Vec<usize>| {
+        for (position, member) in found.iter_mut().zip(members).filter(|(position, _)| position.is_none()) {
+            *position = candidates(member).into_iter().find(|at| taken.insert(*at));
+        }
+    };
+    pass(&|member| Vec::from_iter(exact.get(member.name.as_str()).copied()));
+    pass(&|member| Vec::from_iter(folded.get(&member.name.to_lowercase()).copied()));
+    pass(&|member| {
+        let names = [&member.name].into_iter().chain(&member.aliases);
+        names.flat_map(|it| [folded.get(&it.to_lowercase()), noted.get(it.as_str())]).flatten().copied().collect()
+    });
+    found
+}

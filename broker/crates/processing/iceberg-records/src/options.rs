@@ -1,0 +1,140 @@
+//! The settings that decide what a record becomes.
+
+use crate::evolve;
+use crate::shape::{Member, Shape};
+use millrace_iceberg_format::{FieldId, Schema};
+use std::str::FromStr;
+
+/// The settings of a [`Mapper`](crate::Mapper).
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// `mode`.
+    pub mode: Mode,
+    /// `key.columns`: the columns that identify a row. Without any, the table or the key of the records decides.
+    pub key_columns: Vec<String>,
+    /// `columns`.
+    pub columns: Columns,
+    /// `record.columns`.
+    pub record_columns: Vec<RecordColumn>,
+    /// `ignore.other.fields`: whether a field of JSON that has no column is left out. Otherwise its record is refused.
+    pub ignores_other_fields: bool,
+    /// `allow.removed.fields`: whether a later version of a schema may lack a field. Otherwise it stops the table.
+    pub allows_removed_fields: bool,
+    /// `cut.nanoseconds`: whether a time is cut to microseconds. Otherwise a record with a finer one is refused.
+    pub cuts_nanoseconds: bool,
+}
+
+impl Options {
+    /// Checks that the settings agree with each other.
+    ///
+    /// # Errors
+    /// Fails with a sentence about `key.columns`.
+    pub fn check(&self) -> Result<(), String> {
+        let mut names = self.key_columns.iter().enumerate();
+        if let Some((_, name)) =
+            names.find(|(at, name)| self.key_columns.iter().take(*at).any(|it| it.eq_ignore_ascii_case(name)))
+        {
+            return Err(format!("key.columns has {name} twice"));
+        }
+        if self.mode == Mode::Append && !self.key_columns.is_empty() {
+            return Err("a table with the mode append has no key; remove mode or key.columns".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// How records change a table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Upserts for a table with a key, for a compacted topic and for change events with a key. Otherwise appends.
+    #[default]
+    Auto,
+    /// Each record is a new row. A change event is stored whole.
+    Append,
+    /// Each record replaces or deletes the row with its key.
+    Upsert,
+}
+
+impl FromStr for Mode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            "append" => Ok(Self::Append),
+            "upsert" => Ok(Self::Upsert),
+            _ => Err(format!("expected auto, append or upsert, found {text:.100}")),
+        }
+    }
+}
+
+/// Columns that are declared as for a query, such as `id BIGINT, crew TEXT[]`.
+#[derive(Clone, Debug, Default)]
+pub struct Columns(pub(crate) Shape);
+
+impl FromStr for Columns {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.trim().is_empty() {
+            return Ok(Self::default());
+        }
+        let columns = millrace_sql::parse_columns(text).map_err(|error| error.to_string())?;
+        let member =
+            |it: &millrace_sql::Column| Member::new(&it.field.name, Shape::declared(&it.field.shape.sql_type()));
+        let (members, mut table) = (Vec::from_iter(columns.iter().map(member)), Schema::default());
+        evolve::fields(&mut table.fields, &members, &Shape::Unknown).map_err(|error| error.to_string())?;
+        table.assign_ids(FieldId(0));
+        table.check().map_err(|error| error.to_string())?;
+        Ok(Self(Shape::Struct(members)))
+    }
+}
+
+/// A column for a part of the record. It is parsed from `key`, `value`, `headers` and so on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordColumn {
+    /// The key.
+    Key,
+    /// The whole value.
+    Value,
+    /// The headers, in their order.
+    Headers,
+    /// The timestamp.
+    Timestamp,
+    /// The name of the topic.
+    Topic,
+    /// The partition.
+    Partition,
+    /// The offset.
+    Offset,
+}
+
+impl RecordColumn {
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Key, Self::Value, Self::Headers, Self::Timestamp, Self::Topic, Self::Partition, Self::Offset];
+
+    /// Returns the name of its column.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Key => "_key",
+            Self::Value => "_value",
+            Self::Headers => "_headers",
+            Self::Timestamp => "_timestamp",
+            Self::Topic => "_topic",
+            // Iceberg reserves `_partition` for a metadata column.
+            Self::Partition => "_kafka_partition",
+            Self::Offset => "_offset",
+        }
+    }
+}
+
+impl FromStr for RecordColumn {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|it| it.name().rsplit('_').next() == Some(text));
+        found.ok_or_else(|| {
+            format!("expected key, value, headers, timestamp, topic, partition or offset, found {text:.100}")
+        })
+    }
+}

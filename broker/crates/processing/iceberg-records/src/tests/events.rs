@@ -1,0 +1,120 @@
+//! Upserts: change events and compacted topics.
+
+use super::*;
+use millrace_schema::connect::{ConnectSchema, Conversion, Style};
+use serde_json::{Value, json};
+
+const UNCHANGED: &str = "__debezium_unavailable_value";
+const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+
+fn event(op: &str, before: &Value, after: &Value) -> Value {
+    json!({"before": before, "after": after, "source": {"connector": "postgresql"}, "op": op})
+}
+
+fn envelope(columns: &Value) -> Value {
+    let row = |name| json!({"field": name, "type": "struct", "name": "t.Value", "optional": true, "fields": columns});
+    let text = |name| json!({"field": name, "type": "string"});
+    let source = json!({"field": "source", "type": "struct", "name": "t.Source", "fields": [text("connector")]});
+    json!({"type": "struct", "name": "t.Envelope", "fields": [row("before"), row("after"), source, text("op")]})
+}
+
+fn bare(json: &Value) -> Content<'static> {
+    plain(json.to_string().leak())
+}
+
+/// Returns a function that encodes JSON as the converter of a source does.
+fn converter(format: Option<Format>, schema: &Value) -> impl Fn(&Value) -> Content<'static> + use<> {
+    let schema = ConnectSchema::parse(schema.to_string().as_bytes()).unwrap();
+    let writer = format.map(|it| writer(1, it, &schema.derive(it, Style::default(), None).unwrap().text));
+    move |value| {
+        let Some(writer) = &writer else { return bare(value) };
+        let (registered, mut json) = (ConnectSchema::of(&writer.registered.schema, writer.root), Vec::new());
+        registered.convert(Conversion::ToRegistered, value.to_string().as_bytes(), &mut json).unwrap();
+        typed(writer, str::from_utf8(&json).unwrap())
+    }
+}
+
+#[test]
+fn events_give_the_same_changes_in_every_format() {
+    let id = json!({"field": "the id", "type": "int32"});
+    let columns = json!([
+        {"field": "at", "type": "string", "name": "io.debezium.time.ZonedTimestamp"},
+        id,
+        {"field": "doc", "type": "string", "name": "io.debezium.data.Json"},
+        {"field": "sums", "type": "array", "optional": true, "items": {"type": "bytes", "name": DECIMAL}},
+    ]);
+    let row = json!({"at": "1970-01-01T00:00:01Z", "the id": 7, "doc": "{}", "sums": ["1.50"]});
+    let numbers = Vec::from_iter(UNCHANGED.bytes().map(|it| it.to_string()));
+    let partial = json!({"at": "1970-01-01T00:00:02Z", "the id": 7, "doc": UNCHANGED, "sums": numbers});
+    for format in [Some(Format::Avro), Some(Format::Protobuf), Some(Format::Json), None] {
+        let key = converter(format, &json!({"type": "struct", "name": "t.Key", "fields": [id]}))(&json!({"the id": 7}));
+        let (value, null) = (converter(format, &envelope(&columns)), &Value::Null);
+        let options = declaring(format.map_or(r#"at TIMESTAMPTZ, "the id" INT, doc JSON, sums NUMERIC[]"#, |_| ""));
+        let put = |op, row| record(key, value(&event(op, null, row)));
+        let (deletion, tombstone) = (record(key, value(&event("d", &row, null))), record(key, Content::Null));
+        let (truncation, mut mapper) = (Record { key: Content::Null, ..put("t", null) }, Mapper::new(options.clone()));
+        assert_eq!([tombstone, deletion, truncation].map(|it| mapper.shown(it)), [""; 3]);
+        assert_eq!(mapper.shown(put("r", &row)), "upsert [1000000,7,'{}',['1.50']]", "{format:?}");
+        assert_eq!(mapper.columns(), "at timestamptz,the id! int,doc string,sums<element string>");
+        let mut mapper = mapper.restarted(options);
+        assert_eq!([tombstone, deletion].map(|it| mapper.shown(it)), ["delete [null,7,null,null]"; 2]);
+        assert_eq!(mapper.shown(put("u", &partial)), "upsert [2000000,7,null,null] keeping [2, 3]", "{format:?}");
+        assert_begins(mapper.shown(put("c", &partial)), "refused: field doc: the row is new");
+        let headers = HeaderSource::Pairs(&[(b"__millrace.provisional", Some(b"true"))]);
+        assert_begins(mapper.shown(Record { headers, ..put("c", &partial) }), "provisional");
+        assert_eq!(mapper.shown(truncation), "truncate");
+        assert_begins(mapper.shown(Record { is_in_only_partition: false, ..truncation }), "refused: it truncates");
+        let mut with_key = |key| mapper.shown(Record { key: plain(key), ..put("c", &row) });
+        assert_begins(with_key(r#"{"the id":8}"#), "refused: field the id: it differs");
+        assert_begins(with_key(r#"{"the id":7,"doc":"{}"}"#), "stop: the key of the record");
+    }
+}
+
+#[test]
+fn events_without_a_key_are_appended_unless_the_settings_name_one() {
+    let (old, new, null) = (&json!({"id": 1, "n": 1}), &json!({"id": 2, "n": 1}), &Value::Null);
+    let events = [event("c", null, old), event("u", old, new), event("d", new, null)].map(|it| bare(&it));
+    let mut mapper = Mapper::new(Options { key_columns: vec!["id".into()], ..declaring("id INT, n INT") });
+    assert_eq!(events.map(|it| mapper.value(it)), ["upsert [1,1]", "delete [1,null],upsert [2,1]", "delete [2,null]"]);
+    let mut mapper = Mapper::new(declaring("id INT, n INT"));
+    assert_eq!(mapper.value(events[0]), "[1,1]");
+    events[1..].iter().for_each(|it| assert_begins(mapper.value(*it), "refused: it updates or deletes"));
+    assert_begins(mapper.shown(record(plain(r#"{"id":1}"#), events[0])), "stop: the records replace rows");
+    let mut history = Mapper::new(Options {
+        mode: crate::Mode::Append,
+        ..declaring("op TEXT, before JSON, after JSON, source JSON")
+    });
+    assert_begins(history.value(events[2]), r#"['d','{"id":2,"n":1}',null,"#);
+}
+
+#[test]
+fn the_json_of_debezium_needs_its_schema_for_decimals_and_times() {
+    let schema = envelope(&json!([
+        {"field": "at", "type": "int64", "name": "io.debezium.time.Timestamp"},
+        {"field": "sum", "type": "bytes", "name": DECIMAL, "parameters": {"scale": "2"}},
+    ]));
+    for sum in [json!("AJY="), json!(1.5)] {
+        let payload = event("c", &Value::Null, &json!({"at": 9_223_372_036_825_200_000_i64, "sum": sum}));
+        let found = Mapper::default().value(plain(&format!(r#"{{"schema":{schema},"payload":{payload}}}"#)));
+        assert_eq!(found, "[9223372036854775807,150e-2]");
+    }
+    for row in [json!({"at": 1}), json!({"sum": "1234"})] {
+        let event = json!({"op": "c", "after": row, "source": {"version": "3.0"}});
+        let found = Mapper::new(declaring("at TIMESTAMP, sum NUMERIC(9,2)")).value(bare(&event));
+        assert!(found.starts_with("refused: field") && found.ends_with("schemas.enable"), "{found}");
+    }
+}
+
+#[test]
+fn a_compacted_topic_has_a_row_for_each_key() {
+    let compacted = |key, value| Record { is_compacted: true, ..record(plain(key), value) };
+    let (mut mapper, value) = (Mapper::new(declaring("id INT, n INT")), plain(r#"{"n":2}"#));
+    assert_eq!(mapper.shown(compacted(r#"{"id":null}"#, value)), r#"upsert [null,2,'{"id":null}']"#);
+    assert_eq!(mapper.restarted(Options::default()).shown(compacted("k", Content::Null)), "delete [null,null,'k']");
+    assert_begins(mapper.value(value), "refused: field _key: it is null");
+    let mut mapper =
+        Mapper::new(Options { key_columns: vec!["id".into(), "_topic".into()], ..declaring("id INT, n INT") });
+    assert_eq!(mapper.shown(compacted(r#"{"id":1}"#, value)), "upsert [1,2,'t']");
+    assert_eq!(mapper.shown(compacted("1", Content::Null)), "delete [1,null,'t']");
+    assert_begins(mapper.shown(compacted("k", Content::Null)), "refused: its key: field id");
+}

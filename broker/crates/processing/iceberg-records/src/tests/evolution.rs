@@ -1,0 +1,78 @@
+//! Versions in any order, restarts, and tables that exist beforehand.
+
+use super::*;
+
+fn decimal(precision: u32, scale: u32) -> String {
+    format!(r#"{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":{scale}}}"#)
+}
+
+fn items(fields: &[(&str, &str)]) -> String {
+    format!(r#"{{"type":"array","items":{}}}"#, avro_record("Item", fields))
+}
+
+#[test]
+fn versions_give_the_same_rows_in_any_order_and_after_a_restart() {
+    let first = avro(1, &[("n", "int"), ("was", &decimal(4, 1)), ("items", &items(&[("f", "float")]))]);
+    let (renamed, wider) =
+        (decimal(9, 1) + r#","aliases":["was"]"#, items(&[("f", "double"), ("g", r#""int","default":5"#)]));
+    let second = avro(2, &[("n", "long"), ("is", &renamed), ("items", &wider)]);
+    let third = avro(3, &[("items", &wider), ("is", &decimal(9, 1)), ("n", "long")]);
+    let old = typed(&first, r#"{"n":1,"was":"0.5","items":[{"f":0.5}]}"#);
+    let [new, newest] =
+        [second, third].map(|it| typed(&it, r#"{"n":4294967296,"is":"12345.6","items":[{"f":0.1,"g":2}]}"#));
+    for (order, name) in [([old, new], "was"), ([new, old], "is")] {
+        let mut mapper = Mapper::default();
+        for value in order {
+            assert_begins(mapper.value(value), "[");
+            mapper = mapper.restarted(Options::default());
+        }
+        assert_eq!(mapper.value(old), "[1,5e-1,[[0.5,null]]]");
+        assert_eq!([mapper.value(new), mapper.value(newest)], ["[4294967296,123456e-1,[[0.1,2]]]"; 2]);
+        assert_eq!(mapper.columns(), format!("n long,{name} decimal(9,1),items<element<f double,g int>>"));
+    }
+}
+
+#[test]
+fn any_other_change_stops_the_table_and_its_way_on_works() {
+    let version = |id, field, of: &str, json| {
+        typed(&avro(id, &[("a", &items(&[(field, of)]))]), &format!(r#"{{"a":[{{"{field}":{json}}}]}}"#))
+    };
+    let mut mapper = Mapper::default();
+    assert_eq!(mapper.value(version(1, "b", &decimal(4, 1), "1")), "[[[10e-1]]]");
+    let (rescaled, renamed) = (version(2, "b", &decimal(5, 2), "1.50"), version(2, "c", "int", "3"));
+    assert_begins(mapper.value(rescaled), "stop: schema 2: field a.b: it has the type decimal(5");
+    assert_eq!(mapper.restarted(declaring("a ARRAY<ROW<b NUMERIC(4,1)>>")).value(rescaled), "[[[15e-1]]]");
+    assert_begins(mapper.restarted(Options::default()).value(renamed), "stop: schema 2: field a.b: it was removed");
+    assert_eq!(
+        mapper.restarted(Options { allows_removed_fields: true, ..Options::default() }).value(renamed),
+        "[[[null,3]]]"
+    );
+    let cased = typed(&avro(2, &[("x", "int"), ("X", "int")]), r#"{"x":1,"X":2}"#);
+    assert_begins(mapper.value(cased), "stop: schema 2: field X: its name differs");
+    // Damaged records neither stop nor evolve it, and another type of record is no later version.
+    let other = writer(2, Format::Avro, &avro_record("Other", &[("z", "int")]));
+    for writer in [&avro(2, &[("a", "int")]), &other] {
+        assert_begins(mapper.value(Content::Registered(&datum(writer, b"\xff"))), "refused");
+    }
+    assert_eq!(mapper.value(typed(&other, r#"{"z":1}"#)), "[null,1]");
+}
+
+#[test]
+fn an_existing_table_keeps_its_order_its_types_and_its_key() {
+    let table = r#"{"type":"struct","schema-id":3,"identifier-field-ids":[7],"fields":[
+        {"id":9,"name":"total","type":"double","required":true},{"id":7,"name":"id","type":"long","required":true}]}"#;
+    let mut mapper = of_table(Options::default(), table);
+    assert_eq!(mapper.value(plain(r#"{"id":1,"total":2.5}"#)), "upsert [2.5,1]");
+    assert_begins(mapper.value(plain(r#"{"id":1}"#)), "refused: field total: it is null or missing");
+    assert_eq!(mapper.shown(record(plain("1"), Content::Null)), "delete [null,1]");
+    let writer = avro(1, &[("new", "int"), ("ID", "int"), ("total", "long")]);
+    assert_eq!(mapper.value(typed(&writer, r#"{"new":3,"ID":1,"total":2}"#)), "upsert [2.0,1,3]");
+    assert_begins(mapper.value(typed(&writer, r#"{"new":3,"ID":1,"total":9007199254740993}"#)), "refused: field total");
+    assert_eq!(mapper.schema().unwrap().fields[2].id.0, 101);
+    for options in [
+        Options { key_columns: vec!["total".into()], ..Options::default() },
+        Options { mode: crate::Mode::Append, ..Options::default() },
+    ] {
+        assert_begins(of_table(options, table).value(plain("{}")), "stop: the table has the key (id)");
+    }
+}
