@@ -68,7 +68,7 @@ pub(crate) fn set(table: &mut Schema, names: &[String]) -> Result<(), String> {
     for name in names {
         let Some(column) = table.fields.iter_mut().find(|it| it.name.eq_ignore_ascii_case(name)) else {
             return Err(format!(
-                "key.columns has {name}, which is no field of the value; correct it, or declare it in the setting columns"
+                "key.columns has {name}, which is no field of the value; correct it, or declare it in columns"
             ));
         };
         if !can_identify(&column.of) {

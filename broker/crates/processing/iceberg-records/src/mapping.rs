@@ -170,7 +170,7 @@ fn evolved(
     }
     if schema.all_fields().len() > MOST_FIELDS {
         return Err(format!(
-            "the table would have more than {MOST_FIELDS} fields; write to a new table, and declare nested columns as JSON"
+            "the table would have more than {MOST_FIELDS} fields; declare nested columns as JSON in a new table"
         ));
     }
     Ok((TableSchema { schema, last_id }, wanted))
