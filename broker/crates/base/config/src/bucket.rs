@@ -202,6 +202,8 @@ pub enum Credentials {
     AccountKey(Hidden),
     /// A shared access signature of Azure.
     SasToken(Hidden),
+    /// An access token of OAuth 2.0, for Azure or Google.
+    AccessToken(Hidden),
     /// An application of Microsoft Entra ID.
     Application {
         /// Its tenant.

@@ -229,6 +229,7 @@ impl Files {
     /// Gives a staged file its name. Returns false if the condition does not hold.
     fn publish(&self, lock: Box<dyn Lock>, slot: &Slot, path: &Path, condition: &Condition) -> io::Result<bool> {
         let holds = match condition {
+            Condition::Always => true,
             Condition::Absent => found(self.disk.open(path, Open::Read))?.is_none(),
             Condition::Unchanged(version) => {
                 version.tag.is_some() && self.read(path, None)?.is_some_and(|object| object.version == *version)

@@ -10,7 +10,8 @@
 //! probes/RANDOM                      the object with which a node tests the store
 //! ```
 //!
-//! This crate knows no partition and no cluster. `backup` decides what is written and deleted.
+//! This crate knows no partition and no cluster. `backup` decides what is written and deleted. Iceberg tables use the
+//! same stores, through a [`Network`] that reaches only what their connector is granted.
 //!
 //! Invariants:
 //! - All objects but the head are immutable, and no name is used for two contents.
@@ -37,6 +38,7 @@ mod tests;
 
 pub use bucket::{Bucket, Counts, Failure, NoCounts, Operation};
 pub use cache::WantedBatches;
+pub use cloud::{Network, RequestError, Signer, Sockets};
 pub use error::{BucketError, OpenError};
 pub use manifest::{Manifest, Page, Part};
 pub use pack::{Extent, PackBuilder, PackRef, StreamId};

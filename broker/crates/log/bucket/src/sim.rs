@@ -125,7 +125,7 @@ impl State {
             Change::Delete(key) => Ok(self.objects.remove(&key).map(|object| object.version).unwrap_or_default()),
             Change::Put(key, bytes, condition) => {
                 let present = self.objects.get(&key).map(|object| Condition::Unchanged(object.version.clone()));
-                if present.unwrap_or(Condition::Absent) != condition {
+                if condition != Condition::Always && present.unwrap_or(Condition::Absent) != condition {
                     if !self.faults.ignores_conditions {
                         return Err(StoreError::Conflict);
                     }

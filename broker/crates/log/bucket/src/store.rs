@@ -8,7 +8,7 @@
 //!   still under way.
 
 use crate::OpenError;
-use crate::cloud::{Cloud, OnThreads};
+use crate::cloud::{Cloud, OnThreads, Threads};
 use crate::directory::Directory;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -40,8 +40,8 @@ pub fn open_store(
         Location::Directory(path) => Ok(Arc::new(Directory::new(path, disk, offload))),
         Location::Cloud(cloud) => {
             let store = Cloud::open(cloud).map_err(|reason| OpenError::new(options, reason))?;
-            let store = OnThreads::new(Arc::new(store));
-            Ok(Arc::new(store.map_err(|error| OpenError::new(options, format!("no thread can be started: {error}")))?))
+            let threads = Threads::shared().map_err(|reason| OpenError::new(options, reason))?;
+            Ok(Arc::new(OnThreads { store: Arc::new(store), threads }))
         }
     }
 }
@@ -67,6 +67,8 @@ pub enum Condition {
     Absent,
     /// If the object has this version.
     Unchanged(Version),
+    /// In any case, also in a store without conditional writes. The key must never be used for another content.
+    Always,
 }
 
 /// Bytes of an object.

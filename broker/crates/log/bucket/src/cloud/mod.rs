@@ -4,6 +4,7 @@
 //! log each of its own.
 
 mod failure;
+mod network;
 mod providers;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use millrace_config::bucket::{CloudOptions, Provider};
+pub use network::{Network, Signer};
 use object_store::client::HttpClient;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
@@ -23,9 +25,10 @@ use object_store::{GetOptions, GetRange, ObjectStore, PutMode, PutPayload, Updat
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
-pub(crate) use threads::OnThreads;
+pub(crate) use threads::{OnThreads, Threads};
 use tokio::time::{Instant, sleep};
 use transport::Transport;
+pub use transport::{RequestError, Sockets};
 
 /// The pauses before the retries. They bridge a closed connection, a single 503, or Google's limit of one write per second
 /// to an object. Callers have their own for outages.
@@ -65,7 +68,7 @@ impl Cloud {
     }
 
     async fn put_once(&self, path: &Path, payload: PutPayload, mode: PutMode) -> Result<Version, StoreError> {
-        let replaces = mode != PutMode::Create;
+        let replaces = matches!(mode, PutMode::Update(_));
         // Otherwise the next head would hide that somebody has emptied the bucket.
         if replaces && self.may_match_nothing {
             let present = self.get_once(path, Some(0..1)).await;
@@ -139,7 +142,7 @@ fn no_bytes() -> Object {
     Object { bytes: Bytes::new(), version: Version::default() }
 }
 
-/// Every write has a condition, so any request can be repeated.
+/// Every write has a condition or a key of its own, so any request can be repeated.
 async fn with_retries<T, F: Future<Output = Result<T, StoreError>>>(attempt: impl Fn() -> F) -> Result<T, StoreError> {
     let began = Instant::now();
     for pause in PAUSES {
@@ -162,6 +165,7 @@ impl Store for Cloud {
         let payload = PutPayload::from_iter(pieces.into_iter().filter(|piece| !piece.is_empty()));
         let mode = match condition {
             Condition::Absent => PutMode::Create,
+            Condition::Always => PutMode::Overwrite,
             Condition::Unchanged(it) => PutMode::Update(UpdateVersion { e_tag: it.tag, version: it.generation }),
         };
         Box::pin(async move {

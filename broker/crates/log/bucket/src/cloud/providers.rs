@@ -9,7 +9,7 @@ use hyper::Method;
 use hyper::header::HeaderValue;
 use millrace_config::bucket::{CloudOptions, Credentials, Provider};
 use millrace_metadata::security::Hidden;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
 use object_store::gcp::GoogleCloudStorageBuilder;
@@ -29,7 +29,7 @@ impl HttpConnector for Connector {
 
 pub(super) fn build(options: &CloudOptions, client: HttpClient) -> Result<Box<dyn Service>, String> {
     match options.url.provider {
-        Provider::S3 => s3(options, client),
+        Provider::S3 => Ok(Box::new(s3(options, client)?)),
         Provider::Azure => azure(options, client),
         Provider::Google => google(options, client),
     }
@@ -43,7 +43,7 @@ fn text(secret: &Hidden) -> String {
     String::from_utf8_lossy(&secret.0).into_owned()
 }
 
-fn s3(options: &CloudOptions, client: HttpClient) -> Result<Box<dyn Service>, String> {
+pub(super) fn s3(options: &CloudOptions, client: HttpClient) -> Result<AmazonS3, String> {
     // A signed payload would be hashed. TLS protects it on the way, and its own checksums in the store.
     let mut builder = AmazonS3Builder::new()
         .with_http_connector(Connector(client))
@@ -78,7 +78,7 @@ fn s3(options: &CloudOptions, client: HttpClient) -> Result<Box<dyn Service>, St
         }
         _ => return Err(OF_ANOTHER_PROVIDER.to_owned()),
     }
-    Ok(Box::new(builder.build().map_err(|error| error.to_string())?))
+    builder.build().map_err(|error| error.to_string())
 }
 
 fn azure(options: &CloudOptions, client: HttpClient) -> Result<Box<dyn Service>, String> {
@@ -93,6 +93,7 @@ fn azure(options: &CloudOptions, client: HttpClient) -> Result<Box<dyn Service>,
     match &options.credentials {
         Credentials::AccountKey(key) => builder = builder.with_access_key(text(key)),
         Credentials::SasToken(token) => builder = builder.with_config(AzureConfigKey::SasKey, text(token)),
+        Credentials::AccessToken(token) => builder = builder.with_bearer_token_authorization(text(token)),
         Credentials::Application { tenant, id, secret, authority_host } => {
             builder = builder.with_tenant_id(tenant).with_client_id(id).with_client_secret(text(secret));
             if let Some(host) = authority_host {
@@ -129,6 +130,10 @@ fn google(options: &CloudOptions, mut client: HttpClient) -> Result<Box<dyn Serv
         Credentials::ServiceAccount(key) => {
             builder = builder.with_service_account_key(text(key));
             "service-account".to_owned()
+        }
+        Credentials::AccessToken(token) => {
+            builder = builder.with_bearer_token(text(token));
+            "the token".to_owned()
         }
         Credentials::CredentialsFile(path) => {
             builder = builder.with_application_credentials(path.display().to_string());

@@ -4,46 +4,65 @@
 use crate::{Condition, Listed, Object, Store, StoreError, Version};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use millrace_model::lock;
 use millrace_storage::io::bulk;
-use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
 
-/// A store gets one thread for this many processors.
+/// The stores get one thread for this many processors.
 const PROCESSORS: usize = 4;
 
-/// A store with its threads. A request ends when its caller stops waiting.
+/// The threads of all stores of the process. They end with their last user.
 #[derive(Debug)]
-pub(crate) struct OnThreads {
-    store: Arc<dyn Store>,
+pub(crate) struct Threads {
     handle: Handle,
     /// `None` only while this is dropped.
     runtime: Option<Runtime>,
 }
 
-impl OnThreads {
-    pub(crate) fn new(store: Arc<dyn Store>) -> io::Result<Self> {
+impl Threads {
+    pub(crate) fn shared() -> Result<Arc<Self>, String> {
+        static SHARED: Mutex<Weak<Threads>> = Mutex::new(Weak::new());
+        let mut shared = lock(&SHARED);
+        if let Some(threads) = shared.upgrade() {
+            return Ok(threads);
+        }
         let runtime = Builder::new_multi_thread()
             .worker_threads(std::thread::available_parallelism().map_or(1, usize::from).div_ceil(PROCESSORS))
             .enable_all()
             .thread_name("millrace-bucket")
             .on_thread_start(bulk::give_way)
-            .build()?;
-        Ok(Self { store, handle: runtime.handle().clone(), runtime: Some(runtime) })
+            .build()
+            .map_err(|error| format!("no thread can be started: {error}"))?;
+        let threads = Arc::new(Self { handle: runtime.handle().clone(), runtime: Some(runtime) });
+        *shared = Arc::downgrade(&threads);
+        Ok(threads)
     }
 
+    /// Runs a request. It ends when its caller stops waiting.
+    pub(super) async fn run<T: Send + 'static>(&self, request: BoxFuture<'static, T>) -> Result<T, String> {
+        let mut task = JoinSet::new();
+        task.spawn_on(request, &self.handle);
+        task.join_next().await.and_then(Result::ok).ok_or_else(|| "the thread of the request has ended".to_owned())
+    }
+}
+
+/// A store with its threads.
+#[derive(Debug)]
+pub(crate) struct OnThreads {
+    pub store: Arc<dyn Store>,
+    pub threads: Arc<Threads>,
+}
+
+impl OnThreads {
     fn run<T: Send + 'static>(
         &self,
         request: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> BoxFuture<'_, Result<T, StoreError>> {
-        Box::pin(async move {
-            let mut task = JoinSet::new();
-            task.spawn_on(request, &self.handle);
-            let answer = task.join_next().await.and_then(Result::ok);
-            answer.unwrap_or_else(|| Err(StoreError::Unavailable("the thread of the request has ended".to_owned())))
-        })
+        let answer = self.threads.run(Box::pin(request));
+        Box::pin(async move { answer.await.map_err(StoreError::Unavailable)? })
     }
 }
 
@@ -75,7 +94,7 @@ impl Store for OnThreads {
 }
 
 /// A task may drop the store, and must not wait for the threads.
-impl Drop for OnThreads {
+impl Drop for Threads {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();

@@ -5,6 +5,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
 use http_body_util::BodyExt;
 use hyper::Uri;
@@ -16,6 +17,7 @@ use millrace_http_client::{Body, Connection, Error, Request, Response, Stream, r
 use millrace_model::lock;
 use millrace_storage::io::Buffer;
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService};
+use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -37,13 +39,44 @@ const MOST_IDLE: usize = 64;
 /// The setting that errors of TLS name.
 const AUTHORITY: &str = "authority in [bucket]";
 
-/// The HTTP client of a store.
+/// Opens connections without TLS. It may refuse addresses.
+pub trait Sockets: Send + Sync + fmt::Debug {
+    /// Connects to an address.
+    fn connect<'a>(&'a self, address: &'a HostPort) -> BoxFuture<'a, io::Result<Box<dyn Stream>>>;
+}
+
+/// Connects to any address.
 #[derive(Debug)]
+struct Tcp;
+
+impl Sockets for Tcp {
+    fn connect<'a>(&'a self, address: &'a HostPort) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let socket = TcpStream::connect((address.host.as_str(), address.port)).await?;
+            socket.set_nodelay(true).map(|()| Box::new(socket) as Box<dyn Stream>)
+        })
+    }
+}
+
+/// Why a request has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RequestError {
+    /// The server has not got the request.
+    #[error("{0}")]
+    NotSent(String),
+    /// The server may have got it.
+    #[error("{0}")]
+    Unanswered(String),
+}
+
+/// The HTTP client of a store. Clones share their connections.
+#[derive(Clone, Debug)]
 pub(super) struct Transport {
+    sockets: Arc<dyn Sockets>,
     /// A store without TLS works on a machine without certificates, so the error waits for a request that needs them.
     tls: Result<millrace_tls::Client, String>,
     /// The idle connections, each with the end of its last request. The newest is the last.
-    idle: Mutex<Vec<(Link, Instant)>>,
+    idle: Arc<Mutex<Vec<(Link, Instant)>>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,28 +109,39 @@ impl Transport {
         if options.endpoint.as_ref().is_none_or(|endpoint| endpoint.has_tls) {
             tls.as_ref().map_err(String::clone)?;
         }
-        Ok(Self { tls, idle: Mutex::default() })
+        Ok(Self::through(Arc::new(Tcp), tls))
     }
 
-    async fn exchange(&self, server: &Server, request: Request<Body>) -> Result<Response<Bytes>, String> {
+    pub(super) fn through(sockets: Arc<dyn Sockets>, tls: Result<millrace_tls::Client, String>) -> Self {
+        Self { sockets, tls, idle: Arc::default() }
+    }
+
+    /// Sends a request with an absolute URL, and reads an answer of at most `limit` bytes.
+    pub(super) async fn exchange(&self, request: HttpRequest, limit: usize) -> Result<Response<Bytes>, RequestError> {
+        let (server, request) =
+            addressed(request).ok_or_else(|| RequestError::NotSent("a URL has no host".to_owned()))?;
         let address = &server.address;
         let link =
-            timeout(CONNECT_TIME, self.link(server)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let mut link = link.map_err(|error| format!("cannot connect to {address}: {error}"))?;
+            timeout(CONNECT_TIME, self.link(&server)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let mut link = link.map_err(|error| RequestError::NotSent(format!("cannot connect to {address}: {error}")))?;
         let is_read = request.method().is_safe();
         let head = link.connection.send(request);
-        let mut whole = pin!(async move { read_whole(head.await?).await });
+        let mut whole = pin!(async move { read_whole(head.await?, limit).await });
         let response = loop {
             link.meter.bytes.store(0, Ordering::Relaxed);
             match timeout(STALL_TIME, &mut whole).await {
                 Ok(response) => break response,
                 Err(_) if link.meter.bytes.load(Ordering::Relaxed) >= LEAST_PROGRESS => {}
-                Err(_) => return Err(format!("the request to {address} has stalled for {STALL_TIME:?}")),
+                Err(_) => {
+                    return Err(RequestError::Unanswered(format!(
+                        "the request to {address} has stalled for {STALL_TIME:?}"
+                    )));
+                }
             }
         };
         let response = response.map_err(|error| {
             let reason = error.io().map_or_else(|| error.to_string(), ToString::to_string);
-            format!("the request to {address} has failed: {reason}")
+            RequestError::Unanswered(format!("the request to {address} has failed: {reason}"))
         })?;
         // A server can refuse a write before it has the whole body.
         if is_read || response.status().is_success() {
@@ -123,14 +167,12 @@ impl Transport {
                 return Ok(link);
             }
         }
-        let HostPort { host, port } = &server.address;
-        let socket = TcpStream::connect((host.as_str(), *port)).await?;
-        socket.set_nodelay(true)?;
+        let socket = self.sockets.connect(&server.address).await?;
         let stream: Box<dyn Stream> = if server.has_tls {
             let tls = self.tls.as_ref().map_err(|reason| io::Error::other(reason.clone()))?;
-            Box::new(tls.connect(host, socket).await?)
+            Box::new(tls.connect(&server.address.host, socket).await?)
         } else {
-            Box::new(socket)
+            socket
         };
         let meter = Arc::new(Meter::default());
         let connection = Connection::open(Metered { stream, meter: Arc::clone(&meter) }).await;
@@ -139,10 +181,10 @@ impl Transport {
 }
 
 /// Reads a response. A chunk is copied as it arrives, so that neither it nor the connection needs new memory.
-async fn read_whole(response: Response<Incoming>) -> Result<Response<Bytes>, Error> {
+async fn read_whole(response: Response<Incoming>, limit: usize) -> Result<Response<Bytes>, Error> {
     let len = response.body().size_hint().exact().and_then(|len| usize::try_from(len).ok());
-    let Some(len) = len.filter(|len| *len <= Buffer::BLOCK) else {
-        return read_body(response, crate::store::LARGEST).await;
+    let Some(len) = len.filter(|len| *len <= Buffer::BLOCK.min(limit)) else {
+        return read_body(response, limit).await;
     };
     let ((head, mut body), mut buffer) = (response.into_parts(), Buffer::with_room(len));
     while let Some(frame) = body.frame().await {
@@ -176,9 +218,8 @@ fn boxed(error: HttpError) -> Box<dyn std::error::Error + Send + Sync> {
 #[async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let failed = |reason: String| HttpError::new_boxed(HttpErrorKind::Unknown, reason.into());
-        let (server, request) = addressed(request).ok_or_else(|| failed("a URL has no host".to_owned()))?;
-        let response = self.exchange(&server, request).await.map_err(failed)?;
+        let failed = |error: RequestError| HttpError::new_boxed(HttpErrorKind::Unknown, error.into());
+        let response = self.exchange(request, crate::store::LARGEST).await.map_err(failed)?;
         Ok(response.map(HttpResponseBody::from))
     }
 }
