@@ -11,7 +11,7 @@ pub enum Operation {
     Upsert {
         /// The positions of the columns that keep the value of the earlier row. Their cells are reserved and null.
         kept: Vec<usize>,
-        /// If there is no earlier row, the kept columns of a provisional upsert stay null. Otherwise that is an error.
+        /// If there is no earlier row, a provisional upsert with kept columns is skipped. Another one is an error.
         is_provisional: bool,
     },
     /// Deletes the row with this key. Only the key columns are set.

@@ -9,7 +9,7 @@
 //! Invariants:
 //! - Every function is pure. The caller does the I/O, and supplies times and ids.
 //! - Columns and the fields of manifests are found by their ids, never by their names.
-//! - [`Rows`], the bytes of keys and [`Partition`]s stay valid when a type is widened or a struct gains fields at its end.
+//! - [`Rows`], the bytes of keys and [`Partition`]s stay valid when a type is widened or a struct gains last fields.
 //! - An error names the column, and never contains a value of a row. The caller adds the file or the table.
 
 mod changes;

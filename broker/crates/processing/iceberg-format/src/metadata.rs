@@ -220,7 +220,7 @@ impl TableMetadata {
     pub fn from_value(mut json: Value) -> Result<Self> {
         if let Some(version) = json.get("format-version").and_then(Value::as_i64).filter(|it| *it != 2) {
             return Err(FormatError::Unsupported(format!(
-                "the table has format version {version}, and Millrace writes only version 2; use a table of that version"
+                "the table has format version {version}, and Millrace writes only version 2; use another table"
             )));
         }
         if let Some(members) = json.as_object_mut() {

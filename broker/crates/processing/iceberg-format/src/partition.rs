@@ -38,8 +38,8 @@ impl std::str::FromStr for PartitionTerm {
         let transform = Transform::from(transform);
         if matches!(transform, Transform::Unknown(_)) || column.is_empty() || column.contains(['(', ')', ',']) {
             return Err(FormatError::Invalid(format!(
-                "`{text}` is not a partition field; write COLUMN, year(COLUMN), month(COLUMN), day(COLUMN), hour(COLUMN), \
-                 bucket(N, COLUMN) or truncate(N, COLUMN), with an N of at least 1"
+                "`{text}` is not a partition field; write COLUMN, year(COLUMN), month(COLUMN), day(COLUMN), \
+                 hour(COLUMN), bucket(N, COLUMN) or truncate(N, COLUMN), with an N of at least 1"
             )));
         }
         Ok(Self { transform, column: column.to_owned() })
@@ -116,7 +116,7 @@ pub struct PartitionSpec {
 }
 
 impl PartitionSpec {
-    /// Returns the spec of a new table. For another table, see [`TableMetadata::spec_for`](crate::TableMetadata::spec_for).
+    /// Returns the spec of a new table. For another table, see [`crate::TableMetadata::spec_for`].
     ///
     /// # Errors
     /// Fails if a column is missing, a transform does not apply to its column, or a term is redundant.

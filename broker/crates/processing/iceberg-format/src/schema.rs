@@ -199,7 +199,7 @@ impl Schema {
         self.all_fields().into_iter().find(|it| it.1.id == id).map(|it| it.0)
     }
 
-    /// Returns the positions that lead to a field, for [`Rows::at`](crate::Rows::at). A field in a list or a map has none.
+    /// Returns the positions that lead to a field, for [`crate::Rows::at`]. A field in a list or a map has none.
     pub fn path(&self, id: FieldId) -> Option<Vec<usize>> {
         fn find(fields: &[Field], id: FieldId) -> Option<Vec<usize>> {
             fields.iter().enumerate().find_map(|(position, field)| match &field.of {

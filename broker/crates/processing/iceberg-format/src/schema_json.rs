@@ -64,7 +64,8 @@ fn type_to_json(of: &Type) -> Value {
     match of {
         Type::Struct(fields) => json!({"type": "struct", "fields": fields_to_json(fields)}),
         Type::List(it) => {
-            json!({"type": "list", "element-id": it.id, "element": type_to_json(&it.of), "element-required": it.required})
+            let element = type_to_json(&it.of);
+            json!({"type": "list", "element-id": it.id, "element": element, "element-required": it.required})
         }
         Type::Map(entry) => {
             let [key, value] = &**entry;

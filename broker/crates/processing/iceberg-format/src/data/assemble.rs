@@ -64,7 +64,8 @@ impl Matcher<'_> {
         for child in stored.get_fields() {
             if !child.get_basic_info().has_id() {
                 return Err(FormatError::Unsupported(format!(
-                    "the column `{:.100}` of the Parquet file has no field id; rewrite the file with the engine that imported it",
+                    "the column `{:.100}` of the Parquet file has no field id; \
+                     rewrite the file with the engine that imported it",
                     child.name()
                 )));
             }

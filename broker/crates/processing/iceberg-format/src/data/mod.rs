@@ -1,7 +1,8 @@
 //! Data files and position delete files in Parquet.
 //!
 //! ```text
-//! Rows ─writer─▶ levels and values ─column─▶ pages ─▶ file ─reader─▶ pages ─cursor─▶ levels and values ─assemble─▶ Rows
+//! Rows ─writer─▶ levels and values ─column─▶ pages ─▶ file
+//! file ─reader─▶ pages ─cursor─▶ levels and values ─assemble─▶ Rows
 //! ```
 //!
 //! The crate `parquet` writes the page headers and the footer, and decodes all pages. Pages are encoded here, because

@@ -18,7 +18,8 @@ fn widen(fields: &mut [Field]) {
     }
 }
 
-/// Returns a field without some of its inner fields and with the others reversed. In `field`, the dropped ones lose their names.
+/// Returns a field without some of its inner fields and with the others reversed.
+/// In `field`, the dropped ones lose their names.
 fn project(field: &mut Field, random: &mut Generator) -> Field {
     let mut result = field.clone();
     let inner = Vec::from_iter(field.of.fields_mut().iter_mut().map(|it| project(it, random)));

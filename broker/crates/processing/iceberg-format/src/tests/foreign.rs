@@ -1,7 +1,7 @@
 //! Frozen files of other writers.
 //!
-//! pyiceberg 0.12 wrote the table, and its manifest list with three codecs. pyarrow 27 wrote the same rows with pages of
-//! version 2, delta encodings, INT96, gzip, Snappy and LZ4, and the file without field ids.
+//! pyiceberg 0.12 wrote the table, and its manifest list with three codecs. pyarrow 27 wrote the same rows with
+//! pages of version 2, delta encodings, INT96, gzip, Snappy and LZ4, and the file without field ids.
 
 use super::generate::{Generator, read, show, write};
 use super::schema_of;

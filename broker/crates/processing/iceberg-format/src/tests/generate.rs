@@ -4,8 +4,8 @@ use crate::*;
 use bytes::Bytes;
 use serde_json::Value;
 
-pub const PRIMITIVES: &str = "boolean int long float double decimal(9,2) decimal(18,0) decimal(19,19) decimal(38,5) date \
-                              time timestamp timestamptz string uuid fixed[3] binary";
+pub const PRIMITIVES: &str = "boolean int long float double decimal(9,2) decimal(18,0) decimal(19,19) decimal(38,5) \
+                              date time timestamp timestamptz string uuid fixed[3] binary";
 
 /// SplitMix64.
 pub struct Generator(pub u64);
