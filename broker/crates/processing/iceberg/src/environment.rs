@@ -1,0 +1,128 @@
+//! What the writers of several tables share: the seams, a directory, and a budget of memory.
+
+use crate::TableError;
+use futures::future::BoxFuture;
+use millrace_model::{Clock, Offload, Random, Timestamp};
+use millrace_storage::io::Disk;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore};
+
+/// What the writers of several tables share.
+#[derive(Debug)]
+pub struct Environment {
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) random: Arc<dyn Random>,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) offload: Arc<dyn Offload>,
+    pub(crate) directory: PathBuf,
+    /// The bytes for the rows and the unfinished files of all tables. The one rewrite takes about as much again.
+    pub(crate) memory: usize,
+    pub(crate) rewrites: Semaphore,
+    used: AtomicUsize,
+    users: AtomicUsize,
+}
+
+impl Environment {
+    /// Creates an environment whose tables take about `memory` bytes for rows and files, maintenance included.
+    /// Their indexes are files without names on the volume of `directory`, which is created when it is needed.
+    pub fn new(
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+        disk: Arc<dyn Disk>,
+        offload: Arc<dyn Offload>,
+        directory: PathBuf,
+        memory: usize,
+    ) -> Arc<Self> {
+        let (used, users, rewrites) = (AtomicUsize::new(0), AtomicUsize::new(0), Semaphore::new(1));
+        Arc::new(Self { clock, random, disk, offload, directory, memory: memory / 2, rewrites, used, users })
+    }
+
+    /// Returns the bytes of the rows that are encoded or sorted at once.
+    pub(crate) const fn batch_size(&self) -> usize {
+        self.memory / 8
+    }
+
+    pub(crate) fn now(&self) -> Moment {
+        Moment { wall: self.clock.now(), monotonic: self.clock.monotonic() }
+    }
+
+    /// Runs a future on the threads that may block, so it can compute and use the disk. It holds no thread while it waits.
+    pub(crate) async fn offloaded<T: Send + 'static>(&self, mut work: BoxFuture<'static, T>) -> Result<T, TableError> {
+        let signal = Arc::new(Signal(Notify::new()));
+        loop {
+            let (waker, runtime) = (Waker::from(Arc::clone(&signal)), Handle::current());
+            let polled = self.offload.call(move || {
+                let _entered = runtime.enter();
+                (work.as_mut().poll(&mut Context::from_waker(&waker)), work)
+            });
+            match polled.await.ok_or_else(interrupted)? {
+                (Poll::Ready(result), _) => return Ok(result),
+                (Poll::Pending, rest) => work = rest,
+            }
+            signal.0.notified().await;
+        }
+    }
+}
+
+pub(crate) fn interrupted() -> TableError {
+    TableError::Unavailable("the work on the table was interrupted".to_owned())
+}
+
+struct Signal(Notify);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+/// A time on both clocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Moment {
+    pub monotonic: Timestamp,
+    pub wall: Timestamp,
+}
+
+impl Moment {
+    /// Returns the time since `earlier` on the faster clock, so that a clock that is set back delays nothing.
+    pub fn since(self, earlier: Self) -> Duration {
+        let ms = self.wall.since(earlier.wall).max(self.monotonic.since(earlier.monotonic));
+        Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+    }
+}
+
+/// The part of the budget that one table uses.
+pub(crate) struct Share {
+    environment: Arc<Environment>,
+    bytes: usize,
+}
+
+impl Share {
+    pub fn new(environment: &Arc<Environment>) -> Self {
+        Self { environment: Arc::clone(environment), bytes: 0 }
+    }
+
+    pub fn set(&mut self, bytes: usize) {
+        let Environment { used, users, .. } = &*self.environment;
+        used.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+        users.fetch_add(usize::from(bytes > 0).wrapping_sub(usize::from(self.bytes > 0)), Relaxed);
+        self.bytes = bytes;
+    }
+
+    /// Returns true if the budget is exceeded, and this table has more than an equal part of it.
+    pub fn is_excessive(&self) -> bool {
+        let Environment { used, users, memory, .. } = &*self.environment;
+        used.load(Relaxed) > *memory && self.bytes > memory / users.load(Relaxed).max(1)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

@@ -1,0 +1,144 @@
+//! Chooses the files that are worth rewriting.
+
+use crate::TableOptions;
+use crate::contents::{Contents, LiveFile};
+use crate::environment::Moment;
+use crate::positions::FileId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// So many small files of about one size are merged.
+const FAN_IN: usize = 4;
+/// A partition without a new file for so long is brought into its final form.
+const QUIET: Duration = Duration::from_secs(600);
+/// Fewer deleted rows cost a query nothing.
+const FEW_DELETES: u64 = 1000;
+/// The number of deletes at which a delete file is complete. One rewrite merges about as many.
+const FULL_DELETE_FILE: u64 = 4 << 20;
+
+/// One rewrite.
+#[derive(Default)]
+pub struct Plan {
+    /// Groups of data files of one partition. Several files become one, and a single one can become several.
+    pub data: Vec<Vec<LiveFile>>,
+    /// Delete files, whose deletes move into one file for each partition.
+    pub deletes: Vec<LiveFile>,
+}
+
+impl Plan {
+    pub fn is_empty(&self) -> bool {
+        self.data.is_empty() && self.deletes.is_empty()
+    }
+
+    /// Returns the most urgent work, which writes about two full files.
+    pub fn new(contents: &Contents, excluded: &BTreeSet<FileId>, options: &TableOptions, now: Moment) -> Self {
+        let mut partitions = BTreeMap::<_, PartitionFiles<'_>>::new();
+        for file in contents.files.values().filter(|it| !excluded.contains(&it.id) || it.live_rows() == 0) {
+            let partition = partitions.entry(&file.partition).or_default();
+            partition.is_busy |= now.since(file.seen) < QUIET;
+            if file.is_data() { partition.data.push(file) } else { partition.deletes.push(file) }
+        }
+        let mut groups = Vec::from_iter(partitions.values().flat_map(|it| it.data_groups(options, now)));
+        groups.sort_by_cached_key(|group| weight_of(group) / group.len() as u64);
+        // Neither the cheap merges nor the oldest deletion wait for the other kind.
+        let oldest = groups.iter().enumerate().max_by_key(|it| it.1.iter().map(|it| deleted_for(it, now)).max());
+        let oldest = oldest.map(|it| it.0);
+        let (mut plan, mut weight) = (Self::default(), 0);
+        for (at, group) in groups.into_iter().enumerate() {
+            if weight < options.file_size || Some(at) == oldest {
+                weight += weight_of(&group);
+                plan.data.push(group.into_iter().cloned().collect());
+            }
+        }
+        let rewritten = BTreeSet::from_iter(plan.data.iter().flatten().map(|it| it.id));
+        let remains = |id: FileId| contents.files.contains_key(&id) && !rewritten.contains(&id);
+        let in_effect = |file: &LiveFile| file.targets.iter().filter(|it| remains(it.0)).map(|it| it.1).sum::<u64>();
+        let mut rows = 0;
+        for file in partitions.values().flat_map(|it| it.delete_files(&in_effect)) {
+            if rows < FULL_DELETE_FILE {
+                rows += in_effect(file);
+                plan.deletes.push(file.clone());
+            }
+        }
+        plan
+    }
+}
+
+fn weight_of(files: &[&LiveFile]) -> u64 {
+    files.iter().map(|it| it.live_weight()).sum()
+}
+
+fn deleted_for(file: &LiveFile, now: Moment) -> Option<Duration> {
+    file.deleted.as_ref().map(|it| now.since(it.1))
+}
+
+type Chosen<'a> = BTreeMap<(i64, FileId), &'a LiveFile>;
+
+fn choose<'a>(chosen: &mut Chosen<'a>, file: &'a LiveFile) {
+    chosen.insert((file.sequence, file.id), file);
+}
+
+fn ordered<'a>(files: &[&'a LiveFile], by: &dyn Fn(&LiveFile) -> u64) -> BTreeMap<(u64, FileId), &'a LiveFile> {
+    files.iter().map(|it| ((by(it), it.id), *it)).collect()
+}
+
+#[derive(Default)]
+struct PartitionFiles<'a> {
+    data: Vec<&'a LiveFile>,
+    deletes: Vec<&'a LiveFile>,
+    is_busy: bool,
+}
+
+impl<'a> PartitionFiles<'a> {
+    fn data_groups(&self, options: &TableOptions, now: Moment) -> Vec<Vec<&'a LiveFile>> {
+        let mut chosen = self.small_files(&self.data, &LiveFile::live_weight, options.file_size);
+        // A query pays more for a deleted row than for a live one.
+        let rows: u64 = self.data.iter().map(|it| it.rows).sum();
+        let tolerated = FEW_DELETES.max(rows / if self.is_busy { 10 } else { 100 });
+        let mut deleted: u64 = self.data.iter().map(|it| it.deleted_rows()).sum();
+        for file in ordered(&self.data, &|it| (it.live_rows() << 32) / it.rows.max(1)).into_values() {
+            let is_due = deleted_for(file, now).is_some_and(|age| age >= options.rewrite_after());
+            let is_mostly_deleted = file.deleted_rows() >= FEW_DELETES.max(file.rows / 2);
+            if deleted > tolerated || is_due || is_mostly_deleted {
+                deleted -= file.deleted_rows();
+                choose(&mut chosen, file);
+            }
+        }
+        let (mut groups, mut weight) = (Vec::<Vec<_>>::new(), 0);
+        for file in chosen.into_values() {
+            weight += file.live_weight();
+            match groups.last_mut().filter(|_| weight <= options.file_size) {
+                Some(group) => group.push(file),
+                None => {
+                    weight = file.live_weight();
+                    groups.push(vec![file]);
+                }
+            }
+        }
+        groups.retain(|group| group.len() > 1 || group.iter().any(|it| it.deleted.is_some()));
+        groups
+    }
+
+    fn delete_files(&self, in_effect: &dyn Fn(&LiveFile) -> u64) -> Vec<&'a LiveFile> {
+        let mut chosen = self.small_files(&self.deletes, in_effect, FULL_DELETE_FILE);
+        for file in self.deletes.iter().filter(|it| in_effect(it) * 4 <= it.rows * 3) {
+            choose(&mut chosen, file);
+        }
+        chosen.into_values().collect()
+    }
+
+    /// Returns the smallest files, if their merge would triple the largest of them. So a row is merged only a few times.
+    fn small_files(&self, files: &[&'a LiveFile], size: &dyn Fn(&LiveFile) -> u64, full: u64) -> Chosen<'a> {
+        // Below this size, a file costs mostly its requests.
+        let files = ordered(files, &|it| size(it).max(full / 256));
+        let (mut chosen, mut sum, mut count) = (Chosen::new(), 0, 0);
+        for (&(size, _), so_far) in files.keys().take_while(|it| it.0 < full / FAN_IN as u64).zip(1..) {
+            sum += size;
+            if so_far >= FAN_IN && sum >= 3 * size || !self.is_busy && so_far > 1 && 8 * sum >= 9 * size {
+                count = so_far;
+            }
+        }
+        files.into_values().take(count).for_each(|file| choose(&mut chosen, file));
+        chosen
+    }
+}

@@ -1,0 +1,189 @@
+//! The handle of a writer, which runs each of its operations on the threads that may block.
+
+use crate::environment::interrupted;
+use crate::writer::Writer;
+use crate::{Environment, Progress, TableError, TableOptions, Warning};
+use futures::future::BoxFuture;
+use millrace_iceberg_catalog::{Catalog, TableName};
+use millrace_iceberg_format::{Changes, Operation, Schema, TableMetadata};
+use std::sync::Arc;
+
+/// The writer of one table.
+///
+/// After [`TableError::Unavailable`] from [`Self::commit`], the call can be repeated while [`Self::is_usable`]. After any
+/// other error, or if a call is cancelled, the caller must open the table again and continue at its progress.
+pub struct Table {
+    environment: Arc<Environment>,
+    catalog: Arc<dyn Catalog>,
+    name: TableName,
+    options: TableOptions,
+    /// `None` if the table does not exist yet.
+    writer: Result<Option<Box<Writer>>, TableError>,
+}
+
+enum Call {
+    Evolve(Schema),
+    Write(Changes),
+    Commit(Progress),
+    Reset(Progress),
+    Maintain,
+}
+
+impl Table {
+    /// Loads a table, which need not exist. It changes nothing.
+    ///
+    /// # Errors
+    /// Fails if the table cannot be read, or uses a feature that the writer lacks. See also [`Self::check`].
+    pub async fn open(
+        environment: Arc<Environment>,
+        catalog: Arc<dyn Catalog>,
+        name: TableName,
+        options: TableOptions,
+    ) -> Result<Self, TableError> {
+        let mut table = Self { environment, catalog, name, options, writer: Ok(None) };
+        table.load(None).await?;
+        Ok(table)
+    }
+
+    async fn load(&mut self, create: Option<Schema>) -> Result<(), TableError> {
+        let (environment, catalog) = (Arc::clone(&self.environment), Arc::clone(&self.catalog));
+        let opened = Writer::open(environment, catalog, self.name.clone(), self.options.clone(), create);
+        self.writer = Ok(self.environment.offloaded(Box::pin(opened)).await??);
+        Ok(())
+    }
+
+    fn writer(&self) -> Option<&Writer> {
+        self.writer.as_ref().ok()?.as_deref()
+    }
+
+    /// Returns false if the table must be opened again.
+    pub const fn is_usable(&self) -> bool {
+        self.writer.is_ok()
+    }
+
+    /// Checks that the table was opened as its last writer has left it, apart from maintenance.
+    ///
+    /// # Errors
+    /// Fails if it was rolled back or altered. Only [`Self::reset`] is possible then.
+    pub fn check(&self) -> Result<(), TableError> {
+        self.writer().and_then(|it| it.divergence.clone()).map_or(Ok(()), Err)
+    }
+
+    /// Returns the committed metadata, or `None` if the table does not exist.
+    pub fn metadata(&self) -> Option<&TableMetadata> {
+        self.writer().map(|it| &*it.table.metadata)
+    }
+
+    /// Returns the progress of the last commit, or `None` if no writer has committed.
+    pub fn progress(&self) -> Option<&Progress> {
+        self.writer()?.checkpoint.as_ref().map(|it| &it.progress)
+    }
+
+    /// Returns the schema of the next changes, and the highest field id that the table has ever had.
+    pub fn schema(&self) -> Option<(&Schema, i32)> {
+        self.writer()
+            .map(|it| (&it.staged.schema, it.table.metadata.last_column_id.max(it.staged.schema.highest_field_id()).0))
+    }
+
+    /// Returns what hinders the maintenance.
+    pub fn warnings(&self) -> Vec<Warning> {
+        self.writer().map(|it| it.maintenance.warnings()).unwrap_or_default()
+    }
+
+    /// Sets the schema of the next changes, which becomes the table's with the next commit. It may only have gained
+    /// fields at the ends of structs, or widened them. If the table does not exist, this creates it, and the catalog
+    /// may choose other field ids.
+    ///
+    /// # Errors
+    /// Fails if the partitioning does not fit the schema, or somebody else has created a different table meanwhile.
+    pub async fn evolve(&mut self, schema: Schema) -> Result<(), TableError> {
+        match self.writer {
+            Ok(None) => self.load(Some(schema)).await,
+            _ => self.call(Call::Evolve(schema)).await,
+        }
+    }
+
+    /// Adds changes to the next commit. It writes files as the budget of memory requires.
+    ///
+    /// # Errors
+    /// Fails if files cannot be written, or a change keeps values of a row that does not exist.
+    pub async fn write(&mut self, changes: Changes) -> Result<(), TableError> {
+        self.call(Call::Write(changes)).await
+    }
+
+    /// Commits all changes, which must be those from [`Self::progress`] up to `progress`. Does nothing if there is
+    /// nothing new, or if the table does not exist.
+    ///
+    /// # Errors
+    /// Fails if the table no longer ends where the changes begin. After [`TableError::Unavailable`], the commit may have
+    /// happened.
+    pub async fn commit(&mut self, progress: Progress) -> Result<(), TableError> {
+        self.call(Call::Commit(progress)).await
+    }
+
+    /// Accepts a table that was just opened as it is, whoever has written it, and commits an operator's progress. Does
+    /// nothing if the table does not exist.
+    ///
+    /// # Errors
+    /// Fails if the table has changed since it was opened.
+    pub async fn reset(&mut self, progress: Progress) -> Result<(), TableError> {
+        self.call(Call::Reset(progress)).await
+    }
+
+    /// Starts the maintenance that is due, and commits what has finished. The caller calls it about every second, also
+    /// without changes, but only if [`Self::progress`] is its own. Failed maintenance is in [`Self::warnings`].
+    ///
+    /// # Errors
+    /// Fails if the table cannot be continued.
+    pub async fn maintain(&mut self) -> Result<(), TableError> {
+        self.call(Call::Maintain).await
+    }
+
+    fn call(&mut self, call: Call) -> BoxFuture<'_, Result<(), TableError>> {
+        Box::pin(async move {
+            if !matches!(call, Call::Reset(_)) {
+                self.check()?;
+            }
+            let Some(mut writer) = self.writer.as_mut().map_err(|error| error.clone())?.take() else {
+                return match call {
+                    Call::Write(changes) if changes.operations.iter().any(adds_row) => {
+                        Err(TableError::Invalid("rows were written before their schema".to_owned()))
+                    }
+                    _ => Ok(()),
+                };
+            };
+            self.writer = Err(interrupted());
+            let work = Box::pin(async move {
+                let can_repeat = matches!(call, Call::Commit(_));
+                let result = match call {
+                    Call::Evolve(schema) => writer.evolve(schema).await,
+                    Call::Write(changes) => writer.write(changes).await,
+                    Call::Commit(progress) => writer.commit(progress).await,
+                    Call::Reset(progress) => writer.reset(progress).await,
+                    Call::Maintain => writer.maintain().await,
+                };
+                match &result {
+                    Ok(()) => (Ok(Some(writer)), result),
+                    Err(TableError::Unavailable(_)) if can_repeat && writer.is_intact => (Ok(Some(writer)), result),
+                    Err(error) => (Err(error.clone()), result),
+                }
+            });
+            let (writer, result) = self.environment.offloaded(work).await?;
+            self.writer = writer;
+            result
+        })
+    }
+}
+
+const fn adds_row(operation: &Operation) -> bool {
+    !matches!(operation, Operation::Delete | Operation::Truncate)
+}
+
+impl Drop for Table {
+    fn drop(&mut self) {
+        // Closing the files of the index frees their space, which blocks.
+        if let Some(writer) = self.writer.as_mut().ok().and_then(Option::take) {
+            self.environment.offload.run(Box::new(move || drop(writer)));
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Writes a batch of upserts and deletes. Each key leaves at most one row, with the values that it keeps of its earlier row.
+
+use crate::TableError;
+use crate::contents::LiveFile;
+use crate::error::Result;
+use crate::index::{Entry, KeyHash};
+use crate::positions::{Address, FileId};
+use crate::scan::Scan;
+use crate::staged::ROWS_BETWEEN_CHECKS;
+use crate::writer::Writer;
+use futures::StreamExt;
+use millrace_iceberg_format::{Cell, Changes, Operation, Rows, Schema, Span};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A change in a batch.
+#[derive(Clone, Copy)]
+struct Change<'a> {
+    hash: KeyHash,
+    index: usize,
+    operation: &'a Operation,
+    row: Span,
+}
+
+impl<'a> Change<'a> {
+    fn kept(&self) -> &'a [usize] {
+        if let Operation::Upsert { kept, .. } = self.operation { kept } else { &[] }
+    }
+}
+
+/// The changes of one key in their order, of which at least one keeps values.
+struct Chain<'a> {
+    first: Change<'a>,
+    changes: &'a [Change<'a>],
+}
+
+/// The values of a row by their positions, each with its arena.
+type Values<'a> = BTreeMap<usize, (&'a Rows, Cell)>;
+
+impl Chain<'_> {
+    /// Applies the changes to the earlier row. Returns the one row that results, or none.
+    fn replay<'a>(&self, batch: &'a Rows, mut row: Option<Values<'a>>, schema: &Schema) -> Result<Rows> {
+        for change in self.changes {
+            row = match (change.operation, change.kept(), row) {
+                // After a provisional change, a later one brings the row or deletes it.
+                (Operation::Delete, ..) | (Operation::Upsert { is_provisional: true, .. }, [_, ..], None) => None,
+                (_, [column, ..], None) => return Err(missing_row(schema, *column)),
+                (_, kept, earlier) => {
+                    let mut values =
+                        Values::from_iter(batch.cells(change.row).iter().map(|it| (batch, *it)).enumerate());
+                    values.extend(earlier.into_iter().flatten().filter(|it| kept.contains(&it.0)));
+                    Some(values)
+                }
+            };
+        }
+        let mut result = Rows::default();
+        if let Some(values) = row {
+            let row = result.reserve(values.keys().next_back().map_or(0, |last| last + 1));
+            for (position, (from, cell)) in values {
+                let cell = result.copy_value(from, cell);
+                result.set(row, position, cell);
+            }
+            result.push(row);
+        }
+        Ok(result)
+    }
+}
+
+fn missing_row(schema: &Schema, column: usize) -> TableError {
+    TableError::Invalid(format!(
+        "an update has a placeholder for the unchanged column `{}`, but the table lacks the earlier row. Write the \
+         table from a snapshot of the source, or give the source's table REPLICA IDENTITY FULL",
+        schema.fields.get(column).map_or("", |it| &it.name)
+    ))
+}
+
+impl Writer {
+    /// Writes the rows of the batch to files, and stages its keys.
+    pub async fn flush_batch(&mut self) -> Result<()> {
+        let batch = std::mem::take(&mut self.staged.changes.batch);
+        if !batch.is_empty() {
+            self.is_intact = false;
+            Box::pin(self.write_batch(&batch)).await?;
+            self.is_intact = true;
+        }
+        Ok(())
+    }
+
+    async fn write_batch(&mut self, batch: &Changes) -> Result<()> {
+        let (rows, mut hasher) = (&batch.rows, self.index.hasher(&self.staged.schema)?);
+        let change = |(index, (operation, row))| Change { hash: hasher.hash(rows, row), index, operation, row };
+        let mut changes = Vec::from_iter(batch.iter().enumerate().map(change));
+        changes.sort_unstable_by_key(|it| (it.hash, it.index));
+        let (mut entries, mut chains, mut winners) = (Vec::new(), Vec::new(), vec![None; batch.len()]);
+        for changes in changes.chunk_by(|a, b| a.hash == b.hash) {
+            let Some((first, last)) = changes.first().zip(changes.last()) else { continue };
+            if changes.iter().any(|it| !it.kept().is_empty()) {
+                chains.push(Chain { first: *first, changes });
+                continue;
+            }
+            if let Some(winner) = winners.get_mut(last.index).filter(|_| *last.operation != Operation::Delete) {
+                *winner = Some((last.row, entries.len() as u32));
+            }
+            entries.push(Entry { hash: last.hash, address: Address::NOWHERE });
+        }
+        self.write_chains(rows, chains, &mut entries).await?;
+        // The rows keep their order, which gives columns such as times narrow bounds.
+        for winners in winners.chunks(ROWS_BETWEEN_CHECKS) {
+            for (row, entry) in winners.iter().flatten() {
+                if let Some(entry) = entries.get_mut(*entry as usize) {
+                    entry.address = self.staged.write(rows, &[*row])?;
+                }
+            }
+            self.staged.relieve().await?;
+        }
+        self.staged.add_keys(&mut entries)
+    }
+
+    /// Writes the rows in the order of their earlier rows. So each file is read once, and only one row is in memory.
+    async fn write_chains(&mut self, batch: &Rows, chains: Vec<Chain<'_>>, entries: &mut Vec<Entry>) -> Result<()> {
+        let (dependent, mut fresh): (Vec<_>, Vec<_>) = chains.iter().partition(|it| !it.first.kept().is_empty());
+        let hashes = Vec::from_iter(dependent.iter().map(|it| it.first.hash));
+        let (mut by_file, mut columns) = (BTreeMap::<_, BTreeMap<_, _>>::new(), BTreeSet::<usize>::new());
+        for (address, chain) in self.find_rows(&hashes).await?.into_iter().zip(dependent) {
+            if address == Address::NOWHERE {
+                fresh.push(chain);
+            } else {
+                by_file.entry(address.file).or_default().insert(address.position, chain);
+                columns.extend(chain.first.kept());
+            }
+        }
+        let files = self.readable_files(by_file.keys().copied().collect()).await?;
+        let projection =
+            Schema::new(columns.iter().filter_map(|at| self.staged.schema.fields.get(*at).cloned()).collect());
+        let storage = Arc::clone(&self.storage);
+        let mut scans = Scan::all(&storage, files.iter().collect(), &projection);
+        while let Some(mut scan) = scans.next().await.transpose()? {
+            for (position, chain) in by_file.remove(&scan.file.id).unwrap_or_default() {
+                scan.read(position.into(), 1).await?;
+                let cells = scan.rows.cells(scan.rows.roots().first().copied().unwrap_or_default());
+                let earlier = columns.iter().zip(cells).map(|(at, cell)| (*at, (&scan.rows, *cell))).collect();
+                entries.push(self.write_chain(batch, chain, Some(earlier)).await?);
+            }
+        }
+        for chain in fresh {
+            entries.push(self.write_chain(batch, chain, None).await?);
+        }
+        Ok(())
+    }
+
+    async fn write_chain(&mut self, batch: &Rows, chain: &Chain<'_>, earlier: Option<Values<'_>>) -> Result<Entry> {
+        let rows = chain.replay(batch, earlier, &self.staged.schema)?;
+        let address = if rows.is_empty() { Address::NOWHERE } else { self.staged.write(&rows, rows.roots())? };
+        self.staged.relieve().await?;
+        Ok(Entry { hash: chain.first.hash, address })
+    }
+
+    /// Returns the addresses that ascending keys have after all staged changes.
+    async fn find_rows(&mut self, hashes: &[KeyHash]) -> Result<Vec<Address>> {
+        let mut addresses = vec![Address::NOWHERE; hashes.len()];
+        let mut found = |at: usize, address| addresses.get_mut(at).into_iter().for_each(|it| *it = address);
+        if !hashes.is_empty() && !self.staged.changes.truncates {
+            // Another engine may have replaced and removed the files.
+            self.refresh().await?;
+            self.index.complete(&self.storage, &self.staged.schema, &self.contents).await?;
+            self.index.find(&self.contents, hashes, &mut found)?;
+        }
+        self.staged.changes.runs.iter().try_for_each(|run| run.find(hashes, &mut found))?;
+        Ok(addresses)
+    }
+
+    /// Returns committed and staged files, after it has uploaded the latter.
+    async fn readable_files(&mut self, ids: Vec<FileId>) -> Result<Vec<LiveFile>> {
+        if ids.iter().any(|id| self.contents.file(*id).is_none()) {
+            self.staged.close_all().await?;
+        }
+        let now = self.storage.environment.now();
+        let staged = |id| self.staged.changes.files.get(&id).map(|file| LiveFile::new(id, file, 0, now));
+        Ok(ids.into_iter().filter_map(|id| self.contents.file(id).cloned().or_else(|| staged(id))).collect())
+    }
+}
