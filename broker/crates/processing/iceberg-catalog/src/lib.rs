@@ -19,6 +19,7 @@ mod location;
 mod properties;
 mod reach;
 mod rest;
+mod sas;
 mod settings;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use crate::disk::{SharedDisk, is_file_in};
 use crate::location::Location;
 use crate::properties::Layers;
 use crate::settings::{Kind, WORKLOAD};
-use crate::{CatalogError, CatalogSettings};
+use crate::{CatalogError, CatalogSettings, sas};
 use futures::future::BoxFuture;
 use millrace_bucket::{Network, Sockets, Store, open_store};
 use millrace_config::HostPort;
@@ -162,7 +162,7 @@ impl Context {
                 open_store(&StoreOptions::directory(&path), &disk, &self.seams.offload).map_err(|it| it.to_string())
             }
             (None, Objects::Given(store)) => Ok(Arc::clone(store)),
-            (None, _) => self.network()?.store(&layers.store_options(root, self.workload.as_ref())?),
+            (None, _) => sas::open(self.network()?, layers.store_options(root, self.workload.as_ref())?),
         }
     }
 }

@@ -4,14 +4,14 @@ mod client;
 mod lease;
 mod oauth;
 
-pub(crate) use client::parse_header;
+pub(crate) use client::{encoded, parse_header};
 
 use crate::files::{Lease, locate};
 use crate::properties::{Properties, get};
 use crate::reach::Context;
 use crate::settings::RestSettings;
 use crate::{Catalog, CatalogError, CommitError, Files, LoadedTable, NewTable, TableName};
-use client::{Answer, Client, Server, encoded};
+use client::{Answer, Client, Server};
 use futures::future::BoxFuture;
 use millrace_http_client::StatusCode;
 use millrace_iceberg_format::{Requirement, TableMetadata, Update};

@@ -162,6 +162,9 @@ async fn vended_credentials_of_each_cloud_are_renewed_before_they_expire_and_whe
         pass(30).await;
         put(&[(200, &two)], &["tables/t", &second]).await;
         put(&[(403, ""), (200, &three)], &[&second, "tables/t", &third]).await;
+        script.answer(&[(202, "")]);
+        table.files.delete(&format!("{location}/a%2F b")).await.unwrap();
+        script.got(&[&third.replace("PUT", "DELETE /b/t")]);
         script.answer(&[(401, ""), (200, &one)]);
         append(&*catalog, &table, 1).await.unwrap();
         script.got(&["Bearer sig=3", "Bearer own"]);
