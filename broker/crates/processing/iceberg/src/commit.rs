@@ -66,24 +66,22 @@ impl Writer {
                 return Ok(());
             }
         }
-        let result = self.commit_staged(&progress).await;
-        if matches!(result, Err(TableError::Unavailable(_))) && self.attempt.is_none() {
-            // A store also refuses files because their table was dropped.
-            self.refresh()
-                .await
-                .or_else(|error| if matches!(error, TableError::Unavailable(_)) { Ok(()) } else { Err(error) })?;
-        }
-        result
+        self.commit_staged(&progress).await
     }
 
-    async fn commit_staged(&mut self, progress: &Progress) -> Result<()> {
+    pub async fn commit_staged(&mut self, progress: &Progress) -> Result<()> {
         self.flush_batch().await?;
         self.staged.close_all().await?;
         self.publish(Subject::Changes, progress).await
     }
 
-    pub async fn reset(&mut self, progress: Progress) -> Result<()> {
-        self.commit_staged(&progress).await
+    /// Returns the cause of an error. A store also refuses files because their table was dropped.
+    pub async fn diagnose(&mut self, error: TableError) -> TableError {
+        let is_vague = |it: &TableError| matches!(it, TableError::Unavailable(_) | TableError::Invalid(_));
+        if !is_vague(&error) || self.loaded_at.is_none() {
+            return error;
+        }
+        self.refresh().await.err().filter(|it| !is_vague(it)).unwrap_or(error)
     }
 
     /// Commits a snapshot, on top of whatever maintenance others commit meanwhile. No attempt may be open.

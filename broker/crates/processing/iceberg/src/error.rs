@@ -70,6 +70,15 @@ pub(crate) fn unreadable(path: &str, reason: &dyn std::fmt::Display) -> TableErr
     TableError::Invalid(format!("cannot read {path:.1000}: {reason}"))
 }
 
+/// A change that keeps values of a row which the table lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusedChange {
+    /// Its index among the changes.
+    pub index: usize,
+    /// A text that names the column.
+    pub reason: String,
+}
+
 /// Something that hinders the maintenance of a table, but not its commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {

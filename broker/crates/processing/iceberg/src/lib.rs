@@ -39,7 +39,7 @@ mod upserts;
 mod writer;
 
 pub use environment::Environment;
-pub use error::{TableError, Warning};
+pub use error::{RefusedChange, TableError, Warning};
 pub use options::TableOptions;
 pub use progress::{Progress, TopicProgress};
 pub use table::Table;

@@ -3,14 +3,14 @@
 use crate::contents::weight;
 use crate::environment::Share;
 use crate::error::Result;
-use crate::index::{Entry, Run, merge_last, mergeable};
+use crate::index::{Entry, KeyHash, Run, merge_last, mergeable};
 use crate::positions::{Address, Deletes, FileId};
 use crate::storage::Storage;
 use bytes::Bytes;
 use millrace_iceberg_format::{
     Changes, DataFile, ParquetWriter, Partition, PartitionSpec, Partitioner, Rows, Schema, Span,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The caller lets [`Staged::relieve`] check the memory after so many rows.
@@ -30,6 +30,8 @@ pub struct Uncommitted {
     pub truncates: bool,
     /// Upserts and deletes that are not in files yet.
     pub batch: Changes,
+    /// A number of first changes of the batch, and whether their keys have rows after them.
+    pub existence: (usize, BTreeMap<KeyHash, bool>),
     open: BTreeMap<Partition, OpenFile>,
     /// The open files that were written since the last check, and the memory of the others.
     unchecked: Vec<Partition>,
@@ -45,11 +47,11 @@ pub struct Uncommitted {
 
 impl Uncommitted {
     pub fn is_empty(&self) -> bool {
-        !self.truncates && self.batch.is_empty() && self.runs.is_empty() && self.first_file().is_none()
+        !self.truncates && self.batch.is_empty() && self.runs.is_empty() && self.file_ids().is_empty()
     }
 
-    pub fn first_file(&self) -> Option<FileId> {
-        self.open.values().map(|it| it.id).chain(self.files.keys().next().copied()).min()
+    pub fn file_ids(&self) -> BTreeSet<FileId> {
+        self.open.values().map(|it| it.id).chain(self.files.keys().copied()).collect()
     }
 }
 

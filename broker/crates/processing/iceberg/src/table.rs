@@ -2,7 +2,7 @@
 
 use crate::environment::interrupted;
 use crate::writer::Writer;
-use crate::{Environment, Progress, TableError, TableOptions, Warning};
+use crate::{Environment, Progress, RefusedChange, TableError, TableOptions, Warning};
 use futures::future::BoxFuture;
 use millrace_iceberg_catalog::{Catalog, TableName};
 use millrace_iceberg_format::{Changes, Operation, Schema, TableMetadata};
@@ -23,10 +23,23 @@ pub struct Table {
 
 enum Call {
     Evolve(Schema),
-    Write(Changes),
+    Write(Changes, bool),
     Commit(Progress),
     Reset(Progress),
     Maintain,
+}
+
+impl Call {
+    async fn run(self, writer: &mut Writer) -> Result<Vec<RefusedChange>, TableError> {
+        match self {
+            Self::Evolve(schema) => writer.evolve(schema).await?,
+            Self::Write(changes, tolerates) => return writer.write(changes, tolerates).await,
+            Self::Commit(progress) => writer.commit(progress).await?,
+            Self::Reset(progress) => writer.commit_staged(&progress).await?,
+            Self::Maintain => writer.maintain().await?,
+        }
+        Ok(Vec::new())
+    }
 }
 
 impl Table {
@@ -99,16 +112,17 @@ impl Table {
     pub async fn evolve(&mut self, schema: Schema) -> Result<(), TableError> {
         match self.writer {
             Ok(None) => self.load(Some(schema)).await,
-            _ => self.call(Call::Evolve(schema)).await,
+            _ => self.call(Call::Evolve(schema)).await.map(drop),
         }
     }
 
-    /// Adds changes to the next commit. It writes files as the budget of memory requires.
+    /// Adds changes to the next commit. It writes files as the budget of memory requires. Returns the changes that it
+    /// refuses. Unless the caller `tolerates` them, it takes none after the first.
     ///
     /// # Errors
-    /// Fails if files cannot be written, or a change keeps values of a row that does not exist.
-    pub async fn write(&mut self, changes: Changes) -> Result<(), TableError> {
-        self.call(Call::Write(changes)).await
+    /// Fails if files cannot be written or read.
+    pub async fn write(&mut self, changes: Changes, tolerates: bool) -> Result<Vec<RefusedChange>, TableError> {
+        self.call(Call::Write(changes, tolerates)).await
     }
 
     /// Commits all changes, which must be those from [`Self::progress`] up to `progress`. Does nothing if there is
@@ -118,7 +132,7 @@ impl Table {
     /// Fails if the table no longer ends where the changes begin. After [`TableError::Unavailable`], the commit may have
     /// happened.
     pub async fn commit(&mut self, progress: Progress) -> Result<(), TableError> {
-        self.call(Call::Commit(progress)).await
+        self.call(Call::Commit(progress)).await.map(drop)
     }
 
     /// Accepts a table that was just opened as it is, whoever has written it, and commits an operator's progress. Does
@@ -127,7 +141,7 @@ impl Table {
     /// # Errors
     /// Fails if the table has changed since it was opened.
     pub async fn reset(&mut self, progress: Progress) -> Result<(), TableError> {
-        self.call(Call::Reset(progress)).await
+        self.call(Call::Reset(progress)).await.map(drop)
     }
 
     /// Starts the maintenance that is due, and commits what has finished. The caller calls it about every second, also
@@ -136,37 +150,31 @@ impl Table {
     /// # Errors
     /// Fails if the table cannot be continued.
     pub async fn maintain(&mut self) -> Result<(), TableError> {
-        self.call(Call::Maintain).await
+        self.call(Call::Maintain).await.map(drop)
     }
 
-    fn call(&mut self, call: Call) -> BoxFuture<'_, Result<(), TableError>> {
+    fn call(&mut self, call: Call) -> BoxFuture<'_, Result<Vec<RefusedChange>, TableError>> {
         Box::pin(async move {
             if !matches!(call, Call::Reset(_)) {
                 self.check()?;
             }
             let Some(mut writer) = self.writer.as_mut().map_err(|error| error.clone())?.take() else {
                 return match call {
-                    Call::Write(changes) if changes.operations.iter().any(adds_row) => {
+                    Call::Write(changes, _) if changes.operations.iter().any(adds_row) => {
                         Err(TableError::Invalid("rows were written before their schema".to_owned()))
                     }
-                    _ => Ok(()),
+                    _ => Ok(Vec::new()),
                 };
             };
             self.writer = Err(interrupted());
             let work = Box::pin(async move {
                 let can_repeat = matches!(call, Call::Commit(_));
-                let result = match call {
-                    Call::Evolve(schema) => writer.evolve(schema).await,
-                    Call::Write(changes) => writer.write(changes).await,
-                    Call::Commit(progress) => writer.commit(progress).await,
-                    Call::Reset(progress) => writer.reset(progress).await,
-                    Call::Maintain => writer.maintain().await,
+                let error = match call.run(&mut writer).await {
+                    Ok(refused) => return (Ok(Some(writer)), Ok(refused)),
+                    Err(error) => writer.diagnose(error).await,
                 };
-                match &result {
-                    Ok(()) => (Ok(Some(writer)), result),
-                    Err(TableError::Unavailable(_)) if can_repeat && writer.is_intact => (Ok(Some(writer)), result),
-                    Err(error) => (Err(error.clone()), result),
-                }
+                let is_usable = can_repeat && writer.is_intact && matches!(error, TableError::Unavailable(_));
+                (if is_usable { Ok(Some(writer)) } else { Err(error.clone()) }, Err(error))
             });
             let (writer, result) = self.environment.offloaded(work).await?;
             self.writer = writer;

@@ -1,12 +1,12 @@
 //! Writes a batch of upserts and deletes. Each key leaves at most one row, with the values that it keeps of its earlier row.
 
-use crate::TableError;
+use crate::RefusedChange;
 use crate::contents::LiveFile;
 use crate::error::Result;
 use crate::index::{Entry, KeyHash};
 use crate::positions::{Address, FileId};
 use crate::scan::Scan;
-use crate::staged::ROWS_BETWEEN_CHECKS;
+use crate::staged::{ROWS_BETWEEN_CHECKS, Uncommitted};
 use crate::writer::Writer;
 use futures::StreamExt;
 use millrace_iceberg_format::{Cell, Changes, Operation, Rows, Schema, Span};
@@ -39,12 +39,10 @@ type Values<'a> = BTreeMap<usize, (&'a Rows, Cell)>;
 
 impl Chain<'_> {
     /// Applies the changes to the earlier row. Returns the one row that results, or none.
-    fn replay<'a>(&self, batch: &'a Rows, mut row: Option<Values<'a>>, schema: &Schema) -> Result<Rows> {
+    fn replay<'a>(&self, batch: &'a Rows, mut row: Option<Values<'a>>) -> Rows {
         for change in self.changes {
             row = match (change.operation, change.kept(), row) {
-                // After a provisional change, a later one brings the row or deletes it.
-                (Operation::Delete, ..) | (Operation::Upsert { is_provisional: true, .. }, [_, ..], None) => None,
-                (_, [column, ..], None) => return Err(missing_row(schema, *column)),
+                (Operation::Delete, ..) | (_, [_, ..], None) => None,
                 (_, kept, earlier) => {
                     let mut values =
                         Values::from_iter(batch.cells(change.row).iter().map(|it| (batch, *it)).enumerate());
@@ -62,22 +60,61 @@ impl Chain<'_> {
             }
             result.push(row);
         }
-        Ok(result)
+        result
     }
 }
 
-fn missing_row(schema: &Schema, column: usize) -> TableError {
-    TableError::Invalid(format!(
-        "an update has a placeholder for the unchanged column `{}`, but the table lacks the earlier row. Write the \
-         table from a snapshot of the source, or give the source's table REPLICA IDENTITY FULL",
+/// Returns a kept column of a change that needs its earlier row. After a provisional one, another brings or deletes the row.
+fn needed_column(operation: &Operation) -> Option<usize> {
+    if let Operation::Upsert { kept, is_provisional: false } = operation { kept.first().copied() } else { None }
+}
+
+/// Returns whether a key has a row after a change, or `None` if that stays as it was.
+fn existence_after(operation: &Operation) -> Option<bool> {
+    if let Operation::Upsert { kept, .. } = operation { kept.is_empty().then_some(true) } else { Some(false) }
+}
+
+fn missing_row(schema: &Schema, column: usize) -> String {
+    format!(
+        "it has a placeholder for the unchanged column `{}`, but the table lacks the earlier row; begin with a snapshot \
+         of the source, or give its table REPLICA IDENTITY FULL",
         schema.fields.get(column).map_or("", |it| &it.name)
-    ))
+    )
 }
 
 impl Writer {
+    /// Returns the changes that must keep values of a row that will not exist at their turn.
+    pub async fn find_refused(&mut self, changes: &Changes) -> Result<Vec<RefusedChange>> {
+        if !changes.operations.iter().any(|it| needed_column(it).is_some()) {
+            return Ok(Vec::new());
+        }
+        let mut hasher = self.index.hasher(&self.staged.schema)?;
+        let needing = changes.iter().filter(|it| needed_column(it.0).is_some());
+        let hashes = Vec::from_iter(BTreeSet::from_iter(needing.map(|it| hasher.hash(&changes.rows, it.1))));
+        let addresses = self.find_rows(&hashes).await?;
+        let Uncommitted { batch, existence: (known, in_batch), .. } = &mut self.staged.changes;
+        for (operation, row) in batch.iter().skip(std::mem::replace(known, batch.len())) {
+            in_batch.extend(existence_after(operation).map(|exists| (hasher.hash(&batch.rows, row), exists)));
+        }
+        let before = |(hash, address)| (hash, in_batch.get(&hash).copied().unwrap_or(address != Address::NOWHERE));
+        let (mut exists, mut refused) =
+            (BTreeMap::from_iter(hashes.into_iter().zip(addresses).map(before)), Vec::new());
+        for (index, (operation, row)) in changes.iter().enumerate() {
+            if *operation == Operation::Truncate {
+                exists.values_mut().for_each(|it| *it = false);
+            } else if let Some(exists) = exists.get_mut(&hasher.hash(&changes.rows, row)) {
+                *exists = existence_after(operation).unwrap_or(*exists);
+                let column = needed_column(operation).filter(|_| !*exists);
+                refused.extend(column.map(|it| RefusedChange { index, reason: missing_row(&self.staged.schema, it) }));
+            }
+        }
+        Ok(refused)
+    }
+
     /// Writes the rows of the batch to files, and stages its keys.
     pub async fn flush_batch(&mut self) -> Result<()> {
         let batch = std::mem::take(&mut self.staged.changes.batch);
+        self.staged.changes.existence = Default::default();
         if !batch.is_empty() {
             self.is_intact = false;
             Box::pin(self.write_batch(&batch)).await?;
@@ -120,6 +157,8 @@ impl Writer {
     async fn write_chains(&mut self, batch: &Rows, chains: Vec<Chain<'_>>, entries: &mut Vec<Entry>) -> Result<()> {
         let (dependent, mut fresh): (Vec<_>, Vec<_>) = chains.iter().partition(|it| !it.first.kept().is_empty());
         let hashes = Vec::from_iter(dependent.iter().map(|it| it.first.hash));
+        // Another engine may have replaced and removed the files.
+        self.loaded_at.take_if(|_| !hashes.is_empty());
         let (mut by_file, mut columns) = (BTreeMap::<_, BTreeMap<_, _>>::new(), BTreeSet::<usize>::new());
         for (address, chain) in self.find_rows(&hashes).await?.into_iter().zip(dependent) {
             if address == Address::NOWHERE {
@@ -149,7 +188,7 @@ impl Writer {
     }
 
     async fn write_chain(&mut self, batch: &Rows, chain: &Chain<'_>, earlier: Option<Values<'_>>) -> Result<Entry> {
-        let rows = chain.replay(batch, earlier, &self.staged.schema)?;
+        let rows = chain.replay(batch, earlier);
         let address = if rows.is_empty() { Address::NOWHERE } else { self.staged.write(&rows, rows.roots())? };
         self.staged.relieve().await?;
         Ok(Entry { hash: chain.first.hash, address })
@@ -160,8 +199,7 @@ impl Writer {
         let mut addresses = vec![Address::NOWHERE; hashes.len()];
         let mut found = |at: usize, address| addresses.get_mut(at).into_iter().for_each(|it| *it = address);
         if !hashes.is_empty() && !self.staged.changes.truncates {
-            // Another engine may have replaced and removed the files.
-            self.refresh().await?;
+            self.refresh_if_old().await?;
             self.index.complete(&self.storage, &self.staged.schema, &self.contents).await?;
             self.index.find(&self.contents, hashes, &mut found)?;
         }

@@ -9,7 +9,7 @@ use crate::maintenance::Maintenance;
 use crate::progress::{Checkpoint, KEY};
 use crate::staged::{ROWS_BETWEEN_CHECKS, Staged};
 use crate::storage::{Storage, patiently};
-use crate::{Environment, TableError, TableOptions, history};
+use crate::{Environment, RefusedChange, TableError, TableOptions, history};
 use millrace_iceberg_catalog::{Catalog, LoadedTable, NewTable, TableName};
 use millrace_iceberg_format::{Changes, Operation, PartitionSpec, PartitionTerm, Schema, TableMetadata};
 use std::collections::BTreeSet;
@@ -139,8 +139,18 @@ impl Writer {
         self.staged.set_layout(schema, spec).await
     }
 
-    pub async fn write(&mut self, Changes { rows, operations }: Changes) -> Result<()> {
+    pub async fn write(&mut self, mut changes: Changes, tolerates: bool) -> Result<Vec<RefusedChange>> {
         self.settle_changes().await?;
+        // A refused change has no effect, so it can stay among the others.
+        let mut refused = self.find_refused(&changes).await?;
+        if let Some(first) = refused.first().filter(|_| !tolerates) {
+            changes.operations.truncate(first.index);
+            refused.truncate(1);
+        }
+        self.stage(changes).await.map(|()| refused)
+    }
+
+    async fn stage(&mut self, Changes { rows, operations }: Changes) -> Result<()> {
         let mut appended = Vec::new();
         for (operation, row) in operations.into_iter().zip(rows.roots()) {
             let is_keyed = !matches!(operation, Operation::Append);

@@ -297,10 +297,8 @@ impl Writer {
             storage: Arc::clone(&self.storage),
             table: Arc::clone(&self.table.metadata),
             contents: self.contents.clone(),
-            first_in_flight: of_rewrite
-                .into_iter()
-                .chain(self.staged.changes.first_file())
-                .fold(self.storage.new_id(), Ord::min),
+            staged: self.staged.changes.file_ids(),
+            first_in_flight: of_rewrite.unwrap_or_else(|| self.storage.new_id()),
             fenced_before: self.checkpoint.as_ref().filter(|_| self.has_committed).map(|it| it.sequence_number),
         };
         let work = async move {

@@ -5,7 +5,7 @@
 //!
 //! | the file's name shows | the proof |
 //! |---|---|
-//! | this writer | its number is below those of the staged files and the rewrite |
+//! | this writer | it is not staged, and its number precedes the sweep and the running rewrite |
 //! | another writer of this table | this writer has committed since that one opened the table, which fenced it |
 //! | no writer | an *inventory* shows that a snapshot once had it |
 //! | a version of the metadata | the log of versions has passed it, and it has the table's UUID |
@@ -35,7 +35,8 @@ pub struct Sweep {
     pub storage: Arc<Storage>,
     pub table: Arc<TableMetadata>,
     pub contents: Contents,
-    /// This writer's files from this one on may still be committed.
+    /// This writer's staged files, and all its files from `first_in_flight` on, may still be committed.
+    pub staged: BTreeSet<FileId>,
     pub first_in_flight: FileId,
     /// The sequence number of this writer's last commit.
     pub fenced_before: Option<i64>,
@@ -145,7 +146,8 @@ impl Sweep {
                         swept.needs_fence |= author.opened_at <= self.table.last_sequence_number;
                     }
                     Some(_) if path.ends_with(INVENTORY) => listing.inventories.push(uri),
-                    Some((author, id)) if author == storage.author && id >= self.first_in_flight => {}
+                    Some((author, id))
+                        if author == storage.author && (id >= self.first_in_flight || self.staged.contains(&id)) => {}
                     Some(_) => garbage.push(uri),
                     None if is_metadata && metadata_version(&path).is_some_and(|it| it < oldest_version) => {
                         listing.old_metadata.push(uri)

@@ -2,12 +2,12 @@
 
 use super::bench::{Bench, Mishap, SECOND, idle, options};
 use super::engine::{Engine, HINT, key};
-use super::model::{Event, commit, offset, progress, schema, upsert, write};
+use super::model::{Event, commit, progress, schema, upsert, write};
 use crate::progress::{Checkpoint, KEY};
 use crate::{Progress, Table, TableError, TableOptions};
 use millrace_bucket::sim::Faults;
 use millrace_iceberg_catalog::TableName;
-use millrace_iceberg_format::{Commit, Content, Operation, RefKind, SnapshotRef, TableMetadata, Update};
+use millrace_iceberg_format::{Cell, Changes, Commit, Content, Operation, RefKind, SnapshotRef, TableMetadata, Update};
 use millrace_model::{Random, lock};
 use std::sync::Arc;
 
@@ -235,11 +235,21 @@ async fn tables_with_many_partitions_share_one_budget() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kept_value_without_an_earlier_row_names_its_column() {
+async fn a_kept_value_without_an_earlier_row_is_refused_with_its_column() {
     let (bench, mut table) = started().await;
-    let event = Event { operation: Operation::Upsert { kept: vec![2], is_provisional: false }, ..upsert(7, 0) };
-    assert!(commit(&mut table, &[event]).await.is_err_and(|it| it.to_string().contains("column `text`")));
-    assert_eq!(offset(open(&bench).await.progress()), 3);
+    let mut changes = Changes::default();
+    for (id, operation) in [
+        (1, Operation::Delete),
+        (1, Operation::Upsert { kept: vec![2], is_provisional: false }),
+        (2, Operation::Delete),
+    ] {
+        let row = changes.rows.add_cells(&[Cell::Integer(id), Cell::Null, Cell::Null]);
+        changes.push(operation, row);
+    }
+    let refused = table.write(changes, false).await.unwrap();
+    assert!(matches!(&refused[..], [it] if it.index == 1 && it.reason.contains("column `text`")), "{refused:?}");
+    table.commit(progress(4)).await.unwrap();
+    assert_eq!(bench.engine.rows(), [upsert(2, 20).row]);
 }
 
 #[test]

@@ -43,11 +43,12 @@ pub struct Event {
     pub operation: Operation,
     pub row: Row,
     pub width: usize,
+    pub is_refused: bool,
 }
 
 pub fn upsert(id: usize, value: usize) -> Event {
     let row = [Some(id as i64), Some(value as i64 % 5), Some(value as i64), None, None, None];
-    Event { operation: Operation::Upsert { kept: Vec::new(), is_provisional: false }, row, width: 3 }
+    Event { operation: Operation::Upsert { kept: Vec::new(), is_provisional: false }, row, width: 3, is_refused: false }
 }
 
 #[derive(Default)]
@@ -82,6 +83,7 @@ pub fn generate(random: &Machine, count: usize, is_keyed: bool) -> Vec<Event> {
         let Event { mut row, operation, .. } = upsert(random.below(keys), at);
         row[3..width].fill(Some(at as i64));
         row[1] = row[1].filter(|_| random.below(9) > 0);
+        let (is_missing, mut is_refused) = (model.0.get(&row[0]).is_none_or(Vec::is_empty), false);
         let operation = match random.below(10) {
             _ if random.below(count) == 0 => Operation::Truncate,
             _ if !is_keyed => Operation::Append,
@@ -89,11 +91,13 @@ pub fn generate(random: &Machine, count: usize, is_keyed: bool) -> Vec<Event> {
             1 | 2 if keeps => {
                 let kept = Vec::from_iter((1..width).filter(|_| random.below(2) == 0));
                 kept.iter().for_each(|at| row[*at] = None);
-                Operation::Upsert { kept, is_provisional: model.0.get(&row[0]).is_none_or(Vec::is_empty) }
+                let is_provisional = random.below(3) == 0;
+                is_refused = is_missing && !is_provisional && !kept.is_empty();
+                Operation::Upsert { kept, is_provisional }
             }
             _ => operation,
         };
-        let event = Event { operation, row, width };
+        let event = Event { operation, row, width, is_refused };
         model.apply(&event);
         event
     }))
@@ -114,7 +118,9 @@ pub async fn write(table: &mut Table, events: &[Event]) -> Result<(), TableError
         }
         changes.push(event.operation.clone(), row);
     }
-    table.write(changes).await
+    let refused = table.write(changes, true).await?;
+    assert!(refused.iter().map(|it| it.index).eq((0..events.len()).filter(|at| events[*at].is_refused)));
+    Ok(())
 }
 
 /// Writes and commits the events that follow the table's progress.
