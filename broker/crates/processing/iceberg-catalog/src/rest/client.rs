@@ -32,6 +32,8 @@ const DEADLINE: Duration = Duration::from_mins(1);
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(300)];
 /// The time after which a read is not repeated.
 const RETRY_TIME: Duration = Duration::from_secs(5);
+/// The age from which the status 403 renews a token. It usually means a missing right, but for some gateways a dead token.
+const TRUSTED: Duration = Duration::from_mins(1);
 const LARGEST_TOKEN_ANSWER: usize = 256 << 10;
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// A prefix can have several names, and some catalogs send it encoded.
@@ -193,10 +195,10 @@ impl Client {
         Box::pin(async move {
             let token = if of_table.is_some() { of_table } else { self.token(None).await? };
             let answer = self.send(server, path, body.clone(), token).await?;
-            if !answer.refuses_the_token() {
+            if !answer.refuses_the_token() && answer.status != StatusCode::FORBIDDEN {
                 return Ok(answer);
             }
-            let token = self.token(answer.token.as_deref()).await?;
+            let token = self.token(Some(&answer)).await?;
             if token == answer.token { Ok(answer) } else { self.send(server, path, body, token).await }
         })
     }
@@ -262,10 +264,13 @@ impl Client {
     }
 
     /// Returns the token for the next request. Until it expires, the old one serves while its issuer is down.
-    async fn token(&self, refused: Option<&str>) -> Result<Option<String>, CatalogError> {
+    async fn token(&self, refusal: Option<&Answer>) -> Result<Option<String>, CatalogError> {
         let Some(oauth) = &self.oauth else { return Ok(get(&self.properties, "token").map(str::to_owned)) };
         let mut current = oauth.token.lock().await;
-        current.take_if(|token| Some(token.text.as_str()) == refused);
+        if let Some(answer) = refusal {
+            let is_suspect = |token: &Token| answer.refuses_the_token() || token.asked.elapsed() >= TRUSTED;
+            current.take_if(|token| answer.token.as_ref() == Some(&token.text) && is_suspect(token));
+        }
         if current.as_ref().is_none_or(|token| token.renew_at <= Instant::now()) {
             match (self.new_token(oauth).await, current.as_mut(), Instant::now()) {
                 (Ok(token), ..) => *current = Some(token),

@@ -24,6 +24,7 @@ pub(super) struct OAuth {
 
 pub(super) struct Token {
     pub text: String,
+    pub asked: Instant,
     pub renew_at: Instant,
     pub expires_at: Instant,
 }
@@ -64,6 +65,6 @@ impl Token {
         let seconds =
             answer.body.get("expires_in").and_then(Value::as_u64).or_else(|| answer.text("/expires_in")?.parse().ok());
         let lifetime = Duration::from_secs(seconds.unwrap_or(LIFETIME.0).min(LIFETIME.1));
-        Some(Self { text: text.to_owned(), renew_at: asked + lifetime * 3 / 4, expires_at: asked + lifetime })
+        Some(Self { text: text.to_owned(), asked, renew_at: asked + lifetime * 3 / 4, expires_at: asked + lifetime })
     }
 }

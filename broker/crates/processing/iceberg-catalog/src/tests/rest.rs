@@ -125,6 +125,10 @@ async fn a_token_is_renewed_before_it_expires_and_when_it_is_refused() {
     pass(500).await;
     load(&[(200, &two)], &[form, "Bearer two"]).await;
     load(&[(419, ""), (200, &three)], &["Bearer two", form, "Bearer three"]).await;
+    script.answer(&[(403, "")]);
+    fails(catalog.load(&name()).await, "its rights in the catalog");
+    pass(60).await;
+    load(&[(403, ""), (200, &one)], &["Bearer three", "Bearer three", form, "Bearer one"]).await;
     pass(4000).await;
     script.answer(&[(400, r#"{"error": "invalid_client", "error_description": "hunter2%26%3A"}"#)]);
     fails(catalog.load(&name()).await, "(invalid_client): (hidden); check catalog.credential");
