@@ -93,6 +93,17 @@ impl PartialEq for Literal {
 
 impl Eq for Literal {}
 
+/// Returns bounds for the UUIDs from `low` to `high` that hold for all readers, if there are any. Java compares the two
+/// halves of a UUID as signed numbers, and the others compare its bytes.
+pub(crate) fn uuid_bounds(low: &[u8], high: &[u8]) -> Option<[Vec<u8>; 2]> {
+    if low == high {
+        return Some([low.into(), high.into()]);
+    }
+    let first_half = |uuid: &[u8]| uuid.first_chunk().copied().map(u64::from_be_bytes);
+    let (below, above) = (first_half(low)?.checked_sub(1)?, first_half(high)?.checked_add(1)?);
+    (below >> 63 == above >> 63).then(|| [below, above].map(|half| (u128::from(half) << 64).to_be_bytes().into()))
+}
+
 /// Reads a big-endian number in two's complement. Returns `None` if it has no bytes or exceeds 128 bits.
 pub fn decimal_from_bytes(bytes: &[u8]) -> Option<i128> {
     let (first, rest) = bytes.split_first()?;

@@ -168,12 +168,30 @@ impl TableMetadata {
         if let Some(reason) = next.dangling_id() {
             return Err(FormatError::Invalid(format!("the commit is not valid: {reason}")));
         }
+        if next.current_schema_id != self.current_schema_id {
+            next.check_partition_names()?;
+        }
         if let Some(file) = own_file {
             next.metadata_log.push(MetadataLogEntry { timestamp_ms: self.last_updated_ms, metadata_file: file.into() });
         }
         let limit = next.properties.get("write.metadata.previous-versions-max").and_then(|it| it.parse().ok());
         next.metadata_log.drain(..next.metadata_log.len().saturating_sub(limit.unwrap_or(100).max(1)));
         Ok(next)
+    }
+
+    /// Java cannot load a table in which a partition field, also of an earlier spec, has the name of another column.
+    fn check_partition_names(&self) -> Result<()> {
+        let (schema, fields) = (self.schema(), self.partition_specs.iter().flat_map(|it| &it.fields));
+        for field in fields.filter(|it| schema.field(it.source_id).is_some()) {
+            if schema.field_named(&field.name).is_some_and(|it| it.id != field.source_id) {
+                return Err(FormatError::Invalid(format!(
+                    "the new column `{:.300}` has the name of a partition field; rename it with a transform, or use \
+                     another table",
+                    field.name
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn update(&mut self, update: &Update, added: &mut Added) -> Result<()> {

@@ -1,7 +1,7 @@
 //! The lowest and the highest value of a column, for the footer and for the manifest.
 
 use super::layout::Storage;
-use crate::literal::{last_bytes, prefix};
+use crate::literal::{last_bytes, prefix, uuid_bounds};
 use crate::{Literal, Type, decimal_from_bytes};
 use parquet::data_type::ByteArray;
 use parquet::file::statistics::{Statistics, ValueStatistics};
@@ -84,6 +84,9 @@ impl Bounds {
     pub fn for_manifest(&self, of: &Type, length: usize) -> [Option<Vec<u8>>; 2] {
         match (&self.0, of) {
             (None, _) => [None, None],
+            (Some([Literal::Bytes(low), Literal::Bytes(high)]), Type::Uuid) => {
+                uuid_bounds(low, high).map_or([None, None], |both| both.map(Some))
+            }
             (Some([Literal::Bytes(low), Literal::Bytes(high)]), Type::String | Type::Binary) => {
                 [Some(prefix(low, of, length).into()), shorten_upper(high, of, length)]
             }
@@ -113,6 +116,12 @@ impl Bounds {
             Storage::Int64 => Statistics::Int64(new(integers, nulls)),
             Storage::Float => Statistics::Float(new(floats.map(|it| it.map(|it| it as f32)), nulls)),
             Storage::Double => Statistics::Double(new(floats, nulls)),
+            Storage::Fixed(_) if *of == Type::Uuid => {
+                let [low, high] = self.for_manifest(of, length);
+                let is_exact = low.is_some() && low == high;
+                let statistics = new(low.zip(high).map(|(low, high)| [low.into(), high.into()]), nulls);
+                Statistics::FixedLenByteArray(statistics.with_min_is_exact(is_exact).with_max_is_exact(is_exact))
+            }
             Storage::Fixed(length) => {
                 let fixed = |value: &Literal| match value {
                     Literal::Decimal(number) => last_bytes(&number.to_be_bytes(), length).to_vec().into(),

@@ -10,8 +10,11 @@ use parquet::column::reader::{ColumnReader, get_column_reader};
 use parquet::data_type::{ByteArray, FixedLenByteArray, Int96};
 use parquet::errors::{ParquetError, Result as ParquetResult};
 use parquet::file::metadata::ColumnChunkMetaData;
-use parquet::file::reader::SerializedPageReader;
+use parquet::file::reader::{ChunkReader, Length, SerializedPageReader};
 use parquet::schema::types::ColumnDescriptor;
+use std::io::{self, Read};
+
+const MAX_PAGE_MIB: u64 = 256;
 
 /// What turns a stored value into a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,8 +72,47 @@ impl Conversion {
     }
 }
 
+/// Returns the uncompressed size in the header of a page. It follows the type, and Thrift marks both with the byte 0x15.
+fn claimed_size(header: &[u8]) -> Option<u64> {
+    let [0x15, ..0x80, 0x15, rest @ ..] = header else { return None };
+    let zigzag = rest.get(..=rest.iter().take(5).position(|byte| *byte < 0x80)?)?;
+    Some(zigzag.iter().rfold(0, |number, byte| number << 7 | u64::from(byte & 0x7f)) >> 1)
+}
+
+/// Refuses a page that claims to be too large, because the decoder allocates it first.
+struct CheckedChunk(Bytes);
+
+/// The header of a page, unless it is refused. Only reading it fails, because the decoder also opens one that it does not use.
+struct PageHeader(Option<io::Cursor<Bytes>>);
+
+impl Read for PageHeader {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let refused = || io::Error::other(format!("a page has no header, or claims more than {MAX_PAGE_MIB} MiB"));
+        self.0.as_mut().ok_or_else(refused)?.read(into)
+    }
+}
+
+impl Length for CheckedChunk {
+    fn len(&self) -> u64 {
+        self.0.len() as u64
+    }
+}
+
+impl ChunkReader for CheckedChunk {
+    type T = PageHeader;
+
+    fn get_read(&self, start: u64) -> ParquetResult<PageHeader> {
+        let size = self.0.get(start as usize..).and_then(claimed_size).filter(|it| *it <= MAX_PAGE_MIB << 20);
+        Ok(PageHeader(size.map(|_| io::Cursor::new(self.0.slice(start as usize..)))))
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> ParquetResult<Bytes> {
+        self.0.get_bytes(start, length)
+    }
+}
+
 /// Refuses a dictionary that claims more entries than it has bytes, because the decoder allocates them first.
-struct CheckedPages(SerializedPageReader<Bytes>);
+struct CheckedPages(SerializedPageReader<CheckedChunk>);
 
 impl PageReader for CheckedPages {
     fn get_next_page(&mut self) -> ParquetResult<Option<Page>> {
@@ -131,7 +173,8 @@ impl ColumnCursor {
     pub fn new(chunk: &ColumnChunkMetaData, bytes: Bytes, rows: usize, conversion: Conversion) -> Result<Self> {
         let chunk = chunk.clone().into_builder().set_dictionary_page_offset(None).set_data_page_offset(0);
         let chunk = chunk.build().map_err(damaged)?;
-        let pages = CheckedPages(SerializedPageReader::new(bytes.into(), &chunk, rows, None).map_err(damaged)?);
+        let pages =
+            CheckedPages(SerializedPageReader::new(CheckedChunk(bytes).into(), &chunk, rows, None).map_err(damaged)?);
         Ok(Self {
             reader: get_column_reader(chunk.column_descr_ptr(), Box::new(pages)),
             conversion,

@@ -244,7 +244,7 @@ pub fn write_manifest(
         sequence_number,
         min_sequence_number: sequence_number,
         added_snapshot_id: snapshot_id,
-        partitions: Some(tuple.summaries(entries)),
+        partitions: tuple.summaries(entries),
         ..ManifestFile::default()
     };
     entries.iter().for_each(|entry| manifest.count(entry));

@@ -2,7 +2,7 @@
 
 use super::avro::{Binary, optional, record};
 use crate::error::{FormatError, Result};
-use crate::literal::{decimal_length, last_bytes};
+use crate::literal::{decimal_length, last_bytes, uuid_bounds};
 use crate::{
     FieldSummary, Literal, ManifestEntry, Partition, PartitionField, PartitionSpec, Schema, TableMetadata, Transform,
     Type,
@@ -82,16 +82,21 @@ impl<'a> TupleType<'a> {
         values.collect::<Option<_>>().map(Partition)
     }
 
-    pub fn summaries(&self, entries: &[ManifestEntry]) -> Vec<FieldSummary> {
-        Vec::from_iter(self.fields.iter().enumerate().map(|(position, (_, of))| {
+    /// Returns `None` if the values of a field have no bounds, because a summary without them says that all are null.
+    pub fn summaries(&self, entries: &[ManifestEntry]) -> Option<Vec<FieldSummary>> {
+        Option::from_iter(self.fields.iter().enumerate().map(|(position, (_, of))| {
             let values = || entries.iter().filter_map(|it| it.file.partition.0.get(position));
             let ordered = || values().filter(|it| **it != Literal::Null && !it.is_nan());
-            FieldSummary {
+            let [lower_bound, upper_bound] = match [ordered().min(), ordered().max()].map(|it| Some(it?.to_bytes(of))) {
+                [Some(low), Some(high)] if *of == Type::Uuid => uuid_bounds(&low, &high)?.map(Some),
+                bounds => bounds,
+            };
+            Some(FieldSummary {
                 contains_null: values().any(|it| *it == Literal::Null),
                 contains_nan: Some(values().any(Literal::is_nan)),
-                lower_bound: ordered().min().map(|it| it.to_bytes(of)),
-                upper_bound: ordered().max().map(|it| it.to_bytes(of)),
-            }
+                lower_bound,
+                upper_bound,
+            })
         }))
     }
 }

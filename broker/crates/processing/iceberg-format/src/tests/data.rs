@@ -54,7 +54,7 @@ fn check_metrics(schema: &Schema, rows: &Rows, metrics: &Metrics) {
                 _ => assert!((lower.as_ref().unwrap()..=upper.as_ref().unwrap()).contains(&&value), "{value:?}"),
             }
         }
-        assert_eq!(upper.is_none(), nans > 0 || nulls == rows.len() as u64);
+        assert!(field.of == Type::Uuid || upper.is_none() == (nans > 0 || nulls == rows.len() as u64));
         assert!(metrics.value_counts.contains(&(field.id, rows.len() as u64)));
         assert!(metrics.null_value_counts.contains(&(field.id, nulls)));
         assert_eq!(
@@ -182,4 +182,13 @@ fn position_deletes_are_sorted_and_have_whole_paths_as_bounds() {
     assert_eq!(deletes, [(&*b, 3), (&*b, 9), (&*c, 0)]);
     let applies = [a, b, c, d].map(|path| file.may_delete_from(&DataFile { path, ..DataFile::default() }));
     assert_eq!(applies, [false, true, true, false]);
+}
+
+#[test]
+fn a_page_cannot_claim_any_size() {
+    let (schema, mut rows) = (schema_of(&[("a", "long")]), Rows::default());
+    Generator(1).push_rows(&schema, 10, usize::MAX, &mut rows);
+    let mut bytes = write(&schema, &rows).0.to_vec();
+    bytes[7..12].copy_from_slice(&[0xfe, 0xff, 0xff, 0xff, 0x0f]);
+    assert!(read(&bytes, &schema).err().unwrap().to_string().contains("claims more than 256 MiB"));
 }

@@ -96,3 +96,43 @@ fn earlier_schemas_specs_and_partition_fields_keep_their_ids() {
         assert_eq!(Vec::from_iter(table.default_spec().fields.iter().map(|it| it.field_id.0)), fields);
     }
 }
+
+#[test]
+fn a_new_column_cannot_have_the_name_of_a_partition_field() {
+    let table = new_table(schema_of(&[("ts", "timestamp")]), "day(ts), ts");
+    let mut commit = Commit::based_on(&table);
+    commit.set_schema(&table, schema_of(&[("ts", "timestamp"), ("ts_day", "int")]));
+    assert!(matches!(table.apply(&commit, None, 0), Err(FormatError::Invalid(text)) if text.contains("`ts_day`")));
+}
+
+#[test]
+fn bounds_of_uuids_also_hold_in_the_order_of_java() {
+    let table = new_table(schema_of(&[("id", "uuid")]), "id");
+    let signed = |it: u128| ((it >> 64) as i64, it as i64);
+    let halves = [0, 5, 6, i64::MAX as u128, 1 << 63, 3 << 62, u64::MAX.into()];
+    let ids = Vec::from_iter(halves.into_iter().flat_map(|high| [high << 64 | 1, high << 64 | 1 << 63]));
+    for ids in (1..5).flat_map(|count| ids.windows(count)) {
+        let (mut rows, mut entries) = (Rows::default(), Vec::new());
+        for id in ids.iter().map(|it| it.to_be_bytes()) {
+            let cell = rows.add_bytes(&id);
+            let (row, partition) = (rows.add_cells(&[cell]), Partition(vec![Literal::Bytes(id.into())]));
+            rows.push(row);
+            entries.push(ManifestEntry::added(DataFile { partition, ..DataFile::default() }, SnapshotId(1), 1));
+        }
+        let (bytes, file) = write(table.schema(), &rows);
+        let footer = parquet::file::metadata::ParquetMetaDataReader::new().parse_and_finish(&bytes).unwrap();
+        let (chunk, bounds) = (footer.row_group(0).column(0).statistics().unwrap(), file.metrics.bounds(FieldId(1)));
+        assert_eq!([chunk.min_bytes_opt(), chunk.max_bytes_opt()], bounds);
+        let summaries = write_manifest("m".into(), &table, SnapshotId(1), 1, &entries).unwrap().1.partitions;
+        let summary = summaries.as_ref().map(|it| [it[0].lower_bound.as_deref(), it[0].upper_bound.as_deref()]);
+        assert_eq!(summary, bounds[0].map(|_| bounds));
+        match bounds.map(|it| Some(u128::from_be_bytes(it?.try_into().unwrap()))) {
+            [Some(low), Some(high)] => {
+                assert!(ids.iter().all(|id| (low..=high).contains(id)));
+                assert!(ids.iter().all(|id| (signed(low)..=signed(high)).contains(&signed(*id))), "{ids:x?}");
+                assert_eq!(chunk.min_is_exact(), low == high);
+            }
+            _ => assert!(ids.len() > 1 && !ids.iter().all(|id| matches!(id >> 64, 5 | 6))),
+        }
+    }
+}
