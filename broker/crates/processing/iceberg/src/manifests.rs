@@ -69,6 +69,10 @@ pub async fn write(
     for kind in kinds.into_values() {
         writer.write_kind(kind).await?;
     }
+    // Spark's streaming reader skips added files that follow a new manifest with existing ones.
+    writer
+        .manifests
+        .sort_by_key(|it| it.listed.added_snapshot_id != snapshot.snapshot_id || it.listed.added_files == 0);
     let listed = Vec::from_iter(writer.manifests.iter().map(|it| it.listed.clone()));
     writer.uploads.push((snapshot.manifest_list.clone(), write_manifest_list(snapshot, &listed)?));
     storage.upload(&mut writer.uploads).await?;
@@ -91,15 +95,15 @@ impl ManifestWriter<'_> {
                 self.manifests.push(Arc::clone(manifest));
             }
         }
-        for manifest in merged.into_iter().rev() {
-            self.carry_over(manifest).await?;
-        }
         for (id, file) in added {
             self.push(
                 *id,
                 ManifestEntry::added(file.clone(), self.snapshot.snapshot_id, self.snapshot.sequence_number),
             )
             .await?;
+        }
+        for manifest in merged.into_iter().rev() {
+            self.carry_over(manifest).await?;
         }
         self.finish_manifest()
     }

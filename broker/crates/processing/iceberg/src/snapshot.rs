@@ -6,6 +6,7 @@ use crate::error::Result;
 use crate::index::Run;
 use crate::manifests;
 use crate::positions::{Deletes, FileId};
+use crate::properties::HiddenMetrics;
 use crate::storage::Storage;
 use millrace_iceberg_format::{Content, DataFile, PositionDeleteWriter, Snapshot, SnapshotId, TableMetadata};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +48,9 @@ impl Edit {
             ..Snapshot::default()
         };
         let mut next = Contents { snapshot: Some(snapshot.snapshot_id), ..parent.clone() };
-        for (id, file) in &self.added {
+        let hidden = HiddenMetrics::of(table);
+        for (id, file) in &mut self.added {
+            hidden.remove_from(&mut file.metrics);
             next.files.insert(*id, Arc::new(LiveFile::new(*id, file, snapshot.sequence_number, now)));
         }
         let remains = |id: &FileId| parent.files.contains_key(id) && !self.removed.contains(id);

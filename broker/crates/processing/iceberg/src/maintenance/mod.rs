@@ -18,12 +18,13 @@ use crate::environment::{Moment, interrupted};
 use crate::error::Result;
 use crate::index::Indexer;
 use crate::positions::FileId;
+use crate::properties::misplacement;
 use crate::snapshot::Edit;
 use crate::writer::Writer;
 use crate::{Environment, TableError, Warning};
 use expiry::{Expiry, allows_removal};
 use futures::future::BoxFuture;
-use millrace_iceberg_format::{Commit, Snapshot, SnapshotId, Update};
+use millrace_iceberg_format::{Commit, Snapshot, SnapshotId};
 use millrace_model::Timestamp;
 use plan::Plan;
 use rewrite::{Rewriter, Rewritten};
@@ -35,6 +36,8 @@ use tokio::task::JoinHandle;
 
 /// The time after which a step that has failed is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// The most snapshots that one commit expires.
+const MOST_EXPIRED: usize = 500;
 
 /// A task that ends with its writer.
 struct Job<T>(JoinHandle<Result<T>>);
@@ -212,8 +215,7 @@ impl Writer {
         if !snapshot_ids.is_empty() {
             self.maintenance.first_seen.retain(|id, _| !snapshot_ids.contains(id));
             self.maintenance.swept_at = None;
-            let requirements = Commit::based_on(&self.table.metadata).requirements;
-            let updates = vec![Update::RemoveSnapshots { snapshot_ids: snapshot_ids.into_iter().collect() }];
+            let Commit { requirements, updates } = expiry::request(&self.table.metadata, &snapshot_ids);
             self.loaded_at = None;
             let table = self.catalog.commit(&self.table, requirements, updates).await.map_err(commit_error)?;
             self.observe(table).await?;
@@ -222,7 +224,7 @@ impl Writer {
         if self.contents.manifests.iter().any(|it| it.listed.deleted_files > 0) {
             self.commit_maintenance().await?;
         }
-        self.maintenance.expired_at = Some(now);
+        self.maintenance.expired_at = (snapshot_ids.len() < MOST_EXPIRED).then_some(now);
         Ok(())
     }
 
@@ -240,13 +242,14 @@ impl Writer {
         let last_erasure = self.checkpoint.as_ref().and_then(|it| it.last_erasure);
         let Expiry { snapshots, warnings } = Expiry::new(table, &self.options, last_erasure, &age);
         let covered = snapshots.iter().filter(|it| Some(it.sequence_number) <= state.covered);
-        let expired = BTreeSet::from_iter(covered.map(|it| it.snapshot_id));
+        let expired = BTreeSet::from_iter(covered.map(|it| (it.sequence_number, it.snapshot_id)));
         (state.obstacles, state.awaits_cover) = (warnings, expired.len() < snapshots.len());
+        state.obstacles.extend(misplacement(table));
         state.swept_at.take_if(|_| state.awaits_cover || !gone.is_empty());
         if last_erasure.is_some() {
             self.note_late_erasures(now);
         }
-        expired
+        expired.into_iter().take(MOST_EXPIRED).map(|it| it.1).collect()
     }
 
     fn note_late_erasures(&mut self, now: Moment) {

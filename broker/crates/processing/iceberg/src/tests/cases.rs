@@ -2,7 +2,7 @@
 
 use super::bench::{Bench, Mishap, SECOND, idle, options};
 use super::engine::{Engine, HINT, key};
-use super::model::{Event, commit, progress, schema, upsert, write};
+use super::model::{Event, Model, commit, progress, schema, upsert, write};
 use crate::progress::{Checkpoint, KEY};
 use crate::{Progress, Table, TableError, TableOptions};
 use millrace_bucket::sim::Faults;
@@ -133,7 +133,7 @@ async fn what_prevents_an_erasure_is_reported_until_it_is_gone() {
         let mut after = bench.engine.table();
         assert!(bench.store.remove("n/t/data/stray.parquet").is_some() || after.snapshots[0] == before.snapshots[0]);
         bench.engine.reachable(&after);
-        after.refs.remove("audit");
+        after.refs.entry("audit".to_owned()).and_modify(|it| it.max_ref_age_ms = Some(1000));
         after.properties.retain(|name, _| name.starts_with("write."));
         bench.engine.replace(&after);
         idle(&mut table, 60 * SECOND).await.unwrap();
@@ -162,6 +162,36 @@ async fn a_damaged_file_and_refused_deletions_are_reported_and_stop_no_commit() 
     idle(&mut table, options().erase_within).await.unwrap();
     assert_eq!(table.warnings(), []);
     bench.engine.assert_erased(&[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletes_during_a_rewrite_follow_their_rows_into_several_files() {
+    let (bench, mut model) = (Bench::new(0), Model::default());
+    let rounds = [1, 5, 97, 89].map(|step| Vec::from_iter((0..12_000).step_by(step).map(|id| upsert(id, step))));
+    commit(&mut bench.open(options(), 64 << 20).await.unwrap(), &rounds[0]).await.unwrap();
+    let mut table = bench.open(TableOptions { file_size: 10_000, ..options() }, 1 << 20).await.unwrap();
+    commit(&mut table, &rounds[1]).await.unwrap();
+    // This starts the rewrite, and only the next call commits it.
+    table.maintain().await.unwrap();
+    commit(&mut table, &rounds[2]).await.unwrap();
+    idle(&mut table, 3 * SECOND).await.unwrap();
+    commit(&mut table, &rounds[3]).await.unwrap();
+    assert!(bench.engine.live(&bench.engine.table()).iter().all(|it| it.file.record_count < 6000));
+    rounds.iter().flatten().for_each(|event| model.apply(event));
+    assert!(bench.engine.rows() == model.rows());
+    assert_eq!(table.warnings(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_properties_of_a_table_keep_statistics_out_of_its_manifests() {
+    let modes = [("default", "truncate(2)"), ("column.region", "None")];
+    let properties = modes.map(|(key, mode)| (format!("write.metadata.metrics.{key}"), mode.to_owned())).into();
+    let bench = Bench::new(0);
+    let mut table = bench.open(TableOptions { properties, ..options() }, 1 << 20).await.unwrap();
+    commit(&mut table, &[upsert(1, 1234)]).await.unwrap();
+    let metrics = bench.engine.live(&bench.engine.table()).remove(0).file.metrics;
+    assert!(metrics.lower_bounds.iter().chain(&metrics.upper_bounds).map(|it| it.0.0).eq([1, 1]));
+    assert!(metrics.value_counts.iter().map(|it| it.0.0).eq([1, 3]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -60,6 +60,7 @@ impl Scenario {
                 }
             }
             idle(&mut table, SECOND * random.below(4) as u32).await?;
+            assert!(table.warnings().iter().all(|it| !it.cause.contains("number of rows")), "{:?}", table.warnings());
         }
         Ok(())
     }
@@ -108,6 +109,11 @@ impl Scenario {
         assert!(end >= at.max(self.confirmed.load(Relaxed)), "the table went back to offset {end}");
         self.log[at..end].iter().for_each(|event| model.apply(event));
         assert!(engine.rows() == model.rows(), "the table differs from the model at offset {end}");
+        // Spark's streaming reader needs the added files first.
+        for snapshot in table.current_snapshot().into_iter().filter(|it| it.summary["operation"] == "append") {
+            let entries = engine.entries(&table, snapshot);
+            assert!(entries.is_sorted_by_key(|it| it.snapshot_id != snapshot.snapshot_id));
+        }
         if self.bench.machine.below(8) == 0 {
             engine.reachable(&table);
         }
