@@ -1,12 +1,14 @@
 //! What the connectors and the plugins of a node may be granted, and the secrets that their configs refer to.
 
+use super::classes::plugin_of;
 use super::foreign::{Translation, translate};
-use super::{items, typed};
-use millrace_metadata::Settings;
+use super::{CLASS, items, typed};
+use millrace_config::bucket::{Credentials, WORKLOAD_VARIABLES};
+use millrace_metadata::{ICEBERG, Settings};
 use millrace_plugin_types::{Address, AttachmentOptions, FieldProblem, Grants};
 use millrace_secrets::SecretSources;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// Directories through which a connector could reach the memory or the disks of the broker.
 const SYSTEM: [&str; 3] = ["/proc", "/sys", "/dev"];
@@ -28,6 +30,8 @@ pub struct ConnectorPolicy {
     pub env: Option<Vec<String>>,
     /// The directories of the files to which configs may refer. The default is `read`.
     pub secrets: Option<Vec<PathBuf>>,
+    /// Whether a connector may log in at a store or a catalog with the identity of the machine or the pod.
+    pub workload_identity: bool,
     /// The data directories and the token of the node, which no connector may reach.
     private: Vec<PathBuf>,
     /// The variables with secrets of the node, likewise.
@@ -45,6 +49,7 @@ impl Default for ConnectorPolicy {
             write: None,
             env: None,
             secrets: None,
+            workload_identity: false,
             private,
             private_variables: Vec::new(),
         }
@@ -74,6 +79,11 @@ pub fn absolute_path(text: &str) -> Result<PathBuf, String> {
     Some(PathBuf::from(text)).filter(|path| path.is_absolute()).ok_or_else(|| format!("{text} is not an absolute path"))
 }
 
+/// Returns true if nothing has this name, not even a broken link.
+fn is_missing(path: &Path) -> bool {
+    fs::symlink_metadata(path.components().as_path()).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
 fn narrowed(subject: impl std::fmt::Display, key: &str) -> String {
     format!("this node does not allow {subject} (`{key}` in [connectors] of its config)")
 }
@@ -91,6 +101,12 @@ impl ConnectorPolicy {
     pub fn without_variables(mut self, private: impl IntoIterator<Item = String>) -> Self {
         self.private_variables.extend(private);
         self
+    }
+
+    /// Returns the identity of the machine or the pod, if connectors may use it.
+    pub fn workload(&self) -> Option<Credentials> {
+        let variables = WORKLOAD_VARIABLES.into_iter().filter_map(|name| Some((name, std::env::var(name).ok()?)));
+        self.workload_identity.then(|| Credentials::Workload(variables.filter(|(_, text)| !text.is_empty()).collect()))
     }
 
     /// Resolves the references to secrets and checks the grants of a config. Blocks.
@@ -120,11 +136,16 @@ impl ConnectorPolicy {
         // A directory that may not be read may not be written either.
         let writable = self.write.as_ref().or(self.read.is_some().then_some(const { &Vec::new() }));
         let variable = |name: &str| self.variable(name).map(|value| value.map(|value| (name.to_owned(), value)));
+        // The Iceberg sink creates the directory of its warehouse.
+        let is_writable: fn(&Path) -> bool = match stored.get(CLASS).is_some_and(|it| plugin_of(it).0 == ICEBERG) {
+            true => |path| path.is_dir() || is_missing(path),
+            false => Path::is_dir,
+        };
         resolved.grants = Grants {
             network: granted((stored, problems), "network", |text| address(text, "network", self.network.as_ref())),
             listen: granted((stored, problems), "listen", |text| address(text, "listen", self.listen.as_ref())),
             read: granted((stored, problems), "read", |text| self.path(text, "read", readable.as_ref(), Path::is_dir)),
-            write: granted((stored, problems), "write", |text| self.path(text, "write", writable, Path::is_dir)),
+            write: granted((stored, problems), "write", |text| self.path(text, "write", writable, is_writable)),
             env: granted((stored, problems), "env", variable).into_iter().flatten().collect(),
         };
         for file in typed::registry_files(&resolved.settings) {
@@ -180,7 +201,7 @@ impl ConnectorPolicy {
         Ok(())
     }
 
-    /// Checks a path after its links were followed.
+    /// Checks a path after its links were followed. Its last part may be missing if `is_of_kind` allows that.
     fn path(
         &self,
         text: &str,
@@ -189,7 +210,11 @@ impl ConnectorPolicy {
         is_of_kind: fn(&Path) -> bool,
     ) -> Result<PathBuf, String> {
         let path = absolute_path(text)?;
-        let real = fs::canonicalize(&path).map_err(|error| format!("{text}: {error}"));
+        let real = match path.parent().zip(path.file_name()).filter(|_| is_missing(&path) && is_of_kind(&path)) {
+            Some((parent, name)) => fs::canonicalize(parent).map(|parent| parent.join(name)),
+            None => fs::canonicalize(&path),
+        };
+        let real = real.map_err(|error| format!("{text}: {error}"));
         let resolved = |paths: &[PathBuf]| paths.iter().filter_map(|it| fs::canonicalize(it).ok()).collect::<Vec<_>>();
         if allowed.is_some_and(|dirs| !resolved(dirs).iter().any(|dir| real.as_ref().unwrap_or(&path).starts_with(dir)))
         {
@@ -258,6 +283,20 @@ mod tests {
             assert!(grant(dir).unwrap_err().contains("no connector may reach"), "{dir:?}");
         }
         assert!(resolve(&policy, "url", "${file:/proc/self/environ}").is_err());
+    }
+
+    #[test]
+    fn only_the_iceberg_sink_is_granted_a_missing_directory() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("data")).unwrap();
+        std::os::unix::fs::symlink("data/lake", root.path().join("broken")).unwrap();
+        let policy = ConnectorPolicy::default().without([root.path().join("data")]);
+        let is_granted = |class: &str, dir: &str| {
+            let pairs = [(CLASS, class.to_owned()), ("grants.write", root.path().join(dir).display().to_string())];
+            policy.resolve(&pairs.map(|(key, text)| (key.to_owned(), text)).into()).problems.is_empty()
+        };
+        assert!(is_granted(ICEBERG, "lake") && !is_granted("file-sink", "lake"));
+        assert_eq!(["a/lake", "data/lake", "broken", "broken/"].map(|dir| is_granted(ICEBERG, dir)), [false; 4]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::CLASS;
 use super::fields::is_of_step;
 use millrace_config::component;
-use millrace_metadata::{Image, MIRROR, Plugin, PluginReference, Settings};
+use millrace_metadata::{ICEBERG, Image, MIRROR, Plugin, PluginReference, Settings};
 
 pub(super) const POSTGRES_SOURCE: &str = "postgres-cdc";
 pub(super) const POSTGRES_SINK: &str = "postgres-sink";
@@ -90,6 +90,13 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
         None if name == MIRROR && version.is_none_or(|it| it == PluginReference::mirror().version) => {
             Ok(PluginReference::mirror())
         }
+        None if name == ICEBERG && version.is_some_and(|it| it == PluginReference::iceberg().version) => {
+            Ok(PluginReference::iceberg())
+        }
+        // Earlier releases did not have this connector, so a user's plugin keeps the name.
+        None if name == ICEBERG && version.is_none() => {
+            Ok(component::newest(image, name, None).map_or_else(|_| PluginReference::iceberg(), Plugin::reference))
+        }
         None => component::newest(image, name, version).map(Plugin::reference),
     }
 }
@@ -98,6 +105,7 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
 fn instead_of(class: &str) -> String {
     let similar = [
         ("JdbcSink", "write the class with its package, or postgres-sink"),
+        ("IcebergSink", "the connector iceberg is similar"),
         ("MirrorCheckpoint", "the plugin mirror is similar"),
         ("Flatten", "the plugin flatten is similar"),
         ("Header", "the plugin add-headers is similar"),

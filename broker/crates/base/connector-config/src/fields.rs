@@ -3,7 +3,7 @@
 use super::foreign::hide_passwords;
 use super::mirror_security::guards_password;
 use super::transforms::is_run_by_broker;
-use super::withheld::directs;
+use super::withheld::{directs, is_of_iceberg_access};
 use super::{CLASS, URL, typed};
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Settings};
 use millrace_plugin_types::FieldType::{Boolean, Integer, Text, Texts};
@@ -260,6 +260,7 @@ fn restore_hidden(settings: &mut Settings, before: &ConnectorSpec) -> Vec<FieldP
     let changed = Vec::from_iter(keys.filter(|key| settings.get(*key) != before.settings.get(*key)));
     let guards = |key: &str| {
         [CLASS, "grants.network"].contains(&key)
+            || is_of_iceberg_access(key, before)
             || (guards_password(key) || typed::is_of_registry_access(key)) && !before.passwords.contains(key)
     };
     let problem = |field: String| {

@@ -91,7 +91,7 @@ pub struct ConnectorSpec {
 impl ConnectorSpec {
     /// Returns all plugins of the plugin store that it runs.
     pub fn plugins(&self) -> impl Iterator<Item = &PluginReference> {
-        std::iter::once(&self.plugin).filter(|plugin| !plugin.is_mirror()).chain(self.transforms.values())
+        std::iter::once(&self.plugin).filter(|plugin| !plugin.is_native()).chain(self.transforms.values())
     }
 }
 
@@ -370,6 +370,9 @@ impl Image {
             }
             if spec.plugin.is_mirror() {
                 self.check_mirror_version()?;
+            }
+            if spec.plugin.is_iceberg() {
+                self.require(MetadataVersion::V12)?;
             }
         }
         let new = |spec: &ConnectorSpec, target| Connector {

@@ -73,6 +73,7 @@ mod links;
 mod losses;
 mod mirror;
 mod names;
+mod native;
 mod query;
 mod queues;
 mod reassign;
@@ -125,12 +126,13 @@ pub use lineage::{DEAD_LETTER_TOPIC, Relation, topic_of_file};
 pub use links::Precondition;
 pub use losses::{Loss, MOST_LOSSES};
 pub use millrace_model::{ContentHash, ContentHashError};
-pub use mirror::{MIRROR, MirrorSource, THROTTLED};
+pub use mirror::{MirrorSource, THROTTLED};
 pub use names::{
     AUDIT_TOPIC, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS,
     REPARTITION_PREFIX, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name, is_changelog, is_internal_topic,
     is_plugin_topic, is_plugin_transaction, is_redrive_group, redrive_group, topic_of_changelog,
 };
+pub use native::{ICEBERG, IN_TOPIC_FILE, MIRROR};
 pub use query::{
     QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, StepInput,
     is_query_table, may_write_results, query_of_internal, query_of_step,

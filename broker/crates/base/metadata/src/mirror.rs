@@ -2,18 +2,14 @@
 //!
 //! Only the connector `mirror` appends to such a topic, because any other batch would take the offsets of a record that is still to come.
 
-use crate::{ApplyError, Attachment, Image, MetadataVersion, PluginReference, Response, Run, Stage, Topic};
-use millrace_model::{ContentHash, TopicId};
+use crate::{ApplyError, Attachment, Image, MetadataVersion, Response, Run, Stage, Topic};
+use millrace_model::TopicId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The name of the connector that copies topics between clusters. It is part of the broker, and has no component.
-pub const MIRROR: &str = "mirror";
 /// The beginning of the trace of a task that works, but only as fast as a quota of the other cluster allows.
 pub const THROTTLED: &str = "throttled: ";
-/// No component has this hash.
-const NO_COMPONENT: ContentHash = ContentHash::new([0; 32]);
 
 /// The original of a mirror topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -30,18 +26,6 @@ pub struct MirrorSource {
     /// For a read replica, the incarnation of the other cluster when the replica was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<u64>,
-}
-
-impl PluginReference {
-    /// Returns the plugin of the connector [`MIRROR`].
-    pub fn mirror() -> Self {
-        Self { name: MIRROR.to_owned(), version: "1.0.0".to_owned(), hash: NO_COMPONENT }
-    }
-
-    /// Returns true if this is the plugin of the connector [`MIRROR`].
-    pub fn is_mirror(&self) -> bool {
-        self.hash == NO_COMPONENT && self.name == MIRROR
-    }
 }
 
 impl Run {

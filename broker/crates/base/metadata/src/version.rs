@@ -55,6 +55,7 @@ pub enum MetadataVersion {
     /// The image keeps the recent losses of readers. Queues can hold back retention.
     /// Queues can keep the order of each key, and their jobs can expire and be cancelled.
     /// The cluster can have a bucket, in which partitions have archives. A query can define a topic.
+    /// The cluster has the connector `iceberg`.
     V12 = 12,
 }
 

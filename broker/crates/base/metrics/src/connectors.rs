@@ -2,6 +2,7 @@
 
 use super::PluginUsage;
 use super::balance::{self, BalanceCounter};
+use super::iceberg::{IcebergFamilies, IcebergMetrics};
 use super::snapshot::{family, gauge, single};
 use millrace_metadata::{Connector, ConnectorKind, Image, RunState};
 use millrace_model::{NodeId, lock};
@@ -58,10 +59,14 @@ struct Label {
 }
 
 impl Label {
-    /// The encoder does not escape the values of labels.
     fn of(name: &str) -> Self {
-        Self { connector: name.replace('\\', "\\\\").replace('"', "\\\"") }
+        Self { connector: escaped(name) }
     }
+}
+
+/// The encoder does not escape the values of labels.
+fn escaped(value: &str) -> String {
+    value.replace('\\', "\\\\").replace('"', "\\\"")
 }
 
 const COUNTERS: [(&str, &str); 5] = [
@@ -87,6 +92,7 @@ pub struct ConnectorFamilies {
     /// In the order of [`COUNTERS`].
     counters: [Family<Label, Counter>; 5],
     mirror_lags: Family<Label, Gauge>,
+    tables: IcebergFamilies,
     balances: Mutex<TaskBalances>,
 }
 
@@ -99,6 +105,12 @@ impl ConnectorFamilies {
             .for_each(|((name, help), family)| registry.register(*name, *help, family.clone()));
         let help = "Offsets that the tasks of a mirror on this node have not copied yet, as of their last fetches; also those of a read replica";
         registry.register("millrace_mirror_lag", help, self.mirror_lags.clone());
+        self.tables.register(registry);
+    }
+
+    /// Returns the series of an Iceberg table.
+    pub fn table(&self, connector: &str, table: &str) -> IcebergMetrics {
+        self.tables.of(escaped(connector), escaped(table))
     }
 
     /// Returns the lag of a task of a mirror.
@@ -142,7 +154,7 @@ impl ConnectorFamilies {
 
 impl Collector for ConnectorFamilies {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let labels = |name, task: u32| vec![("connector", Label::of(name).connector), ("task", task.to_string())];
+        let labels = |name, task: u32| vec![("connector", escaped(name)), ("task", task.to_string())];
         let tasks = lock(&self.balances).clone();
         let balances: Vec<_> = tasks.iter().map(|((name, task), (_, it))| (labels(name, *task), it.get())).collect();
         balance::encode(&mut encoder, "connector", &balances)

@@ -14,6 +14,7 @@ mod balance;
 mod bucket;
 mod connectors;
 mod durations;
+mod iceberg;
 mod plugins;
 mod process;
 mod snapshot;
@@ -24,6 +25,7 @@ pub use balance::{BalanceCounter, RecordBalance};
 pub use bucket::{BucketRequests, BucketSample};
 pub use connectors::{ConnectorFamilies, ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
+pub use iceberg::{IcebergMetrics, SnapshotSample};
 pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
 pub use process::ProcessUsage;
 pub use snapshot::{

@@ -91,6 +91,8 @@ codes! {
     PluginHalted = "plugin-halted",
     /// The task of a connector has failed, or tries again and again.
     TaskFailed = "task-failed",
+    /// An Iceberg table gets its records, but its files cannot be merged or deleted.
+    MaintenanceFailed = "maintenance-failed",
     /// The writes of a client get only retriable errors, or no response.
     WritesStalled = "writes-stalled",
     /// A share group gets no records of a partition.
@@ -119,6 +121,8 @@ codes! {
     TimeHeld = "time-held",
     /// Records have arrived after their windows had closed.
     RecordsLate = "records-late",
+    /// Retention will soon delete records that a sink has not delivered.
+    RecordsExpiring = "records-expiring",
     /// Records were deleted before a group, a queue, a plugin or a sink had processed them, or dead letters before a redrive.
     RecordsSkipped = "records-skipped",
     /// A view has left out records because a plugin was at fault for them.
