@@ -45,7 +45,7 @@ impl Mapper {
     /// Sets the schema that the table has, and the last id that it has given to a field.
     pub fn set_table(&mut self, schema: &Schema, last_column_id: i32) {
         let last_id = schema.highest_field_id().max(FieldId(last_column_id));
-        (self.table, self.has_evolved) = (Some(TableSchema { schema: schema.clone(), last_id }), false);
+        (self.table, self.has_evolved) = (Some(TableSchema::new(schema.clone(), last_id)), false);
         self.mappings.clear();
     }
 
@@ -82,6 +82,7 @@ impl Mapper {
             false => None,
         };
         match event.action {
+            _ if event.is_change() && table.as_ref().is_some_and(|it| !it.takes_events) => return Err(stray_event()),
             Action::Truncate if !record.is_in_only_partition => return Err(RecordError::UnorderedTruncation),
             Action::Truncate if table.is_some() => {
                 changes.push(Operation::Truncate, Span::EMPTY);
@@ -117,6 +118,11 @@ impl MappingId {
         let (key, value) = (key.map(|it| it.source.serial), value.map(|it| it.source.serial));
         Self { key, value, is_change: event.is_change(), is_compacted: record.is_compacted }
     }
+}
+
+fn stray_event() -> RecordError {
+    let reason = "it is a change event, but the table is made of other records; write the events to another table";
+    RecordError::Refused(reason.to_owned())
 }
 
 /// Returns the error for a schema that the table cannot take. A damaged record is only refused.
@@ -172,7 +178,7 @@ fn apply(
     if old.is_some() || event.action == Action::Create && !is_provisional {
         refuse_placeholders(mapping, &kept)?;
     }
-    reader.check_required(row, &mapping.row, if is_provisional { &[] } else { &kept })?;
+    reader.check_required(row, &mapping.row, &kept)?;
     old.into_iter().for_each(|old| changes.push(Operation::Delete, old));
     changes.push(Operation::Upsert { kept, is_provisional }, row);
     Ok(Outcome::Changed)

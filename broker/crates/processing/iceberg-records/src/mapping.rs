@@ -45,6 +45,14 @@ impl OpenedRecord<'_> {
 pub(crate) struct TableSchema {
     pub schema: Schema,
     pub last_id: FieldId,
+    /// False if its first record was no change event. A stray event must not delete its rows then.
+    pub takes_events: bool,
+}
+
+impl TableSchema {
+    pub fn new(schema: Schema, last_id: FieldId) -> Self {
+        Self { takes_events: names::is_of_events(&schema.fields).unwrap_or(true), schema, last_id }
+    }
 }
 
 /// How a value fills a row.
@@ -164,6 +172,9 @@ fn evolved(
     if *record.row_shape() != Shape::Unknown {
         evolve::fill(columns);
     }
+    if record.value.is_some() {
+        names::note_kind(columns, record.event.is_change());
+    }
     let last_id = schema.assign_ids(last_id);
     if table.is_none() {
         key::set(&mut schema, &key)?;
@@ -173,7 +184,7 @@ fn evolved(
             "the table would have more than {MOST_FIELDS} fields; declare nested columns as JSON in a new table"
         ));
     }
-    Ok((TableSchema { schema, last_id }, wanted))
+    Ok((TableSchema::new(schema, last_id), wanted))
 }
 
 /// Evolves the columns for the declaration and for the fields of a value.

@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const SEPARATOR: &str = " | ";
 const ALIAS: &str = "Also named: ";
 const SCHEMA: &str = "From schema: ";
+const RECORDS: &str = "The table is made of ";
+const EVENTS: &str = "change events";
 
 fn notes<'a>(column: &'a Field, label: &'a str) -> impl Iterator<Item = &'a str> {
     column.doc.iter().flat_map(|doc| doc.split(SEPARATOR)).filter_map(move |note| note.strip_prefix(label))
@@ -30,6 +32,18 @@ pub(crate) fn note(column: &mut Field, member: &Member) {
         if name.to_lowercase() != column.name.to_lowercase() {
             add_note(column, ALIAS, name);
         }
+    }
+}
+
+/// Returns whether the first record of a table was a change event, unless it has had none.
+pub(crate) fn is_of_events(columns: &[Field]) -> Option<bool> {
+    columns.iter().find_map(|column| notes(column, RECORDS).next()).map(|kind| kind == EVENTS)
+}
+
+/// Notes the kind of a table's first record in its first column.
+pub(crate) fn note_kind(columns: &mut [Field], is_event: bool) {
+    if let (None, Some(first)) = (is_of_events(columns), columns.first_mut()) {
+        add_note(first, RECORDS, if is_event { EVENTS } else { "records" });
     }
 }
 

@@ -4,6 +4,7 @@ use crate::mapping::OpenedRecord;
 use crate::plan::Plan;
 use crate::read::{Reader, Result};
 use crate::shape::{Member, Shape};
+use crate::source::Body;
 use crate::{RecordColumn, evolve, key};
 use millrace_iceberg_format::{Cell, Field, Rows, Type};
 use millrace_model::Timestamp;
@@ -36,6 +37,7 @@ impl RecordColumn {
             (Self::Key, _, Some(Type::String)) | (Self::Key, Shape::Unknown, Some(_)) | (Self::Value, _, Some(_)) => {
                 return Ok(());
             }
+            (Self::Key, ..) if record.key.is_some_and(|key| is_binary(key.body)) => Shape::plain(Type::Binary),
             // In a topic with schemas, the first key decides the type.
             (Self::Key, ..) if !identifies && record.key.is_none() && *record.row_shape() != Shape::Unknown => {
                 return Ok(());
@@ -119,6 +121,11 @@ impl RecordColumnPlan {
         };
         cell.map_err(|error| error.in_field(self.column.name()))
     }
+}
+
+/// Returns true for bytes that are no text. Small numbers of Kafka's serializers are valid UTF-8, but have zeros.
+fn is_binary(key: Body<'_>) -> bool {
+    matches!(key, Body::Plain(bytes) if bytes.contains(&0) || str::from_utf8(bytes).is_err())
 }
 
 fn headers(headers: HeaderSource<'_>, rows: &mut Rows) -> Result<Cell> {

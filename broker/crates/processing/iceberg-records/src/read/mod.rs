@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
             (Body::Json(json), _) => self.json_text(json, plan),
             (Body::Plain(bytes), Plan::Scalar(Type::Binary, _)) => Ok(self.rows.add_bytes(bytes)),
             (Body::Plain(bytes), _) if str::from_utf8(bytes).is_err() => {
-                Err(ValueError::new("it is not text in UTF-8; declare the column as BYTEA in the setting columns"))
+                Err(ValueError::new("it is not text in UTF-8; declare the column as BYTEA for a new table"))
             }
             (Body::Plain(text), Plan::Scalar(Type::String, _)) => Ok(self.rows.add_bytes(text)),
             (Body::Plain(json), _) if Json::parse(json).is_ok() => self.json_text(json, plan),

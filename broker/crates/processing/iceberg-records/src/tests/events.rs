@@ -118,3 +118,21 @@ fn a_compacted_topic_has_a_row_for_each_key() {
     assert_eq!(mapper.shown(compacted("1", Content::Null)), "delete [1,null,'t']");
     assert_begins(mapper.shown(compacted("k", Content::Null)), "refused: its key: field id");
 }
+
+#[test]
+fn a_stray_event_does_not_change_a_table_of_other_records() {
+    let mut mapper = Mapper::new(declaring("id INT"));
+    assert_eq!(mapper.value(plain(r#"{"id":1}"#)), "[1]");
+    for op in ["t", "m", "c"] {
+        let stray = bare(&event(op, &Value::Null, &json!({"id": 2})));
+        assert_begins(mapper.value(stray), "refused: it is a change event");
+        mapper = mapper.restarted(Options::default());
+    }
+}
+
+#[test]
+fn the_keys_of_a_serializer_for_numbers_are_bytes() {
+    let mut mapper = Mapper::new(Options { mode: crate::Mode::Upsert, ..declaring("n INT") });
+    let rows = [1, 128].map(|key| mapper.shown(record(Content::Plain(&i32::to_be_bytes(key)), plain("{}"))));
+    assert_eq!(rows, ["upsert [null,x00000001]", "upsert [null,x00000080]"]);
+}
