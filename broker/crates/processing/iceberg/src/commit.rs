@@ -11,6 +11,7 @@ use crate::contents::Contents;
 use crate::environment::interrupted;
 use crate::error::Result;
 use crate::progress::{Checkpoint, KEY, VERSION};
+use crate::properties::removal_ban;
 use crate::snapshot::Edit;
 use crate::storage::{Backoff, patiently};
 use crate::writer::Writer;
@@ -164,7 +165,7 @@ impl Writer {
         let mut updates = BTreeMap::from([checkpoint.to_property()]);
         snapshot.summary.extend(updates.clone());
         for (name, value) in DEFAULT_PROPERTIES {
-            if self.options.maintains && !table.properties.contains_key(name) {
+            if self.options.maintains && removal_ban(&table).is_none() && !table.properties.contains_key(name) {
                 updates.insert(name.to_owned(), value.to_owned());
             }
         }

@@ -30,6 +30,20 @@ pub fn misplacement(table: &TableMetadata) -> Option<Warning> {
     Some(Warning::new(cause, "remove the property"))
 }
 
+/// Returns the reason why no file may be removed: something that the metadata does not show can need it.
+pub fn removal_ban(table: &TableMetadata) -> Option<Warning> {
+    let (cause, next_step) = if table.properties.contains_key("nessie.commit.id") {
+        (
+            "other branches in Nessie can need the files of the table",
+            "run Nessie's own garbage collection, and set maintenance to false if another engine compacts the table",
+        )
+    } else {
+        table.properties.get("gc.enabled").filter(|it| !it.eq_ignore_ascii_case("true"))?;
+        ("the table has the property gc.enabled=false", "remove the property, unless another table shares the files")
+    };
+    Some(Warning::new(format!("{cause}, so no snapshot expires and no deleted row is erased"), next_step))
+}
+
 /// The statistics that `write.metadata.metrics.*` keeps out of the manifests.
 #[derive(Default)]
 pub struct HiddenMetrics {

@@ -1,5 +1,6 @@
 //! Chooses the snapshots that expire, and names what keeps deleted rows alive.
 
+use crate::properties::removal_ban;
 use crate::{TableOptions, Warning};
 use millrace_iceberg_format::{
     Commit, MAIN_BRANCH, RefKind, Requirement, Snapshot, SnapshotId, SnapshotRef, TableMetadata, Update,
@@ -10,11 +11,6 @@ use std::time::Duration;
 const MAX_AGE: &str = "history.expire.max-snapshot-age-ms";
 const MAX_REF_AGE: &str = "history.expire.max-ref-age-ms";
 const MIN_COUNT: &str = "history.expire.min-snapshots-to-keep";
-
-/// Returns false if the table shares its files with another one, so that nobody may remove any.
-pub fn allows_removal(table: &TableMetadata) -> bool {
-    table.properties.get("gc.enabled").is_none_or(|it| it.eq_ignore_ascii_case("true"))
-}
 
 /// Returns the commit that expires snapshots, unless a tag or a branch has moved.
 pub fn request(table: &TableMetadata, snapshots: &BTreeSet<SnapshotId>) -> Commit {
@@ -44,12 +40,8 @@ impl<'a> Expiry<'a> {
         age: &dyn Fn(&Snapshot) -> Duration,
     ) -> Self {
         let mut expiry = Self::default();
-        if !allows_removal(table) {
-            let cause =
-                "the table has the property gc.enabled=false, so no snapshot expires and no deleted row is erased";
-            expiry
-                .warnings
-                .push(Warning::new(cause.to_owned(), "remove the property, unless another table shares the files"));
+        if let Some(warning) = removal_ban(table) {
+            expiry.warnings.push(warning);
             return expiry;
         }
         let history = Vec::from_iter(table.ancestors(table.current_snapshot_id));

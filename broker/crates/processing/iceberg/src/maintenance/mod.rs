@@ -18,11 +18,11 @@ use crate::environment::{Moment, interrupted};
 use crate::error::Result;
 use crate::index::Indexer;
 use crate::positions::FileId;
-use crate::properties::misplacement;
+use crate::properties::{misplacement, removal_ban};
 use crate::snapshot::Edit;
 use crate::writer::Writer;
 use crate::{Environment, TableError, Warning};
-use expiry::{Expiry, allows_removal};
+use expiry::Expiry;
 use futures::future::BoxFuture;
 use millrace_iceberg_format::{Commit, Snapshot, SnapshotId};
 use millrace_model::Timestamp;
@@ -286,7 +286,7 @@ impl Writer {
             return Ok(true);
         }
         let is_due = state.swept_at.is_none_or(|at| now.since(at) >= self.options.sweep_interval());
-        if state.sweep.is_none() && is_due && allows_removal(&self.table.metadata) {
+        if state.sweep.is_none() && is_due && removal_ban(&self.table.metadata).is_none() {
             state.swept_at = Some(now);
             self.start_sweep();
         }

@@ -117,7 +117,8 @@ async fn a_commit_tells_a_rollback_a_drop_and_other_writers_apart() {
 
 #[tokio::test(start_paused = true)]
 async fn what_prevents_an_erasure_is_reported_until_it_is_gone() {
-    let cases: [Case; 5] = [
+    let cases: [Case; 6] = [
+        ("Nessie", |it| set_property(it, "nessie.commit.id", "1")),
         ("the tag `audit`", |it| refer_to_first_snapshot(it, "audit", RefKind::Tag)),
         ("the branch `audit`", |it| refer_to_first_snapshot(it, "audit", RefKind::Branch)),
         ("gc.enabled=false", |it| set_property(it, "gc.enabled", "false")),
