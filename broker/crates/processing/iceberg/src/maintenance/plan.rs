@@ -9,12 +9,14 @@ use std::time::Duration;
 
 /// So many small files of about one size are merged.
 const FAN_IN: usize = 4;
-/// A partition without a new file for so long is brought into its final form.
+/// A partition without a new file for so long has even two small files merged.
 const QUIET: Duration = Duration::from_secs(600);
 /// Fewer deleted rows cost a query nothing.
 const FEW_DELETES: u64 = 1000;
 /// The number of deletes at which a delete file is complete. One rewrite merges about as many.
 const FULL_DELETE_FILE: u64 = 4 << 20;
+/// The bytes a second that are spent to keep the share of deleted rows lower than it must be.
+const SPARE_RATE: u64 = 512 << 10;
 
 /// One rewrite.
 #[derive(Default)]
@@ -38,7 +40,9 @@ impl Plan {
             partition.is_busy |= now.since(file.seen) < QUIET;
             if file.is_data() { partition.data.push(file) } else { partition.deletes.push(file) }
         }
-        let mut groups = Vec::from_iter(partitions.values().flat_map(|it| it.data_groups(options, now)));
+        let with_deletes = contents.files.values().filter(|it| it.deleted.is_some());
+        let pace = Duration::from_secs(with_deletes.map(|it| it.live_weight()).sum::<u64>() / SPARE_RATE);
+        let mut groups = Vec::from_iter(partitions.values().flat_map(|it| it.data_groups(options, pace, now)));
         groups.sort_by_cached_key(|group| weight_of(group) / group.len() as u64);
         // Neither the cheap merges nor the oldest deletion wait for the other kind.
         let oldest = groups.iter().enumerate().max_by_key(|it| it.1.iter().map(|it| deleted_for(it, now)).max());
@@ -90,16 +94,17 @@ struct PartitionFiles<'a> {
 }
 
 impl<'a> PartitionFiles<'a> {
-    fn data_groups(&self, options: &TableOptions, now: Moment) -> Vec<Vec<&'a LiveFile>> {
+    /// `pace` is how often each file with deletes can be rewritten within the [`SPARE_RATE`].
+    fn data_groups(&self, options: &TableOptions, pace: Duration, now: Moment) -> Vec<Vec<&'a LiveFile>> {
         let mut chosen = self.small_files(&self.data, &LiveFile::live_weight, options.file_size);
-        // A query pays more for a deleted row than for a live one.
         let rows: u64 = self.data.iter().map(|it| it.rows).sum();
-        let tolerated = FEW_DELETES.max(rows / if self.is_busy { 10 } else { 100 });
         let mut deleted: u64 = self.data.iter().map(|it| it.deleted_rows()).sum();
         for file in ordered(&self.data, &|it| (it.live_rows() << 32) / it.rows.max(1)).into_values() {
-            let is_due = deleted_for(file, now).is_some_and(|age| age >= options.rewrite_after());
+            let Some(age) = deleted_for(file, now) else { continue };
+            // A deleted row costs DuckDB as much as 15 narrow live ones.
+            let tolerated = FEW_DELETES.max(rows / if age >= pace { 50 } else { 10 });
             let is_mostly_deleted = file.deleted_rows() >= FEW_DELETES.max(file.rows / 2);
-            if deleted > tolerated || is_due || is_mostly_deleted {
+            if deleted > tolerated || age >= options.rewrite_after() || is_mostly_deleted {
                 deleted -= file.deleted_rows();
                 choose(&mut chosen, file);
             }
