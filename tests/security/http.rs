@@ -44,7 +44,7 @@ fn a_principal_without_rights_gets_nothing_from_any_route() {
             continue;
         }
         // Everybody may try to log in.
-        if route.contains(" /v1/session") {
+        if route.contains(" /v1/session") || route.ends_with("/oauth/tokens") {
             let (_, head, body) = send(&site.0, &route, "", "{}");
             assert!(!body.contains("User:") && (!head.contains("set-cookie") || head.contains("Max-Age=0")), "{route}");
             continue;

@@ -103,7 +103,8 @@ impl Site {
     #[track_caller]
     pub fn lacks(&self, user: &str, route: &str, body: &Value, right: &str) -> String {
         let (status, body) = self.ask(user, route, body);
-        let error = body["error"].as_str().or(body["message"].as_str()).unwrap_or_default();
+        let error = ["/error", "/message", "/error/message"].iter().find_map(|at| body.pointer(at)?.as_str());
+        let error = error.unwrap_or_default();
         assert!(status == 403 && error.starts_with(&format!("User:{user} lacks {right}")), "{route}: {status} {body}");
         error.to_owned()
     }

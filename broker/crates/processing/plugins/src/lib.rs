@@ -292,6 +292,16 @@ impl Plugins {
         .boxed()
     }
 
+    /// Starts a plugin like [`Self::check`], and returns whether it uses the caller.
+    pub fn uses_caller(
+        &self,
+        topic: &str,
+        attachment: &Attachment,
+    ) -> BoxFuture<'static, Result<bool, AttachmentError>> {
+        let (inner, topic, attachment) = (Arc::clone(&self.0), Arc::from(topic), attachment.clone());
+        async move { Ok(inner.start(topic, &attachment).await?.uses_caller()) }.boxed()
+    }
+
     /// Starts a plugin like [`Self::check`], and returns what it does to fields, if that is known.
     pub fn effects(
         &self,

@@ -12,7 +12,7 @@ use axum::extract::rejection::{BytesRejection, JsonRejection, PathRejection, Que
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request};
 use axum::handler::Handler;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -61,6 +61,10 @@ impl Call {
 
     pub(crate) fn control(&self) -> &Control {
         &self.context.control
+    }
+
+    pub(crate) fn method(&self) -> &Method {
+        &self.head.method
     }
 
     pub(crate) fn headers(&self) -> &HeaderMap {

@@ -1,6 +1,6 @@
 //! Error responses and their statuses.
 
-use crate::schemas;
+use crate::{iceberg_catalog, schemas};
 use axum::extract::rejection::{BytesRejection, JsonRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -17,8 +17,12 @@ impl ApiError {
         Self(ErrorAnswer::new(kind, error))
     }
 
-    /// Returns the response to a request that has not reached its route. Clients of the schema registry read only their form of errors.
+    /// Returns the response to a request that has not reached its route. Clients of the schema registry and of Iceberg
+    /// read only their own forms of errors.
     pub(crate) fn for_path(self, path: &str) -> Response {
+        if iceberg_catalog::serves(path) {
+            return iceberg_catalog::RestError::from(self).into_response();
+        }
         if schemas::serves(path) { schemas::RestError::from(self).into_response() } else { self.into_response() }
     }
 }

@@ -7,7 +7,7 @@ use crate::call::Call;
 use crate::cookies::Cookie;
 use crate::credentials::Credentials;
 use crate::peer::Peer;
-use crate::{origin, session};
+use crate::{iceberg_catalog, origin, session};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -77,7 +77,7 @@ impl Admission {
     }
 }
 
-fn credentials(headers: &HeaderMap) -> Option<Credentials<'_>> {
+pub(crate) fn credentials(headers: &HeaderMap) -> Option<Credentials<'_>> {
     headers.get(header::AUTHORIZATION).map(|value| Credentials::parse(value.as_bytes()))
 }
 
@@ -177,7 +177,12 @@ impl Guard {
         }
         let connections = self.context.environment.connections();
         let basis = connections.basis();
-        let visitor = self.identify(peer, headers).await?.ok_or_else(|| match self.cookie(headers) {
+        let token = iceberg_catalog::session_of(path, headers);
+        let visitor = match token.map(|secret| self.context.sessions.find(secret, peer.host)) {
+            Some(identity) => identity.map(|identity| Visitor { caller: identity.into(), has_session: true }),
+            None => self.identify(peer, headers).await?,
+        };
+        let visitor = visitor.ok_or_else(|| match token.or(self.cookie(headers)) {
             Some(_) => unauthorized(ENDED),
             None => unauthorized(format!("the request needs {}", self.wanted())),
         })?;

@@ -38,7 +38,8 @@ fn describe(routes: &[Route]) -> Value {
             methods.insert(route.method.as_str().to_lowercase(), operation(route, &mut schemas));
         }
     }
-    let errors = [Api::Millrace, Api::Connect, Api::Registry].map(|api| (error_name(api), error(api, &mut schemas)));
+    let errors = [Api::Millrace, Api::Connect, Api::Registry, Api::Iceberg]
+        .map(|api| (error_name(api), error(api, &mut schemas)));
     let mut paths = Value::Object(paths);
     let schemas = schemas.finish(&mut paths);
     let tags = routes.iter().map(tag).collect::<BTreeSet<_>>();
@@ -85,7 +86,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
 /// Returns a name such as `getTopicsByNameLogs`.
 fn id(route: &Route) -> String {
     let api = match route.api {
-        Api::Millrace => "",
+        Api::Millrace | Api::Iceberg => "",
         Api::Connect => "connect",
         Api::Registry => "registry",
     };
@@ -99,6 +100,7 @@ fn tag(route: &Route) -> &'static str {
     match (route.api, route.path.split('/').nth(2).unwrap_or_default()) {
         (Api::Connect, _) => "kafka-connect",
         (Api::Registry, _) => "schema-registry",
+        (Api::Iceberg, _) => "iceberg-catalog",
         (_, "") => "probes-and-metrics",
         (_, "session" | "rights" | "users" | "acls" | "quotas" | "access" | "credentials") => "access",
         (_, "plugins" | "components" | "usage") => "plugins",
@@ -177,6 +179,7 @@ const fn error_name(api: Api) -> &'static str {
         Api::Millrace => "Error",
         Api::Connect => "ConnectError",
         Api::Registry => "RegistryError",
+        Api::Iceberg => "IcebergError",
     }
 }
 
@@ -185,6 +188,10 @@ fn error(api: Api, schemas: &mut Schemas) -> Value {
     let mut either = || json!({"anyOf": Value::from_iter([foreign, own].iter().flat_map(|it| it.schema).map(|it| schemas.of_response(it)))});
     let (description, content) = match api {
         Api::Millrace => ("The request has failed.", content(&[own], |describe| schemas.of_response(describe))),
+        Api::Iceberg => {
+            let body = Content::json::<crate::iceberg_catalog::IcebergErrorBody>();
+            ("The request has failed.", content(&[body], |describe| schemas.of_response(describe)))
+        }
         Api::Connect | Api::Registry => (
             "The request has failed. If it has not reached its route, the error can have the form of Millrace's own routes.",
             content(&api.negotiated(&[foreign]), |_| either()),

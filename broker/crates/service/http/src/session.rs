@@ -54,9 +54,9 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-/// Returns true for the paths of these routes.
+/// Returns true for the paths of these routes, and for that at which the clients of Iceberg log in.
 pub(crate) fn serves(path: &str) -> bool {
-    [SESSION, OIDC, CALLBACK].contains(&path)
+    [SESSION, OIDC, CALLBACK, crate::iceberg_catalog::TOKENS].contains(&path)
 }
 
 fn described(call: &Call, identity: Option<&Identity>, can_log_out: bool) -> SessionAnswer {

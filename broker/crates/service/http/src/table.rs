@@ -38,6 +38,8 @@ pub(crate) enum Api {
     Connect,
     /// The REST API of Confluent's schema registry.
     Registry,
+    /// Iceberg's REST catalog.
+    Iceberg,
 }
 
 impl Api {

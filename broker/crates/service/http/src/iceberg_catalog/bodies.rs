@@ -1,0 +1,110 @@
+//! The bodies and the errors of Iceberg's REST catalog.
+
+use crate::error::{ApiError, failure, status};
+use axum::response::{IntoResponse, Response};
+use millrace_api::ErrorKind;
+use millrace_control::ControlError;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The properties that a client combines with its own, and the routes that it may use.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct IcebergConfig {
+    pub defaults: BTreeMap<String, String>,
+    pub overrides: BTreeMap<String, String>,
+    pub endpoints: Vec<String>,
+}
+
+/// Namespaces, each as its levels.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct IcebergNamespaces {
+    pub namespaces: Vec<Vec<String>>,
+}
+
+/// A namespace.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct IcebergNamespace {
+    pub namespace: Vec<String>,
+    pub properties: BTreeMap<String, String>,
+}
+
+/// The names of tables.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct IcebergIdentifiers {
+    pub identifiers: Vec<IcebergIdentifier>,
+}
+
+/// The name of a table.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct IcebergIdentifier {
+    pub namespace: Vec<String>,
+    pub name: String,
+}
+
+/// A table, with the metadata that Iceberg's specification defines.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct IcebergLoadResult {
+    config: BTreeMap<String, String>,
+    metadata_location: String,
+    metadata: BTreeMap<String, Value>,
+}
+
+/// An error of the catalog.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct IcebergErrorBody {
+    error: IcebergException,
+}
+
+/// The cause of an error, with the name of Iceberg's exception and the status.
+#[derive(Debug, Serialize, JsonSchema)]
+struct IcebergException {
+    message: String,
+    #[serde(rename = "type")]
+    name: &'static str,
+    code: u16,
+}
+
+/// A response with an [`IcebergErrorBody`].
+#[derive(Debug)]
+pub(crate) struct RestError {
+    kind: ErrorKind,
+    name: &'static str,
+    message: String,
+}
+
+impl RestError {
+    pub(super) const fn missing(name: &'static str, message: String) -> Self {
+        Self { kind: ErrorKind::NotFound, name, message }
+    }
+}
+
+impl From<ApiError> for RestError {
+    fn from(ApiError(answer): ApiError) -> Self {
+        let name = match status(answer.kind).as_u16() {
+            401 => "NotAuthorizedException",
+            403 => "ForbiddenException",
+            404 => "NotFoundException",
+            405 => "UnsupportedOperationException",
+            503 => "ServiceUnavailableException",
+            500.. => "ServiceFailureException",
+            _ => "BadRequestException",
+        };
+        Self { kind: answer.kind, name, message: answer.error }
+    }
+}
+
+impl From<ControlError> for RestError {
+    fn from(error: ControlError) -> Self {
+        ApiError::from(error).into()
+    }
+}
+
+impl IntoResponse for RestError {
+    fn into_response(self) -> Response {
+        let Self { kind, name, message } = self;
+        failure(kind, &IcebergErrorBody { error: IcebergException { message, name, code: status(kind).as_u16() } })
+    }
+}
