@@ -140,6 +140,8 @@ pub struct BacklogReport {
     pub transaction_at: Option<i64>,
     /// The offset from which the [client](BacklogQuery::client) reads next.
     pub client_start: Option<i64>,
+    /// True if the waiting records have reached half of the retention, by their age or by their size.
+    pub is_expiring: bool,
 }
 
 /// An open transaction as the leader of one of its partitions knows it.

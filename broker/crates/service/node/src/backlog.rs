@@ -92,11 +92,28 @@ impl Search {
         self.readable_end.since(self.progress.end) > SMALL_LAG && self.source.is_in_history(self.progress.end)
     }
 
-    /// Takes the time of the first record from the index in the bucket. Nobody may learn it through a view.
+    /// Takes the time of the first record from the index in the bucket.
     async fn estimate_oldest(&mut self) {
-        if self.view.is_none() && self.progress.oldest.is_none() {
+        if self.progress.oldest.is_none() {
             self.progress.oldest = self.source.time_in_history(self.progress.end).await;
         }
+    }
+
+    /// Returns true if the waiting records have reached half of the retention. Their size is estimated from their offsets.
+    fn is_expiring(&self, now: Timestamp) -> bool {
+        let (source, settings) = (&self.source, self.source.settings());
+        let age = self.progress.oldest.filter(|it| it.get() >= 0).and_then(|it| u64::try_from(now.since(it)).ok());
+        let is_old = |keep: Duration| age.is_some_and(|age| Duration::from_millis(age) >= keep / 2);
+        let is_large = settings.retention_bytes.is_some_and(|keep| {
+            let [waiting, all] =
+                [Offset::new(self.key.0.offset), source.log_start()].map(|it| source.log_end().since(it));
+            let size = i128::from(source.log_size().saturating_add(source.history_size()));
+            size * i128::from(waiting) / i128::from(all.max(1)) > i128::from(keep / 2)
+        });
+        // A reader that has no value of a key needs no tombstone for it.
+        let needs_tombstones = settings.compact && self.key.0.offset > source.log_start().get();
+        settings.delete && (settings.retention.is_some_and(is_old) || is_large)
+            || needs_tombstones && is_old(settings.delete_retention)
     }
 
     fn report(&self, now: Timestamp) -> BacklogReport {
@@ -106,7 +123,7 @@ impl Search {
         // Without a turn, the lag in a topic counts as waiting. Otherwise slow readers would be missed on a busy node.
         let is_doubtful = self.view.is_some() || end.get() > self.key.0.offset;
         // The first record can be a hidden one, whose time nobody may learn through the view.
-        let oldest = oldest.filter(|_| !self.lacks_caller);
+        let oldest = oldest.filter(|_| !self.lacks_caller && (self.view.is_none() || records > 0));
         BacklogReport {
             records: records.saturating_add(unread),
             exact: unread == 0 && !(self.lacks_caller && records > 0),
@@ -115,6 +132,7 @@ impl Search {
             oldest_ms: oldest.filter(|it| it.get() >= 0).map(|it| now.since(it).max(0)),
             transaction_at: is_held.then_some(self.readable_end.get()),
             client_start: self.client_start,
+            is_expiring: self.is_expiring(now),
         }
     }
 }

@@ -99,6 +99,7 @@ mod tests {
             lag,
             backlog,
             is_undecided: false,
+            is_expiring: false,
             is_in_flight: false,
             untaken_job: None,
         }

@@ -32,6 +32,7 @@ struct WatchedReader {
     progress: ReaderProgress,
     growing: Slot,
     stalled: Slot,
+    expiring: Slot,
 }
 
 /// By group and topic.
@@ -82,6 +83,7 @@ async fn check_readers(
             let mut reader = before.remove(&key).unwrap_or_else(|| WatchedReader {
                 progress: ReaderProgress::new(kind),
                 growing: io.cluster.problems().slot(Code::LagGrowing, subject.clone()),
+                expiring: io.cluster.problems().slot(Code::RecordsExpiring, subject.clone()),
                 stalled: io.cluster.problems().slot(Code::ReaderStalled, subject),
             });
             let (lag, stalled) = match reader.progress.observe(partitions) {
@@ -89,6 +91,9 @@ async fn check_readers(
                 Some(ReaderTrouble::Stalled(all)) => (None, expected_to_read(io, &image, (group, topic), all).await),
                 None => (None, Vec::new()),
             };
+            let is_read_by_sink = image.sink_of_group(name).is_some_and(|sink| is_sink_of(sink, topic));
+            let expiring = partitions.iter().filter(|it| it.is_expiring && is_read_by_sink).map(|it| it.partition);
+            reader.report_expiring(&Vec::from_iter(expiring), &next_step);
             reader.report(lag, &stalled, &backlog, next_step);
             watched.insert(key, reader);
         }
@@ -96,14 +101,30 @@ async fn check_readers(
     samples
 }
 
+fn named(partitions: &[i32]) -> String {
+    let numbers = Vec::from_iter(partitions.iter().take(MOST_NAMED).map(i32::to_string)).join(", ");
+    format!("{} {numbers}", if partitions.len() == 1 { "partition" } else { "partitions" })
+}
+
 impl WatchedReader {
+    fn report_expiring(&self, partitions: &[i32], next_step: &str) {
+        if partitions.is_empty() {
+            return self.expiring.clear();
+        }
+        let cause = format!(
+            "retention will delete records that the sink has not delivered: those of {} have reached half of \
+             retention.ms or retention.bytes, or in a compacted topic of delete.retention.ms",
+            named(partitions)
+        );
+        self.expiring.report(cause, format!("raise the retention of the topic to gain time; {next_step}"));
+    }
+
     fn report(&self, lag: Option<i64>, stalled: &[i32], backlog: &Backlog, next_step: String) {
         if stalled.is_empty() {
             self.stalled.clear();
         } else {
-            let named = Vec::from_iter(stalled.iter().take(MOST_NAMED).map(i32::to_string)).join(", ");
-            let noun = if stalled.len() == 1 { "partition" } else { "partitions" };
-            let cause = format!("the reader has finished no record of {noun} {named} for several minutes: {backlog}");
+            let named = named(stalled);
+            let cause = format!("the reader has finished no record of {named} for several minutes: {backlog}");
             self.stalled.report(cause, next_step.clone());
         }
         match lag {

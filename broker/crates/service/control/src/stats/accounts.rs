@@ -48,6 +48,8 @@ pub(crate) struct PartitionAccount {
     pub backlog: Backlog,
     /// True if it is not known yet whether any of these offsets has a record for the reader.
     pub is_undecided: bool,
+    /// True if the waiting records have reached half of the retention.
+    pub is_expiring: bool,
     /// True if the consumers of a queue hold all its waiting records.
     pub is_in_flight: bool,
     /// The offset of a queue's oldest job, if the queue cannot deliver another job before it and has none in flight.
@@ -317,6 +319,7 @@ impl ReaderPosition<'_> {
             lag,
             backlog,
             is_undecided,
+            is_expiring: records > 0 && found.is_expiring,
             is_in_flight,
             untaken_job: self.untaken_job(image),
         }
