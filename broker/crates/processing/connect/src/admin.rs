@@ -1,10 +1,12 @@
 //! What operators do with connectors. Any node can do it.
 
 use crate::check::Checked;
+use crate::classes;
 use crate::connectors::Connectors;
 use crate::error::ConnectError;
 use crate::offsets::{self, Changes, SavedOffsets};
 use crate::retry::retried;
+use crate::run_starts::RunStarts;
 use crate::worker::{OPERATOR, fence, producer};
 use millrace_access::Caller;
 use millrace_client::{CoordinatorKind, GroupOffset, OffsetSpec, PendingOffsets, check, group_id, topic_name};
@@ -203,7 +205,7 @@ impl Connectors {
     async fn alter_sink(&self, connector: &Connector, wanted: &[ConnectorOffset]) -> Result<(), ConnectError> {
         let (image, group) = (self.io.cluster.image(), connector.group());
         let group_offsets: Vec<_> = wanted.iter().map(|it| sink_offset(&image, it)).collect::<Result<_, _>>()?;
-        let (deleted, set): (Vec<_>, Vec<_>) = group_offsets.into_iter().partition(|it| it.offset < 0);
+        let (deleted, mut set): (Vec<_>, Vec<_>) = group_offsets.iter().cloned().partition(|it| it.offset < 0);
         for GroupOffset { topic: name, partition, offset, .. } in &set {
             let Some(topic) = image.topic(name).map(|topic| image.source(topic)) else { continue };
             let end = self.io.client.offset(topic, PartitionId::new(*partition), OffsetSpec::HighWatermark).await?;
@@ -213,6 +215,12 @@ impl Connectors {
                 )));
             }
         }
+        for saved in self.committed_offsets(&group).await? {
+            if let Some(new) = set.iter_mut().find(|it| it.partition == saved.partition && it.topic == saved.topic) {
+                new.metadata = RunStarts::read(&saved.metadata).to_string();
+            }
+        }
+        classes::of(&connector.spec.plugin).alter_offsets(self, connector, &group_offsets).await?;
         self.commit(connector, Vec::new(), &set).await?;
         let is_deleted =
             |it: &GroupOffset| deleted.iter().any(|one| one.topic == it.topic && one.partition == it.partition);

@@ -4,7 +4,7 @@ use crate::class::{Described, problem};
 use crate::classes;
 use crate::connectors::{Connectors, resolve};
 use crate::error::ConnectError;
-use crate::needed_grants::{MissingGrant, missing_grants};
+use crate::needed_grants::{MissingGrant, missing_grants, of_iceberg};
 use crate::transforms::attachment;
 use crate::wasm::kind;
 use millrace_access::{Caller, rights};
@@ -47,6 +47,15 @@ fn unknown_providers(settings: &Settings, before: Option<&ConnectorSpec>) -> Vec
     new.map(|(key, _)| problem(key, UNKNOWN_PROVIDER)).collect()
 }
 
+/// Returns the plugin of a config. One that is pushed under the name of a native connector does not take over its secrets.
+fn plugin_of(image: &Image, settings: &Settings) -> Result<PluginReference, String> {
+    let before = settings.get("name").and_then(|name| image.connector(name)).map(|it| &it.spec);
+    match before.filter(|it| it.plugin.is_native() && it.settings.get(CLASS) == settings.get(CLASS)) {
+        Some(before) => Ok(before.plugin.clone()),
+        None => find_plugin(image, settings.get(CLASS).map_or("", String::as_str)),
+    }
+}
+
 impl Connectors {
     /// Returns the plugins of the plugin store, each with its direction if it is a connector. Compiles none of them.
     pub async fn plugins(&self) -> Vec<(PluginReference, Option<ConnectorKind>)> {
@@ -82,7 +91,7 @@ impl Connectors {
         let mut resolvable = stored.clone();
         let misplaced = take_misplaced_secrets(&mut resolvable);
         let mut config = resolve(&self.io, &self.plugins, &resolvable).await?;
-        let plugin = find_plugin(image, stored.get(CLASS).map_or("", String::as_str)).map_err(ConnectError::Request)?;
+        let plugin = plugin_of(image, &stored).map_err(ConnectError::Request)?;
         let class = classes::of(&plugin);
         let ignored = config.fit_to(&plugin);
         let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
@@ -90,7 +99,7 @@ impl Connectors {
         let (Described { plugin, kind, fields }, of_plugin) =
             class.describe(&self.plugins, plugin, config.secrets.clone(), usable).await?;
         self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
-        let Resolved { settings, mut secrets, problems: of_node, translation, grants } = config;
+        let Resolved { settings, mut secrets, problems: of_node, translation, grants } = config.clone();
         let Translation { mut refused, origins, .. } = translation;
         let too_old = format!("{plugin} would ignore this key; remove it, or use the newest version of the plugin");
         refused.extend(ignored.iter().map(|key| problem(key, &too_old)));
@@ -153,13 +162,17 @@ impl Connectors {
         problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
         problems.append(&mut refused);
         let missing_grants = match problems.is_empty() {
-            true if !plugin.is_mirror() => {
+            true if plugin.is_iceberg() => of_iceberg(&stored),
+            true if !plugin.is_native() => {
                 let compiled = self.plugins.components().plugin(plugin.hash).await;
                 let imports = compiled.map(|it| it.imports().to_vec()).unwrap_or_default();
                 missing_grants((&plugin.name, kind, &imports), &fields, (&stored, &settings))
             }
             _ => Vec::new(),
         };
+        if is_here && problems.is_empty() && missing_grants.is_empty() {
+            problems = class.check_on_node(self, &config).await;
+        }
         let owner = before.and_then(|before| before.owner.clone());
         let mut spec =
             ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node, owner };

@@ -1,13 +1,18 @@
-//! What every implementation of connectors provides, whether it is a WebAssembly component or the mirror.
+//! What every implementation of connectors provides, whether it is a WebAssembly component or a part of the broker.
 
+use crate::connectors::Connectors;
 use crate::error::ConnectError;
 use crate::worker::Worker;
 use futures::future::BoxFuture;
-use millrace_metadata::{ConnectorKind, PluginReference, Settings};
+use millrace_client::GroupOffset;
+use millrace_connector_config::Resolved;
+use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::Field;
 use millrace_plugin_types::FieldProblem;
 use millrace_plugins::Plugins;
+use millrace_problems::Probe;
+use std::sync::Arc;
 
 /// A plugin that is a connector.
 #[derive(Clone, Debug)]
@@ -27,7 +32,7 @@ pub(crate) fn problem(field: &str, reason: impl ToString) -> FieldProblem {
 /// A config with the references to its secrets, and with their values.
 pub(crate) type StoredAndResolved<'a> = (&'a Settings, &'a Settings);
 
-/// An implementation of connectors. Offsets are not part of it: all sources save theirs alike, and so do all sinks.
+/// An implementation of connectors. All sources save their offsets alike, and so do all sinks.
 pub(crate) trait ConnectorClass: Sync {
     /// Describes a plugin, and returns the settings that it refuses in a config, if it gets one. Its errors do not show
     /// the secrets.
@@ -38,6 +43,26 @@ pub(crate) trait ConnectorClass: Sync {
         secrets: Vec<String>,
         config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>>;
+
+    /// Returns the settings of a valid config that this node cannot use. It reaches no other system.
+    fn check_on_node<'a>(&self, _node: &'a Connectors, _config: &'a Resolved) -> BoxFuture<'a, Vec<FieldProblem>> {
+        Box::pin(async { Vec::new() })
+    }
+
+    /// Stores an operator's offsets in the target of a stopped sink, before they are saved. A negative one is deleted.
+    fn alter_offsets<'a>(
+        &self,
+        _node: &'a Connectors,
+        _sink: &'a Connector,
+        _offsets: &'a [GroupOffset],
+    ) -> BoxFuture<'a, Result<(), ConnectError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns a probe that lasts as long as the connector's own run, also while that is paused or stopped.
+    fn probe(&self, _worker: &Worker) -> Option<Arc<dyn Probe>> {
+        None
+    }
 
     /// Returns true if a source may write only to the topics that `topic` or `topic.prefix` names.
     fn needs_topic(&self) -> bool;

@@ -1,5 +1,6 @@
 //! The handle of a node's connectors, with what their workers and the operations on them share.
 
+use crate::lake::{Lake, LakeOptions};
 use crate::typed::SchemaAccess;
 use millrace_connector_config::Resolved;
 use millrace_metadata::Settings;
@@ -16,14 +17,16 @@ pub struct Connectors {
     pub(crate) plugins: Plugins,
     pub(crate) metrics: Metrics,
     pub(crate) schemas: SchemaAccess,
+    pub(crate) lake: Arc<Lake>,
     /// True when the node shuts down. Each worker that is at work has a receiver.
     pub(crate) closing: Arc<watch::Sender<bool>>,
 }
 
 impl Connectors {
     /// Returns the connectors without tasks.
-    pub fn new(io: Arc<TopicIo>, plugins: Plugins, metrics: Metrics, schemas: SchemaAccess) -> Self {
-        Self { io, plugins, metrics, schemas, closing: Arc::default() }
+    pub fn new(io: Arc<TopicIo>, plugins: Plugins, metrics: Metrics, schemas: SchemaAccess, lake: LakeOptions) -> Self {
+        let lake = Arc::new(Lake::new(&io, plugins.policy(), lake));
+        Self { io, plugins, metrics, schemas, lake, closing: Arc::default() }
     }
 
     /// Lets the tasks of this node store what they have, and waits for that. This takes a few seconds at most.

@@ -1,24 +1,21 @@
 //! The partitions of a sink's task, and the fetches that read them. One fetch at a time waits at each leader.
 
 use crate::error::TaskError;
+use crate::fetch::{Answers, Fetched, boundary, fetch};
 use crate::idle::long_fetch_ms;
 use crate::owner::Owner;
 use crate::retry::{retried, retries};
-use crate::topics::{check_routed, is_of_task};
+use crate::run_starts::RunStarts;
+use crate::topics::{check_routed, is_of_task, task_of_table};
 use crate::worker::Worker;
 use millrace_access::{Denied, KeptDecision, Operation, RecordHolder, Right, origins, rights};
-use millrace_client::{
-    Client, ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, GroupOffset, OffsetSpec,
-    PartitionRef, PendingOffsets,
-};
+use millrace_client::{FetchOptions, FetchPosition, GroupOffset, OffsetSpec, PartitionRef, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_dead_letters::inbox;
 use millrace_metadata::{Image, Topic};
 use millrace_model::{NodeId, Offset, TopicPartition};
-use millrace_plugin_host::connector::{Failure, Position, TaskSetup};
-use millrace_protocol::ErrorCode;
-use millrace_topic_io::chunk::{self, Chunk};
-use millrace_topic_io::{TopicError, TopicIo};
+use millrace_plugin_host::connector::{Failure, Position};
+use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +23,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 const FETCH: FetchOptions = FetchOptions { max_wait_ms: 2000, max_bytes: 4 << 20, ..FetchOptions::COMMITTED };
-/// The pause after a fetch that failed.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// The time after which operators are shown why a partition cannot be fetched. Shorter failures are usual while its leader changes.
 const REPORTED: Duration = Duration::from_secs(10);
-/// The metadata of a saved offset begins with this, and continues with the id of its topic.
+/// The metadata of a saved offset begins with this, and continues with the id of its topic. The mark and the starts of a
+/// table follow, each after a space.
 const TOPIC_ID: &str = "topic-id=";
 /// The metadata of a tentative offset begins with this instead.
 const TENTATIVE: &str = "tentative-topic-id=";
@@ -46,6 +42,11 @@ pub(crate) struct Assigned {
     routed: Option<Arc<str>>,
     /// The offset of the next record for the sink.
     pub next: Offset,
+    /// The leader epoch of the batch before it, with which a fetch notices that the log has lost records.
+    pub last_epoch: Option<i32>,
+    /// What the target saves with the offset. `None` if the offset is not the progress of a task.
+    pub mark: Option<String>,
+    pub starts: RunStarts,
     /// The offset before which the target has all records, as of the last flush.
     pub durable: i64,
     /// The offset in the consumer group, or -1.
@@ -71,41 +72,33 @@ impl Assigned {
         let partition = if self.inbox_of.is_some() { -1 - at.partition.get() } else { at.partition.get() };
         (Arc::clone(self.routed.as_ref().unwrap_or(self.origin())), partition)
     }
+
+    /// Returns an offset of it as the sink names it.
+    pub fn position(&self, at: TopicPartition, offset: i64) -> Position {
+        let (topic, partition) = self.for_sink(at);
+        Position { topic: topic.to_string(), partition, offset }
+    }
+
+    /// Returns the metadata of its saved offset.
+    fn metadata(&self, at: TopicPartition) -> String {
+        let (start, mark) = (if self.is_tentative { TENTATIVE } else { TOPIC_ID }, self.mark.as_deref());
+        format!("{start}{} {} {}", at.topic.get(), mark.unwrap_or_default(), self.starts).trim_end().to_owned()
+    }
 }
 
-/// The next records of a partition.
-#[derive(Debug)]
-pub(crate) struct Fetched {
-    pub at: TopicPartition,
-    pub chunk: Chunk,
-    /// The reason if the chunk stands for records that the sink cannot get.
-    pub missing: Option<Missing>,
-}
-
-/// The reason why a sink cannot get the records at its offset.
-#[derive(Debug)]
-pub(crate) enum Missing {
-    /// The records of a batch cannot be read.
-    Unreadable(TopicError),
-    /// The log begins after them.
-    Deleted,
-    /// The log ends before them, at this offset.
-    AfterEnd(Offset),
-}
-
-/// What a leader had for each partition that it was asked for, or the reason that operators are shown.
-type Answers = BTreeMap<TopicPartition, Result<Option<Fetched>, String>>;
+/// Returns the name of the table for a topic.
+pub(crate) type TableOf = Box<dyn Fn(&str) -> String + Send + Sync>;
 
 /// A fetch that has not ended.
 #[derive(Debug)]
 struct OpenFetch {
-    partitions: BTreeSet<TopicPartition>,
+    /// The offsets from which it reads.
+    partitions: BTreeMap<TopicPartition, Offset>,
     /// Whether it may wait longer than usual, because the task had read all records.
     is_long: bool,
 }
 
 /// The partitions of a task.
-#[derive(Debug)]
 pub(crate) struct Feed {
     io: Arc<TopicIo>,
     owner: Arc<Owner>,
@@ -117,6 +110,7 @@ pub(crate) struct Feed {
     group: String,
     /// The number of the task, and that of all tasks.
     share: (u32, u32),
+    table_of: Option<TableOf>,
     /// The partitions by what the sink knows them by.
     ids: BTreeMap<(Arc<str>, i32), TopicPartition>,
     /// The most records of a partition at a time.
@@ -152,8 +146,12 @@ fn share_of(image: &Image, feed: &Feed) -> BTreeMap<TopicPartition, Names> {
         let name = Arc::<str>::from(topic.name.as_str());
         let inbox =
             image.topic(&inbox::name(&name, group)).map(|it| (it, (it.name.as_str().into(), Some(Arc::clone(&name)))));
+        let has_table = feed.table_of.as_ref().map(|table_of| feed.has_table(&table_of(&name)));
         for (topic, names) in inbox.into_iter().chain([(topic, (Arc::clone(&name), None))]) {
-            let own = image.source(topic).numbered().filter(|(at, _)| is_of_task(&name, *at, task));
+            let own = image
+                .source(topic)
+                .numbered()
+                .filter(|(at, _)| has_table.unwrap_or_else(|| is_of_task(&name, *at, task)));
             share.extend(own.map(|(partition, _)| (topic.at(partition), names.clone())));
         }
     }
@@ -161,20 +159,9 @@ fn share_of(image: &Image, feed: &Feed) -> BTreeMap<TopicPartition, Names> {
 }
 
 /// Returns the leader of a partition of a topic or a view, if it has one.
-fn leader_of(image: &Image, at: TopicPartition) -> Option<NodeId> {
+pub(crate) fn leader_of(image: &Image, at: TopicPartition) -> Option<NodeId> {
     let leader = image.source(image.topic_by_id(at.topic)?).partition(at.partition)?.leader;
     (leader.get() >= 0).then_some(leader)
-}
-
-/// Returns an offset of a partition of a topic or a view.
-async fn boundary(io: &TopicIo, at: TopicPartition, spec: OffsetSpec) -> Result<Offset, TaskError> {
-    let image = io.cluster.image();
-    let topic = image.topic_by_id(at.topic).ok_or(TaskError::TopicDeleted)?;
-    Ok(io.client.offset(image.source(topic), at.partition, spec).await?)
-}
-
-fn metadata(at: TopicPartition, is_tentative: bool) -> String {
-    format!("{}{}", if is_tentative { TENTATIVE } else { TOPIC_ID }, at.topic.get())
 }
 
 /// Returns true if an offset is the progress of a task, and not the choice of an operator or the place at which a task
@@ -184,8 +171,12 @@ pub(crate) fn is_saved_by_task(offset: &GroupOffset) -> bool {
 }
 
 impl Feed {
-    /// Finds the partitions of a task and their saved offsets.
-    pub async fn open(worker: &Worker, settings: &ConnectorSettings, setup: &TaskSetup) -> Result<Self, Failure> {
+    /// Finds the partitions of a task and their saved offsets. With `table_of`, one task has all partitions of a table.
+    pub async fn open(
+        worker: &Worker,
+        settings: &ConnectorSettings,
+        table_of: Option<TableOf>,
+    ) -> Result<Self, Failure> {
         let (io, mut retries) = (Arc::clone(&worker.io), retries());
         let mut feed = Self {
             io,
@@ -194,7 +185,8 @@ impl Feed {
             connector: worker.connector.name.clone(),
             topics: settings.topics.clone(),
             group: worker.connector.group(),
-            share: (setup.index, setup.count),
+            share: (worker.id.task.unwrap_or(0), u32::try_from(worker.connector.tasks.len()).unwrap_or(u32::MAX)),
+            table_of,
             most: settings.rate.map_or(usize::MAX, |rate| rate.div_ceil(10) as usize),
             ids: BTreeMap::new(),
             index: 0,
@@ -208,6 +200,16 @@ impl Feed {
         }
         feed.check_rights().map_err(|denied| worker.owner.stop(denied))?;
         Ok(feed)
+    }
+
+    /// Returns true if the target consists of tables, which store offsets with their leader epochs and take all records at once.
+    pub const fn is_for_tables(&self) -> bool {
+        self.table_of.is_some()
+    }
+
+    /// Returns true if a table belongs to this task.
+    pub fn has_table(&self, name: &str) -> bool {
+        task_of_table(name, self.share.1) == self.share.0
     }
 
     /// Fails if the owner lacks a right for the config, or for a topic of the task. It is cheap enough for each fetch.
@@ -239,8 +241,9 @@ impl Feed {
         for (at, (topic, inbox_of)) in share {
             // A task may have saved an offset just when its topic was deleted and created anew. One that an operator
             // has set has no id.
-            let is_of_topic =
-                |it: &&GroupOffset| !it.metadata.contains(TOPIC_ID) || it.metadata.ends_with(&metadata(at, false));
+            let is_of_topic = |it: &&GroupOffset| {
+                !it.metadata.contains(TOPIC_ID) || it.metadata.contains(&format!("{TOPIC_ID}{}", at.topic.get()))
+            };
             let found = saved.get(&(Arc::clone(&topic), at.partition.get())).filter(is_of_topic);
             let found = found.filter(|it| it.offset >= 0);
             let next = match found {
@@ -249,11 +252,16 @@ impl Feed {
                 None => boundary(&self.io, at, OffsetSpec::LogStart).await?,
             };
             let (saved, is_tentative) = found.map_or((-1, true), |it| (it.offset, it.metadata.starts_with(TENTATIVE)));
+            let mark =
+                found.filter(|it| is_saved_by_task(it)).map(|it| it.metadata.split(' ').nth(1).unwrap_or_default());
             let assigned = Assigned {
                 topic,
                 inbox_of,
                 routed: None,
                 next,
+                last_epoch: None,
+                mark: mark.map(str::to_owned),
+                starts: RunStarts::read(found.map_or("", |it| &it.metadata)),
                 durable: saved,
                 saved,
                 is_tentative,
@@ -349,9 +357,9 @@ impl Feed {
     pub fn unsaved(&self) -> Vec<GroupOffset> {
         let image = self.io.cluster.image();
         let moved = self.partitions.iter().filter(|(_, it)| it.durable != it.saved && it.durable >= 0);
-        let offsets = moved.filter(|(at, _)| image.topic_by_id(at.topic).is_some()).map(|(at, it)| {
-            GroupOffset::new(&it.topic, at.partition, Offset::new(it.durable), metadata(*at, it.is_tentative))
-        });
+        let offsets = moved
+            .filter(|(at, _)| image.topic_by_id(at.topic).is_some())
+            .map(|(at, it)| GroupOffset::new(&it.topic, at.partition, Offset::new(it.durable), it.metadata(*at)));
         offsets.collect()
     }
 
@@ -363,13 +371,16 @@ impl Feed {
         })
     }
 
-    pub fn advance(&mut self, at: TopicPartition, next: Offset) {
-        self.partitions.get_mut(&at).into_iter().for_each(|partition| partition.next = next);
+    /// Moves a partition to an offset in or after a batch with this leader epoch.
+    pub fn advance(&mut self, at: TopicPartition, next: Offset, last_epoch: Option<i32>) {
+        let last_epoch = last_epoch.filter(|_| self.is_for_tables());
+        if let Some(partition) = self.partitions.get_mut(&at).filter(|it| it.next != next) {
+            (partition.next, partition.last_epoch) = (next, last_epoch);
+        }
     }
 
-    /// Waits for the next fetch to end. It does not ask for partitions that are held. Dropping the future loses nothing.
-    pub async fn next(&mut self, is_held: impl Fn(&TopicPartition) -> bool) -> Result<Vec<Fetched>, Failure> {
-        self.ask_leaders(is_held);
+    /// Waits for the next fetch to end. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Result<Vec<Fetched>, Failure> {
         let Some(ended) = self.fetches.join_next().await else { return std::future::pending().await };
         let ((leader, answers), mut fetched) = (ended.map_err(Failure::retriable)?, Vec::new());
         self.asked.remove(&leader);
@@ -382,23 +393,29 @@ impl Feed {
         Ok(fetched)
     }
 
-    fn ask_leaders(&mut self, is_held: impl Fn(&TopicPartition) -> bool) {
+    /// Begins a fetch at each leader that has none. It reads on after `fetched`, and leaves out partitions that are held.
+    pub fn ask_leaders(&mut self, fetched: &[Fetched], is_held: impl Fn(&TopicPartition) -> bool) {
         let (image, mut leaders) = (self.io.cluster.image(), BTreeMap::<NodeId, Vec<_>>::new());
         // A partition that has got another leader must not wait until a long fetch of the old or the new leader ends.
         let is_misplaced = |at: &TopicPartition| {
             let Some(leader) = leader_of(&image, *at) else { return false };
-            self.asked.iter().any(|(node, open)| open.is_long && (*node == leader) != open.partitions.contains(at))
+            self.asked.iter().any(|(node, open)| open.is_long && (*node == leader) != open.partitions.contains_key(at))
         };
-        if self.asked.values().any(|open| open.is_long) && self.partitions.keys().any(is_misplaced) {
+        // The target may have taken fewer records than a fetch has assumed.
+        let mut offsets = self.asked.values().flat_map(|open| &open.partitions);
+        let is_ahead = offsets.any(|(at, from)| self.partitions.get(at).is_some_and(|it| it.next != *from));
+        if is_ahead || self.asked.values().any(|open| open.is_long) && self.partitions.keys().any(is_misplaced) {
             self.fetches = JoinSet::new();
             self.asked.clear();
         }
-        let busy: BTreeSet<_> = self.asked.values().flat_map(|open| &open.partitions).collect();
+        let busy: BTreeSet<_> = self.asked.values().flat_map(|open| open.partitions.keys()).collect();
+        let ends = BTreeMap::from_iter(fetched.iter().map(|it| (it.at, (it.chunk.next, it.chunk.last_epoch))));
         for (at, partition) in self.partitions.iter().filter(|(at, _)| !busy.contains(at) && !is_held(at)) {
             if let Some(leader) = leader_of(&image, *at).filter(|leader| !self.asked.contains_key(leader)) {
-                let (topic, offset) = (Arc::clone(&partition.topic), partition.next);
+                let (offset, last_epoch) = ends.get(at).copied().unwrap_or((partition.next, partition.last_epoch));
+                let topic = Arc::clone(&partition.topic);
                 let partition = PartitionRef { topic, topic_id: at.topic, index: at.partition };
-                leaders.entry(leader).or_default().push(FetchPosition { partition, offset, last_epoch: None });
+                leaders.entry(leader).or_default().push(FetchPosition { partition, offset, last_epoch });
             }
         }
         let is_long = self.is_at_end();
@@ -408,7 +425,7 @@ impl Feed {
             self.turn += 1;
             let first = self.turn % wanted.len();
             wanted.rotate_left(first);
-            let partitions = wanted.iter().map(|it| it.partition.id()).collect();
+            let partitions = wanted.iter().map(|it| (it.partition.id(), it.offset)).collect();
             self.asked.insert(leader, OpenFetch { partitions, is_long });
             let (io, most) = (Arc::clone(&self.io), self.most);
             // A view can show each principal other records.
@@ -416,66 +433,4 @@ impl Feed {
             self.fetches.spawn(async move { (leader, fetch(&io, &client, leader, &wanted, options, most).await) });
         }
     }
-}
-
-/// Returns the records that a leader has. If there are none because of errors, returns after a pause.
-async fn fetch(
-    io: &TopicIo,
-    client: &Client,
-    leader: NodeId,
-    wanted: &[FetchPosition],
-    options: FetchOptions,
-    most: usize,
-) -> Answers {
-    let mut answers = Answers::new();
-    match client.fetch(Destination::Broker(leader), wanted, options).await {
-        Ok(results) => {
-            for (FetchPosition { partition, offset, .. }, result) in wanted.iter().zip(results) {
-                let fetched = read(io, partition.id(), *offset, result, most).await;
-                answers.insert(partition.id(), fetched.map_err(|error| error.to_string()));
-            }
-        }
-        Err(error) => answers.extend(wanted.iter().map(|it| (it.partition.id(), Err(error.to_string())))),
-    }
-    if answers.values().any(Result::is_err) && !answers.values().any(|answer| matches!(answer, Ok(Some(_)))) {
-        tokio::time::sleep(PAUSE).await;
-    }
-    answers
-}
-
-async fn read(
-    io: &TopicIo,
-    at: TopicPartition,
-    from: Offset,
-    result: Result<FetchedPartition, ClientError>,
-    most: usize,
-) -> Result<Option<Fetched>, TaskError> {
-    let code = result.as_ref().err().and_then(ClientError::code);
-    if code == Some(ErrorCode::OffsetOutOfRange) {
-        let start = boundary(io, at, OffsetSpec::LogStart).await?;
-        if from < start {
-            return Ok(Some(Fetched { at, chunk: Chunk::empty(start), missing: Some(Missing::Deleted) }));
-        }
-        let end = boundary(io, at, OffsetSpec::HighWatermark).await?;
-        if from > end {
-            return Ok(Some(Fetched { at, chunk: Chunk::empty(from), missing: Some(Missing::AfterEnd(end)) }));
-        }
-    }
-    if code == Some(ErrorCode::UnknownServerError) && !result.as_ref().is_err_and(ClientError::is_of_object) {
-        let image = io.cluster.image();
-        if let Some(view) = image.topic_by_id(at.topic).filter(|topic| topic.view_of.is_some()) {
-            return Err(TaskError::ViewHalted { view: view.name.clone(), offset: from });
-        }
-    }
-    let (batches, aborted) = result?.into_batches();
-    if batches.is_empty() {
-        return Ok(None);
-    }
-    let merge = move || chunk::merge(batches, aborted, from..Offset::new(i64::MAX), most);
-    Ok(Some(match io.compute(merge).await?? {
-        Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
-            Fetched { at, chunk: Chunk::empty(after), missing: Some(Missing::Unreadable(error)) }
-        }
-        chunk => Fetched { at, chunk, missing: None },
-    }))
 }

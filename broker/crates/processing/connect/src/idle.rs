@@ -65,9 +65,11 @@ impl<T> FlushTimer<T> {
         self.due = self.flushed + IDLE_INTERVAL;
     }
 
-    /// Lets the next flush wait for a change of the metadata, or for [`Self::resume`].
-    pub const fn suspend(&mut self) {
-        self.is_suspended = true;
+    /// Notes the end of a flush. If the task is idle, the next one waits for a change of the metadata, or for [`Self::resume`].
+    pub fn flushed(&mut self, is_idle: bool) {
+        self.is_suspended = is_idle;
+        // Otherwise slow flushes would leave no time for records.
+        self.due = self.due.max(Instant::now() + FLUSH_INTERVAL);
     }
 
     /// Lets the next flush come when it is due.
@@ -101,7 +103,7 @@ mod tests {
         let (metadata, changes) = watch::channel(());
         let mut timer = FlushTimer::new(changes);
         assert_eq!(ticks(&mut timer, 3500).await, 3);
-        timer.suspend();
+        timer.flushed(true);
         assert_eq!(ticks(&mut timer, 3_600_000).await, 0);
         for (millis, count) in [(10, 1), (900, 0), (60_000, 1)] {
             metadata.send_replace(());
@@ -113,7 +115,7 @@ mod tests {
     async fn the_first_records_after_a_quiet_time_are_flushed_at_once_and_the_next_ones_after_an_interval() {
         let (_metadata, changes) = watch::channel(());
         let mut timer = FlushTimer::new(changes);
-        timer.suspend();
+        timer.flushed(true);
         assert_eq!(ticks(&mut timer, 60_000).await, 0);
         timer.resume();
         for (millis, count) in [(10, 1), (80, 0), (20, 1)] {

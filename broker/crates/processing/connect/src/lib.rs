@@ -5,14 +5,15 @@
 //! topics ─fetch─▶ transforms ─put, flush─▶ sink ─▶ other system;  then offsets in the group connect-NAME
 //! ```
 //!
-//! WebAssembly components and the mirror are the two implementations of `ConnectorClass`.
+//! WebAssembly components, the mirror and the Iceberg sink are the implementations of `ConnectorClass`.
 //!
 //! The modules import each other without a cycle. Each row uses only itself and the rows below it:
 //!
 //! ```text
 //! operations   admin, check, redrive, supervisor, lifecycle, classes
-//! classes      wasm with source, sink, feed and tolerance; mirror; class
-//! one run      worker, connectors, attempt, transforms, typed
+//! classes      wasm with source and wasm_sink; mirror; iceberg; class
+//! sinks        sink, delivery, target, feed, fetch, run_starts, tolerance
+//! one run      worker, connectors, lake, attempt, transforms, typed
 //! parts        routing, rows, record_schema, convert, ledger, offsets, topics, owner, dial, retry, idle, catch_up, error
 //! ```
 //!
@@ -69,10 +70,14 @@ mod class;
 mod classes;
 mod connectors;
 mod convert;
+mod delivery;
 mod dial;
 mod error;
 mod feed;
+mod fetch;
+mod iceberg;
 mod idle;
+mod lake;
 mod ledger;
 mod lifecycle;
 mod mirror;
@@ -84,22 +89,30 @@ mod redrive;
 mod retry;
 mod routing;
 mod rows;
+mod run_starts;
 mod sink;
 mod source;
 mod supervisor;
+mod target;
 mod tolerance;
 mod topics;
 mod transforms;
 mod typed;
 mod wasm;
+mod wasm_sink;
 mod worker;
 
 pub use check::Checked;
 pub use class::Described;
 pub use connectors::Connectors;
 pub use error::{ConnectError, TaskError};
+pub use iceberg::{IcebergTable, iceberg_topics};
+pub use lake::LakeOptions;
+pub use millrace_iceberg::Progress as IcebergProgress;
+pub use millrace_iceberg_catalog::{LoadedTable, TableName};
 pub use mirror::MirrorError;
-pub use needed_grants::MissingGrant;
+pub use needed_grants::{MissingGrant, iceberg_grants};
 pub use owner::only_waits_for_right;
 pub use redrive::{SinkProgress, is_sink_of, is_source_of, routed_topic};
+pub use run_starts::run_of_dead_letter;
 pub use typed::SchemaAccess;

@@ -17,6 +17,8 @@ impl Worker {
     /// Works until the run is replaced, and then reports its end. The own run of a connector has nothing to do for most of its
     /// life, so the worker is freed as soon as its work is done.
     pub async fn run(mut self: Box<Self>) {
+        let probe = if self.id.task.is_none() { classes::of(&self.connector.spec.plugin).probe(&self) } else { None };
+        probe.iter().for_each(|probe| self.io.cluster.problems().add_probe(probe));
         let stop = self.stop();
         let deadline = async {
             stop.await;

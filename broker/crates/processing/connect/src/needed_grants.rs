@@ -10,7 +10,7 @@ use crate::class::problem;
 use access::{Access, address_of};
 use millrace_connector_config::{CLASS, for_plugin};
 use millrace_metadata::{ConnectorKind, Settings};
-use millrace_plugin_types::{Address, Field, FieldProblem, FieldType};
+use millrace_plugin_types::{Address, Field, FieldProblem, FieldType, Grants};
 use millrace_secrets::has_references;
 use std::path::{Path, PathBuf};
 
@@ -67,11 +67,46 @@ pub(crate) fn missing_grants(
         Some(text) => has_references(text) || is_password(key),
         None => stored.values().any(|text| has_references(text)),
     };
-    let (mut missing, is_certain) = (Vec::new(), FIRST_PARTY.contains(&plugin));
+    let is_certain = FIRST_PARTY.contains(&plugin);
     let needed = match is_certain {
         true => needs(plugin, &config),
         false => third_party::needs(kind, imports, &config, stored),
     };
+    ungranted(needed, stored, &is_secret, is_certain)
+}
+
+/// Returns the settings `grants.*` that the config of an Iceberg sink needs, as far as it shows them.
+pub fn iceberg_grants(stored: &Settings) -> Settings {
+    let mut grants = Settings::new();
+    for (_, access) in needs_of_iceberg(stored) {
+        if let Some((key, Some(value))) = access.lacking_in(&Settings::new()) {
+            grants.entry(key.to_owned()).and_modify(|all| all.extend([",", &value])).or_insert(value);
+        }
+    }
+    grants
+}
+
+/// Like [`missing_grants`], for the Iceberg sink.
+pub(crate) fn of_iceberg(stored: &Settings) -> Vec<MissingGrant> {
+    ungranted(needs_of_iceberg(stored), stored, &|_| false, true)
+}
+
+fn needs_of_iceberg(stored: &Settings) -> Vec<(&str, Access)> {
+    let Grants { network, read, write, .. } = millrace_iceberg_catalog::needed_grants(stored);
+    let setting = |names: &dyn Fn(&str) -> bool| stored.iter().find(|it| names(it.1)).map_or("warehouse", |it| it.0);
+    let connect = |it| (setting(&|url| address_of(url, None).as_ref() == Some(&it)), Access::Connect(Some(it)));
+    let read = read.into_iter().map(|it| (setting(&|file| Path::new(file).parent() == Some(&it)), Access::Read(it)));
+    let write = write.into_iter().map(|it| ("warehouse", Access::Write(it)));
+    network.into_iter().map(connect).chain(read).chain(write).collect()
+}
+
+fn ungranted(
+    needed: Vec<(&str, Access)>,
+    stored: &Settings,
+    is_secret: &dyn Fn(&str) -> bool,
+    is_certain: bool,
+) -> Vec<MissingGrant> {
+    let mut missing = Vec::new();
     for (setting, access) in needed {
         let Some((key, value)) = access.lacking_in(stored) else { continue };
         let kind = if matches!(access, Access::Read(_) | Access::Write(_)) { "directory" } else { "address" };

@@ -6,6 +6,7 @@ use crate::feed::is_saved_by_task;
 use crate::owner::Owner;
 use crate::routing::Routing;
 use crate::rows::Rows;
+use crate::run_starts::RunStarts;
 use crate::transforms::Transforms;
 use crate::typed::{Converters, Registries};
 use millrace_client::GroupOffset;
@@ -22,6 +23,8 @@ use std::sync::Arc;
 pub enum SinkProgress {
     /// It does not read the record again.
     Passed,
+    /// A later run has passed the record again.
+    ReadAgain,
     /// An operator has moved it before the record.
     Rewound,
     /// It has not saved an offset after the record. It would read the record again after a failure.
@@ -45,9 +48,12 @@ pub fn routed_topic(source: &Connector, polled: &str) -> String {
 }
 
 impl SinkProgress {
-    /// Compares the saved offset of a sink with the offset of a record.
-    pub fn of(sink: &Connector, saved: Option<&GroupOffset>, record: Offset) -> Self {
+    /// Compares the saved offset of a sink with the offset of a record, which the run with this epoch has refused.
+    pub fn of(sink: &Connector, saved: Option<&GroupOffset>, record: Offset, run: Option<u64>) -> Self {
+        let is_read_again =
+            |it: &GroupOffset| run.is_some_and(|run| RunStarts::read(&it.metadata).reads_again(run, record));
         match saved {
+            Some(saved) if saved.offset > record.get() && is_read_again(saved) => Self::ReadAgain,
             Some(saved) if saved.offset > record.get() => Self::Passed,
             Some(saved) if is_saved_by_task(saved) => Self::Unsaved,
             None if ConnectorSettings::read(sink.spec.kind, &sink.spec.settings).0.begins_at_end => Self::Passed,

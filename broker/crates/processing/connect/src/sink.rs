@@ -1,25 +1,25 @@
-//! The task of a sink: passes the committed records of its partitions to the plugin, and saves the offsets that the
-//! plugin has confirmed.
+//! The task of a sink: passes the committed records of its partitions to its target, and saves the offsets that the
+//! target has confirmed.
 
-use crate::attempt::{ALIASES, Attempt};
+use crate::delivery::{Delivery, PUT, source, without};
 use crate::error::TaskError;
-use crate::feed::{Assigned, Feed, Fetched, Missing};
+use crate::feed::Feed;
+use crate::fetch::{Fetched, Missing};
 use crate::idle::FlushTimer;
-use crate::ledger::{Fate, Ledger};
-use crate::record_schema::Schemas;
+use crate::ledger::Fate;
 use crate::retry::retries;
 use crate::routing::Routing;
 use crate::rows::{Effects, Refused, Rows};
+use crate::target::{Exclusions, Flushed, Offer, Receipt, SinkTarget};
+use crate::tolerance;
 use crate::transforms::Transforms;
-use crate::worker::{FIRST_PAUSE, Worker, task_subject};
-use crate::{tolerance, typed};
+use crate::worker::{Worker, task_subject};
 use millrace_client::{GroupOffset, Producer};
 use millrace_connector_config::ConnectorSettings;
 use millrace_dead_letters::inbox;
 use millrace_metadata::{ConnectorChange, RunState};
 use millrace_model::{Offset, TopicPartition};
-use millrace_plugin_host::Records;
-use millrace_plugin_host::connector::{ConnectorInstance, Failure, Outcome, Position, TaskSetup, Unconfirmed};
+use millrace_plugin_host::connector::{Failure, Outcome, Position, Unconfirmed};
 use millrace_problems::Code;
 use millrace_topic_io::TopicError;
 use millrace_topic_io::chunk::Chunk;
@@ -30,132 +30,101 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Kafka Connect's name for the stage at which a sink refuses a record.
-const PUT: &str = "TASK_PUT";
-/// The records of a call take about this fraction of the sink's memory at most, however large their batch is or transforms have made it.
-const SHARE_OF_MEMORY: u64 = 8;
 /// While so many partitions wait for another attempt, no more records are fetched.
 const MOST_WAITING: usize = 16;
 
-/// Fetched records of a partition on their way to the sink.
-struct Delivery {
-    /// The topic to which the records were written.
-    topic: Arc<str>,
-    /// The topic and the partition as the sink knows them.
-    known_as: (Arc<str>, i32),
-    /// The offsets that the records have in their topic, if they were fetched from the inbox.
-    origins: Option<Vec<Offset>>,
-    /// The records as they were fetched, their offsets, and the offset after them.
-    fetched: Rows,
-    offsets: Vec<Offset>,
-    next: Offset,
-    /// Those that the sink has yet to confirm.
-    rows: Rows,
-    /// The schemas of these, if the sink takes any.
-    schemas: Vec<Schemas>,
-    /// The refused ones to which `errors.tolerance` was not applied yet.
-    refused: Vec<Refused>,
-    /// The sources of the records that the transforms have returned. `None` if there are no transforms.
-    results: Option<Vec<usize>>,
-    /// The sources of the records that were refused and skipped.
-    skipped: BTreeSet<usize>,
-    /// The number of records whose fates are in the ledger.
-    passed: usize,
-    /// The source of the first record that is not confirmed, and since when it is the first.
-    first: (usize, Instant),
-    /// The last pause for that record, and its reason.
-    waited: Option<(Duration, String)>,
-    /// The time of the next attempt.
-    due: Instant,
-}
-
-struct SinkTask<'a> {
+pub(crate) struct SinkTask<'a> {
     worker: &'a mut Worker,
-    instance: ConnectorInstance,
+    target: Box<dyn SinkTarget>,
     settings: Arc<ConnectorSettings>,
-    transforms: Transforms,
+    /// `None` if the target takes the records as they are stored.
+    transforms: Option<Arc<Transforms>>,
     producer: Producer,
     feed: Feed,
     /// The partitions whose records the sink gets again. The others continue meanwhile.
     waiting: BTreeMap<TopicPartition, Delivery>,
-    /// Whether the sink has records that may not be durable.
-    buffers: bool,
 }
 
-/// Runs a task until it must stop, or must be opened again because it has other partitions.
-pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
-    let Attempt { instance, mut setup, settings, transforms, takes_aliases } = attempt;
-    let producer = Box::pin(worker.claim()).await?;
-    let mut feed = Box::pin(Feed::open(worker, &settings, &setup)).await?;
-    match takes_aliases {
-        true => setup
-            .config
-            .extend(feed.aliases(&settings)?.into_iter().map(|(topic, alias)| (format!("{ALIASES}{topic}"), alias))),
-        false => feed.rename(&settings)?,
+impl<'a> SinkTask<'a> {
+    /// The caller must have claimed the producer before it has opened the feed.
+    pub fn new(
+        worker: &'a mut Worker,
+        producer: Producer,
+        settings: Arc<ConnectorSettings>,
+        feed: Feed,
+        transforms: Option<Arc<Transforms>>,
+        target: Box<dyn SinkTarget>,
+    ) -> Box<Self> {
+        Box::new(Self { worker, target, settings, transforms, producer, feed, waiting: BTreeMap::new() })
     }
-    let mut task =
-        SinkTask { worker, instance, settings, transforms, producer, feed, waiting: BTreeMap::new(), buffers: false };
-    Box::pin(task.open(setup)).await?;
-    let mut timer = FlushTimer::new(task.worker.io.cluster.watch());
-    while !task.worker.must_stop() && task.feed.check_rights().is_ok() {
-        let again = task.waiting.iter().map(|(at, delivery)| (delivery.due, *at)).min();
-        tokio::select! {
-            biased;
-            () = task.worker.stop() => break,
-            () = timer.tick() => {
-                if task.feed.is_outdated() {
-                    break;
-                }
-                Box::pin(task.flush(false)).await?;
-                if task.is_idle() {
-                    timer.suspend();
-                } else {
-                    timer.resume();
-                }
-                continue;
-            }
-            fetched = task.feed.next(|at| task.waiting.contains_key(at)), if task.waiting.len() < MOST_WAITING => {
-                for fetched in fetched? {
-                    Box::pin(task.receive(fetched)).await?;
-                }
-            }
-            () = sleep_until(again.map_or_else(Instant::now, |(due, _)| due)), if again.is_some() => {
-                if let Some((at, delivery)) = again.and_then(|(_, at)| task.waiting.remove_entry(&at)) {
-                    Box::pin(task.deliver(at, delivery)).await?;
-                }
-            }
-        }
-        if task.feed.has_moved() || !task.waiting.is_empty() {
-            timer.hasten();
-        }
-        if !task.is_idle() {
-            timer.resume();
-        }
-    }
-    Box::pin(task.flush(true)).await?;
-    task.instance.close_sink().await
-}
 
-impl SinkTask<'_> {
+    /// Runs the task until it must stop, or must be opened again because it has other partitions.
+    pub async fn run(mut self: Box<Self>) -> Result<(), Failure> {
+        Box::pin(self.open()).await?;
+        let mut timer = FlushTimer::new(self.worker.io.cluster.watch());
+        while !self.worker.must_stop() && self.feed.check_rights().is_ok() {
+            let again = self.waiting.iter().map(|(at, delivery)| (delivery.due, *at)).min();
+            self.fetch_after(&[]);
+            tokio::select! {
+                biased;
+                () = self.worker.stop() => break,
+                () = timer.tick() => {
+                    if self.feed.is_outdated() {
+                        break;
+                    }
+                    Box::pin(self.flush(false)).await?;
+                    // A flush costs a table nothing until its commit is due.
+                    if self.feed.is_for_tables() && self.feed.has_moved() {
+                        timer.hasten();
+                    }
+                    timer.flushed(self.is_idle());
+                    continue;
+                }
+                fetched = self.feed.next(), if self.waiting.len() < MOST_WAITING => {
+                    let fetched = fetched?;
+                    if self.feed.is_for_tables() {
+                        self.fetch_after(&fetched);
+                    }
+                    for fetched in fetched {
+                        Box::pin(self.receive(fetched)).await?;
+                    }
+                }
+                () = sleep_until(again.map_or_else(Instant::now, |(due, _)| due)), if again.is_some() => {
+                    if let Some((at, delivery)) = again.and_then(|(_, at)| self.waiting.remove_entry(&at)) {
+                        Box::pin(self.deliver(at, delivery)).await?;
+                    }
+                }
+            }
+            if self.feed.has_moved() || !self.waiting.is_empty() {
+                timer.hasten();
+            }
+            if !self.is_idle() {
+                timer.resume();
+            }
+        }
+        Box::pin(self.flush(true)).await?;
+        self.target.close().await
+    }
+
+    /// Begins the fetches for the next records, as if the target had taken these.
+    fn fetch_after(&mut self, fetched: &[Fetched]) {
+        if self.waiting.len() < MOST_WAITING {
+            self.feed.ask_leaders(fetched, |at| self.waiting.contains_key(at) || self.target.holds(at));
+        }
+    }
+
     /// Returns true if the target has all records durably, and the last fetches have found neither records nor errors.
     fn is_idle(&self) -> bool {
-        !self.buffers && self.waiting.is_empty() && self.feed.is_at_end() && !self.feed.has_moved()
+        self.target.is_idle() && self.waiting.is_empty() && self.feed.is_at_end() && !self.feed.has_moved()
     }
 
     /// Opens the sink. Afterwards each partition has a saved offset.
-    async fn open(&mut self, setup: TaskSetup) -> Result<(), Failure> {
-        let position = |(at, it): (&TopicPartition, &Assigned)| {
-            let (topic, partition) = it.for_sink(*at);
-            Position { topic: topic.to_string(), partition, offset: if it.is_tentative { -1 } else { it.saved } }
-        };
-        let assigned: Vec<_> = self.feed.partitions.iter().map(position).collect();
-        // Otherwise each attempt would begin at a later end.
-        if self.settings.begins_at_end {
+    async fn open(&mut self) -> Result<(), Failure> {
+        // Otherwise each attempt would begin at a later end, and a table whose catalog is down would have no lag.
+        if self.settings.begins_at_end || self.feed.is_for_tables() {
             self.save(&[]).await?;
         }
-        for stored in self.instance.open_sink(setup, assigned).await?.iter().filter(|it| it.offset >= 0) {
-            self.feed.continue_at(stored).await?;
-        }
+        self.target.open(&mut self.feed).await?;
         self.feed.settle();
         self.save(&[]).await?;
         self.worker.ledger.rewind();
@@ -168,14 +137,16 @@ impl SinkTask<'_> {
         let assigned =
             self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
         // A fetch may have waited since before a right was revoked.
-        let Some(assigned) = assigned.filter(|_| self.feed.check_rights().is_ok()) else { return Ok(()) };
+        let Some(assigned) = assigned.filter(|_| self.feed.check_rights().is_ok() && !self.target.holds(&at)) else {
+            return Ok(());
+        };
         let (known_as, name, from) = (assigned.for_sink(at), Arc::clone(&assigned.topic), assigned.next);
         let topic = Arc::clone(assigned.origin());
         let (chunk, origins) = match assigned.inbox_of {
             Some(_) => inbox::restore(chunk, |_, _| true).map(|(chunk, origins, _)| (chunk, Some(origins)))?,
             None => (chunk, None),
         };
-        let (Chunk { records, mut offsets, mut next, .. }, began) = (chunk, Instant::now());
+        let (Chunk { records, mut offsets, mut next, last_epoch, .. }, began) = (chunk, Instant::now());
         if let Some(missing) = missing {
             self.pass_over(missing, (&*name, at), from..next).await?;
             self.worker.ledger.passed(at, from..next, Fate::Skipped { is_dead_letter: false });
@@ -185,25 +156,24 @@ impl SinkTask<'_> {
             self.worker.propose(ConnectorChange::UseTopics([topic.to_string()].into())).await?;
         }
         let fetched = Rows::new(records, (0..offsets.len()).collect());
-        let is_typed = self.transforms.typed.converts(&topic);
-        let mut routing = match self.transforms.uses_topics() || is_typed {
-            true => Routing::fetched(&topic, at.partition, origins.as_ref().unwrap_or(&offsets)),
-            false => Routing::default(),
+        let exclusions = match &origins {
+            Some(origins) => self.target.exclude(&self.feed, at, (&fetched, origins)).await?,
+            None => Exclusions::new(),
         };
-        let applied = self.transforms.apply(fetched.clone(), Vec::new(), &mut routing).await;
-        // Otherwise each attempt would deliver the records before the missing schema again.
-        if matches!(applied, Err(TaskError::Schema(_))) && self.feed.has_moved() {
-            self.flush(true).await?;
+        let transformed = self.transform(&fetched, (&topic, at), origins.as_ref().unwrap_or(&offsets)).await?;
+        let is_changed = transformed.is_some() || !exclusions.is_empty();
+        let (mut rows, mut effects) = transformed.unwrap_or_else(|| (fetched.clone(), Effects::default()));
+        if !exclusions.is_empty() {
+            rows = without(exclusions, &rows, &mut effects)?;
         }
-        let (mut rows, Effects { refused, rest, balances, schemas }) = applied?;
+        let Effects { refused, rest, balances, schemas } = effects;
         // The next fetch begins with the rest.
         if let Some(rest) = rest {
             next = offsets.get(rest).copied().unwrap_or(next);
             offsets.truncate(rest);
         }
         self.worker.ledger.transformed(at, next, balances);
-        let (count, results) =
-            (offsets.len() as u64, (!self.transforms.is_empty() || is_typed).then(|| rows.sources.clone()));
+        let (count, results) = (offsets.len() as u64, is_changed.then(|| rows.sources.clone()));
         // The records before the first refused one are delivered, even if that one ends the task.
         if let Some(halt) = refused.iter().map(|it| it.source).min().filter(|_| !self.settings.tolerates) {
             rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < halt))?;
@@ -217,6 +187,7 @@ impl SinkTask<'_> {
             fetched,
             offsets,
             next,
+            last_epoch,
             rows,
             schemas,
             refused,
@@ -234,6 +205,27 @@ impl SinkTask<'_> {
         Ok(())
     }
 
+    /// Returns what the transforms and the converters make of records, unless they leave them as they are.
+    async fn transform(
+        &mut self,
+        fetched: &Rows,
+        (topic, at): (&Arc<str>, TopicPartition),
+        offsets: &[Offset],
+    ) -> Result<Option<(Rows, Effects)>, Failure> {
+        let Some(transforms) = &self.transforms else { return Ok(None) };
+        let mut routing = match transforms.uses_topics() || transforms.typed.converts(topic) {
+            true => Routing::fetched(topic, at.partition, offsets),
+            false if transforms.is_empty() => return Ok(None),
+            false => Routing::default(),
+        };
+        let applied = transforms.apply(fetched.clone(), Vec::new(), &mut routing).await;
+        // Otherwise each attempt would deliver the records before the missing schema again.
+        if matches!(applied, Err(TaskError::Schema(_))) && self.feed.has_moved() {
+            self.flush(true).await?;
+        }
+        Ok(Some(applied?))
+    }
+
     /// Fails for offsets whose records the sink cannot get, or skips them.
     async fn pass_over(
         &mut self,
@@ -241,7 +233,9 @@ impl SinkTask<'_> {
         (topic, at): (&str, TopicPartition),
         offsets: Range<Offset>,
     ) -> Result<(), Failure> {
-        self.flush(true).await?;
+        if !matches!(missing, Missing::Replaced) {
+            self.flush(true).await?;
+        }
         let Range { start: from, end: next } = offsets;
         let index = at.partition;
         let partition = format!("{topic}-{index}");
@@ -259,6 +253,12 @@ impl SinkTask<'_> {
                      connector, run `{set_offset}={next}`, and resume the connector"
                 ),
             ),
+            // The next attempt finds out whether any of them is durable in the target.
+            Missing::Replaced => {
+                return Err(Failure::retriable(format!(
+                    "{partition} has lost records before the sink's offset {from}"
+                )));
+            }
             // It is not known which records of the log the target has, so no offset is right.
             Missing::AfterEnd(end) => {
                 return Err(Failure::fatal(format!(
@@ -290,9 +290,15 @@ impl SinkTask<'_> {
     /// Makes one attempt, and moves the offset over the records that are confirmed or skipped. The others wait for the
     /// next attempt.
     async fn deliver(&mut self, at: TopicPartition, mut delivery: Delivery) -> Result<(), Failure> {
-        let again = self.put(&mut delivery).await?;
-        delivery.keep(again, &self.settings)?;
-        let open = delivery.rows.sources.first().copied();
+        let (again, halt) = self.put(at, &mut delivery).await?;
+        let open = if halt.is_some() {
+            let open = again.first().map(|first| source(&delivery.rows, first));
+            delivery.refused.retain(|it| Some(it.source) < open);
+            open
+        } else {
+            delivery.keep(again, &self.settings)?;
+            delivery.rows.sources.first().copied()
+        };
         // A sink that has rejected a record may store an offset after it when it flushes. So dead letters are committed
         // before the next flush, and a task that must fail does not flush.
         if self.settings.tolerates || delivery.refused.iter().any(|it| it.stage == PUT) {
@@ -300,8 +306,12 @@ impl SinkTask<'_> {
         }
         let end = open.or(delivery.refused.iter().map(|it| it.source).min());
         delivery.pass(at, end, &self.settings, &mut self.worker.ledger);
-        self.feed.advance(at, end.and_then(|source| delivery.offsets.get(source)).copied().unwrap_or(delivery.next));
-        if open.is_some() {
+        let next = end.and_then(|source| delivery.offsets.get(source)).copied().unwrap_or(delivery.next);
+        self.feed.advance(at, next, delivery.last_epoch);
+        if let Some(failure) = halt {
+            self.flush(true).await?;
+            return Err(failure);
+        } else if open.is_some() {
             self.waiting.insert(at, delivery);
         } else if end.is_some() {
             self.flush(true).await?;
@@ -310,20 +320,18 @@ impl SinkTask<'_> {
         Ok(())
     }
 
-    /// Passes the open records to the sink, as far as they fit its memory. Returns those that it wants again, and those that it did not get.
-    async fn put(&mut self, delivery: &mut Delivery) -> Result<Vec<Unconfirmed>, Failure> {
-        let Delivery { known_as, offsets, rows, schemas, refused, .. } = delivery;
-        let most = usize::try_from(self.settings.limits.memory / SHARE_OF_MEMORY).unwrap_or(usize::MAX);
-        let announced = (!schemas.is_empty()).then(|| typed::announce(rows, schemas, most)).transpose()?;
-        let records = first_records(announced.as_ref().unwrap_or(rows), most)?;
-        let count = records.len();
-        if count == 0 {
-            return Ok(Vec::new());
+    /// Passes the open records to the target. Returns those that it wants again or has not taken, and why it halts at them.
+    async fn put(
+        &mut self,
+        at: TopicPartition,
+        delivery: &mut Delivery,
+    ) -> Result<(Vec<Unconfirmed>, Option<Failure>), Failure> {
+        let Delivery { known_as, offsets, origins, rows, schemas, refused, .. } = delivery;
+        if rows.sources.is_empty() {
+            return Ok((Vec::new(), None));
         }
-        let sources = rows.sources.iter().take(count);
-        let of_rows = sources.filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
-        self.buffers = true;
-        let unconfirmed = self.instance.put(known_as.clone(), of_rows, records).await?;
+        let offer = Offer { at, known_as, rows, schemas, offsets, origins: origins.as_deref(), refused };
+        let Receipt { taken: count, unconfirmed, halt } = self.target.put(offer).await?;
         let (metrics, confirmed) = (&self.worker.metrics, count.saturating_sub(unconfirmed.len()));
         let (rejected, mut again): (Vec<_>, Vec<_>) =
             unconfirmed.into_iter().partition(|it| it.outcome == Outcome::Rejected);
@@ -335,7 +343,7 @@ impl SinkTask<'_> {
         metrics.retried.inc_by(if confirmed == 0 { (again.len() - uncertain) as u64 } else { 0 });
         let later = |index: usize| Unconfirmed { index: index as u32, outcome: Outcome::Retry, reason: String::new() };
         again.extend((count..rows.sources.len()).map(later));
-        Ok(again)
+        Ok((again, halt))
     }
 
     /// Fails for refused records, or skips them.
@@ -354,15 +362,14 @@ impl SinkTask<'_> {
     /// Lets the sink make its records durable, saves the offsets up to which they are, and reports what keeps
     /// partitions from advancing.
     async fn flush(&mut self, force: bool) -> Result<(), Failure> {
-        let buffered = if self.buffers { self.instance.flush(force).await? } else { Vec::new() };
+        let Flushed { buffered, works, obstacle } = self.target.flush(&mut self.feed, force).await?;
         let waiting = self.waiting.values().find_map(|it| it.waited.as_ref());
         let waiting = waiting.map(|(_, reason)| format!("records are not delivered yet: {reason}"));
-        match waiting.or_else(|| self.feed.lasting_error()) {
+        match obstacle.or(waiting).or_else(|| self.feed.lasting_error()) {
             Some(trace) => self.worker.report(RunState::Running, Some(trace)).await,
-            None if self.buffers || self.feed.is_at_end() => self.worker.advanced().await,
+            None if works => self.worker.advanced().await,
             None => {}
         }
-        self.buffers = !buffered.is_empty();
         self.save(&buffered).await
     }
 
@@ -395,80 +402,6 @@ impl SinkTask<'_> {
             }
             self.producer = self.worker.claim().await?;
         }
-        Ok(())
-    }
-}
-
-/// Returns the first records that have about `most` bytes in a call, and at least one. The results of one source stay together.
-fn first_records(rows: &Rows, most: usize) -> Result<Records, Failure> {
-    let parse = |rows: &Rows| -> Result<Records, Failure> {
-        let mut records = Records::default();
-        if let Some(batch) = &rows.batch {
-            let (section, header) = (batch.records_section(), batch.header());
-            records.parse(section, header.records_count, header.base_timestamp.get()).map_err(Failure::retriable)?;
-        }
-        Ok(records)
-    };
-    let all = parse(rows)?;
-    let fitting = all.chunks(most).next().map_or(0, |first| first.end);
-    let last = rows.sources.get(fitting.saturating_sub(1));
-    let count = rows.sources.partition_point(|source| Some(source) <= last);
-    if count == all.len() { Ok(all) } else { parse(&rows.select(|at| at < count)?) }
-}
-
-fn source(rows: &Rows, record: &Unconfirmed) -> usize {
-    rows.sources.get(record.index as usize).copied().unwrap_or_default()
-}
-
-impl Delivery {
-    /// Adds the fates of the records before a source, or of all, to the ledger.
-    fn pass(&mut self, at: TopicPartition, end: Option<usize>, settings: &ConnectorSettings, ledger: &mut Ledger) {
-        let sources = self.passed..end.unwrap_or(self.offsets.len());
-        let Some(offsets @ [first, ..]) = self.offsets.get(sources.clone()) else { return };
-        self.passed = sources.end;
-        let all = *first..first.plus(offsets.len() as i64);
-        if self.results.is_none() && self.skipped.is_empty() && offsets.last().is_some_and(|last| all.contains(last)) {
-            return ledger.passed(at, all, Fate::Delivered(1));
-        }
-        let results = self.results.as_deref().unwrap_or_default();
-        let mut results = results.iter().skip(results.partition_point(|source| *source < sources.start)).peekable();
-        for (source, offset) in sources.zip(offsets) {
-            let made = std::iter::from_fn(|| results.next_if_eq(&&source)).count() as u64;
-            let fate = match self.skipped.contains(&source) {
-                true => Fate::Skipped { is_dead_letter: settings.dead_letter_topic.is_some() },
-                false => Fate::Delivered(if self.results.is_some() { made } else { 1 }),
-            };
-            ledger.passed(at, *offset..offset.next(), fate);
-        }
-    }
-
-    /// Keeps the records that the sink wants again, and chooses the time of the next attempt. After progress, that is now.
-    fn keep(&mut self, mut again: Vec<Unconfirmed>, settings: &ConnectorSettings) -> Result<(), Failure> {
-        let Some(first) = again.first().cloned() else {
-            self.rows = Rows::default();
-            return Ok(());
-        };
-        let (source, now) = (source(&self.rows, &first), Instant::now());
-        self.due = now;
-        if source != self.first.0 {
-            (self.first, self.waited) = ((source, now), None);
-        } else if settings.retry_timeout.is_some_and(|timeout| now - self.first.1 >= timeout) {
-            let outcome = if first.outcome == Outcome::Uncertain {
-                "the target system may have it"
-            } else {
-                "it is not delivered"
-            };
-            let reason = format!("errors.retry.timeout has expired, and {outcome}: {}", first.reason);
-            self.refused.push(Refused { source, stage: PUT, reason });
-            again.remove(0);
-        } else {
-            let last = self.waited.as_ref().map_or(Duration::ZERO, |(last, _)| *last);
-            let pause = (2 * last).min(settings.longest_pause).max(FIRST_PAUSE);
-            (self.due, self.waited) = (now + pause, Some((pause, first.reason)));
-        }
-        let again: BTreeSet<_> = again.iter().map(|it| it.index as usize).collect();
-        self.rows = self.rows.select(|at| again.contains(&at))?;
-        self.schemas = again.iter().filter_map(|at| self.schemas.get(*at).cloned()).collect();
         Ok(())
     }
 }

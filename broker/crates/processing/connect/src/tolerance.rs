@@ -1,6 +1,7 @@
 //! Applies `errors.tolerance`: a refused record stops its task, is skipped, or becomes a dead letter.
 
 use crate::rows::Refused;
+use crate::run_starts::RUN_HEADER;
 use crate::topics::permitted_output;
 use crate::typed;
 use crate::worker::Worker;
@@ -9,6 +10,7 @@ use millrace_connector_config::{ConnectorSettings, TopicCreation};
 use millrace_dead_letter_format::connector::ErrorContext;
 use millrace_dead_letter_format::times::Timestamps;
 use millrace_dead_letter_format::topic::missing_configs;
+use millrace_metadata::Connector;
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId};
@@ -95,12 +97,19 @@ fn timestamps(io: &TopicIo, name: &str) -> Result<Timestamps, TopicError> {
     Ok(Timestamps::of(&TopicSettings::of(topic, &io.broker_keys(&image))?, io.clock.now()))
 }
 
+/// Returns the failure of a connector that does not skip refused records.
+pub(crate) fn not_tolerated(connector: &Connector, record: &str, reason: &str) -> Failure {
+    let otherwise = match connector.spec.iceberg_of() {
+        Some(_) => "with on-fault = \"dead-letter\" in [iceberg], the sink would continue",
+        None => "with errors.tolerance=all, it would be skipped",
+    };
+    Failure::fatal(format!("{record} is refused: {reason}; {otherwise}"))
+}
+
 /// Fails unless the connector skips refused records.
 pub(crate) fn skip(worker: &Worker, settings: &ConnectorSettings, record: &str, reason: &str) -> Result<(), Failure> {
     if !settings.tolerates {
-        return Err(Failure::fatal(format!(
-            "{record} is refused: {reason}; with errors.tolerance=all, it would be skipped"
-        )));
+        return Err(not_tolerated(&worker.connector, record, reason));
     }
     if let Some(suppressed) = worker.skipped.admit(worker.io.clock.now()) {
         let connector = &worker.connector.name;
@@ -151,8 +160,14 @@ impl RefusedRecord<'_> {
         own.retain(|(name, _)| self.read_from.is_some() || !typed::HEADERS.contains(name));
         let record = NewRecord { headers: HeaderSource::Pairs(&own), ..self.record };
         let from = self.read_from.map_or(PartitionId::new(0), |(partition, _)| partition);
-        context.with_dead_letter(record, (output.most_bytes, timestamps), |it| {
-            batches.append(output, (from, RoutePartition::ByKey), it, 0)
+        let run = worker.connector.spec.plugin.is_iceberg().then(|| worker.id.epoch.to_string());
+        // The two lengths of the header, and longer ones of the record, take four bytes at most.
+        let room = output.most_bytes.saturating_sub(run.as_ref().map_or(0, |run| RUN_HEADER.len() + run.len() + 4));
+        context.with_dead_letter(record, (room, timestamps), |dead_letter| {
+            let mut headers = dead_letter.headers.to_pairs();
+            headers.extend(run.as_ref().map(|run| (RUN_HEADER, Some(run.as_bytes()))));
+            let dead_letter = NewRecord { headers: HeaderSource::Pairs(&headers), ..dead_letter };
+            batches.append(output, (from, RoutePartition::ByKey), dead_letter, 0)
         })
     }
 }

@@ -95,5 +95,14 @@ async fn check_open(io: &TopicIo, name: &str) -> Result<(), TaskError> {
 
 /// Returns true if a partition belongs to a task, of so many. That does not depend on other topics, so new ones move no partition.
 pub(crate) fn is_of_task(topic: &str, partition: PartitionId, (task, tasks): (u32, u32)) -> bool {
-    partition_of_key(topic.as_bytes(), 1 << 20).wrapping_add(partition.get()).unsigned_abs() % tasks.max(1) == task
+    task_of(topic, partition, tasks) == task
+}
+
+fn task_of(name: &str, partition: PartitionId, tasks: u32) -> u32 {
+    partition_of_key(name.as_bytes(), 1 << 20).wrapping_add(partition.get()).unsigned_abs() % tasks.max(1)
+}
+
+/// Returns the task, of so many, that has all partitions of a table.
+pub(crate) fn task_of_table(name: &str, tasks: u32) -> u32 {
+    task_of(name, PartitionId::new(0), tasks)
 }

@@ -6,7 +6,7 @@ use crate::error::ConnectError;
 use crate::transforms::Transforms;
 use crate::typed::{self, Converters, Registries};
 use crate::worker::Worker;
-use crate::{sink, source};
+use crate::{source, wasm_sink};
 use futures::future::BoxFuture;
 use millrace_connector_config::{CLASS, ConnectorSettings, DEFAULT_LIMITS, Resolved, check_types, for_plugin};
 use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
@@ -88,7 +88,7 @@ impl ConnectorClass for WasmConnector {
             let attempt = Attempt { instance, setup, settings, transforms, takes_aliases };
             match spec.kind {
                 ConnectorKind::Source => source::run(worker, attempt).await,
-                ConnectorKind::Sink => sink::run(worker, attempt).await,
+                ConnectorKind::Sink => wasm_sink::run(worker, attempt).await,
             }
         })
     }

@@ -1,6 +1,7 @@
 //! One run of a connector or of a task: its config, its producer, its reports to the controller, and its pauses.
 
 use crate::connectors::{Connectors, resolve};
+use crate::lake::Lake;
 use crate::ledger::Ledger;
 use crate::owner::{self, Owner};
 use crate::retry::retried;
@@ -72,6 +73,7 @@ pub(crate) struct Worker {
     pub plugins: Plugins,
     pub node_metrics: Metrics,
     pub schemas: SchemaAccess,
+    pub lake: Arc<Lake>,
     /// The connector as it was when the run began.
     pub connector: Arc<Connector>,
     pub owner: Arc<Owner>,
@@ -115,6 +117,7 @@ impl Worker {
             plugins: connectors.plugins.clone(),
             node_metrics: connectors.metrics.clone(),
             schemas: connectors.schemas.clone(),
+            lake: Arc::clone(&connectors.lake),
             connector,
             id,
             ledger: Ledger::new(metrics.balance.clone()),

@@ -67,7 +67,7 @@ pub enum RecordError {
     /// The table cannot take any record with this schema, so it must stop. The text has the way on.
     #[error("{0}")]
     Incompatible(String),
-    /// It is a truncation without [`Record::is_in_only_partition`]. The fault policy applies.
+    /// It is a truncation without [`Record::is_in_only_partition`]. The table must stop.
     #[error(
         "it truncates the table, but has no order with the rows in other partitions; give the table one topic with one \
          partition, or add t to skipped.operations of the source"

@@ -19,7 +19,7 @@ use millrace_client::Client;
 use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, Reporter};
 use millrace_config::HostPort;
 use millrace_config::kafka_keys::TopicSettings;
-use millrace_connect::{Connectors, SchemaAccess};
+use millrace_connect::{Connectors, LakeOptions, SchemaAccess};
 use millrace_control::plan::Defaults;
 use millrace_control::queries::check_schema;
 use millrace_control::{Control, ControlOptions, NodeHandles};
@@ -202,7 +202,13 @@ impl Node {
         tasks.push(keep_running("logs of plugins", for_logs, |(io, plugins)| plugin_logs::store(io, plugins)));
         tasks.push(keep_running("audit log", (Arc::clone(&audit), Arc::clone(&io)), |(audit, io)| audit.run(io)));
         let registries = SchemaAccess { own: schemas.clone(), named: Arc::clone(&outside), http: options.http.clone() };
-        let connectors = Connectors::new(Arc::clone(&io), plugins.clone(), Metrics::clone(&metrics), registries);
+        let stores = options.bucket.iter().map(|it| &it.store).chain(options.read_replicas.iter().map(|it| &it.store));
+        let lake = LakeOptions {
+            disk: Arc::clone(&seams.disk),
+            directory: options.data_dir.join(PLUGINS_DIR).join("iceberg"),
+            buckets: stores.map(|store| store.url().to_owned()).collect(),
+        };
+        let connectors = Connectors::new(Arc::clone(&io), plugins.clone(), Metrics::clone(&metrics), registries, lake);
         let states = (cluster.watch(), plugins.runtime().clone());
         tasks.push(keep_running("connectors", connectors.clone(), Connectors::run));
         metrics
@@ -295,6 +301,7 @@ impl Node {
             reporter,
             schemas,
             backup: bucket.as_ref().map(|it| it.backup()),
+            clients_clock: seams.sandbox.as_ref().map(|_| Arc::<millrace_model::SystemClock>::default() as _),
         };
         let control = Arc::new(Control::new(&control_options, Some(&handles)));
         // The logs are open and other nodes are served, so this broker can lead partitions.

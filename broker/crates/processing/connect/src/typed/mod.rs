@@ -17,12 +17,14 @@ mod converters;
 mod decode;
 mod describe;
 mod encode;
+mod frames;
 mod map;
 mod registries;
 mod subjects;
 
 pub(crate) use converters::{Converters, SETTING};
 pub(crate) use describe::announce;
+pub(crate) use frames::{FrameReader, Framed};
 pub(crate) use map::HEADERS;
 pub(crate) use registries::Registries;
 pub use registries::SchemaAccess;

@@ -82,8 +82,13 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Returns the verdict on a dead letter. `None` stands for a record that is no dead letter.
-    pub async fn verdict(&mut self, dead_letter: Option<DeadLetter>) -> Result<Verdict, RedriveError> {
+    /// Returns the verdict on a dead letter. `None` stands for a record that is no dead letter. `run` is the run of
+    /// the sink that it names.
+    pub async fn verdict(
+        &mut self,
+        dead_letter: Option<DeadLetter>,
+        run: Option<u64>,
+    ) -> Result<Verdict, RedriveError> {
         let Some(mut dead_letter) = dead_letter else {
             let reason = "it is not a dead letter: no headers name its topic, partition and offset";
             return Ok(Verdict::blocked(reason, "check that this is the dead-letter topic"));
@@ -114,7 +119,7 @@ impl<'a> Judge<'a> {
             Sender::Follow { mark, plugin, component } => {
                 self.of_plugin(&dead_letter, topic, mark.as_ref(), [plugin, component]).await?
             }
-            Sender::Sink(connector) => self.of_sink(&dead_letter, topic, connector).await?,
+            Sender::Sink(connector) => self.of_sink(&dead_letter, topic, connector, run).await?,
             Sender::Source { connector, is_unread } => self.of_source(&dead_letter, connector, polled, *is_unread),
             Sender::Queue { group, topic_id } => self.of_queue(&dead_letter, topic, group, topic_id.as_deref()).await?,
         };
@@ -283,7 +288,13 @@ impl<'a> Judge<'a> {
         Ok(self.send(dead_letter, Reader::Plugin { name, group, since }, mark.is_none().then(|| identity(dead_letter))))
     }
 
-    async fn of_sink(&mut self, dead_letter: &DeadLetter, topic: &Topic, name: &str) -> Result<Verdict, RedriveError> {
+    async fn of_sink(
+        &mut self,
+        dead_letter: &DeadLetter,
+        topic: &Topic,
+        name: &str,
+        run: Option<u64>,
+    ) -> Result<Verdict, RedriveError> {
         let Some(sink) = self.image.connector(name).filter(|it| is_sink_of(it, &topic.name)).cloned() else {
             return Ok(self.without_reader(
                 dead_letter,
@@ -303,7 +314,9 @@ impl<'a> Judge<'a> {
                 &sink,
                 self.saved_offset(&group, topic, dead_letter).await?.as_ref(),
                 dead_letter.offset,
+                run,
             ) {
+                SinkProgress::ReadAgain => return Ok(Verdict::LeaveOut(READ_AGAIN.into())),
                 SinkProgress::Passed => break,
                 SinkProgress::Rewound => {
                     let next = "it reads the record again, unless its target system stores its own \

@@ -8,6 +8,7 @@ use super::verdict::{Obstacle, Target, Verdict};
 use millrace_access::Caller;
 use millrace_api::{RedriveReport, RedriveRequest, RedriveStop};
 use millrace_client::{OffsetSpec, PendingOffsets};
+use millrace_connect::run_of_dead_letter;
 use millrace_dead_letter_format::{DeadLetter, Progress};
 use millrace_metadata::{MetadataVersion, Topic};
 use millrace_model::{Offset, PartitionId};
@@ -123,7 +124,7 @@ impl RedrivePlan {
                     self.set((partition, offset), Verdict::Discard);
                     continue;
                 }
-                let dead_letter = DeadLetter::read(record);
+                let (run, dead_letter) = (run_of_dead_letter(&record), DeadLetter::read(record));
                 if request.only.is_some() {
                     let origin = dead_letter.as_ref().map(|it| (it.partition, it.offset));
                     if self.partitions.get(&partition).is_some_and(|it| it.takes(offset)) {
@@ -132,7 +133,7 @@ impl RedrivePlan {
                         continue;
                     }
                 }
-                let verdict = judge.verdict(dead_letter).await?;
+                let verdict = judge.verdict(dead_letter, run).await?;
                 if let Verdict::Send(target, Some(identity)) = &verdict
                     && let Some(earlier) = duplicates.last.insert((Arc::clone(target), *identity), (partition, offset))
                 {

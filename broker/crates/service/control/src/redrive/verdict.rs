@@ -60,11 +60,18 @@ impl Target {
             _ => false,
         };
         let topic = image.topic(&self.topic)?;
+        let when = if is_held { " gets its records when it is resumed, and" } else { "" };
+        if let Reader::Sink { name, .. } = &self.reader
+            && image.connector(name)?.spec.plugin.is_iceberg()
+        {
+            return Some(format!(
+                "{self}{when} leaves out each record whose key has a later one, if its table has a key"
+            ));
+        }
         if let Reader::Plugin { name, .. } = &self.reader
             && let Some(mark) = topic.chain_of(name).first().and_then(|step| step.query_mark())
             && matches!(mark.input, StepInput::Table { .. })
         {
-            let when = if is_held { " gets its records when it is resumed, and" } else { "" };
             return Some(format!(
                 "{self}{when} leaves out each record whose key has a later one; `millrace plugin refusals {}` names them",
                 mark.topic

@@ -1,0 +1,124 @@
+//! What any node does with the tables of a sink for an operator: it lists them, loads them, and sets their offsets.
+
+use super::settings::{IcebergSettings, IcebergTable};
+use super::table::{own_progress, set_offset};
+use crate::connectors::Connectors;
+use crate::error::ConnectError;
+use crate::lake::OpenCatalog;
+use crate::owner::Owner;
+use millrace_client::{GroupOffset, OffsetSpec};
+use millrace_iceberg::{Progress, Table, TableError};
+use millrace_iceberg_catalog::{LoadedTable, TableName};
+use millrace_metadata::{Connector, INBOXES, Image, inbox_name};
+use millrace_model::{Offset, PartitionId, TopicId};
+use millrace_plugin_host::connector::Failure;
+use millrace_topic_io::TopicIo;
+use std::sync::Arc;
+
+/// Returns the ids and the names of the topics whose records a table has got, also of deleted ones.
+///
+/// # Errors
+/// Fails if the progress in the table cannot be read.
+pub fn iceberg_topics(table: &LoadedTable) -> Result<Vec<(TopicId, String)>, ConnectError> {
+    let progress = Progress::read(&table.metadata.properties).map_err(|it| ConnectError::Request(it.to_string()))?;
+    let topics = progress.unwrap_or_default().topics.into_iter().map(|(id, topic)| (id, topic.name));
+    Ok(topics.filter(|(_, name)| !name.starts_with(INBOXES)).collect())
+}
+
+impl Connectors {
+    /// Returns the tables of an Iceberg sink, sorted by name. Other connectors have none.
+    pub fn iceberg_tables(&self, image: &Image, connector: &Connector) -> Vec<IcebergTable> {
+        let spec = &connector.spec;
+        if !spec.plugin.is_iceberg() {
+            return Vec::new();
+        }
+        IcebergSettings::read(&spec.settings).0.tables(image, connector, &Owner::new(&self.io, spec))
+    }
+
+    /// Returns the current version of a table of an Iceberg sink, or `None` if it does not exist.
+    ///
+    /// # Errors
+    /// Fails if this node cannot reach the catalog with the grants of the connector and the rights of its owner.
+    pub async fn load_iceberg_table(
+        &self,
+        connector: &Connector,
+        name: &TableName,
+    ) -> Result<Option<LoadedTable>, ConnectError> {
+        let open = self.catalog_of(connector).await?;
+        match open.catalog.load(name).await {
+            Ok(None) => self.check_absence(connector, name).map(|()| None),
+            loaded => loaded.map_err(|error| ConnectError::Unavailable(open.shown(&error))),
+        }
+    }
+
+    async fn catalog_of(&self, connector: &Connector) -> Result<OpenCatalog, Failure> {
+        let owner = Owner::new(&self.io, &connector.spec);
+        owner.check_config().map_err(|denied| owner.stop(denied))?;
+        self.lake.catalog_of(connector).await
+    }
+
+    /// Fails if a table that this node does not find may be in a directory of another one.
+    fn check_absence(&self, Connector { spec, .. }: &Connector, name: &TableName) -> Result<(), ConnectError> {
+        match spec.node.filter(|node| *node != self.io.cluster.node_id() && spec.settings.contains_key("grants.write"))
+        {
+            Some(node) => Err(ConnectError::Request(format!(
+                "this node does not find the table {name}, whose directory is on node {node}; send the request there"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Commits an operator's offsets to their tables. That accepts each of these tables as it is, whoever has written it.
+pub(super) async fn alter_offsets(
+    node: &Connectors,
+    sink: &Connector,
+    offsets: &[GroupOffset],
+) -> Result<(), ConnectError> {
+    let (image, settings) = (node.io.cluster.image(), IcebergSettings::read(&sink.spec.settings).0);
+    let open = node.catalog_of(sink).await?;
+    for IcebergTable { name, topics, .. } in node.iceberg_tables(&image, sink) {
+        let names = Vec::from_iter(topics.into_iter().flat_map(|topic| [inbox_name(&topic, &sink.group()), topic]));
+        let own = Vec::from_iter(offsets.iter().filter(|it| names.iter().any(|name| **name == *it.topic)));
+        if own.is_empty() {
+            continue;
+        }
+        let failure = |error: TableError| Failure {
+            reason: format!("the offsets cannot be committed to the table {name}: {}", open.shown(&error)),
+            retriable: error.is_retriable(),
+        };
+        let (environment, catalog) = (node.lake.environment(None), Arc::clone(&open.catalog));
+        let mut table =
+            Table::open(environment, catalog, name.clone(), settings.layout.clone()).await.map_err(failure)?;
+        if table.metadata().is_none() {
+            node.check_absence(sink, &name)?;
+        }
+        let progress = match table.check() {
+            Err(TableError::RolledBack(Some(earlier))) => own_progress(&image, &sink.name, Some(&earlier)),
+            _ => own_progress(&image, &sink.name, table.progress()),
+        };
+        table.reset(with_offsets(&node.io, progress, &own).await?).await.map_err(failure)?;
+    }
+    Ok(())
+}
+
+async fn with_offsets(
+    io: &TopicIo,
+    mut progress: Progress,
+    offsets: &[&GroupOffset],
+) -> Result<Progress, ConnectError> {
+    let image = io.cluster.image();
+    for GroupOffset { topic: name, partition, offset, .. } in offsets {
+        let Some(topic) = image.topic(name) else { continue };
+        let (source, partition, next) = (image.source(topic), PartitionId::new(*partition), Offset::new(*offset));
+        let epoch =
+            match next > Offset::ZERO && next > io.client.offset(source, partition, OffsetSpec::LogStart).await? {
+                // The operator may be skipping a batch that cannot be read.
+                true => io.fetch(source, partition, next.plus(-1)..next, 1).await.ok().and_then(|it| it.last_epoch),
+                false => None,
+            };
+        set_offset(&mut progress, (topic.at(partition), name), next, epoch);
+    }
+    progress.topics.values_mut().for_each(|topic| topic.partitions.retain(|_, (offset, _)| *offset >= Offset::ZERO));
+    Ok(progress)
+}

@@ -1,0 +1,108 @@
+//! The Iceberg sink as a class of connectors.
+
+use super::settings::{IcebergSettings, fields};
+use super::table::TaskContext;
+use super::task::Tables;
+use super::{admin, overdue};
+use crate::class::{ConnectorClass, Described, StoredAndResolved, problem};
+use crate::connectors::Connectors;
+use crate::error::ConnectError;
+use crate::feed::Feed;
+use crate::sink::SinkTask;
+use crate::transforms::Transforms;
+use crate::typed::{Converters, Registries};
+use crate::worker::Worker;
+use futures::future::BoxFuture;
+use millrace_client::GroupOffset;
+use millrace_connector_config::{Action, Resolved, check_types};
+use millrace_iceberg_catalog::CatalogSettings;
+use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
+use millrace_plugin_host::connector::Failure;
+use millrace_plugin_types::FieldProblem;
+use millrace_plugins::Plugins;
+use millrace_problems::Probe;
+use std::sync::Arc;
+
+pub(crate) struct Iceberg;
+
+impl ConnectorClass for Iceberg {
+    fn describe<'a>(
+        &self,
+        _plugins: &'a Plugins,
+        plugin: PluginReference,
+        _secrets: Vec<String>,
+        config: Option<StoredAndResolved<'a>>,
+    ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
+        let (described, mut problems) = (Described { plugin, kind: ConnectorKind::Sink, fields: fields() }, Vec::new());
+        if let Some((stored, resolved)) = config {
+            problems = check_types(&described.fields, stored);
+            problems.extend(IcebergSettings::read(stored).1);
+            problems.extend(CatalogSettings::read(resolved).err().unwrap_or_default());
+        }
+        Box::pin(async { Ok((described, problems)) })
+    }
+
+    fn check_on_node<'a>(&self, node: &'a Connectors, config: &'a Resolved) -> BoxFuture<'a, Vec<FieldProblem>> {
+        let key = if config.settings.contains_key("catalog.uri") { "catalog.uri" } else { "warehouse" };
+        Box::pin(async move { Vec::from_iter(node.lake.open(config).await.err().map(|it| problem(key, it))) })
+    }
+
+    fn alter_offsets<'a>(
+        &self,
+        node: &'a Connectors,
+        sink: &'a Connector,
+        offsets: &'a [GroupOffset],
+    ) -> BoxFuture<'a, Result<(), ConnectError>> {
+        Box::pin(admin::alter_offsets(node, sink, offsets))
+    }
+
+    fn probe(&self, worker: &Worker) -> Option<Arc<dyn Probe>> {
+        overdue::probe(worker)
+    }
+
+    fn needs_topic(&self) -> bool {
+        false
+    }
+
+    fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
+        Box::pin(async { Ok(vec![Settings::new(); worker.config().await?.1.most_tasks as usize]) })
+    }
+
+    fn run_task<'a>(&self, worker: &'a mut Worker, _index: u32) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async { Box::pin(prepare(worker)).await?.run().await })
+    }
+}
+
+async fn prepare(worker: &mut Worker) -> Result<Box<SinkTask<'_>>, Failure> {
+    let (config, common) = worker.config().await?;
+    let Worker { io, connector, owner, lake, .. } = &*worker;
+    let (settings, problems) = IcebergSettings::read(&connector.spec.settings);
+    if !problems.is_empty() {
+        return Err(Failure::fatal(ConnectError::Config(problems)));
+    }
+    let (settings, common) = (Arc::new(settings), Arc::new(common));
+    let registries = Registries::new(io, &worker.schemas, owner.caller.clone(), &common, &config);
+    let converters = Converters::new(io, ConnectorKind::Sink, &common, registries, true);
+    // A router only chooses the table.
+    let is_raw = common.transforms.iter().all(|it| matches!(it.action, Action::Route(_)));
+    let transforms = (!is_raw).then(|| {
+        Transforms::new(io, &worker.plugins, &connector.name, &connector.spec, &common, Arc::clone(&converters))
+    });
+    let transforms = transforms.map(Arc::new);
+    let context = TaskContext {
+        io: Arc::clone(io),
+        connector: Arc::clone(connector),
+        owner: Arc::clone(owner),
+        metrics: worker.node_metrics.clone(),
+        catalog: lake.open(&config).await?,
+        environment: lake.environment(settings.memory),
+        settings: Arc::clone(&settings),
+        common: Arc::clone(&common),
+        converters,
+        transforms: transforms.clone(),
+        run: worker.id.epoch,
+    };
+    let producer = worker.claim().await?;
+    let feed = Feed::open(worker, &common, Some(Box::new(move |topic| settings.short_name_of(topic)))).await?;
+    Ok(SinkTask::new(worker, producer, common, feed, transforms, Box::new(Tables::new(context))))
+}

@@ -1,0 +1,331 @@
+//! Turns the records of a partition into changes, and passes them to the writer of their table.
+
+use super::table::OpenTable;
+use crate::convert::convert;
+use crate::fetch::boundary;
+use crate::record_schema::{RecordSchema, Schemas};
+use crate::retry::retried;
+use crate::rows::Rows;
+use crate::target::{Offer, Receipt};
+use crate::tolerance::not_tolerated;
+use crate::typed::{FrameReader, Framed};
+use millrace_client::OffsetSpec;
+use millrace_config::kafka_keys::TopicSettings;
+use millrace_connector_config::Converter;
+use millrace_iceberg::RefusedChange;
+use millrace_iceberg_format::{Changes, KeyColumns, Operation};
+use millrace_iceberg_records::{Content, Mapper, Record, RecordError};
+use millrace_metadata::ConnectorKind;
+use millrace_model::record::NewRecord;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Offset, PartitionId};
+use millrace_plugin_host::connector::{Failure, Outcome, Unconfirmed};
+use millrace_schema::{Datum, Part};
+use millrace_topic_io::TopicError;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The bytes of changes that are passed to the writer at once. Small records can become large rows.
+const ROOM: usize = 4 << 20;
+
+/// The reason why the mapping pauses before a record.
+enum Interruption {
+    NoRoom,
+    NeedsSchema,
+    /// It is a truncation, and it is not known yet whether other partitions have records.
+    NeedsOrder,
+    Refused(String),
+    Incompatible(String),
+}
+
+/// What the record at an offset does to the row with a key.
+pub(super) struct KeyChange {
+    pub offset: Offset,
+    pub key: Vec<u8>,
+    pub operation: Operation,
+}
+
+/// A key or a value after its converter.
+enum Converted<'a> {
+    Null,
+    Bytes(Cow<'a, [u8]>),
+    Registered(Datum<'a>),
+}
+
+impl Converted<'_> {
+    fn content<'a>(&'a self, known: Option<&'a RecordSchema>) -> Content<'a> {
+        match (self, known) {
+            (Self::Null, _) => Content::Null,
+            (Self::Bytes(bytes), None) => Content::Plain(bytes),
+            (Self::Bytes(json), Some(it)) => Content::Described { json, schema: &it.schema, schema_json: &it.json },
+            (Self::Registered(datum), _) => Content::Registered(datum),
+        }
+    }
+}
+
+/// The mapping of one offer. It moves to another thread and back.
+struct Mapping {
+    mapper: Mapper,
+    topic: Arc<str>,
+    partition: PartitionId,
+    /// The offsets in the topic, by the sources of the rows.
+    offsets: Vec<Offset>,
+    schemas: Vec<Schemas>,
+    frames: [Option<FrameReader>; 2],
+    converters: [Converter; 2],
+    is_compacted: bool,
+    is_in_only_partition: bool,
+    is_redriven: bool,
+    tolerates: bool,
+    /// The sources of which the table gets no result.
+    refused: BTreeSet<usize>,
+    /// For each record of the last run, the index of its first change, and its first row.
+    starts: Vec<(usize, usize)>,
+    receipt: Receipt,
+}
+
+impl Mapping {
+    /// Maps the rows that are not taken yet. It pauses only before the first result of a record.
+    fn run(&mut self, rows: &Rows) -> (Changes, Option<Interruption>) {
+        let mut changes = Changes::default();
+        let (mut current, mut mark) = (None, changes.rows.mark());
+        self.starts.clear();
+        for (row, (source, record)) in rows.iter().enumerate().skip(self.receipt.taken) {
+            if current.replace(source) != Some(source) {
+                (self.receipt.taken, mark) = (row, changes.rows.mark());
+                self.starts.push((changes.len(), row));
+                if changes.size() > ROOM {
+                    return (changes, Some(Interruption::NoRoom));
+                }
+            }
+            if self.refused.contains(&source) {
+                continue;
+            }
+            let Err(interruption) = self.push((row, source), &record, &mut changes) else { continue };
+            changes.roll_back(mark);
+            match interruption {
+                Interruption::Refused(reason) if self.tolerates => {
+                    self.refused.insert(source);
+                    self.receipt.unconfirmed.push(Unconfirmed {
+                        index: row as u32,
+                        outcome: Outcome::Rejected,
+                        reason,
+                    });
+                }
+                other => return (changes, Some(other)),
+            }
+        }
+        self.receipt.taken = rows.sources.len();
+        (changes, None)
+    }
+
+    /// Like [`Self::run`], but keeps only the keys of the changes.
+    fn preview(&mut self, rows: &Rows, columns: &KeyColumns, all: &mut Vec<KeyChange>) -> Option<Interruption> {
+        let (changes, interruption) = self.run(rows);
+        for (index, (operation, row)) in changes.iter().enumerate() {
+            let start = self.starts.get(self.starts.partition_point(|it| it.0 <= index) - 1);
+            let (offset, mut key) = (start.and_then(|it| self.offsets.get(*rows.sources.get(it.1)?)), Vec::new());
+            if *operation != Operation::Truncate {
+                columns.write(&changes.rows, row, &mut key);
+            }
+            all.extend(offset.map(|offset| KeyChange { offset: *offset, key, operation: operation.clone() }));
+        }
+        interruption
+    }
+
+    /// Rejects the records of the changes that the writer has refused, or goes back to the first of them.
+    fn reject(&mut self, mut changes: Vec<RefusedChange>) -> Option<Interruption> {
+        let record_of = |change: &RefusedChange| self.starts.partition_point(|it| it.0 <= change.index) - 1;
+        changes.dedup_by_key(|change| record_of(change));
+        for change in changes {
+            let (row, reason) = (self.starts.get(record_of(&change))?.1, change.reason);
+            if !self.tolerates {
+                self.receipt.taken = row;
+                return Some(Interruption::Refused(reason));
+            }
+            self.receipt.unconfirmed.push(Unconfirmed { index: row as u32, outcome: Outcome::Rejected, reason });
+        }
+        None
+    }
+
+    fn convert<'a>(&mut self, part: Part, record: &NewRecord<'a>) -> Result<Converted<'a>, Interruption> {
+        let Some(bytes) = part.of(record.key, record.value) else { return Ok(Converted::Null) };
+        let refusal = |reason| Interruption::Refused(format!("its {} cannot be converted: {reason}", part.name()));
+        let ([key_frames, value_frames], [of_key, of_value]) = (&mut self.frames, self.converters);
+        let header = || match record.headers {
+            HeaderSource::Encoded(headers) => headers.last(part.header())?.value,
+            _ => None,
+        };
+        match part.of(key_frames, value_frames).as_mut().map_or(Framed::Plain, |it| it.open(bytes, header())) {
+            Framed::Known(datum) => Ok(Converted::Registered(datum)),
+            Framed::Later => Err(Interruption::NeedsSchema),
+            Framed::Refused(reason) => Err(refusal(reason)),
+            // The mapper reads an object itself, so that it keeps the schema of an envelope.
+            Framed::Plain if bytes.trim_ascii_start().starts_with(b"{") => Ok(Converted::Bytes(bytes.into())),
+            Framed::Plain => {
+                let converted = convert(part.of(of_key, of_value), ConnectorKind::Sink, Some(bytes));
+                Ok(converted.map_err(refusal)?.map_or(Converted::Null, Converted::Bytes))
+            }
+        }
+    }
+
+    fn push(
+        &mut self,
+        (row, source): (usize, usize),
+        record: &NewRecord<'_>,
+        changes: &mut Changes,
+    ) -> Result<(), Interruption> {
+        let (key, value) = (self.convert(Part::Key, record)?, self.convert(Part::Value, record)?);
+        let [of_key, of_value] = self.schemas.get(row).unwrap_or(const { &[None, None] });
+        let record = Record {
+            key: key.content(of_key.as_deref()),
+            value: value.content(of_value.as_deref()),
+            headers: record.headers,
+            timestamp: record.timestamp,
+            topic: &self.topic,
+            partition: self.partition,
+            offset: self.offsets.get(source).copied().unwrap_or(Offset::ZERO),
+            is_compacted: self.is_compacted,
+            is_in_only_partition: self.is_in_only_partition,
+        };
+        let Err(error) = self.mapper.push(&record, changes) else { return Ok(()) };
+        let mut reason = error.to_string();
+        for (part, content) in [("key", record.key), ("value", record.value)] {
+            if matches!(content, Content::Plain([0, _, _, _, _, _, ..])) {
+                reason += &format!("; if its {part} names a schema, give the topic millrace.{part}.format=registry");
+            }
+        }
+        Err(match error {
+            RecordError::UnorderedTruncation if self.is_redriven => {
+                Interruption::Refused("it was redriven, and would also truncate the rows of later records".to_owned())
+            }
+            RecordError::UnorderedTruncation => Interruption::NeedsOrder,
+            RecordError::Incompatible(_) => Interruption::Incompatible(reason),
+            RecordError::Refused(_) => Interruption::Refused(reason),
+        })
+    }
+}
+
+impl OpenTable {
+    /// Writes all records, or those before the one at which the task must halt.
+    pub async fn put(&mut self, offer: Offer<'_>) -> Result<Receipt, Failure> {
+        let mapper = self.mapper.take().unwrap_or_else(|| self.new_mapper());
+        let mut mapping = self.begin(offer, mapper)?;
+        self.note_records();
+        while mapping.receipt.taken < offer.rows.sources.len() && mapping.receipt.halt.is_none() {
+            let (rows, changes, interruption);
+            rows = offer.rows.clone();
+            ((changes, interruption), mapping) = self.context.io.compute(move || (mapping.run(&rows), mapping)).await?;
+            if let Some(schema) = mapping.mapper.take_schema() {
+                self.writer.evolve(schema).await.map_err(|error| self.failure(&error))?;
+                self.describe_to(&mut mapping.mapper);
+            }
+            let refused = self.writer.write(changes, mapping.tolerates).await.map_err(|error| self.failure(&error))?;
+            if let Some(interruption) = mapping.reject(refused).or(interruption) {
+                mapping.receipt.halt = self.overcome(interruption, &mut mapping, offer).await.err();
+            }
+        }
+        self.mapper = Some(mapping.mapper);
+        Ok(mapping.receipt)
+    }
+
+    fn describe_to(&self, mapper: &mut Mapper) {
+        if let Some((schema, last_column_id)) = self.writer.schema() {
+            mapper.set_table(schema, last_column_id);
+        }
+    }
+
+    fn new_mapper(&self) -> Mapper {
+        let mut mapper = Mapper::new(self.context.settings.records.clone());
+        self.describe_to(&mut mapper);
+        mapper
+    }
+
+    /// Returns what records would do to the rows with their keys, and writes nothing. It leaves out those that do not fit.
+    pub async fn preview(&mut self, offer: Offer<'_>) -> Result<Vec<KeyChange>, Failure> {
+        let (mut mapping, mut all) = (self.begin(offer, self.new_mapper())?, Vec::new());
+        (mapping.tolerates, mapping.is_in_only_partition) = (true, true);
+        while let Some(key) = self.key_columns().filter(|_| mapping.receipt.taken < offer.rows.sources.len()) {
+            let (rows, interruption);
+            rows = offer.rows.clone();
+            (interruption, mapping, all) =
+                self.context.io.compute(move || (mapping.preview(&rows, &key, &mut all), mapping, all)).await?;
+            let mut can_continue = matches!(interruption, None | Some(Interruption::NoRoom));
+            for frames in mapping.frames.iter_mut().flatten() {
+                can_continue |= self.context.converters.load_schemas(frames).await?;
+            }
+            mapping.refused.extend(offer.rows.sources.get(mapping.receipt.taken).filter(|_| !can_continue));
+        }
+        Ok(all)
+    }
+
+    /// Returns the key of the table, if it has one.
+    pub fn key_columns(&self) -> Option<KeyColumns> {
+        let (schema, _) = self.writer.schema().filter(|(it, _)| !it.identifier_field_ids.is_empty())?;
+        KeyColumns::new(schema, &schema.identifier_field_ids).ok()
+    }
+
+    fn begin(&self, offer: Offer<'_>, mapper: Mapper) -> Result<Box<Mapping>, Failure> {
+        let is_raw = self.context.transforms.is_none();
+        let (context, topic, image) = (&self.context, &offer.known_as.0, self.context.io.cluster.image());
+        let stored = image.topic(topic).map(|it| TopicSettings::of(image.source(it), &context.io.broker_keys(&image)));
+        Ok(Box::new(Mapping {
+            mapper,
+            topic: Arc::clone(topic),
+            partition: offer.at.partition,
+            offsets: offer.origins.unwrap_or(offer.offsets).to_vec(),
+            schemas: offer.schemas.to_vec(),
+            frames: if is_raw { context.converters.frame_readers(topic)? } else { [None, None] },
+            converters: if is_raw { context.common.converters } else { [Converter::Bytes; 2] },
+            is_compacted: stored.transpose().map_err(TopicError::from)?.is_some_and(|it| it.compact),
+            is_in_only_partition: false,
+            is_redriven: offer.origins.is_some(),
+            tolerates: context.common.tolerates,
+            refused: offer.refused.iter().map(|it| it.source).collect(),
+            starts: Vec::new(),
+            receipt: Receipt::default(),
+        }))
+    }
+
+    /// Gets what the mapping needs to continue. Fails if the task must halt at the next record.
+    async fn overcome(&mut self, cause: Interruption, mapping: &mut Mapping, offer: Offer<'_>) -> Result<(), Failure> {
+        let source = offer.rows.sources.get(mapping.receipt.taken);
+        let offset = source.and_then(|source| mapping.offsets.get(*source)).copied().unwrap_or(Offset::ZERO);
+        let record = format!("the record at offset {offset} of {}-{}", mapping.topic, mapping.partition);
+        let (io, converters) = (&self.context.io, &self.context.converters);
+        let (after, ways_on) =
+            ([((Arc::clone(&mapping.topic), mapping.partition), Some(offset.next()))].into(), &self.ways_on);
+        let way_on = if mapping.is_redriven {
+            "stop the connector, and delete its inbox".to_owned()
+        } else {
+            ways_on.steps(&after)
+        };
+        let stop = |reason: &str| {
+            ways_on.stop(&format!("it cannot take {record}: {reason}. To leave the record out, {way_on}"))
+        };
+        match cause {
+            Interruption::NoRoom => {}
+            Interruption::NeedsSchema => {
+                for frames in mapping.frames.iter_mut().flatten() {
+                    frames.missing.map_or(Ok(()), |id| Err(converters.missing_schema(&record, id)))?;
+                    converters.load_schemas(frames).await?;
+                }
+            }
+            Interruption::NeedsOrder => {
+                for at in self.ways_on.partitions.keys() {
+                    if *at != offer.at && retried(|| boundary(io, *at, OffsetSpec::HighWatermark)).await? > Offset::ZERO
+                    {
+                        return Err(stop(&RecordError::UnorderedTruncation.to_string()));
+                    }
+                }
+                mapping.is_in_only_partition = true;
+            }
+            Interruption::Refused(reason) => {
+                return Err(self.ways_on.stop(&not_tolerated(&self.context.connector, &record, &reason).reason));
+            }
+            Interruption::Incompatible(reason) => return Err(stop(&reason)),
+        }
+        Ok(())
+    }
+}

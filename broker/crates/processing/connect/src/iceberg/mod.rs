@@ -1,0 +1,28 @@
+//! The sink that keeps Iceberg tables up to date. It is a target of the task that all sinks have (`connect/sink.rs`).
+//!
+//! ```text
+//! feed ─▶ transforms, if any ─▶ mapping ─changes─▶ table ─commit with offsets─▶ catalog;  then offsets in the group
+//! ```
+//!
+//! Invariants:
+//! - One task has all partitions of a table, with those of their inboxes.
+//! - The offsets in a table decide where its task continues. Those of the group follow, and name the table, so that a task
+//!   notices if it was dropped. An operator's offsets go to the table first.
+//! - A dead letter is committed before the table passes its record. A table gets all results of a record, or none.
+//! - A task continues only if the logs still have what the table has, as their leader epochs show.
+//! - A redriven record replaces no row of a later record with its key.
+
+mod admin;
+mod class;
+mod mapping;
+mod overdue;
+mod redriven;
+mod resume;
+mod settings;
+mod table;
+mod task;
+mod ways_on;
+
+pub use admin::iceberg_topics;
+pub(crate) use class::Iceberg;
+pub use settings::IcebergTable;

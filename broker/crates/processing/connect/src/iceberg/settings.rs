@@ -1,0 +1,280 @@
+//! The settings of an Iceberg sink, apart from those of its catalog, and the tables that they name.
+
+use crate::class::problem;
+use crate::owner::Owner;
+use crate::topics::task_of_table;
+use millrace_config::units;
+use millrace_connector_config::{ConnectorSettings, Topics};
+use millrace_iceberg::{TableOptions, ignored_property};
+use millrace_iceberg_catalog::TableName;
+use millrace_iceberg_format::PartitionTerm;
+use millrace_metadata::{Connector, ConnectorKind, IN_TOPIC_FILE, Image, Settings};
+use millrace_model::ContentHash;
+use millrace_plugin_types::FieldType::{Boolean, Text, Texts};
+use millrace_plugin_types::{Field, FieldProblem, FieldType};
+use millrace_secrets::has_references;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const TOPIC: &str = "${topic}";
+const PROPERTIES: &str = "properties.";
+const LEAST_MEMORY: u64 = 8 << 20;
+
+const FIELDS: [(&str, FieldType, Option<&str>, &str); 17] = [
+    ("namespace", Text, Some("millrace"), "Namespace of the tables, with dots between its levels"),
+    ("table", Text, Some(TOPIC), "Name of the table; ${topic} is the name of the topic, with _ for . and -"),
+    ("mode", Text, Some("auto"), "append, upsert, or auto: upserts for change events and compacted topics"),
+    ("key.columns", Texts, None, "Columns that identify a row; by default the fields of the record's key"),
+    ("columns", Text, None, "Columns for JSON without a schema, such as: id BIGINT, name TEXT"),
+    ("record.columns", Texts, None, "Further columns: key, value, headers, timestamp, topic, partition or offset"),
+    ("ignore.other.fields", Boolean, Some("false"), "Whether a field of JSON without a column is left out"),
+    (
+        "allow.removed.fields",
+        Boolean,
+        Some("false"),
+        "Whether a new schema may lack a field, whose column is then null",
+    ),
+    ("cut.nanoseconds", Boolean, Some("false"), "Whether times are cut to microseconds"),
+    ("partition.by", Texts, None, "Partitioning of the tables, such as: day(ts), bucket(16, id)"),
+    ("commit.interval", Text, Some("1m"), "Minimum time between two commits of records to a table"),
+    ("file.size", Text, Some("64MiB"), "Size at which a data file is complete"),
+    ("maintenance", Boolean, Some("true"), "Whether the sink merges files, expires snapshots and removes unused files"),
+    ("snapshot.retention", Text, Some("15m"), "How long a snapshot can be read after the next one was committed"),
+    ("erase.within", Text, Some("24h"), "Time after which no file has a deleted or replaced row"),
+    (PROPERTIES, Text, None, "Properties with which a table is created"),
+    (IN_TOPIC_FILE, Boolean, Some("false"), "Whether [iceberg] in the file of its topic describes the connector"),
+];
+
+/// Returns the definitions of all settings.
+pub(super) fn fields() -> Vec<Field> {
+    let own = FIELDS.map(|(name, kind, default, documentation)| Field {
+        name: name.to_owned(),
+        kind,
+        required: false,
+        default: default.map(str::to_owned),
+        documentation: documentation.to_owned(),
+    });
+    own.into_iter().chain(millrace_iceberg_catalog::fields()).collect()
+}
+
+/// A table of an Iceberg sink. It exists from its first row on.
+#[derive(Clone, Debug)]
+pub struct IcebergTable {
+    /// Its name.
+    pub name: TableName,
+    /// The topics and views whose records it gets. They need not exist.
+    pub topics: Vec<String>,
+    /// The number of the task that writes it.
+    pub task: usize,
+}
+
+/// The settings. None refers to a secret, so every node reads them alike.
+pub(super) struct IcebergSettings {
+    common: ConnectorSettings,
+    namespace: String,
+    table: String,
+    /// The settings that say which catalog has the tables.
+    catalog: String,
+    pub commit_interval: Duration,
+    /// The memory of each task, if it has a limit of its own.
+    pub memory: Option<u64>,
+    pub records: millrace_iceberg_records::Options,
+    pub layout: TableOptions,
+}
+
+/// Reads settings and collects their problems.
+struct SettingsReader<'a> {
+    stored: &'a Settings,
+    problems: Vec<FieldProblem>,
+}
+
+impl<'a> SettingsReader<'a> {
+    /// Returns a setting or its default.
+    fn text(&self, key: &str) -> &'a str {
+        let given = self.stored.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
+        given.or_else(|| FIELDS.iter().find(|field| field.0 == key)?.2).unwrap_or_default()
+    }
+
+    fn flag(&self, key: &str) -> bool {
+        self.text(key).eq_ignore_ascii_case("true")
+    }
+
+    fn parsed<T: Default>(&mut self, key: &str, parse: impl FnOnce(&'a str) -> Result<T, String>) -> T {
+        let parsed = match self.text(key) {
+            text if has_references(text) => Err("cannot refer to a secret, because its value is shown".to_owned()),
+            text => parse(text),
+        };
+        parsed.map_err(|reason| self.problems.push(problem(key, reason))).unwrap_or_default()
+    }
+
+    fn duration(&mut self, key: &str, least: &str, most: &str) -> Duration {
+        self.parsed(key, |text| {
+            let allowed = units::duration(least)?..=units::duration(most)?;
+            Some(units::duration(text)?).filter(|it| allowed.contains(it)).ok_or(format!("must be {least} to {most}"))
+        })
+    }
+
+    fn records(&mut self) -> millrace_iceberg_records::Options {
+        let items = |text: &'a str| text.split(',').map(str::trim).filter(|item| !item.is_empty());
+        let options = millrace_iceberg_records::Options {
+            mode: self.parsed("mode", str::parse),
+            key_columns: self.parsed("key.columns", |text| Ok(items(text).map(str::to_owned).collect())),
+            columns: self.parsed("columns", str::parse),
+            record_columns: self.parsed("record.columns", |text| items(text).map(str::parse).collect()),
+            ignores_other_fields: self.flag("ignore.other.fields"),
+            allows_removed_fields: self.flag("allow.removed.fields"),
+            cuts_nanoseconds: self.flag("cut.nanoseconds"),
+        };
+        self.problems.extend(options.check().err().map(|reason| problem("key.columns", reason)));
+        options
+    }
+
+    fn properties(&mut self) -> BTreeMap<String, String> {
+        let mut properties = BTreeMap::new();
+        for (key, name) in self.stored.keys().filter_map(|key| Some((key, key.strip_prefix(PROPERTIES)?))) {
+            let value = self.parsed(key, |text| match name == "format-version" || name.starts_with("millrace.") {
+                true => Err("the sink sets this property itself; remove it".to_owned()),
+                false => ignored_property(name, text).map_or(Ok(text.to_owned()), |it| Err(format!("{it}; remove it"))),
+            });
+            properties.insert(name.to_owned(), value);
+        }
+        properties
+    }
+
+    fn layout(&mut self) -> TableOptions {
+        let partition_by = self.parsed("partition.by", |text| {
+            PartitionTerm::parse_list(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+        });
+        let options = TableOptions {
+            partition_by: self.stored.contains_key("partition.by").then_some(partition_by),
+            properties: self.properties(),
+            file_size: self.parsed("file.size", |text| match units::bytes(text)? {
+                size if (1 << 10..=1 << 30).contains(&size) => Ok(size),
+                _ => Err("must be 1KiB to 1GiB".to_owned()),
+            }),
+            maintains: self.flag("maintenance"),
+            snapshot_retention: self.duration("snapshot.retention", "1s", "3650d"),
+            erase_within: self.duration("erase.within", "2s", "7300d"),
+        };
+        if !options.erase_within.is_zero() && options.erase_within < 2 * options.snapshot_retention {
+            let reason = "must be at least twice snapshot.retention, because old snapshots have the deleted rows";
+            self.problems.push(problem("erase.within", reason));
+        }
+        for key in ["snapshot.retention", "erase.within"] {
+            if !options.maintains && self.stored.contains_key(key) {
+                self.problems.push(problem(key, "has no effect without maintenance; remove one of them"));
+            }
+        }
+        options
+    }
+}
+
+impl IcebergSettings {
+    /// Reads a config as it is stored. Also returns its problems.
+    pub fn read(stored: &Settings) -> (Self, Vec<FieldProblem>) {
+        let mut reader = SettingsReader { stored, problems: Vec::new() };
+        let common = ConnectorSettings::read(ConnectorKind::Sink, stored).0;
+        let read = Self {
+            namespace: reader.parsed("namespace", |text| TableName::new(text, "t").map(|_| text.to_owned())),
+            table: reader.parsed("table", |it| TableName::new("n", &it.replace(TOPIC, "t")).map(|_| it.to_owned())),
+            catalog: ["catalog.uri", "catalog.prefix", "warehouse"].map(|key| reader.text(key)).join(" "),
+            commit_interval: reader.duration("commit.interval", "100ms", "1d"),
+            memory: reader.parsed("limits.memory", |text| match common.limits.memory {
+                ..LEAST_MEMORY => Err(format!("must be at least {}", units::exact_bytes(LEAST_MEMORY))),
+                memory => Ok((!text.is_empty()).then_some(memory)),
+            }),
+            records: reader.records(),
+            layout: reader.layout(),
+            common,
+        };
+        if let (Topics::Named(topics), true) = (&read.common.topics, reader.problems.is_empty()) {
+            let checked = read.check_topics(topics.iter().map(String::as_str).collect());
+            reader.problems.extend(checked.err().map(|reason| problem("topics", reason)));
+        }
+        (read, reader.problems)
+    }
+
+    /// Returns the name of a topic's table, without its namespace.
+    pub fn short_name_of(&self, topic: &str) -> String {
+        self.table.replace(TOPIC, &self.common.route(topic).replace(['.', '-'], "_"))
+    }
+
+    pub fn table_of(&self, topic: &str) -> Result<TableName, String> {
+        TableName::new(&self.namespace, &self.short_name_of(topic))
+    }
+
+    /// Returns a short text that changes if the settings name another table.
+    pub fn fingerprint(&self, table: &TableName) -> String {
+        format!("{:.16}", ContentHash::of(format!("{} {table}", self.catalog).as_bytes()).to_string())
+    }
+
+    /// Fails if a topic has no table, or if two share one only because their names are alike.
+    pub fn check_topics(&self, topics: BTreeSet<&str>) -> Result<(), String> {
+        let mut by_table = BTreeMap::new();
+        for topic in topics {
+            let table = self.table_of(topic)?;
+            if let Some(other) = by_table.insert(table.clone(), topic)
+                && self.table.contains(TOPIC)
+                && self.common.route(other) != self.common.route(topic)
+            {
+                return Err(format!(
+                    "{other} and {topic} would both get the table {table}; rename one of them with a RegexRouter"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the tables of a connector, also those of deleted topics.
+    pub fn tables(&self, image: &Image, connector: &Connector, owner: &Owner) -> Vec<IcebergTable> {
+        let topics: BTreeSet<_> = match &self.common.topics {
+            Topics::Named(names) => names.iter().collect(),
+            pattern => {
+                let known = image.topics().map(|topic| &topic.name).chain(&connector.topics);
+                known.filter(|it| pattern.contains(it) && owner.sees(image, &connector.name, it)).collect()
+            }
+        };
+        let mut tables = BTreeMap::<_, Vec<_>>::new();
+        for (name, topic) in topics.into_iter().filter_map(|topic| Some((self.table_of(topic).ok()?, topic))) {
+            tables.entry(name).or_default().push(topic.clone());
+        }
+        let task_of = |name: &TableName| task_of_table(name.name(), self.common.most_tasks) as usize;
+        tables.into_iter().map(|(name, topics)| IcebergTable { task: task_of(&name), name, topics }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(pairs: &[(&str, &str)]) -> (IcebergSettings, Vec<String>) {
+        let stored = pairs.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())).collect();
+        let (read, problems) = IcebergSettings::read(&stored);
+        (read, problems.into_iter().map(|problem| problem.field).collect())
+    }
+
+    #[test]
+    fn the_listed_defaults_are_those_of_the_writer() {
+        let (settings, problems) = read(&[]);
+        assert_eq!(settings.table_of("shop.new-orders").unwrap().to_string(), "millrace.shop_new_orders");
+        assert_eq!((settings.layout, settings.memory, problems), (TableOptions::default(), None, Vec::new()));
+    }
+
+    #[test]
+    fn each_invalid_setting_is_named() {
+        for (key, text) in [
+            ("table", "../${topic}"),
+            ("namespace", "a..b"),
+            ("topics", "a.b,a-b"),
+            ("commit.interval", "1ms"),
+            ("erase.within", "20m"),
+            ("partition.by", "week(ts)"),
+            ("record.columns", "key,size"),
+            ("limits.memory", "4MiB"),
+            ("properties.owner", "${env:SECRET}"),
+            ("properties.millrace.progress", "{}"),
+        ] {
+            assert_eq!(read(&[(key, text)]).1, [key]);
+        }
+    }
+}

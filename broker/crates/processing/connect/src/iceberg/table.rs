@@ -1,0 +1,240 @@
+//! One table of a task: its writer, the times of its commits and of its maintenance, and its outages.
+
+use super::settings::IcebergSettings;
+use super::ways_on::WaysOn;
+use crate::feed::{Assigned, Feed};
+use crate::lake::OpenCatalog;
+use crate::owner::Owner;
+use crate::transforms::Transforms;
+use crate::typed::Converters;
+use millrace_connector_config::ConnectorSettings;
+use millrace_iceberg::{Environment, Progress, Table, TableError};
+use millrace_iceberg_catalog::TableName;
+use millrace_iceberg_records::Mapper;
+use millrace_metadata::{Connector, Image};
+use millrace_metrics::{IcebergMetrics, Metrics, SnapshotSample};
+use millrace_model::{Clock, LeaderEpoch, Offset, Timestamp, TopicPartition};
+use millrace_plugin_host::connector::Failure;
+use millrace_problems::{Code, Slot};
+use millrace_topic_io::TopicIo;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time for which the first records after a quiet interval wait for further ones.
+const LINGER: Duration = Duration::from_millis(900);
+/// The least time between two calls for maintenance, and between two attempts of a commit.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// What the tables of a task share.
+pub(super) struct TaskContext {
+    pub io: Arc<TopicIo>,
+    pub connector: Arc<Connector>,
+    pub owner: Arc<Owner>,
+    pub metrics: Metrics,
+    pub catalog: OpenCatalog,
+    pub environment: Arc<Environment>,
+    pub settings: Arc<IcebergSettings>,
+    pub common: Arc<ConnectorSettings>,
+    pub converters: Arc<Converters>,
+    /// `None` if the tables get the records as they are stored.
+    pub transforms: Option<Arc<Transforms>>,
+    /// The epoch of the run.
+    pub run: u64,
+}
+
+/// Returns the offsets of a stored progress as those of a connector of this cluster.
+pub(super) fn own_progress(image: &Image, connector: &str, stored: Option<&Progress>) -> Progress {
+    let cluster = image.cluster_id().unwrap_or_default();
+    // A cluster can give up its bucket.
+    let before = stored.filter(|it| it.cluster == cluster).map(|it| it.incarnation);
+    Progress {
+        cluster: cluster.to_owned(),
+        incarnation: image.owned_incarnation().max(before).unwrap_or(0),
+        connector: connector.to_owned(),
+        topics: stored.map(|it| it.topics.clone()).unwrap_or_default(),
+    }
+}
+
+pub(super) fn set_offset(
+    progress: &mut Progress,
+    (at, name): (TopicPartition, &str),
+    next: Offset,
+    epoch: Option<i32>,
+) {
+    let topic = progress.topics.entry(at.topic).or_default();
+    name.clone_into(&mut topic.name);
+    topic.partitions.insert(at.partition, (next, epoch.map_or(LeaderEpoch::NONE, LeaderEpoch::new)));
+}
+
+/// Measures time on the faster of two clocks, so that it follows the sandbox, and a clock that is set back delays nothing.
+#[derive(Clone, Copy)]
+struct Stopwatch(Instant, Timestamp);
+
+impl Stopwatch {
+    fn start(clock: &dyn Clock) -> Self {
+        Self(Instant::now(), clock.now())
+    }
+
+    fn elapsed(self, clock: &dyn Clock) -> Duration {
+        self.0.elapsed().max(Duration::from_millis(u64::try_from(clock.now().since(self.1)).unwrap_or(0)))
+    }
+}
+
+/// A commit that has failed and is repeated. The table takes no records meanwhile.
+pub(super) struct Outage {
+    since: Instant,
+    next_attempt: Instant,
+    pub reason: String,
+}
+
+pub(super) struct OpenTable {
+    pub context: Arc<TaskContext>,
+    pub ways_on: WaysOn,
+    /// Its partitions, with those of inboxes.
+    pub partitions: Vec<TopicPartition>,
+    pub writer: Table,
+    /// `None` before the first records, and while it works on another thread.
+    pub mapper: Option<Mapper>,
+    /// The progress of the last commit, which the writer forgets after an error.
+    pub committed: Option<Progress>,
+    pub outage: Option<Outage>,
+    since_first_record: Option<Stopwatch>,
+    since_commit: Option<Stopwatch>,
+    since_maintenance: Stopwatch,
+    metrics: IcebergMetrics,
+    maintenance_problem: Slot,
+}
+
+impl OpenTable {
+    /// Loads a table, which need not exist.
+    pub async fn load(
+        context: Arc<TaskContext>,
+        name: TableName,
+        partitions: Vec<TopicPartition>,
+        feed: &Feed,
+    ) -> Result<Self, Failure> {
+        let TaskContext { io, connector, catalog, environment, settings, metrics, .. } = &*context;
+        let topic_of = |at| feed.partitions.get(&at).filter(|it| it.inbox_of.is_none()).map(|it| Arc::clone(&it.topic));
+        let ways_on = WaysOn {
+            connector: connector.name.clone(),
+            table: name.clone(),
+            catalog: catalog.clone(),
+            partitions: partitions.iter().filter_map(|at| Some((*at, topic_of(*at)?))).collect(),
+        };
+        let opened = Table::open(Arc::clone(environment), Arc::clone(&catalog.catalog), name, settings.layout.clone());
+        let writer = opened.await.map_err(|error| ways_on.failure(&error, None))?;
+        let subject = format!("connector {}", connector.name);
+        Ok(Self {
+            committed: writer.progress().cloned(),
+            mapper: None,
+            outage: None,
+            since_first_record: None,
+            since_commit: None,
+            since_maintenance: Stopwatch::start(&*io.clock),
+            metrics: metrics.connectors.table(&connector.name, &ways_on.table.to_string()),
+            maintenance_problem: io.cluster.problems().slot(Code::MaintenanceFailed, subject),
+            context,
+            ways_on,
+            partitions,
+            writer,
+        })
+    }
+
+    pub fn failure(&self, error: &TableError) -> Failure {
+        self.ways_on.failure(error, self.committed.as_ref())
+    }
+
+    /// Returns its partitions in a feed.
+    pub fn assigned<'a>(&'a self, feed: &'a Feed) -> impl Iterator<Item = (TopicPartition, &'a Assigned)> {
+        self.partitions.iter().filter_map(|at| Some((*at, feed.partitions.get(at)?)))
+    }
+
+    /// Returns what the saved offsets say about the table: `table=FINGERPRINT/`, and its UUID from its first commit on.
+    pub fn mark(&self) -> String {
+        let uuid =
+            self.committed.as_ref().and(self.writer.metadata()).map(|it| it.table_uuid.to_string()).unwrap_or_default();
+        format!("table={}/{uuid}", self.context.settings.fingerprint(&self.ways_on.table))
+    }
+
+    /// Returns true if it lacks records that the feed had passed at the last flush.
+    pub const fn buffers(&self) -> bool {
+        self.since_first_record.is_some()
+    }
+
+    /// Notes that the feed is about to pass records, or has passed them.
+    pub fn note_records(&mut self) {
+        self.since_first_record.get_or_insert_with(|| Stopwatch::start(&*self.context.io.clock));
+    }
+
+    /// Commits and maintains the table as far as that is due. Returns true if it has committed.
+    pub async fn flush(&mut self, feed: &Feed, force: bool) -> Result<bool, Failure> {
+        if self.assigned(feed).any(|(_, it)| it.next.get() != it.durable) {
+            self.note_records();
+        }
+        let is_due = self.buffers() && (force || self.is_commit_due());
+        if is_due {
+            self.commit(feed, force).await?;
+        }
+        let is_maintenance_due = self.since_maintenance.elapsed(&*self.context.io.clock) >= PAUSE;
+        if is_maintenance_due && !force && self.outage.is_none() && self.committed.is_some() {
+            self.since_maintenance = Stopwatch::start(&*self.context.io.clock);
+            self.writer.maintain().await.map_err(|error| self.failure(&error))?;
+            self.report();
+        }
+        Ok(is_due && self.outage.is_none())
+    }
+
+    fn is_commit_due(&self) -> bool {
+        let (clock, interval) = (&*self.context.io.clock, self.context.settings.commit_interval);
+        let has_passed = |watch: Option<Stopwatch>, time| watch.is_none_or(|it| it.elapsed(clock) >= time);
+        match &self.outage {
+            Some(outage) => outage.next_attempt <= Instant::now(),
+            None => {
+                has_passed(self.since_commit, interval) && has_passed(self.since_first_record, LINGER.min(interval / 2))
+            }
+        }
+    }
+
+    async fn commit(&mut self, feed: &Feed, force: bool) -> Result<(), Failure> {
+        let context = Arc::clone(&self.context);
+        let TaskContext { io, connector, common, .. } = &*context;
+        let mut progress = own_progress(&io.cluster.image(), &connector.name, self.committed.as_ref());
+        self.assigned(feed).for_each(|(at, it)| set_offset(&mut progress, (at, &it.topic), it.next, it.last_epoch));
+        let (began, since) =
+            (Stopwatch::start(&*io.clock), self.outage.take().map_or_else(Instant::now, |it| it.since));
+        let Err(error) = self.writer.commit(progress).await else {
+            self.committed = self.writer.progress().cloned();
+            (self.since_first_record, self.since_commit) = (None, self.committed.is_some().then_some(began));
+            return Ok(());
+        };
+        let Failure { reason, retriable } = self.failure(&error);
+        let retriable = retriable && common.retry_timeout.is_none_or(|timeout| since.elapsed() < timeout);
+        if force || !retriable || !self.writer.is_usable() {
+            return Err(Failure { reason, retriable });
+        }
+        let next_attempt = Instant::now() + (since.elapsed() / 2).min(common.longest_pause).max(PAUSE);
+        self.outage = Some(Outage { since, next_attempt, reason });
+        Ok(())
+    }
+
+    /// Updates its metrics, and its entry in the list of problems.
+    fn report(&self) {
+        if let Some(snapshot) = self.writer.metadata().and_then(|it| it.current_snapshot()) {
+            let total = |key: &str| snapshot.summary.get(key).and_then(|it| it.parse().ok()).unwrap_or(0);
+            self.metrics.set(SnapshotSample {
+                data_files: total("total-data-files"),
+                delete_files: total("total-delete-files"),
+                bytes: total("total-files-size"),
+                timestamp_ms: snapshot.timestamp_ms,
+            });
+        }
+        let (causes, next_steps): (Vec<_>, Vec<_>) =
+            self.writer.warnings().into_iter().map(|it| (it.cause, it.next_step)).unzip();
+        if causes.is_empty() {
+            return self.maintenance_problem.clear();
+        }
+        let cause = format!("table {}: {}", self.ways_on.table, self.context.catalog.shown(&causes.join("; ")));
+        self.maintenance_problem.report(cause, next_steps.join("; "));
+    }
+}

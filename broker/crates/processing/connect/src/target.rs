@@ -1,0 +1,95 @@
+//! What the task of a sink delivers to: a WebAssembly component, or Iceberg tables.
+
+use crate::feed::Feed;
+use crate::record_schema::Schemas;
+use crate::rows::{Refused, Rows};
+use futures::future::BoxFuture;
+use millrace_model::{Offset, TopicPartition};
+use millrace_plugin_host::connector::{Failure, Position, Unconfirmed};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The next records of a partition.
+#[derive(Clone, Copy)]
+pub(crate) struct Offer<'a> {
+    pub at: TopicPartition,
+    /// The topic and the partition as the sink knows them.
+    pub known_as: &'a (Arc<str>, i32),
+    pub rows: &'a Rows,
+    /// The schemas of the rows, or none.
+    pub schemas: &'a [Schemas],
+    /// The offsets by the sources of the rows.
+    pub offsets: &'a [Offset],
+    /// The offsets that they have in their topic, if they were fetched from the inbox.
+    pub origins: Option<&'a [Offset]>,
+    /// The sources that transforms have refused. Some of their results can be among the rows.
+    pub refused: &'a [Refused],
+}
+
+/// What a target has done with an [`Offer`].
+#[derive(Default)]
+pub(crate) struct Receipt {
+    /// The number of rows that it has handled. The results of one source stay together.
+    pub taken: usize,
+    /// Those of them that it has not confirmed.
+    pub unconfirmed: Vec<Unconfirmed>,
+    /// The reason why it cannot take the next row. The task fails when the earlier ones are durable.
+    pub halt: Option<Failure>,
+}
+
+/// The state of a target after a flush.
+#[derive(Default)]
+pub(crate) struct Flushed {
+    /// The first offset of each partition that is not durable yet.
+    pub buffered: Vec<Position>,
+    /// Whether the flush shows that the target works.
+    pub works: bool,
+    /// What keeps it from making records durable, although the task need not fail.
+    pub obstacle: Option<String>,
+}
+
+/// The reason why a target must not get a redriven record.
+pub(crate) enum Exclusion {
+    /// It has a newer record, or gets this one from the topic.
+    Needless,
+    /// The fault policy applies.
+    Refused(String),
+}
+
+/// Exclusions by the positions of their records.
+pub(crate) type Exclusions = BTreeMap<usize, Exclusion>;
+
+/// The target of a sink's task.
+pub(crate) trait SinkTarget: Send {
+    /// Opens it, and moves the feed to the offsets that it has stored.
+    fn open<'a>(&'a mut self, feed: &'a mut Feed) -> BoxFuture<'a, Result<(), Failure>>;
+
+    /// Takes records. There is at least one.
+    fn put<'a>(&'a mut self, offer: Offer<'a>) -> BoxFuture<'a, Result<Receipt, Failure>>;
+
+    /// Makes the records before the offsets of the feed durable. Without `force`, it may keep them for later.
+    fn flush<'a>(&'a mut self, feed: &'a mut Feed, force: bool) -> BoxFuture<'a, Result<Flushed, Failure>>;
+
+    /// Returns true if it needs no flush before the next records.
+    fn is_idle(&self) -> bool;
+
+    /// Ends it after a forced flush.
+    fn close(self: Box<Self>) -> BoxFuture<'static, Result<(), Failure>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns true if it takes no records of a partition at present.
+    fn holds(&self, _at: &TopicPartition) -> bool {
+        false
+    }
+
+    /// Chooses the records of an inbox that it must not get. They have not passed the transforms.
+    fn exclude<'a>(
+        &'a mut self,
+        _feed: &'a Feed,
+        _inbox: TopicPartition,
+        _records: (&'a Rows, &'a [Offset]),
+    ) -> BoxFuture<'a, Result<Exclusions, Failure>> {
+        Box::pin(async { Ok(Exclusions::new()) })
+    }
+}
