@@ -2,6 +2,7 @@
 
 use super::{ExportedFile, IsRegistered, Owners};
 use millrace_connector_config::{CLASS, masked};
+use millrace_files::iceberg::FIXED;
 use millrace_metadata::{Connector, ConnectorSpec, PluginReference, Settings, TargetState};
 use serde_json::{Map, Value};
 
@@ -37,9 +38,32 @@ pub fn connector_file(connector: &Connector, is_registered: IsRegistered<'_>, ow
         file.set(key, list.map(|list| Value::from_iter(list.split(','))));
     }
     transforms.into_iter().for_each(|transform| write_transform(&mut file, transform, is_registered));
+    add_notes(&mut file, connector, &settings, is_registered);
+    file
+}
+
+/// Adds `[iceberg]` to the file of a topic. `settings` are the masked ones of the connector, without those that a plan derives.
+pub fn add_iceberg_table(
+    file: &mut ExportedFile,
+    connector: &Connector,
+    settings: &Settings,
+    is_registered: IsRegistered<'_>,
+    owners: Owners,
+) {
+    file.table("[iceberg]");
+    for (key, text) in settings.iter().filter(|(key, _)| !FIXED.contains(&key.as_str())) {
+        file.set_text(key, text);
+    }
+    file.owner(connector.spec.owner.as_ref(), owners);
+    add_notes(file, connector, settings, is_registered);
+}
+
+/// Notes what these settings do not carry to another cluster.
+fn add_notes(file: &mut ExportedFile, connector: &Connector, settings: &Settings, is_registered: IsRegistered<'_>) {
+    let spec = &*connector.spec;
     let by_class = spec.transforms.iter().map(|(key, plugin)| (key.as_str(), plugin)).chain([(CLASS, &spec.plugin)]);
     for (key, plugin) in
-        by_class.filter(|(key, it)| settings.contains_key(*key) && !it.is_mirror() && !is_registered(it))
+        by_class.filter(|(key, it)| settings.contains_key(*key) && !it.is_native() && !is_registered(it))
     {
         let path = file.add_component(plugin);
         file.notes.push(format!("{key} needs {plugin}; push {path} to another cluster before the apply"));
@@ -47,7 +71,6 @@ pub fn connector_file(connector: &Connector, is_registered: IsRegistered<'_>, ow
     if connector.target != TargetState::Running {
         file.notes.push("the connector is paused or stopped, and would run in another cluster".to_owned());
     }
-    file
 }
 
 /// Returns the transforms and the other settings, if `[[transform]]` gives exactly these settings.

@@ -15,7 +15,7 @@ mod topic;
 mod writer;
 
 pub use access::access_file;
-pub use connector::connector_file;
+pub use connector::{add_iceberg_table, connector_file};
 pub use schema::{numbered_versions, schema_file};
 pub use topic::{duration, topic_file};
 

@@ -85,7 +85,7 @@ impl ExportedFile {
     ) -> (&'static str, String) {
         match plugin {
             _ if plugin.is_mirror() => ("use", plugin.name.clone()),
-            _ if is_registered(plugin) => ("use", plugin.to_string()),
+            _ if plugin.is_native() || is_registered(plugin) => ("use", plugin.to_string()),
             _ => ("path", self.add_component(plugin)),
         }
     }

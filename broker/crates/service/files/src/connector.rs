@@ -23,7 +23,7 @@ use millrace_config::{FileLocation, Problem, Problems};
 use millrace_connector_config::{CLASS, check_connector_name};
 use std::collections::BTreeMap;
 
-/// One connector file.
+/// One connector file, or the table [`[iceberg]`](crate::iceberg) of a topic file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectorFile {
     /// The name of the connector.
@@ -35,9 +35,9 @@ pub struct ConnectorFile {
     /// Its owner, if the file names one.
     pub owner: Option<NamedOwner>,
     /// The place of the table `config`.
-    config: FileLocation,
+    pub(crate) config: FileLocation,
     /// The config of each transform and predicate, by the key that names its plugin.
-    step_configs: BTreeMap<String, (FileLocation, ConfigLines)>,
+    pub(crate) step_configs: BTreeMap<String, (FileLocation, ConfigLines)>,
 }
 
 /// Returns true if the text has the table `[connector]`, even if it is invalid otherwise.

@@ -11,7 +11,7 @@ use super::query::SqlText;
 use millrace_config::suggest::nearest;
 use millrace_config::{FileLocation, Problem};
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use toml::de::{DeTable, DeValue};
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
@@ -28,6 +28,9 @@ const MAX_QUOTE: usize = 60;
 
 /// The most values in the config of a plugin whose lines are kept.
 const MAX_CONFIG_LINES: usize = 1000;
+
+/// The most bytes in the name of a setting. Each key of an inner table repeats the name of that table.
+const MAX_SETTING_NAME: usize = 255;
 
 /// A value with its place in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,6 +151,11 @@ impl<'s, 'a> Section<'s, 'a> {
     pub fn place_of(&self, key: &str) -> FileLocation {
         let line = self.find(key).map_or(self.line, |(line, _)| line);
         self.document.place(line, self.join(key))
+    }
+
+    /// Adds a problem.
+    pub fn add(&self, problem: Problem) {
+        self.document.add(problem);
     }
 
     /// Adds a problem with the place of the key.
@@ -372,6 +380,31 @@ impl<'s, 'a> Section<'s, 'a> {
             }
         }
         all
+    }
+
+    /// Returns the keys that were not read, with values as in [`Self::scalars`]. The keys of inner tables are joined by
+    /// dots, so `a.b` and `"a.b"` are the same setting.
+    pub fn remaining_settings(&self) -> BTreeMap<String, Located<String>> {
+        let mut all = BTreeMap::new();
+        self.flatten("", &mut all);
+        all
+    }
+
+    fn flatten(&self, prefix: &str, all: &mut BTreeMap<String, Located<String>>) {
+        let seen = self.seen.borrow();
+        for (key, value) in self.table.iter().filter(|(key, _)| seen.iter().all(|it| key.get_ref() != it)) {
+            let (name, line) = (format!("{prefix}{}", key.get_ref()), self.document.line(key.span().start));
+            let place = self.document.place(line, self.join(key.get_ref()));
+            match (value.get_ref().as_table(), scalar(value.get_ref())) {
+                _ if name.len() > MAX_SETTING_NAME => {
+                    self.add(place.problem(format!("the name of a setting has at most {MAX_SETTING_NAME} bytes")));
+                }
+                (Some(inner), _) => self.child(place.key, line, inner).flatten(&format!("{name}."), all),
+                _ if all.contains_key(&name) => self.add(place.problem("is set twice, with and without quotes")),
+                (_, Some(value)) => drop(all.insert(name, Located { value, place })),
+                (_, None) => self.add(place.problem("expected a string, a number, a boolean or a list of strings")),
+            }
+        }
     }
 
     /// Adds a problem for every key that was not read.

@@ -18,6 +18,7 @@ pub mod durations;
 mod environment;
 pub mod follow;
 pub mod http_port;
+pub mod iceberg;
 mod ignored_login;
 mod kafka_file;
 pub mod node;

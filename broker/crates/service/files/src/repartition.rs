@@ -219,6 +219,7 @@ fn internal_topic(file: &TopicFile, name: Located<String>, partitions: Option<Lo
         query: None,
         columns: file.columns.clone(),
         functions: file.functions.clone(),
+        iceberg: None,
     }
 }
 

@@ -15,7 +15,8 @@
 //! random = false                       # or clock; by default, it gets what its component needs
 //! ```
 //!
-//! It can also describe [queries](crate::query), [queues](crate::queue) and [schemas](crate::schema_file).
+//! It can also describe [queries](crate::query), [queues](crate::queue), [schemas](crate::schema_file) and an
+//! [Iceberg table](crate::iceberg).
 //!
 //! A view is a topic whose consumers get the records of another one after its plugins have processed them:
 //!
@@ -35,9 +36,10 @@
 
 use super::access::describes_access;
 use super::config_lines::ConfigLines;
-use super::connector::describes_connector;
+use super::connector::{ConnectorFile, describes_connector};
 use super::document::{Document, Located, Section};
 use super::follow::{self, FollowOptions};
+use super::iceberg;
 use super::oci::{self, OciReference};
 use super::owner::NamedOwner;
 use super::query::{self, FunctionUse, Query, SqlText, TopicQuery};
@@ -48,7 +50,7 @@ use millrace_config::kafka_keys::{Effect, KeyError};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, Problem, Problems, kafka_keys, units};
-use millrace_metadata::{FaultPolicy, Grants, HostGrants, LookupTable, Stage};
+use millrace_metadata::{FaultPolicy, Grants, HostGrants, LookupTable, PluginReference, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -214,6 +216,8 @@ pub struct TopicFile {
     pub columns: BTreeMap<String, SqlText>,
     /// The functions that its queries can call.
     pub functions: Vec<FunctionUse>,
+    /// The connector that writes the topic to an Iceberg table.
+    pub iceberg: Option<ConnectorFile>,
 }
 
 impl TopicFile {
@@ -310,6 +314,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     let plugins = plugins(root, topic.as_ref().is_some_and(|topic| topic.has("kind")));
     let queues = queue::read(root);
     let (columns, functions) = (query::read_columns(root), query::read_functions(root));
+    let has_table = root.has("iceberg");
     let reason = "missing: a topic file begins with [topic] and name = \"...\", a connector file with [connector], \
                   and an access file with one [user], [role] or [quota]";
     root.require("topic", reason);
@@ -331,6 +336,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
         root.complain("schema", "a view has the schemas of its source; move this table into the file of that");
     }
     let query = query::read_of_topic(root, &topic);
+    let iceberg = name.as_ref().filter(|_| has_table).and_then(|name| iceberg::read(root, &name.value));
     topic.finish();
     Some(TopicFile {
         name: name?,
@@ -345,6 +351,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
         query,
         columns,
         functions,
+        iceberg,
     })
 }
 
@@ -539,7 +546,7 @@ fn registered(text: &str) -> Result<Component, String> {
         None => (text, None),
     };
     check_plugin_name(name)?;
-    if let Some(version) = version {
+    if let Some(version) = version.filter(|_| text != PluginReference::iceberg().to_string()) {
         check_plugin_version(version)?;
     }
     Ok(Component::Registered { name: name.to_owned(), version: version.map(str::to_owned) })
