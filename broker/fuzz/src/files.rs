@@ -163,7 +163,7 @@ pub(crate) fn apply_seeds() -> Vec<Vec<u8>> {
     let request = |name: &str, text: &str| ApplyRequest {
         files: vec![SourceFile { file: name.to_owned(), text: text.to_owned() }],
         components: vec![upload.clone()],
-        schemas: Vec::new(),
+        ..ApplyRequest::default()
     };
     let mut all: Vec<_> = files.iter().map(|text| request("own.toml", text)).collect();
     let texts = [
@@ -172,7 +172,7 @@ pub(crate) fn apply_seeds() -> Vec<Vec<u8>> {
     ];
     all.extend(texts.map(|text| request("own.toml", text)));
     let two = texts.iter().zip(["a.toml", "own.toml"]).map(|(text, name)| request(name, text).files.remove(0));
-    all.push(ApplyRequest { files: two.collect(), components: vec![upload.clone()], schemas: Vec::new() });
+    all.push(ApplyRequest { files: two.collect(), components: vec![upload.clone()], ..ApplyRequest::default() });
     all.iter().map(|request| serde_json::to_vec(request).unwrap()).collect()
 }
 

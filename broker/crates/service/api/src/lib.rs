@@ -14,6 +14,7 @@ mod error;
 mod export;
 mod flow;
 mod groups;
+mod iceberg;
 mod jobs;
 mod operations;
 mod overview;
@@ -53,6 +54,7 @@ pub use groups::{
     ChosenPartitions, DeleteGroupQuery, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary,
     JobPosition, QueueInfo, SeekAnswer, SeekRequest, SeekTarget, SoughtPartition, TopicLag,
 };
+pub use iceberg::{AttachLines, IcebergCommit, IcebergTableFilter, IcebergTableInfo};
 pub use jobs::{
     FailedReceipt, Job, ReceiptFault, ReceiptsAnswer, ReceiptsFailure, ReceiptsRequest, ReceiveAnswer, ReceiveRequest,
     ReleaseRequest,

@@ -6,6 +6,7 @@ use millrace_plugin_types::ConnectorOffset;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// The body of `POST /v1/plan` and `POST /v1/apply`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -19,6 +20,9 @@ pub struct ApplyRequest {
     /// The schemas that the files name by path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schemas: Vec<crate::SchemaText>,
+    /// By topic file, the absolute path of a warehouse that its `[iceberg]` names by a relative one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub warehouses: BTreeMap<String, String>,
 }
 
 /// A component that a topic file names by path. The broker already has its bytes.

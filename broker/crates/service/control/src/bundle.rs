@@ -6,6 +6,7 @@ use millrace_files::Located;
 use millrace_files::access::parse_access;
 use millrace_files::component::read_component;
 use millrace_files::connector::parse_connectors;
+use millrace_files::iceberg::{absolute_warehouse, relative_warehouse};
 use millrace_files::oci::OciReference;
 use millrace_files::paths::check_topics;
 use millrace_files::schema_file::{SchemaFile, parse_schemas, read_schema};
@@ -85,6 +86,9 @@ impl Bundle {
             components.filter_map(|component| bundle.add_component(component, &mut *pull).err()).collect(),
         )?;
         Problems::check(schemas?.iter().filter_map(|schema| bundle.add_schema(schema).err()).collect())?;
+        for warehouse in topics.iter().flat_map(|topic| &topic.iceberg).filter_map(relative_warehouse) {
+            bundle.request.warehouses.insert(warehouse.place.file.clone(), absolute_warehouse(warehouse)?);
+        }
         Ok(bundle)
     }
 

@@ -55,6 +55,7 @@ mod cluster;
 mod connectors;
 mod files;
 pub mod groups;
+mod iceberg;
 mod plugins;
 mod preview;
 mod readers;
@@ -83,10 +84,11 @@ mod stats;
 
 pub use access::AccessService;
 pub use cluster::{ClusterService, RelayedResponse};
-pub use connectors::{ConnectorService, Restart, Validation};
+pub use connectors::{CatalogLogin, ConnectorService, NodeCatalog, Restart, Validation};
 pub use error::ControlError;
 pub use files::{AtStart, FileService};
 pub use guard::Guard;
+pub use iceberg::{CatalogEntry, CatalogService};
 pub use millrace_access::{Operation, Resource};
 pub use millrace_connect::{ConnectError, Described};
 pub use millrace_protocol::jobs::JobAction;
@@ -160,6 +162,8 @@ pub struct NodeHandles {
         Arc<dyn millrace_cluster::Reporter<millrace_api::reports::ReportRequest, millrace_api::reports::Report>>,
     /// The restore points in the bucket, if the node has one.
     pub backup: Option<millrace_backup::Backup>,
+    /// The clock of the clients, if the node is a sandbox, whose own can be moved.
+    pub clients_clock: Option<Arc<dyn millrace_model::Clock>>,
 }
 
 /// The services of a node.
@@ -169,6 +173,8 @@ pub struct Control {
     pub guard: Arc<Guard>,
     /// Manages users, roles, ACLs, quotas and the connections of clients.
     pub access: Arc<AccessService>,
+    /// Lists and loads Iceberg tables for query engines.
+    pub catalog: CatalogService,
     /// Describes the cluster and its nodes, moves replicas, and passes Kafka requests on to the brokers.
     pub cluster: ClusterService,
     /// Configures, describes and operates sources and sinks.
@@ -222,8 +228,9 @@ impl Control {
         let plugins = Arc::new(PluginService::new(options, node, guard.clone(), files.clone(), change_lock.clone()));
         let records = Arc::new(RecordService::new(options, node, guard.clone(), schemas.clone()));
         Self {
+            catalog: CatalogService::new(options, node, guard.clone()),
             cluster: ClusterService::new(options, node, guard.clone(), stats.clone()),
-            connectors: ConnectorService::new(options, node, guard.clone()),
+            connectors: ConnectorService::new(options, node, guard.clone(), stats.clone()),
             groups: GroupService::new(options, node, guard.clone(), stats.clone()),
             preview: PreviewService::new(options, node, guard.clone(), plugins.clone(), stats.clone()),
             readers: Arc::new(ReaderService::new(options, node, guard.clone(), stats.clone())),

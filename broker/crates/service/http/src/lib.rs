@@ -32,6 +32,8 @@ mod error;
 mod events;
 mod groups;
 mod guard;
+mod iceberg_catalog;
+mod iceberg_tables;
 mod ingest;
 mod jobs;
 mod json_lines;

@@ -1,7 +1,7 @@
 //! Puts the routes, the guard and the console together.
 
 use crate::error::ApiError;
-use crate::{HttpContext, connect, connections, console, guard, schemas, table, uploads};
+use crate::{HttpContext, connect, connections, console, guard, iceberg_catalog, schemas, table, uploads};
 use axum::extract::{Request, State};
 use axum::http::{Method, Uri};
 use axum::middleware::Next;
@@ -37,12 +37,13 @@ fn all() -> Vec<table::Route> {
     all.extend(crate::records::routes());
     all.extend(crate::sql::routes());
     all.extend(crate::jobs::routes());
+    all.extend(crate::iceberg_tables::routes());
     all
 }
 
 /// Returns the whole table: Millrace's own routes, and those of the foreign APIs.
 pub(crate) fn of_all_apis() -> Vec<table::Route> {
-    [all(), connect::routes(), schemas::routes()].into_iter().flatten().collect()
+    [all(), connect::routes(), schemas::routes(), iceberg_catalog::routes()].into_iter().flatten().collect()
 }
 
 pub(super) fn router(context: HttpContext) -> Router {
@@ -51,6 +52,7 @@ pub(super) fn router(context: HttpContext) -> Router {
     table::router(&all(), |path| vec![path.to_owned()])
         .merge(connect::router())
         .merge(schemas::router())
+        .merge(table::router(&iceberg_catalog::routes(), |path| vec![path.to_owned()]))
         .fallback(nothing_here)
         .method_not_allowed_fallback(other_method)
         .layer(middleware::from_fn_with_state(state, before_route))
@@ -74,6 +76,10 @@ async fn nothing_here(uri: Uri) -> Response {
     if schemas::serves(uri.path()) {
         return schemas::not_found(uri.path());
     }
+    if iceberg_catalog::serves(uri.path()) {
+        let error = format!("this path does not exist: {}", iceberg_catalog::READ_ONLY);
+        return ApiError::new(ErrorKind::NotFound, error).for_path(uri.path());
+    }
     match connect::not_found(uri.path()) {
         Some(error) => error.into_response(),
         None => ApiError::new(ErrorKind::NotFound, "this path does not exist").into_response(),
@@ -81,9 +87,12 @@ async fn nothing_here(uri: Uri) -> Response {
 }
 
 /// axum adds the header `Allow`. The paths of Kafka Connect keep their own fallback.
-async fn other_method(method: Method, uri: Uri) -> ApiError {
+async fn other_method(method: Method, uri: Uri) -> Response {
+    if iceberg_catalog::serves(uri.path()) {
+        return ApiError::new(ErrorKind::MethodNotAllowed, iceberg_catalog::READ_ONLY).for_path(uri.path());
+    }
     let error = format!("{} does not have the method {method}; the header Allow lists its methods", uri.path());
-    ApiError::new(ErrorKind::MethodNotAllowed, error)
+    ApiError::new(ErrorKind::MethodNotAllowed, error).into_response()
 }
 
 /// Waits for a request that compiles or starts plugins.

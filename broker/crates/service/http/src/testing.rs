@@ -294,7 +294,7 @@ impl Port {
             .iter()
             .map(|(file, text)| SourceFile { file: (*file).to_owned(), text: (*text).to_owned() })
             .collect();
-        let body = serde_json::to_vec(&ApplyRequest { files, components, schemas: Vec::new() }).unwrap();
+        let body = serde_json::to_vec(&ApplyRequest { files, components, ..ApplyRequest::default() }).unwrap();
         self.ask("POST", path, &[("content-type", "application/json")], body).await
     }
 

@@ -1,8 +1,14 @@
 //! Operations on connectors and their plugins. Each fails with [`ConnectError::Unknown`] if its connector is missing.
 
+mod attach;
+mod tables;
+
+pub use attach::{CatalogLogin, NodeCatalog};
+
 use crate::guard::{Guard, WITHHELD};
 use crate::logs::read_log;
 use crate::plugins::BEFORE_START;
+use crate::stats::ClusterStats;
 use crate::{ClusterMetadata, ControlError, ControlOptions, NodeHandles, Operation, Resource, required};
 use millrace_access::{Caller, Denied, RecordHolder, Right, rights};
 use millrace_api::connect::{ConnectorInfo, ConnectorStatus, ExpandedConnector, RunStatus, TaskId, TaskInfo};
@@ -12,7 +18,7 @@ use millrace_connect::{Checked, ConnectError, Connectors, Described, only_waits_
 use millrace_connector_config::{CLASS, ConnectorSettings, find_plugin, shown, shown_of};
 use millrace_files::durations::as_numbers;
 use millrace_metadata::{
-    Connector, ConnectorChange, ConnectorKind, Image, MIRROR, PluginReference, Run, RunState, Settings, TargetState,
+    Connector, ConnectorChange, ConnectorKind, Image, PluginReference, Run, RunState, Settings, TargetState,
 };
 use millrace_plugin_types::{ConnectorOffset, FieldProblem};
 use millrace_plugins::connector_subject;
@@ -23,7 +29,7 @@ use std::sync::Arc;
 /// Returns true for the settings of a first-party connector. Another plugin may read `5s` itself.
 pub(crate) fn takes_durations(image: &Image, settings: &Settings) -> bool {
     let plugin = settings.get(CLASS).and_then(|class| find_plugin(image, class).ok());
-    plugin.is_some_and(|it| it.name == MIRROR || millrace_builtins::first_party(&it.name, &it.version).is_some())
+    plugin.is_some_and(|it| it.is_native() || millrace_builtins::first_party(&it.name, &it.version).is_some())
 }
 
 /// Returns the settings of a first-party connector with numbers for its durations.
@@ -60,15 +66,22 @@ pub struct ConnectorService {
     metadata: Arc<dyn ClusterMetadata>,
     runtime: Option<Connectors>,
     io: Option<Arc<TopicIo>>,
+    stats: Option<Arc<ClusterStats>>,
 }
 
 impl ConnectorService {
-    pub(crate) fn new(options: &ControlOptions, node: Option<&NodeHandles>, guard: Arc<Guard>) -> Self {
+    pub(crate) fn new(
+        options: &ControlOptions,
+        node: Option<&NodeHandles>,
+        guard: Arc<Guard>,
+        stats: Option<Arc<ClusterStats>>,
+    ) -> Self {
         Self {
             guard,
             metadata: Arc::clone(&options.metadata),
             runtime: node.map(|node| node.connectors.clone()),
             io: node.map(|node| Arc::clone(&node.io)),
+            stats,
         }
     }
 

@@ -1,37 +1,45 @@
-//! Plans connector files. A file describes its connector completely, but not whether it is paused or stopped. No plan deletes a connector.
+//! Plans connector files. A file describes its connector completely, but not whether it is paused or stopped. A missing file deletes no connector.
 
-use super::FileService;
+use super::{FileService, iceberg_warnings};
 use crate::ControlError;
 use crate::connectors::{takes_durations, with_durations};
 use crate::guard::{Guard, WITHHELD};
-use crate::plan::{self, Differences, Plan};
+use crate::plan::{self, Desired, Differences, Plan};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ApplyRequest, Difference};
 use millrace_config::Problems;
 use millrace_config::suggest::did_you_mean;
 use millrace_connect::{Checked, ConnectError, Connectors, MissingGrant, only_waits_for_right};
-use millrace_connector_config::{CLASS, common_fields, restore_secrets, shown};
+use millrace_connector_config::{CLASS, common_fields, find_plugin, restore_secrets, shown};
 use millrace_files::connector::{ConnectorFile, parse_connectors};
 use millrace_files::durations::with_forms;
-use millrace_files::topic::Component;
-use millrace_metadata::{Command, Connector, ConnectorChange, ConnectorSpec, Image, MIRROR, PluginReference, Settings};
+use millrace_files::topic::{Component, parse_all};
+use millrace_metadata::{Command, Connector, ConnectorChange, ConnectorSpec, Image, PluginReference, Settings};
 use std::collections::BTreeSet;
 
 impl FileService {
-    /// Adds the differences of the connector files, and the commands that remove them, to a plan.
+    /// Adds the differences of the connector files and of `[iceberg]` in topic files, and the commands that remove them, to a plan.
     pub(super) async fn plan_connectors(
         &self,
         caller: &Caller,
         request: &ApplyRequest,
+        topics: &[Desired],
         image: &Image,
         plan: &mut Plan,
     ) -> Result<(), ControlError> {
-        let mut problems = Vec::new();
-        for file in parse_connectors(&request.files)? {
+        let (mut files, mut problems) = (parse_connectors(&request.files)?, Vec::new());
+        self.plan_removed_tables(caller, topics, &files, image, plan)?;
+        files.extend(self.connectors_of_tables(caller, request, (topics, &files), image, plan)?);
+        let has_connectors = !files.is_empty() || image.connectors().next().is_some();
+        for file in files {
             match plan_file((&self.guard, self.connectors.as_ref()), caller, &file, request, image, plan).await {
                 Err(ControlError::TopicFiles(found)) => problems.extend(found.into_vec()),
                 planned => planned?,
             }
+        }
+        if let Some(runtime) = self.connectors.as_ref().filter(|_| has_connectors && !plan.commands.is_empty()) {
+            let (after, _) = image.apply(image.index() + 1, &Command::All(plan.commands.clone()));
+            plan.warnings.extend(iceberg_warnings::warnings(runtime, image, &after));
         }
         Ok(Problems::check(problems)?)
     }
@@ -47,7 +55,8 @@ impl FileService {
         let shown = move |connector: &Connector, trace: &str| {
             if self.guard.may_see_errors(caller, connector) { trace } else { WITHHELD }.to_owned()
         };
-        let started = parse_connectors(&request.files)?.into_iter().map(|file| async move {
+        let tables = parse_all(&request.files)?.into_iter().filter_map(|topic| topic.iceberg);
+        let started = parse_connectors(&request.files)?.into_iter().chain(tables).map(|file| async move {
             let reason = connectors.started(&file.name.value, shown).await?;
             Some((
                 file.owner.is_some() && connectors.get(&file.name.value).is_ok_and(|it| only_waits_for_right(&it)),
@@ -77,9 +86,9 @@ async fn plan_file(
     let mut settings: Settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).collect();
     settings.insert("name".to_owned(), name.clone());
     for (key, component) in &file.components {
-        let (plugin, register) = match &component.value {
-            Component::Registered { name, version: None } if name == MIRROR => (PluginReference::mirror(), None),
-            _ => plan::component(component, image, &request.components).map_err(Problems::from)?,
+        let (plugin, register) = match native(&component.value, image) {
+            Some(plugin) => (plugin, None),
+            None => plan::component(component, image, &request.components).map_err(Problems::from)?,
         };
         settings.insert(key.clone(), plugin.to_string());
         register.iter().try_for_each(|it| guard.authorize(caller, Operation::Write, Resource::plugin(&it.name)))?;
@@ -104,7 +113,10 @@ async fn plan_file(
     })?;
     let Checked { mut spec, fields, problems, unknown, missing_grants } = checked;
     spec.owner = owner.unwrap_or(spec.owner);
-    let known: Vec<_> = fields.into_iter().chain(common_fields(spec.kind)).map(|field| field.name).collect();
+    let mut known: Vec<_> = fields.into_iter().chain(common_fields(spec.kind)).map(|field| field.name).collect();
+    if spec.iceberg_of().is_some() {
+        known.extend(["on-fault", "dead-letter-topic", "owner"].map(str::to_owned));
+    }
     let unknown = unknown
         .iter()
         .map(|key| file.problem(key, &format!("unknown key{}", did_you_mean(key, known.iter().map(String::as_str)))));
@@ -128,6 +140,16 @@ async fn plan_file(
     plan.differences.extend(differences);
     plan.commands.extend(commands);
     Ok(())
+}
+
+/// Returns the connector that a file names, if it is part of the broker.
+fn native(component: &Component, image: &Image) -> Option<PluginReference> {
+    let class = match component {
+        Component::Registered { name, version: Some(version) } => format!("{name}@{version}"),
+        Component::Registered { name, version: None } => name.clone(),
+        Component::File(_) | Component::Oci(_) => return None,
+    };
+    find_plugin(image, &class).ok().filter(PluginReference::is_native)
 }
 
 /// Compares the real settings, and returns them without their passwords.

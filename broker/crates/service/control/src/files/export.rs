@@ -1,6 +1,7 @@
 //! Describes the cluster as files, as far as the caller may compare these files with it. `millrace_export` writes the texts.
 
 use super::FileService;
+use super::iceberg::stated_settings;
 use crate::queries::StoredTypes;
 use crate::requests::refusal;
 use crate::topics::existing;
@@ -9,7 +10,10 @@ use millrace_access::{Authorizer, Caller, rights};
 use millrace_api::{ErrorKind, Export, ExportNote, SchemaText, Upload};
 use millrace_builtins::{builtins, first_party};
 use millrace_config::kafka_keys::declared_topics;
-use millrace_export::{ExportedFile, Owners, access_file, connector_file, numbered_versions, schema_file, topic_file};
+use millrace_export::{
+    ExportedFile, Owners, access_file, add_iceberg_table, connector_file, numbered_versions, schema_file, topic_file,
+};
+use millrace_files::iceberg::connector_of;
 use millrace_files::topic::{SourceFile, check_plugin_version};
 use millrace_metadata::schemas::SubjectConfig;
 use millrace_metadata::security::{Acl, Subject};
@@ -26,6 +30,8 @@ struct Exporter<'a> {
     caller: &'a Caller,
     /// The share groups that the file of each topic declares.
     queues: BTreeMap<&'a str, Vec<&'a str>>,
+    /// The connectors that the files of topics describe.
+    tables: BTreeSet<&'a str>,
     owners: Owners,
     export: Export,
 }
@@ -84,7 +90,15 @@ impl<'a> Exporter<'a> {
         for (group, configs) in image.group_configs() {
             declared_topics(configs).for_each(|topic| queues.entry(topic).or_default().push(group.as_str()));
         }
-        Self { image, authorizer, caller, queues, owners: Owners::Unnamed, export: Export::default() }
+        Self {
+            image,
+            authorizer,
+            caller,
+            queues,
+            tables: BTreeSet::new(),
+            owners: Owners::Unnamed,
+            export: Export::default(),
+        }
     }
 
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
@@ -121,6 +135,16 @@ impl<'a> Exporter<'a> {
         if shown.len() < declared.len() {
             file.notes.push("it lacks a queue, because that needs DESCRIBE_CONFIGS on its group".to_owned());
         }
+        match connector_of(self.image, &topic.name) {
+            Some(it) if self.may(Operation::DescribeConfigs, Resource::connector(&it.name)) => {
+                add_iceberg_table(&mut file, it, &stated_settings(&it.spec, topic), &is_registered, self.owners);
+                self.tables.insert(&it.name);
+            }
+            Some(_) => {
+                file.notes.push("it lacks [iceberg], because that needs DESCRIBE_CONFIGS on its connector".to_owned());
+            }
+            None => {}
+        }
         if topic.is_mirror() {
             file.notes
                 .push("it is a mirror topic; in another cluster, let the mirror create it before the apply".to_owned());
@@ -137,7 +161,11 @@ impl<'a> Exporter<'a> {
                 forbidden.extend(self.may(Operation::Describe, Resource::topic(name)).then_some(name));
             } else if !can_have_file(topic) {
                 misnamed.push(name);
-            } else if topic.is_mirror() && topic.attachments.is_empty() && !self.queues.contains_key(name) {
+            } else if topic.is_mirror()
+                && topic.attachments.is_empty()
+                && !self.queues.contains_key(name)
+                && connector_of(image, name).is_none()
+            {
                 mirrored.push(name);
             } else {
                 self.add_topic(topic, is_built_in);
@@ -152,8 +180,8 @@ impl<'a> Exporter<'a> {
     }
 
     fn add_connectors(&mut self) {
-        let mut forbidden = Vec::new();
-        for connector in self.image.connectors() {
+        let (mut forbidden, tables) = (Vec::new(), std::mem::take(&mut self.tables));
+        for connector in self.image.connectors().filter(|it| !tables.contains(it.name.as_str())) {
             let resource = Resource::connector(&connector.name);
             match self.may(Operation::DescribeConfigs, resource) {
                 true => self.add(connector_file(connector, &is_built_in, self.owners)),

@@ -6,6 +6,7 @@ mod connectors;
 mod export;
 mod grants;
 mod iceberg;
+mod iceberg_warnings;
 mod queries;
 mod queues;
 mod schemas;

@@ -154,8 +154,10 @@ impl Counter<'_> {
                 };
                 self.moved_from(&topic, &before, &after).await
             };
-            let mut reason =
-                "it continues at the new offsets, unless its target system stores its own offsets".to_owned();
+            let mut reason = String::from(match connector.spec.plugin.is_iceberg() {
+                true => "it continues at the new offsets, and its table keeps the rows that it has",
+                false => "it continues at the new offsets, unless its target system stores its own offsets",
+            });
             if let Some(dead_letters) = settings(connector).dead_letter_topic {
                 let skip = format!("`millrace dead-letters redrive {dead_letters} --skip`");
                 reason += &format!(

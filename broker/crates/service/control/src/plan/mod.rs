@@ -23,7 +23,7 @@ pub use queries::DesiredQuery;
 pub(crate) use resolve::component;
 pub use resolve::{Desired, resolve};
 pub(crate) use rollback::Rollback;
-pub(crate) use warnings::{lost_history, reordered_jobs};
+pub(crate) use warnings::{lost_history, reordered_keys};
 
 use millrace_api::{Difference, PlanAnswer, PlannedQuery};
 use millrace_config::{Problem, Problems};

@@ -123,9 +123,10 @@ impl PluginService {
     }
 }
 
-/// Returns true if topic files get a first-party plugin under an unreserved name, and would get a pushed one instead.
+/// Returns true if files get a first-party plugin under an unreserved name, and would get a pushed one instead.
 fn would_replace_builtin(image: &Image, name: &str) -> bool {
     let attached = image.topics().flat_map(|topic| &topic.attachments);
     let mut named = attached.filter(|it| it.plugin.name == name && !millrace_secrets::is_query_step(&it.config));
-    named.any(|it| it.plugin.version.ends_with(BUILTIN_SUFFIX)) && newest(image, name, None).is_err()
+    let is_native = image.connectors().any(|it| it.spec.plugin.is_native() && it.spec.plugin.name == name);
+    (is_native || named.any(|it| it.plugin.version.ends_with(BUILTIN_SUFFIX))) && newest(image, name, None).is_err()
 }

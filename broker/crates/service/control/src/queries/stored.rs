@@ -85,7 +85,8 @@ impl StoredTypes {
         attached.chain(topic.query().map(Definition::of_topic)).map(|query| Self::of(&query)).collect()
     }
 
-    fn result_columns(&self) -> Option<Vec<Column>> {
+    /// Returns the columns of its results, if all are known.
+    pub fn result_columns(&self) -> Option<Vec<Column>> {
         self.columns.as_ref().map(|columns| columns.iter().map(StoredColumn::column).collect())
     }
 

@@ -2,7 +2,7 @@
 
 use super::{TopicService, existing};
 use crate::impact::Deletions;
-use crate::plan::{Differences, lost_history, reordered_jobs};
+use crate::plan::{Differences, lost_history, reordered_keys};
 use crate::requests::{client_for, failure, refusal};
 use crate::{ControlError, Operation, Resource, required};
 use millrace_access::Caller;
@@ -11,6 +11,7 @@ use millrace_api::{
 };
 use millrace_config::kafka_keys::declared_topics;
 use millrace_files::durations::{as_numbers, forms};
+use millrace_files::iceberg::connector_of;
 use millrace_metadata::{Command, Image, REPARTITION_PREFIX, Topic};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -127,7 +128,7 @@ impl TopicService {
         differences.push("partitions", Some(topic.partitions.len().into()), Some(total.into()));
         let mut warnings =
             vec!["producers then choose other partitions for most keys, and this cannot be undone".to_owned()];
-        warnings.extend(reordered_jobs(topic, &image));
+        warnings.extend(reordered_keys(topic, &image));
         if has_file(&image, topic) {
             warnings.push(format!(
                 "{name} has a topic file; if that has fewer than {total} partitions, the next apply fails"
@@ -152,5 +153,6 @@ impl TopicService {
 fn has_file(image: &Image, topic: &Topic) -> bool {
     let has_queue = || image.group_configs().any(|(_, configs)| declared_topics(configs).any(|it| it == topic.name));
     let has_plugins = topic.plugins().next().is_some() || !topic.previous_attachments.is_empty();
-    has_plugins || topic.view_of.is_some() || topic.name.starts_with(REPARTITION_PREFIX) || has_queue()
+    let has_table = connector_of(image, &topic.name).is_some();
+    has_plugins || has_table || topic.view_of.is_some() || topic.name.starts_with(REPARTITION_PREFIX) || has_queue()
 }
