@@ -17,6 +17,7 @@ mod escape;
 mod export;
 mod format;
 mod groups;
+mod iceberg;
 mod kafka;
 mod lines;
 mod local_bucket;

@@ -3,10 +3,11 @@
 use super::rest::{RemoteConnector, saved, sink_offset};
 use crate::cli::client::{Client, Connection, KafkaConnection};
 use crate::cli::error::CliError;
+use crate::cli::iceberg;
 use crate::cli::output::{Output, Paint, cell, joined, printable};
 use crate::cli::remote::{DIFFERS, or_dash};
 use millrace_api::connect::ConnectorInfo;
-use millrace_api::{Backlog, GroupPosition, StatusAnswer, TopicInfo};
+use millrace_api::{Backlog, GroupPosition, IcebergTableInfo, StatusAnswer, TopicInfo};
 use millrace_config::client::path_segment;
 use millrace_config::suggest::did_you_mean;
 use millrace_connector_config::{CLASS, ConnectorSettings, Topics};
@@ -61,6 +62,8 @@ struct Description {
     positions: Option<Vec<PartitionLag>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     backlog: Option<Backlog>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    iceberg_tables: Vec<IcebergTableInfo>,
 }
 
 impl RunStatus {
@@ -101,7 +104,13 @@ impl Description {
         for run in status.tasks.iter_mut().chain([&mut status.connector]) {
             run.node = cluster.brokers.iter().find(|it| Some(&it.address) == run.worker_id.as_ref()).map(|it| it.id);
         }
-        Self { status, plugin: info.config.get(CLASS).cloned().unwrap_or_default(), positions: None, backlog: None }
+        Self {
+            status,
+            plugin: info.config.get(CLASS).cloned().unwrap_or_default(),
+            positions: None,
+            backlog: None,
+            iceberg_tables: Vec::new(),
+        }
     }
 }
 
@@ -158,6 +167,7 @@ pub(super) fn show(name: &str, connection: &KafkaConnection, output: &mut Output
         description.positions =
             lags.map_err(|error| output.note(format!("note: the lag is unknown: {}", error.error))).ok();
         description.backlog = backlog(&connector);
+        description.iceberg_tables = iceberg::tables_of(&connector.client, "connector", name);
     }
     if connection.http.json {
         output.json(&description)?;
@@ -178,7 +188,7 @@ pub(super) fn advice(connector: &RemoteConnector<'_>) -> String {
     format!("apply a corrected config, or remove the cause and run {}", connector.command("restart NAME --failed"))
 }
 
-fn print(Description { status, plugin, positions, backlog }: &Description, output: &mut Output) {
+fn print(Description { status, plugin, positions, backlog, iceberg_tables }: &Description, output: &mut Output) {
     let (name, state) = (output.paint(Paint::Bold, printable(&status.name)), painted(status.state(), output));
     let owner = status.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
     output.line(format!("{name}  {state}, {} {}{owner}\n", word(status.kind), printable(plugin)));
@@ -195,6 +205,7 @@ fn print(Description { status, plugin, positions, backlog }: &Description, outpu
         output.line("");
         output.table(&["topic", "partition", "committed", "end", "lag"], positions.iter().map(row));
     }
+    iceberg::list(iceberg_tables, output);
     if let Some(backlog) = backlog.as_ref().filter(|it| it.records > 0) {
         output.line(format!("\n{}", printable(&backlog.to_string())));
     }

@@ -70,6 +70,16 @@ impl Addresses {
     }
 }
 
+/// Moves the warehouses with relative paths into the directory of the sandbox. A table belongs to one cluster, so the next
+/// sandbox could not continue it.
+fn move_warehouses(warehouses: &mut BTreeMap<String, String>, dir: &Path) -> Result<(), CliError> {
+    let dir = dir.canonicalize().map_err(|error| CliError::of_path(dir, error))?;
+    for (number, path) in (1..).zip(warehouses.values_mut()) {
+        *path = dir.join(format!("warehouse{number}")).display().to_string();
+    }
+    Ok(())
+}
+
 /// All that is decided before the nodes start.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
@@ -97,6 +107,9 @@ impl Settings {
             bucket: arguments.bucket.then(|| LocalBucket::prepare(&dir.join("bucket"))).transpose()?,
             ..Self::default()
         };
+        if let Some(files) = &mut settings.files {
+            move_warehouses(&mut files.request.warehouses, dir)?;
+        }
         let security = if arguments.secure { settings.secure(dir)? } else { String::new() };
         let tables = security + &config_table(arguments);
         let nodes = (1..).zip(&settings.addresses).map(|(id, own)| settings.node(id, own, dir, &tables));

@@ -6,7 +6,7 @@ use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{self, EARLIEST, LATEST};
 use crate::cli::output::{Output, Paint, cell, joined, printable};
-use crate::cli::{problems, transactions};
+use crate::cli::{iceberg, problems, transactions};
 use millrace_api::{JoinInfo, PartitionInfo, QueryInfo, TopicDetail, TopicInfo, UsageAnswer};
 use millrace_config::client::path_segment;
 use millrace_config::units::{show_bytes, timestamp_text};
@@ -31,6 +31,7 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
     let query = topic.and_then(|topic| topic.query.as_ref());
     let lags = query.map(|query| lags_of_steps(&client, name, query)).unwrap_or_default();
     let is_replica = topic.and_then(|it| it.mirror_of.as_ref()).is_some_and(|source| source.incarnation.is_some());
+    let tables = iceberg::tables_of(&client, "topic", name);
     options.connection.run(async |mut kafka| {
         let partitions = kafka.partitions(name).await?;
         let led = partitions.iter().filter(|partition| partition.leader_id.0 >= 0);
@@ -65,6 +66,9 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
             if let Some(fields) = all.as_object_mut().filter(|_| query.is_some()) {
                 fields.insert("query_lags".to_owned(), json!(lags));
             }
+            if let Some(fields) = all.as_object_mut().filter(|_| !tables.is_empty()) {
+                fields.insert("iceberg_tables".to_owned(), json!(tables));
+            }
             return output.json(&all);
         }
         if let Some(topic) = topic {
@@ -91,6 +95,7 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
             columns.extend(is_replica.then_some("lag"));
         }
         output.table(&columns, rows);
+        iceberg::describe(&tables, output);
         open.retain(|it| !transactions::is_routine(it));
         transactions::note(&open, output);
         problems::note_of_topic(http, name, output);
