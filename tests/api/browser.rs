@@ -104,6 +104,12 @@ fn a_connector_is_deployed_operated_and_edited() {
 
 #[needs(chromium, node)]
 #[test]
+fn iceberg_tables_are_shown_with_their_lag_and_the_lines_that_query_them() {
+    run("iceberg.js", &mut start(1, &[]));
+}
+
+#[needs(chromium, node)]
+#[test]
 fn schemas_are_registered_and_compared() {
     run("schemas.js", &mut start(1, &[]));
 }

@@ -2,7 +2,6 @@
 
 import {
 	Allowed,
-	Badge,
 	Button,
 	Card,
 	confirmChange,
@@ -34,23 +33,12 @@ import {
 	useQuery,
 	useRights,
 } from "../../ui.js";
+import { useIcebergTab } from "./iceberg.js";
+import { stateOf } from "./state.js";
 
-/** @import { Column, Query, Tone } from "../../types.js" */
+/** @import { Column, Query } from "../../types.js" */
 /** @import { Config, ConnectorStatus, Offset, Run } from "./types.js" */
 /** @typedef {ReturnType<typeof useRights>} May */
-
-/** @type {Record<Run["state"], Tone>} */
-const TONES = {
-	RUNNING: "good",
-	FAILED: "bad",
-	RESTARTING: "warn",
-	UNASSIGNED: "warn",
-	PAUSED: "neutral",
-	STOPPED: "neutral",
-};
-
-/** @param {Run} run */
-const stateOf = ({ state }) => html`<${Badge} dot tone=${TONES[state]}>${state[0] + state.slice(1).toLowerCase()}<//>`;
 
 /** A connector that runs is only as well as its worst task. @param {{status: ConnectorStatus}} props */
 export function State({ status: { connector, tasks } }) {
@@ -201,12 +189,14 @@ function Details({ status, may }) {
 	const readable = useQuery(topics ? topics.slice(0, 20).join() : null, () => mayReadAll(topics ?? []), { keep: true });
 	const mayRead = may("read") && readable.data === true;
 	const failed = [connector, ...tasks].find((run) => run.state === "FAILED") ?? (connector.trace && connector);
+	const icebergTab = useIcebergTab({ connector: name });
 	const tabs = [
 		{
 			id: "status",
 			title: "Status",
 			view: () => html`<${Tasks} status=${status} topics=${topics ?? []} may=${may} />`,
 		},
+		icebergTab,
 		may("describe-configs") && { id: "config", title: "Config", view: () => html`<${Settings} name=${name} />` },
 		mayRead && { id: "log", title: "Log", view: () => html`<${Logs} url=${path`/v1/connectors/${name}/logs`} />` },
 		mayRead && { id: "offsets", title: "Offsets", view: () => html`<${Offsets} status=${status} may=${may} />` },

@@ -50,3 +50,16 @@ export interface Offset {
 	partition: Record<string, unknown> | null;
 	offset: Record<string, unknown> | null;
 }
+
+export interface IcebergTable {
+	name: string;
+	connector: string;
+	topics: string[];
+	state: Run["state"];
+	error: string | null;
+	backlog?: import("../groups/types.js").Backlog;
+	last_commit: { time_ms: number; data_files: number | null; bytes: number | null } | null;
+	catalog_error: string | null;
+	location: string | null;
+	attach: Record<string, string> | null;
+}

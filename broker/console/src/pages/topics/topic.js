@@ -30,6 +30,7 @@ import {
 	useRights,
 	withQuery,
 } from "../../ui.js";
+import { useIcebergTab } from "../connectors/iceberg.js";
 import { GroupList } from "../groups/list.js";
 import { queryTextOf } from "../sql/steps.js";
 import { OpenTransactions } from "../transactions/open.js";
@@ -144,6 +145,7 @@ function Details({ detail, may }) {
 	const edit = (/** @type {Config} */ config) => openDialog(html`<${EditConfig} topic=${name} config=${config} />`);
 	// Only the broker knows whether the source of a view is compacted, or a topic whose configs the user may not see.
 	const policy = summary.kind === "view" ? null : configs.find((it) => it.name === "cleanup.policy")?.value;
+	const icebergTab = useIcebergTab({ topic: name });
 	const tabs = [
 		{
 			id: "records",
@@ -167,6 +169,7 @@ function Details({ detail, may }) {
 			view: () => html`<${Configs} label="configs" configs=${configs} edit=${may("alter-configs") && edit} />`,
 		},
 		{ id: "groups", title: "Groups", count: groups.length, view: () => html`<${Groups} detail=${detail} />` },
+		icebergTab,
 		seesConfigs && {
 			id: "plugins",
 			title: "Plugins",
