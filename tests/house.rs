@@ -24,13 +24,14 @@ const GROUPS: [&str; 6] = ["base", "security", "log", "cluster", "processing", "
 const CORE: [&str; 4] = ["base", "security", "log", "cluster"];
 
 /// The dependencies that only these crates may have, outside of their tests.
-const HOMES: [(&str, &str); 12] = [
+const HOMES: [(&str, &str); 13] = [
     ("axum", "http"),
     ("boon", "schema"),
     ("kafka-protocol", "protocol"),
     ("memmap2", "storage"),
     ("object_store", "bucket"),
     ("openraft", "cluster"),
+    ("parquet", "iceberg-format"),
     ("prost-reflect", "schema"),
     ("protox", "schema"),
     ("redb", "follow"),
@@ -95,6 +96,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "config/src/kafka_keys/tls.rs",
             "connector-config/src/access.rs",
             "connector-config/src/mirror_security.rs",
+            "iceberg-catalog/src/disk.rs",
             "secrets/src/secret_file.rs",
             "files/src/",
             "src/cli/",

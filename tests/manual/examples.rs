@@ -27,7 +27,7 @@ fn errors(block: &str) -> Vec<String> {
         Format::Connector.errors(block)
     } else if has("[[plugin]]") && block.contains("\"fetch\"") && !block.contains("\"produce\"") {
         of_part(Format::Topic, "[topic]\nname = 'a'\nkind = 'view'\nof = 'b'\n")
-    } else if has("[[plugin]]") || has("[topic.") {
+    } else if has("[[plugin]]") || has("[topic.") || has("[iceberg") {
         of_part(Format::Topic, "[topic]\nname = 'a'\n")
     } else if has("[[transform]]") || has("[connector.") {
         of_part(Format::Connector, "[connector]\nname = 'a'\nuse = 'b'\n")
