@@ -26,6 +26,7 @@ mod files;
 mod granted;
 mod hostile;
 mod http;
+mod iceberg;
 mod ingest;
 mod inputs;
 mod look_ups;

@@ -107,6 +107,12 @@ pub fn duckdb() -> &'static Path {
     once(&CELL, "python", || prepare_python("pipelines", "pipelines.txt")).as_path()
 }
 
+/// Does the same with pyiceberg, and with a release of `duckdb` for which its extension for Iceberg is packaged.
+pub fn iceberg_readers() -> &'static Path {
+    static CELL: Prepared<PathBuf> = OnceLock::new();
+    once(&CELL, "python", || prepare_python("iceberg", "iceberg.txt")).as_path()
+}
+
 /// Does the same with schemathesis, whose command is beside the interpreter.
 pub fn schemathesis() -> &'static Path {
     static CELL: Prepared<PathBuf> = OnceLock::new();
@@ -132,6 +138,18 @@ pub fn mock_oauth() -> &'static Java {
         let libs = found("java").and_then(|_| jars("java-oauth", ""))?;
         Ok(Java::of_jars(libs))
     })
+}
+
+/// Returns Java with Iceberg's library and the REST catalog in `java-iceberg`.
+pub fn iceberg_catalog() -> &'static Java {
+    static CELL: Prepared<Java> = OnceLock::new();
+    once(&CELL, "java", || project("java-iceberg", &["Server.java", "LocalFiles.java", "Compaction.java"]))
+}
+
+/// Returns the path of the S3 server `minio`, from conda-forge.
+pub fn minio() -> &'static Path {
+    static CELL: Prepared<PathBuf> = OnceLock::new();
+    once(&CELL, "micromamba", prepare_minio).as_path()
 }
 
 /// Returns the archive of Keycloak. Only a campaign needs it.
@@ -277,6 +295,16 @@ fn prepare_python(name: &str, requirements: &str) -> Result<PathBuf, String> {
         run(pip.args(["install", "-q", "--disable-pip-version-check", "-r"]).arg(&requirements))
     })?;
     Ok(dir.join("bin/python"))
+}
+
+fn prepare_minio() -> Result<PathBuf, String> {
+    const RELEASE: &str = "2025.01.20.14.49.07";
+    let dir = built(&format!("minio-{RELEASE}"), &[], |dir| {
+        let mut micromamba = Command::new("micromamba");
+        micromamba.args(["create", "-q", "-y", "-c", "conda-forge", "-p"]).arg(dir.join("prefix"));
+        run(micromamba.arg(format!("minio-server={RELEASE}")))
+    })?;
+    Ok(dir.join("prefix/bin/minio"))
 }
 
 /// Returns the directory that `build` creates from `sources`. Builds it if it does not exist.

@@ -29,6 +29,7 @@ fn main() -> io::Result<()> {
         ("redis", "redis-server", has(&["redis-server"])),
         ("mosquitto", "Mosquitto with its clients", has(&["mosquitto", "mosquitto_pub", "mosquitto_sub"])),
         ("docker_registry", "docker-registry", has(&["docker-registry"])),
+        ("micromamba", "micromamba", has(&["micromamba"])),
         ("openssl", "openssl", has(&["openssl"])),
         ("logger", "logger", has(&["logger"])),
         ("mounts", "the right to mount file systems", may_mount),

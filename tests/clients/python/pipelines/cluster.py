@@ -27,6 +27,17 @@ def free_addresses(count: int) -> list[str]:
         return [f"{HOST}:{probe.getsockname()[1]}" for probe in probes]
 
 
+def request(address: str, method: str, path: str, body: object = None) -> Any:
+    with contextlib.closing(http.client.HTTPConnection(address, timeout=PATIENCE)) as connection:
+        text = None if body is None else json.dumps(body)
+        connection.request(method, path, text, {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        text = response.read().decode()
+    if response.status >= 300:
+        raise Refused(text)
+    return json.loads(text) if text and "json" in response.getheader("Content-Type", "") else text
+
+
 class Node:
     def __init__(self, binary: str, home: pathlib.Path, kafka: str, http: str) -> None:
         self.binary, self.home, self.kafka, self.http = binary, home, kafka, http
@@ -64,13 +75,7 @@ class Node:
         return (self.home / "log").read_text(errors="replace")[-3000:]
 
     def request(self, method: str, path: str, body: object = None) -> Any:
-        with contextlib.closing(http.client.HTTPConnection(self.http, timeout=PATIENCE)) as connection:
-            connection.request(method, path, json.dumps(body) if body else None, {"Content-Type": "application/json"})
-            response = connection.getresponse()
-            text = response.read().decode()
-        if response.status != 200:
-            raise Refused(text)
-        return json.loads(text) if "json" in response.getheader("Content-Type", "") else text
+        return request(self.http, method, path, body)
 
 
 class Cluster:

@@ -1,0 +1,1 @@
+"""Tests of Iceberg tables. See README.md."""

@@ -1,0 +1,40 @@
+"""Tests the Iceberg tables of the binary in MILLRACE_BIN. README.md describes the drivers."""
+
+import argparse
+import os
+import shutil
+import signal
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+from . import columns, generated, pgbench
+from .programs import Run
+from .spark import Spark
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("iceberg", description=__doc__)
+    parser.add_argument("driver", choices=["columns", "generated", "pgbench"])
+    parser.add_argument("--seed", type=int, default=os.environ.get("MILLRACE_SEED", "1"))
+    parser.add_argument("--cases", type=int, default=12, help="of generated (default: %(default)s)")
+    parser.add_argument("--kills", type=int, default=3, help="of pgbench (default: %(default)s)")
+    parser.add_argument("--spark", metavar="JAR", type=Path, help="Iceberg's runtime for the installed pyspark")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    home = Path(tempfile.mkdtemp(prefix="iceberg-")).resolve()
+    print(f"seed {options.seed}; after a failure, the tables and logs stay in {home}", flush=True)
+    with ExitStack() as stack:
+        spark = stack.enter_context(Spark(options.spark, home)) if options.spark else None
+        run = Run(os.path.abspath(os.environ["MILLRACE_BIN"]), home, options.seed, spark)
+        if options.driver == "generated":
+            generated.main(run, options.cases)
+        elif options.driver == "columns":
+            columns.main(run)
+        else:
+            pgbench.main(run, options.kills)
+    shutil.rmtree(home)
+
+
+main()

@@ -1,0 +1,34 @@
+"""The queries that a reader gets wrong, or cannot run, on tables that follow the specification."""
+
+from .cases import Case
+from .queries import Filter
+from .schemas import Type
+
+
+def loses_null(reader: str, of: Type) -> bool:
+    """pyiceberg returns a list or a map of structs as empty if it is null."""
+    return reader == "pyiceberg" and "element" in of.parts and of.parts["element"].kind in ("struct", "union")
+
+
+def known_flaw(reader: str, case: Case, where: Filter | None) -> str | None:
+    if reader == "Spark" and any(it.column == "time" for it in case.type.walk()):
+        return "has no time of day"
+    if where is None or where.value is None:
+        return None
+    transform = case.partitioning.get(where.path, "").partition("(")[0]
+    match reader, transform, where.column.partition("(")[0]:
+        case "pyiceberg", "{}", "uuid":
+            return "cannot compare a partition value that is a UUID"
+        case "pyiceberg", "{}", "double":
+            return "rounds a partition value to a float"
+        case "pyiceberg", "year" | "month", _ if where.value.year in (1, 9999):
+            return "overflows at the limits of Python's calendar"
+        case "Spark", _, "uuid" if where.operator != "=":
+            return "orders UUIDs as text, but skips files in the order of Java"
+        case "DuckDB", "bucket", "uuid":
+            return "computes another bucket for a UUID"
+        case "DuckDB", "truncate", "decimal":
+            return "cannot truncate a decimal"
+        case "DuckDB", "year" | "month" | "day" | "hour", _ if where.value.year < 1970:
+            return "computes another partition for a time before 1970"
+    return None

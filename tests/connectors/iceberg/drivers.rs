@@ -1,0 +1,34 @@
+//! Runs the drivers that `tests/clients/python/iceberg/README.md` describes, at their default sizes. They are larger,
+//! and include Spark, in `.ci/campaign iceberg`.
+
+use std::process::Command;
+
+use millrace_tests::broker::millrace;
+use millrace_tests::tools;
+
+use super::support::python_module;
+
+fn driver(name: &str) -> Command {
+    let mut command = python_module("iceberg");
+    command.arg(name).env("MILLRACE_BIN", millrace());
+    command
+}
+
+#[needs(python)]
+#[test]
+fn pyiceberg_and_duckdb_read_the_values_of_generated_schemas_also_with_filters() {
+    eprintln!("{}", tools::stdout(&mut driver("generated")));
+}
+
+#[needs(python, postgres)]
+#[test]
+fn the_types_and_placeholders_of_postgres_reach_a_table_in_every_format() {
+    tools::stdout(&mut driver("columns"));
+}
+
+#[needs(python, java, postgres)]
+#[test]
+fn tables_equal_their_database_after_kills_lost_answers_and_foreign_compactions() {
+    let class_path = tools::iceberg_catalog().class_path();
+    eprintln!("{}", tools::stdout(driver("pgbench").env("ICEBERG_CLASS_PATH", class_path)));
+}
