@@ -1,4 +1,4 @@
-"""The goals for small batches, replication, loads that reach the disk, pipelines, SQL, idle nodes, start and stop."""
+"""The goals for small batches, replication, loads on the disk, pipelines, SQL, Iceberg, idle nodes, start and stop."""
 
 from typing import NamedTuple
 
@@ -60,6 +60,12 @@ GOALS = [
     Goal("where-produce", "cpu_mrec", "filter-produce", 1.2),
     Goal("where-follow", "cpu_mrec", "filter-follow", 1.2),
     Goal("group-by-window", "cpu_mrec", "count-by-window", 1.2),
+    Goal("iceberg-append", "mib_core", "kafka", 50, is_absolute=True, is_minimum=True),
+    Goal("iceberg-sink", "cpu_s", "kafka", 0.2),
+    Goal("iceberg-upsert", "krec_s", "", 50, is_absolute=True, is_minimum=True),
+    *(Goal(name, "peak_mb", "", 512, is_absolute=True) for name in ("iceberg-append", "iceberg-upsert")),
+    Goal("iceberg-upsert", "visible_s", "", 10, is_absolute=True, in_every_round=True),
+    *(Goal(f"iceberg-day-{table}", "query", "", 2, is_absolute=True) for table in ("orders", "accounts")),
     Goal("idle", "idle_cores", "", 0.02, is_absolute=True),
     Goal("idle-connectors", "idle_cores", "", 0.02, is_absolute=True),
     Goal("large-stop", "wall_s", "", 10, is_absolute=True),

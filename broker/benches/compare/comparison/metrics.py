@@ -39,6 +39,13 @@ METRICS = {
     "stopped_ms": Metric("machine stopped", "ms", False, 2),
     "leader_changes": Metric("leader changes", "", False, 2),
     "equal": Metric("same as Flink", "queries", True, 1),
+    "mib_core": Metric("for each core", "MiB/s", True, 1.15),
+    "visible_s": Metric("until visible", "s", False, 1.35),
+    "gap_s": Metric("between commits", "s", False, 1.35),
+    "files": Metric("live files", "", False, 1.35),
+    "manifests": Metric("manifests", "", False, 1.35),
+    "stored": Metric("stored files", "", False, 1.35),
+    "query": Metric("query, to fresh", "times", False, 1.35),
     "shrinks": Metric("in-sync shrinks", "", False, 2),
 }
 

@@ -11,9 +11,31 @@ from collections.abc import Mapping
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import Any
 
 from .broker import Broker
 from .programs import KAFKA, Failure
+
+
+def request(address: str, method: str, path: str, body: object = None) -> Any:
+    """Sends JSON to an HTTP port, and returns the JSON of the answer, if it has any."""
+    deadline = time.monotonic() + 300
+    while True:
+        with closing(HTTPConnection(address, timeout=300)) as http:
+            http.request(method, path, json.dumps(body) if body else None, {"Content-Type": "application/json"})
+            answer = http.getresponse()
+            text = answer.read().decode(errors="replace")
+        if answer.status < 300:
+            return json.loads(text or "null")
+        # 503 means that the node is not ready yet.
+        if answer.status != 503 or time.monotonic() > deadline:
+            raise Failure(f"{method} {path} is refused with {answer.status}: {text[:300]}")
+        time.sleep(0.1)
+
+
+def deploy(address: str, name: str, plugin: str, settings: Mapping[str, object]) -> None:
+    config = {"connector.class": plugin} | {key: str(value) for key, value in settings.items()}
+    request(address, "PUT", f"/connectors/{name}/config", config)
 
 
 def from_command(name: str, port: int, directory: Path, command: str) -> Broker:
@@ -96,17 +118,4 @@ class Millrace(Broker):
 
     def deploy(self, name: str, plugin: str, settings: Mapping[str, object]) -> None:
         """Creates a connector through Kafka Connect's REST API."""
-        config = {"connector.class": plugin} | {key: str(value) for key, value in settings.items()}
-        deadline = time.monotonic() + 300
-        while True:
-            with closing(HTTPConnection(self.address(1000), timeout=300)) as http:
-                headers = {"Content-Type": "application/json"}
-                http.request("PUT", f"/connectors/{name}/config", json.dumps(config), headers)
-                answer = http.getresponse()
-                text = answer.read().decode(errors="replace")
-            if answer.status in (200, 201):
-                return
-            # 503 means that the node is not ready yet.
-            if answer.status != 503 or time.monotonic() > deadline:
-                raise Failure(f"the connector {name} is refused with {answer.status}: {text[:300]}")
-            time.sleep(0.1)
+        deploy(self.address(1000), name, plugin, settings)

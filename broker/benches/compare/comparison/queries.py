@@ -23,7 +23,7 @@ IDLE_CORES = 0.05
 
 @dataclass
 class Service:
-    """A Java program that answers each line of JSON with another one."""
+    """A program that answers each line of JSON with another one."""
 
     process: subprocess.Popen[str]
     log: Path
@@ -50,8 +50,7 @@ class Service:
         return self.receive()
 
 
-@contextmanager
-def service(run: Run, name: str, jars: Path, options: list[str], *args: object) -> Iterator[Service]:
+def service(run: Run, name: str, jars: Path, options: list[str], *args: object) -> AbstractContextManager[Service]:
     """Compiles a class of `nexmark/`, and runs it during the block."""
     classes, log = run.scratch / "classes", run.scratch / f"{name}.log"
     path = f"{classes}:{jars}/*"
@@ -59,6 +58,11 @@ def service(run: Run, name: str, jars: Path, options: list[str], *args: object) 
         sources = [SOURCES / f"{name}.java", SOURCES / "Events.java"]
         subprocess.run(["javac", "-proc:none", "-cp", path, "-d", classes, *sources], check=True)
     command = ["java", *options, f"-Djava.io.tmpdir={run.scratch}", "-cp", path, name, *map(str, args)]
+    return serving(command, log)
+
+
+@contextmanager
+def serving(command: list[str], log: Path) -> Iterator[Service]:
     with (
         log.open("w") as errors,
         subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, text=True) as process,

@@ -12,6 +12,7 @@ from . import (
     capacity,
     connectors,
     growth,
+    iceberg,
     latency,
     nexmark,
     pipelines,
@@ -31,11 +32,13 @@ MILLRACE_ONLY += ["idle", "idle-connectors", "large-stop", "sql"]
 ON_DISK = [*sustained.VARIANTS, "synced"]
 PIPELINES = list(pipelines.PIPELINES)
 NEXMARK = ["nexmark", *nexmark.QUERIES]
-BESIDE_KAFKA = [*ANY_BROKER, *ON_DISK, *PIPELINES, *NEXMARK]
+ICEBERG = ["iceberg-append", "iceberg-upsert", "iceberg-day"]
+BESIDE_KAFKA = [*ANY_BROKER, *ON_DISK, *PIPELINES, *NEXMARK, "iceberg-append"]
 ON_CLUSTERS = ["replication", "sustained-cluster"]
-FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, *MILLRACE_ONLY, *NEXMARK]
+FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, *MILLRACE_ONLY, *NEXMARK, *ICEBERG]
 GOALS = ["headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
 GOALS += [*ON_DISK, "sustained-cluster", *PIPELINES, "nexmark", "sql", "idle", "idle-connectors", "large-stop"]
+GOALS += ICEBERG
 
 
 def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
@@ -59,6 +62,8 @@ def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
         nexmark.measure(run, singles)
     if run.wanted("sql"):
         run.each(millraces, "sql", partial(sql.measure, run))
+    if run.wanted(*ICEBERG):
+        iceberg.measure(run, singles)
     if run.wanted("replication"):
         replication.measure(run, clusters)
     if run.wanted("growth"):
