@@ -5,14 +5,14 @@ use super::*;
 use crate::admin::ask;
 use tempfile::TempDir;
 
-fn deploy(node: &Node, name: &str, config: &Value) {
+pub(super) fn deploy(node: &Node, name: &str, config: &Value) {
     let route = format!("PUT /connectors/{name}/config");
     let (status, answer) = until(|| ask(http(node), &route, config), |(status, _)| *status != 503);
     assert!(status < 300, "{name}: {status} {answer}");
 }
 
 /// Returns the reason why the first task of a connector does not advance. It is empty if there is none.
-fn trace(node: &Node, name: &str) -> String {
+pub(super) fn trace(node: &Node, name: &str) -> String {
     let status = get(http(node), &format!("/connectors/{name}/status"));
     status["tasks"][0]["trace"].as_str().unwrap_or_default().to_owned()
 }

@@ -3,6 +3,7 @@
 mod backup;
 mod connectors;
 mod faults;
+mod iceberg;
 mod read_replicas;
 mod s3;
 mod stalls;
