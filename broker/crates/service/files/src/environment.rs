@@ -28,7 +28,7 @@ enum Syntax {
 }
 
 /// The keys of each table, except for those of `[config]`.
-const KEYS: [(&str, Syntax, &[&str]); 22] = [
+const KEYS: [(&str, Syntax, &[&str]); 23] = [
     ("", Syntax::Text, &["listen", "advertised", "http", "http-token-file", "topics"]),
     ("", Syntax::List, &["data-dir"]),
     ("", Syntax::Literal, &["node-id"]),
@@ -50,6 +50,7 @@ const KEYS: [(&str, Syntax, &[&str]); 22] = [
     ("plugins", Syntax::Text, &["memory", "state-memory", "state-budget"]),
     ("plugins", Syntax::Literal, &["threads", "clock", "random"]),
     ("connectors", Syntax::Text, &["memory"]),
+    ("connectors", Syntax::Literal, &["workload-identity"]),
     ("connectors", Syntax::List, &["network", "listen", "read", "write", "env", "secrets"]),
 ];
 
