@@ -177,7 +177,7 @@ impl Writer {
     /// Sends the open attempt until it has landed, or can no longer land.
     pub fn settle(&mut self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let mut backoff = Backoff::new();
+            let (mut backoff, mut may_shrink) = (Backoff::new(), true);
             while let Some(attempt) = &self.attempt {
                 let Commit { requirements, updates } = attempt.request.clone();
                 let error = match self.catalog.commit(&self.table, requirements, updates).await {
@@ -190,7 +190,12 @@ impl Writer {
                         commit_error(error)
                     }
                 };
-                if self.attempt.is_some() && !(error.is_retriable() && backoff.pause().await) {
+                let continues = match error.is_retriable() {
+                    _ if self.attempt.is_none() => true,
+                    true => backoff.pause().await,
+                    false => std::mem::take(&mut may_shrink) && self.shrink_metadata().await,
+                };
+                if !continues {
                     return Err(error);
                 }
             }

@@ -1,6 +1,7 @@
 //! What the writers of several tables share: the seams, a directory, and a budget of memory.
 
 use crate::TableError;
+use crate::error::Result;
 use futures::future::BoxFuture;
 use millrace_model::{Clock, Offload, Random, Timestamp};
 use millrace_storage::io::Disk;
@@ -11,6 +12,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
+use tokio::task::JoinHandle;
 
 /// What the writers of several tables share.
 #[derive(Debug)]
@@ -22,6 +24,7 @@ pub struct Environment {
     pub(crate) directory: PathBuf,
     /// The bytes for the rows and the unfinished files of all tables. The one rewrite takes about as much again.
     pub(crate) memory: usize,
+    /// The rewrites and the large merges of indexes take turns.
     pub(crate) rewrites: Semaphore,
     used: AtomicUsize,
     users: AtomicUsize,
@@ -52,7 +55,7 @@ impl Environment {
     }
 
     /// Runs a future on the threads that may block, so it can compute and use the disk. It holds no thread while it waits.
-    pub(crate) async fn offloaded<T: Send + 'static>(&self, mut work: BoxFuture<'static, T>) -> Result<T, TableError> {
+    pub(crate) async fn offloaded<T: Send + 'static>(&self, mut work: BoxFuture<'static, T>) -> Result<T> {
         let signal = Arc::new(Signal(Notify::new()));
         loop {
             let (waker, runtime) = (Waker::from(Arc::clone(&signal)), Handle::current());
@@ -71,6 +74,28 @@ impl Environment {
 
 pub(crate) fn interrupted() -> TableError {
     TableError::Unavailable("the work on the table was interrupted".to_owned())
+}
+
+/// A task that ends with its writer.
+pub(crate) struct Job<T>(JoinHandle<Result<T>>);
+
+impl<T: Send + 'static> Job<T> {
+    pub fn spawn(environment: &Arc<Environment>, work: BoxFuture<'static, T>) -> Self {
+        let environment = Arc::clone(environment);
+        Self(tokio::spawn(async move { environment.offloaded(work).await }))
+    }
+
+    /// Takes the result of a job that has finished.
+    pub async fn take(job: &mut Option<Self>) -> Result<Option<T>> {
+        let Some(mut job) = job.take_if(|it| it.0.is_finished()) else { return Ok(None) };
+        (&mut job.0).await.map_err(|_| interrupted())?.map(Some)
+    }
+}
+
+impl<T> Drop for Job<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 struct Signal(Notify);

@@ -1,8 +1,8 @@
 //! The files of a table as one writer names, reads and writes them.
 
-use crate::Environment;
 use crate::error::{Result, unreadable};
 use crate::positions::FileId;
+use crate::{Environment, TableError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -157,6 +157,15 @@ impl Storage {
 
     pub fn read<'a>(&'a self, path: &'a str, range: Range<u64>) -> Request<'a, Bytes> {
         Box::pin(async move { patiently(&|| Box::pin(self.files.read(path, range.clone()))).await })
+    }
+
+    pub async fn is_missing(&self, path: &str) -> bool {
+        matches!(self.read(path, 0..1).await, Err(CatalogError::Missing(_)))
+    }
+
+    /// Returns true if reading a file has failed because of that file, and not because of an outage.
+    pub async fn is_lost(&self, path: &str, error: &TableError) -> bool {
+        !error.is_retriable() || self.is_missing(path).await
     }
 
     pub fn manifest_list<'a>(&'a self, snapshot: &'a Snapshot) -> BoxFuture<'a, Result<Vec<ManifestFile>>> {

@@ -6,7 +6,11 @@ use crate::{Environment, Progress, RefusedChange, TableError, TableOptions, Warn
 use futures::future::BoxFuture;
 use millrace_iceberg_catalog::{Catalog, TableName};
 use millrace_iceberg_format::{Changes, Operation, Schema, TableMetadata};
+use millrace_model::Timestamp;
 use std::sync::Arc;
+
+/// After a longer outage, a writer gives up its uncommitted files, which other engines remove as orphans by their age.
+const LONGEST_OUTAGE_MS: i64 = 3_600_000;
 
 /// The writer of one table.
 ///
@@ -19,6 +23,8 @@ pub struct Table {
     options: TableOptions,
     /// `None` if the table does not exist yet.
     writer: Result<Option<Box<Writer>>, TableError>,
+    /// The monotonic time since which the writer cannot commit.
+    outage_since: Option<Timestamp>,
 }
 
 enum Call {
@@ -53,7 +59,7 @@ impl Table {
         name: TableName,
         options: TableOptions,
     ) -> Result<Self, TableError> {
-        let mut table = Self { environment, catalog, name, options, writer: Ok(None) };
+        let mut table = Self { environment, catalog, name, options, writer: Ok(None), outage_since: None };
         table.load(None).await?;
         Ok(table)
     }
@@ -167,7 +173,13 @@ impl Table {
                 };
             };
             self.writer = Err(interrupted());
+            let now = self.environment.clock.monotonic();
+            let is_stale = self.outage_since.is_some_and(|it| now.since(it) > LONGEST_OUTAGE_MS);
             let work = Box::pin(async move {
+                if is_stale {
+                    let error = TableError::Unavailable("the catalog or the store has failed for an hour".to_owned());
+                    return (Err(error.clone()), Err(error));
+                }
                 let can_repeat = matches!(call, Call::Commit(_));
                 let error = match call.run(&mut writer).await {
                     Ok(refused) => return (Ok(Some(writer)), Ok(refused)),
@@ -178,6 +190,8 @@ impl Table {
             });
             let (writer, result) = self.environment.offloaded(work).await?;
             self.writer = writer;
+            let is_current = self.writer().is_some_and(|it| it.attempt.is_none() && it.loaded_at.is_some());
+            self.outage_since = (result.is_err() || !is_current).then(|| self.outage_since.unwrap_or(now));
             result
         })
     }

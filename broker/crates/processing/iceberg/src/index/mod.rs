@@ -1,13 +1,14 @@
 //! The index of keys, which finds the committed row with a key.
 //!
 //! It is a set of runs in no order. Nothing is ever deleted from a run: the [`Contents`] decide which entries count, and a
-//! merge leaves out the others.
+//! merge leaves out the others. An entry never counts again, so a merge can run beside the commits.
 
 mod run;
 
 pub use run::{Entry, KeyHash, Run};
 
 use crate::contents::Contents;
+use crate::environment::Job;
 use crate::error::Result;
 use crate::positions::{Address, Deletes, FileId};
 use crate::scan::Scan;
@@ -17,10 +18,15 @@ use futures::StreamExt;
 use millrace_iceberg_format::{Content, FieldId, KeyColumns, Rows, Schema, Span};
 use siphasher::sip128::SipHasher13;
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 
 /// So many runs of about one size are merged.
 const FAN_IN: usize = 8;
+/// With so many runs, a merge is not postponed.
+const MOST_RUNS: usize = 4 * FAN_IN;
+/// A merge of more entries runs beside the commits.
+const SMALL_MERGE: usize = if cfg!(test) { 200 } else { 1 << 20 };
 /// So many keys are looked up together.
 const LOOKUP_KEYS: usize = 1 << 16;
 
@@ -61,7 +67,12 @@ impl Indexer {
         if !self.entries.is_empty() {
             self.runs.push(Run::sort(environment, &mut self.entries)?);
         }
-        merge_tiers(environment, &mut self.runs, &mut |_| true)
+        while self.runs.len() >= MOST_RUNS
+            && let count @ 1.. = smallest_tier(&mut self.runs)
+        {
+            merge_last(environment, &mut self.runs, count, &mut |_| true)?;
+        }
+        Ok(())
     }
 }
 
@@ -89,14 +100,14 @@ pub fn merge_last(
     Ok(())
 }
 
-fn merge_tiers(environment: &Environment, runs: &mut Vec<Arc<Run>>, keep: &mut dyn FnMut(Entry) -> bool) -> Result<()> {
-    loop {
-        runs.sort_by_key(|it| std::cmp::Reverse(it.entries));
-        match mergeable(runs) {
-            0 => return Ok(()),
-            count => merge_last(environment, runs, count, keep)?,
-        }
-    }
+/// Like [`mergeable`], after it has moved the smallest runs to the end.
+fn smallest_tier(runs: &mut [Arc<Run>]) -> usize {
+    runs.sort_by_key(|it| std::cmp::Reverse(it.entries));
+    mergeable(runs)
+}
+
+fn entries_of(runs: &[Arc<Run>]) -> usize {
+    runs.iter().map(|it| it.entries).sum()
 }
 
 pub struct Index {
@@ -104,6 +115,9 @@ pub struct Index {
     secret: SipHasher13,
     key: Vec<FieldId>,
     runs: Vec<Arc<Run>>,
+    /// Further runs, and the task that merges them.
+    merging: Vec<Arc<Run>>,
+    merge: Option<Job<io::Result<Arc<Run>>>>,
     /// The data files whose rows are in the runs.
     files: BTreeSet<FileId>,
 }
@@ -111,7 +125,8 @@ pub struct Index {
 impl Index {
     pub fn new(environment: &Environment, schema: &Schema) -> Self {
         let secret = SipHasher13::new_with_keys(environment.random.u64(), environment.random.u64());
-        Self { secret, key: schema.identifier_field_ids.clone(), runs: Vec::new(), files: BTreeSet::new() }
+        let (runs, merging, merge, files) = Default::default();
+        Self { secret, key: schema.identifier_field_ids.clone(), runs, merging, merge, files }
     }
 
     /// Returns false if no key has been looked up, so that nobody needs the keys of new files yet.
@@ -136,7 +151,7 @@ impl Index {
 
     /// Reads the keys of the files that it lacks, which must precede a look-up.
     pub async fn complete(&mut self, storage: &Storage, schema: &Schema, contents: &Contents) -> Result<()> {
-        let (environment, projection) = (&*storage.environment, schema.select(&self.key));
+        let (environment, projection) = (&storage.environment, schema.select(&self.key));
         let missing = Vec::from_iter(contents.of(Content::Data).filter(|it| !self.files.contains(&it.id)));
         let (files, mut indexer) = (missing.iter().map(|it| it.id).collect(), Indexer::new(self.hasher(&projection)?));
         let mut scans = Scan::all(storage, missing, &projection);
@@ -152,20 +167,47 @@ impl Index {
         self.compact(environment, contents)
     }
 
-    /// Merges runs until they are few, and at least half of their entries count.
-    pub fn compact(&mut self, environment: &Environment, contents: &Contents) -> Result<()> {
+    /// Merges runs until they are few, and at least half of their entries count. It only starts a large merge.
+    pub fn compact(&mut self, environment: &Arc<Environment>, contents: &Contents) -> Result<()> {
         self.files.retain(|id| contents.files.contains_key(id));
-        let (count, entries) = (self.runs.len(), self.runs.iter().map(|it| it.entries as u64).sum::<u64>());
-        let keep = &mut |entry: Entry| contents.is_live(entry.address);
-        match entries > 2 * contents.rows() {
-            true => merge_last(environment, &mut self.runs, count, keep),
-            false => merge_tiers(environment, &mut self.runs, keep),
+        let is_mostly_dead = self.merge.is_none() && entries_of(&self.runs) as u64 > 2 * contents.rows();
+        let mut count = if is_mostly_dead { self.runs.len() } else { smallest_tier(&mut self.runs) };
+        while count > 0 {
+            let first = self.runs.len() - count;
+            let is_small = entries_of(self.runs.split_at(first).1) <= SMALL_MERGE;
+            if !is_small && self.merge.is_none() {
+                self.start_merge(environment, contents.clone(), first);
+            } else if is_small || self.runs.len() >= MOST_RUNS {
+                merge_last(environment, &mut self.runs, count, &mut |it| contents.is_live(it.address))?;
+            } else {
+                break;
+            }
+            count = smallest_tier(&mut self.runs);
         }
+        Ok(())
+    }
+
+    fn start_merge(&mut self, environment: &Arc<Environment>, contents: Contents, first: usize) {
+        self.merging = self.runs.split_off(first);
+        let (shared, runs) = (Arc::clone(environment), self.merging.clone());
+        let work = async move {
+            let _turn = shared.rewrites.acquire().await;
+            Run::merge(&shared, &runs, &mut |it| contents.is_live(it.address))
+        };
+        self.merge = Some(Job::spawn(environment, Box::pin(work)));
+    }
+
+    /// Takes the result of a large merge. Returns false if there is none. After an error, the index must not be used.
+    pub async fn finish_merge(&mut self) -> Result<bool> {
+        let Some(merged) = Job::take(&mut self.merge).await?.transpose()? else { return Ok(false) };
+        self.merging.clear();
+        self.runs.extend((merged.entries > 0).then_some(merged));
+        Ok(true)
     }
 
     /// Like [`Run::find`], for the live rows. A key has several only if another writer has added them.
     pub fn find(&self, contents: &Contents, hashes: &[KeyHash], found: &mut dyn FnMut(usize, Address)) -> Result<()> {
-        for run in &self.runs {
+        for run in self.runs.iter().chain(&self.merging) {
             run.find(hashes, &mut |at, address| {
                 if contents.is_live(address) {
                     found(at, address);

@@ -14,16 +14,15 @@ mod sweep;
 
 use crate::commit::{Subject, commit_error};
 use crate::contents::Contents;
-use crate::environment::{Moment, interrupted};
+use crate::environment::{Job, Moment};
 use crate::error::Result;
 use crate::index::Indexer;
 use crate::positions::FileId;
 use crate::properties::{misplacement, removal_ban};
 use crate::snapshot::Edit;
 use crate::writer::Writer;
-use crate::{Environment, TableError, Warning};
+use crate::{TableError, Warning};
 use expiry::Expiry;
-use futures::future::BoxFuture;
 use millrace_iceberg_format::{Commit, Snapshot, SnapshotId};
 use millrace_model::Timestamp;
 use plan::Plan;
@@ -32,34 +31,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use sweep::{Sweep, Swept};
-use tokio::task::JoinHandle;
 
 /// The time after which a step that has failed is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The most snapshots that one commit expires.
 const MOST_EXPIRED: usize = 500;
-
-/// A task that ends with its writer.
-struct Job<T>(JoinHandle<Result<T>>);
-
-impl<T: Send + 'static> Job<T> {
-    fn spawn(environment: &Arc<Environment>, work: BoxFuture<'static, T>) -> Self {
-        let environment = Arc::clone(environment);
-        Self(tokio::spawn(async move { environment.offloaded(work).await }))
-    }
-
-    /// Takes the result of a job that has finished.
-    async fn take(job: &mut Option<Self>) -> Result<Option<T>> {
-        let Some(mut job) = job.take_if(|it| it.0.is_finished()) else { return Ok(None) };
-        (&mut job.0).await.map_err(|_| interrupted())?.map(Some)
-    }
-}
-
-impl<T> Drop for Job<T> {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
 
 /// The parts of the maintenance. Each fails and is repeated by itself.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -129,6 +105,9 @@ impl Maintenance {
 impl Writer {
     pub async fn maintain(&mut self) -> Result<()> {
         self.relieve().await?;
+        if self.index.finish_merge().await? {
+            self.index.compact(&self.storage.environment, &self.contents)?;
+        }
         for duty in [Duty::Refresh, Duty::Rewrite, Duty::Expire, Duty::Sweep] {
             let now = self.storage.environment.now();
             let is_current = self.attempt.is_none() && self.loaded_at.is_some();
@@ -211,7 +190,25 @@ impl Writer {
         }
         // No requirement protects a new tag from the expiry of its snapshot, so the metadata must be fresh.
         self.refresh().await?;
-        let snapshot_ids = self.choose_expired(now);
+        let count = self.expire_up_to(self.maintenance.covered, now).await?;
+        // The entries of removed files have partition values, and other engines leave bounds in them. Any commit drops them.
+        if self.contents.manifests.iter().any(|it| it.listed.deleted_files > 0) {
+            self.commit_maintenance().await?;
+        }
+        self.maintenance.expired_at = (count < MOST_EXPIRED).then_some(now);
+        Ok(())
+    }
+
+    /// Expires snapshots after a catalog has refused a commit, because the metadata may be too large. The task would fail
+    /// before a sweep could cover them. Returns true if any has expired.
+    pub async fn shrink_metadata(&mut self) -> bool {
+        let may_expire = self.options.maintains && self.checkpoint.is_some() && self.divergence.is_none();
+        may_expire && self.expire_up_to(Some(i64::MAX), self.storage.environment.now()).await.is_ok_and(|it| it > 0)
+    }
+
+    /// Expires the snapshots that are due, up to a sequence number. Returns their number.
+    async fn expire_up_to(&mut self, last: Option<i64>, now: Moment) -> Result<usize> {
+        let snapshot_ids = self.choose_expired(last, now);
         if !snapshot_ids.is_empty() {
             self.maintenance.first_seen.retain(|id, _| !snapshot_ids.contains(id));
             self.maintenance.swept_at = None;
@@ -220,15 +217,10 @@ impl Writer {
             let table = self.catalog.commit(&self.table, requirements, updates).await.map_err(commit_error)?;
             self.observe(table).await?;
         }
-        // The entries of removed files have partition values, and other engines leave bounds in them. Any commit drops them.
-        if self.contents.manifests.iter().any(|it| it.listed.deleted_files > 0) {
-            self.commit_maintenance().await?;
-        }
-        self.maintenance.expired_at = (snapshot_ids.len() < MOST_EXPIRED).then_some(now);
-        Ok(())
+        Ok(snapshot_ids.len())
     }
 
-    fn choose_expired(&mut self, now: Moment) -> BTreeSet<SnapshotId> {
+    fn choose_expired(&mut self, last: Option<i64>, now: Moment) -> BTreeSet<SnapshotId> {
         let (state, table) = (&mut self.maintenance, &*self.table.metadata);
         let mut gone = std::mem::take(&mut state.first_seen);
         for Snapshot { snapshot_id, .. } in &table.snapshots {
@@ -241,7 +233,7 @@ impl Writer {
         };
         let last_erasure = self.checkpoint.as_ref().and_then(|it| it.last_erasure);
         let Expiry { snapshots, warnings } = Expiry::new(table, &self.options, last_erasure, &age);
-        let covered = snapshots.iter().filter(|it| Some(it.sequence_number) <= state.covered);
+        let covered = snapshots.iter().filter(|it| Some(it.sequence_number) <= last);
         let expired = BTreeSet::from_iter(covered.map(|it| (it.sequence_number, it.snapshot_id)));
         (state.obstacles, state.awaits_cover) = (warnings, expired.len() < snapshots.len());
         state.obstacles.extend(misplacement(table));

@@ -112,7 +112,9 @@ impl Rewriter {
         for inputs in plan.data {
             match self.rewrite(&inputs).await {
                 Ok(outputs) => done.replacements.push(Replacement { inputs, outputs }),
-                Err((file, error @ TableError::Invalid(_))) => done.failures.push((file, error)),
+                Err((file, error)) if self.storage.is_lost(&file.path, &error).await => {
+                    done.failures.push((file.id, error))
+                }
                 Err((_, error)) => return Err(error),
             }
         }
@@ -127,7 +129,10 @@ impl Rewriter {
     }
 
     /// Rewrites one group. Fails with the file that it was copying.
-    async fn rewrite(&mut self, inputs: &[LiveFile]) -> Result<Vec<(FileId, DataFile)>, (FileId, TableError)> {
+    async fn rewrite<'a>(
+        &mut self,
+        inputs: &'a [LiveFile],
+    ) -> Result<Vec<(FileId, DataFile)>, (&'a LiveFile, TableError)> {
         let inputs = Vec::from_iter(inputs.iter().filter(|it| it.live_rows() > 0));
         let Some(first) = inputs.first() else { return Ok(Vec::new()) };
         let (rows, weight) = inputs.iter().fold((0, 0), |sum, it| (sum.0 + it.live_rows(), sum.1 + it.live_weight()));
@@ -136,11 +141,11 @@ impl Rewriter {
         let (storage, schema) = (Arc::clone(&self.storage), self.schema.clone());
         let mut scans = Scan::all(&storage, inputs.clone(), &schema);
         for input in &inputs {
-            if let Some(scan) = scans.next().await.transpose().map_err(|error| (input.id, error))? {
-                self.copy(scan, &mut outputs).await.map_err(|error| (input.id, error))?;
+            if let Some(scan) = scans.next().await.transpose().map_err(|error| (*input, error))? {
+                self.copy(scan, &mut outputs).await.map_err(|error| (*input, error))?;
             }
         }
-        self.close(&mut outputs).await.map_err(|error| (first.id, error))?;
+        self.close(&mut outputs).await.map_err(|error| (*first, error))?;
         Ok(outputs.complete)
     }
 

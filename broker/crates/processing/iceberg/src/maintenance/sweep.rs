@@ -18,10 +18,10 @@ use crate::contents::Contents;
 use crate::error::{Result, unreadable};
 use crate::positions::FileId;
 use crate::storage::{Author, Storage, overlapped, patiently};
-use futures::StreamExt;
+use futures::stream::{BoxStream, StreamExt};
 use millrace_iceberg_catalog::CatalogError;
-use millrace_iceberg_format::TableMetadata;
-use std::collections::BTreeSet;
+use millrace_iceberg_format::{Snapshot, TableMetadata};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const INVENTORY: &str = "inventory";
@@ -44,7 +44,7 @@ pub struct Sweep {
 
 #[derive(Default)]
 pub struct Swept {
-    /// The snapshots up to this sequence number can expire without a file being forgotten.
+    /// The snapshots up to this sequence number can expire: their files are known, or one of them cannot be read.
     pub covered: Option<i64>,
     /// True if a commit would fence the writers of further files.
     pub needs_fence: bool,
@@ -67,7 +67,7 @@ fn metadata_version(uri: &str) -> Option<u64> {
 impl Sweep {
     /// Fills in `swept` as far as it gets.
     pub async fn run(&self, swept: &mut Swept) -> Result<()> {
-        let needed = self.needed().await?;
+        let needed = self.needed(swept).await?;
         let mut foreign = Paths::from_iter(needed.iter().filter(|it| Author::of(it).is_none()).cloned());
         swept.covered = foreign.is_empty().then_some(self.table.last_sequence_number);
         let listing = self.sweep_location(&needed, swept).await?;
@@ -97,20 +97,25 @@ impl Sweep {
     }
 
     /// Returns the files of all snapshots.
-    async fn needed(&self) -> Result<Paths> {
+    async fn needed(&self, swept: &mut Swept) -> Result<Paths> {
         let (storage, table) = (&*self.storage, &*self.table);
         let mut uris = Paths::from_iter(table.statistics_files().into_iter().map(str::to_owned));
         uris.extend(table.snapshots.iter().map(|it| it.manifest_list.clone()));
         uris.extend(self.contents.manifests.iter().map(|it| it.listed.path.clone()));
         uris.extend(self.contents.files.values().map(|it| it.path.to_string()));
-        let mut lists = overlapped(table.snapshots.iter().map(|it| storage.manifest_list(it)).collect());
+        // The newest come first, so that one failure lets all snapshots with a lost file expire.
+        let snapshots =
+            BTreeMap::from_iter(table.snapshots.iter().map(|it| ((it.sequence_number, it.snapshot_id), it)));
+        let mut lists = overlapped(snapshots.values().rev().map(|it| storage.manifest_list(it)).collect());
         let mut unread = Vec::new();
-        while let Some(list) = lists.next().await {
-            unread.extend(list?.into_iter().filter(|it| uris.insert(it.path.clone())));
+        for snapshot in snapshots.values().rev() {
+            let list = self.next_file(&mut lists, &snapshot.manifest_list, snapshot, swept).await?;
+            unread.extend(list.into_iter().filter(|it| uris.insert(it.path.clone())).map(|it| (it, *snapshot)));
         }
-        let mut manifests = overlapped(unread.iter().map(|it| storage.manifest(it, table)).collect());
-        while let Some(entries) = manifests.next().await {
-            uris.extend(entries?.into_iter().map(|it| it.file.path));
+        let mut manifests = overlapped(unread.iter().map(|it| storage.manifest(&it.0, table)).collect());
+        for (manifest, snapshot) in &unread {
+            let entries = self.next_file(&mut manifests, &manifest.path, snapshot, swept).await?;
+            uris.extend(entries.into_iter().map(|it| it.file.path));
         }
         // A file that a writer has named is needed under any spelling of its folder.
         let mut needed = Paths::new();
@@ -120,6 +125,24 @@ impl Sweep {
             needed.insert(self.path_of(&uri));
         }
         Ok(needed)
+    }
+
+    /// Returns the entries of the next file. If that is lost, no sweep can succeed until its snapshot has expired.
+    async fn next_file<T: Send + 'static>(
+        &self,
+        files: &mut BoxStream<'_, Result<Vec<T>>>,
+        uri: &str,
+        snapshot: &Snapshot,
+        swept: &mut Swept,
+    ) -> Result<Vec<T>> {
+        let error = match files.next().await.transpose() {
+            Ok(entries) => return Ok(entries.unwrap_or_default()),
+            Err(error) => error,
+        };
+        // Requests that nobody polls must not hold what the next one waits for.
+        *files = overlapped(Vec::new());
+        swept.covered = self.storage.is_lost(uri, &error).await.then_some(snapshot.sequence_number);
+        Err(error)
     }
 
     /// Lists the location, and removes the files whose names are a proof.
@@ -172,7 +195,7 @@ impl Sweep {
         }
         self.storage.delete(&within).await?;
         while let Some(uri) = elsewhere.last()
-            && matches!(self.storage.read(uri, 0..1).await, Err(CatalogError::Missing(_)))
+            && self.storage.is_missing(uri).await
         {
             elsewhere.pop();
         }

@@ -87,6 +87,8 @@ pub struct Bench {
     pub disk: SimDisk,
     pub engine: Engine,
     pub mishap: Mutex<Option<Mishap>>,
+    /// A table with so many snapshots gets this error for a further one.
+    pub refusal: Mutex<Option<(usize, CatalogError)>>,
     pub events: Mutex<BTreeMap<String, u64>>,
     warehouse: Arc<dyn Catalog>,
 }
@@ -100,9 +102,9 @@ impl Bench {
             store.clone(),
             Seams { clock: machine.clone(), random: machine.clone(), offload: machine.clone() },
         );
-        let (engine, (mishap, events)) =
+        let (engine, (mishap, refusal, events)) =
             (Engine { store: store.clone(), machine: machine.clone() }, Default::default());
-        Arc::new(Self { machine, store, disk: SimDisk::new(seed), engine, mishap, events, warehouse })
+        Arc::new(Self { machine, store, disk: SimDisk::new(seed), engine, mishap, refusal, events, warehouse })
     }
 
     pub fn count(&self, event: &str, times: u64) {
@@ -144,6 +146,11 @@ impl Catalog for Bench {
         requirements: Vec<Requirement>,
         updates: Vec<Update>,
     ) -> BoxFuture<'a, Result<LoadedTable, CommitError>> {
+        if let Some((_, error)) = lock(&self.refusal).clone().filter(|it| table.metadata.snapshots.len() >= it.0)
+            && updates.iter().any(|it| matches!(it, Update::AddSnapshot { .. }))
+        {
+            return Box::pin(async { Err(error.into()) });
+        }
         let (warehouse, table) = (self.warehouse.clone(), table.clone());
         let after = async move |delay| {
             sleep(delay).await;

@@ -6,3 +6,4 @@ mod day;
 mod engine;
 mod generated;
 mod model;
+mod recovery;
