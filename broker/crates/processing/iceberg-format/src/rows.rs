@@ -44,6 +44,8 @@ impl Span {
 
 /// A value. Its spans have a meaning only in the arena that made them.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
+// With all values in the second word, a cell is moved in two registers.
+#[repr(u64)]
 pub enum Cell {
     /// Null, of any type.
     #[default]
@@ -80,6 +82,11 @@ pub struct Rows {
 
 #[expect(clippy::indexing_slicing, reason = "a span of another arena is a bug, which must not turn into wrong values")]
 impl Rows {
+    /// Creates an arena with room for the rows of records of about this size, so that it need not be copied as it grows.
+    pub fn for_records(bytes: usize) -> Self {
+        Self { cells: Vec::with_capacity(bytes / 8), bytes: Vec::with_capacity(bytes), roots: Vec::new() }
+    }
+
     /// Returns the number of rows.
     #[inline]
     pub const fn len(&self) -> usize {

@@ -165,7 +165,7 @@ fn bucket(bytes: &[u8], count: u32) -> i64 {
 
 /// The 32-bit Murmur3 hash for x86, with the seed 0.
 #[inline]
-pub(crate) fn murmur3(bytes: &[u8]) -> u32 {
+fn murmur3(bytes: &[u8]) -> u32 {
     let scramble = |word: u32| word.wrapping_mul(0xcc9e_2d51).rotate_left(15).wrapping_mul(0x1b87_3593);
     let (words, tail) = bytes.as_chunks::<4>();
     let mut hash = 0_u32;

@@ -5,7 +5,7 @@ use super::deletes::FILE_PATH;
 use super::encoding::{Dictionary, write_booleans, write_levels};
 use super::layout::Storage;
 use crate::literal::{largest_decimal, last_bytes};
-use crate::{Cell, Field, FieldId, Metrics, Rows, Type};
+use crate::{Cell, Field, FieldId, Metrics, Rows, Span, Type};
 use bytes::Bytes;
 use parquet::basic::{Compression, Encoding, PageType};
 use parquet::column::page::{CompressedPage, Page, PageWriter};
@@ -14,6 +14,8 @@ use parquet::errors::Result;
 use parquet::file::metadata::{ColumnChunkMetaData, ColumnChunkMetaDataBuilder, PageEncodingStats};
 use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
 use parquet::schema::types::ColumnDescPtr;
+use std::cell::RefCell;
+use zstd::bulk::Compressor;
 
 const PAGE_BYTES: usize = 128 << 10;
 const PAGE_VALUES: usize = 20_000;
@@ -21,6 +23,15 @@ const ZSTD_LEVEL: i32 = 1;
 /// The characters or bytes of a bound in a manifest, as in Iceberg's default `truncate(16)`.
 const MANIFEST_BOUND_LENGTH: usize = 16;
 const FOOTER_BOUND_LENGTH: usize = 64;
+
+/// A row, a struct, an element of a list or an entry of a map, with its levels.
+#[derive(Clone, Copy)]
+pub struct Parent {
+    /// Its fields. It has none if it stands for a null, or for an empty list or map.
+    pub cells: Span,
+    pub definition: u16,
+    pub repetition: u16,
+}
 
 /// The statistics of a chunk or of a file.
 #[derive(Default)]
@@ -59,11 +70,14 @@ pub struct ColumnWriter {
 }
 
 fn compress(page: &[u8]) -> Result<Bytes> {
-    let mut compressor = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
+    thread_local!(static COMPRESSOR: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) });
+    let mut compressor = COMPRESSOR.take().map_or_else(|| Compressor::new(ZSTD_LEVEL), Ok)?;
     // Without it, a compaction would copy damaged values into a new file.
     compressor.include_checksum(true)?;
+    let compressed = compressor.compress(page)?;
+    COMPRESSOR.set(Some(compressor));
     // The copy has no spare capacity.
-    Ok(Bytes::copy_from_slice(&compressor.compress(page)?))
+    Ok(Bytes::copy_from_slice(&compressed))
 }
 
 impl ColumnWriter {
@@ -89,25 +103,28 @@ impl ColumnWriter {
         }
     }
 
+    /// Adds one field of each parent, and returns about their size. Returns `None` if one is not of the column's type.
     #[inline(always)]
-    fn push_levels(&mut self, definition: u16, repetition: u16) {
-        self.definitions.push(definition);
+    pub fn push_all(&mut self, rows: &Rows, parents: &[Parent], position: usize) -> Option<usize> {
+        let (start, first) = (self.plain.len(), self.definitions.len());
+        self.definitions.extend(parents.iter().map(|_| self.max_definition));
         if self.max_repetition > 0 {
-            self.repetitions.push(repetition);
+            self.repetitions.extend(parents.iter().map(|it| it.repetition));
         }
+        for (index, parent) in parents.iter().enumerate() {
+            match rows.cells(parent.cells).get(position).unwrap_or(&Cell::Null) {
+                Cell::Null if parent.definition < self.max_definition => {
+                    *self.definitions.get_mut(first + index)? = parent.definition;
+                    self.chunk.nulls += 1;
+                }
+                cell => self.push(rows, *cell)?,
+            }
+        }
+        Some(parents.len().max(self.plain.len() - start))
     }
 
     #[inline(always)]
-    pub fn push_null(&mut self, definition: u16, repetition: u16) {
-        self.push_levels(definition, repetition);
-        self.chunk.nulls += 1;
-    }
-
-    /// Adds a value, and returns its size. Returns `None` if it is not of the column's type.
-    #[inline(always)]
-    pub fn push(&mut self, rows: &Rows, cell: Cell, repetition: u16) -> Option<usize> {
-        self.push_levels(self.max_definition, repetition);
-        let start = self.plain.len();
+    fn push(&mut self, rows: &Rows, cell: Cell) -> Option<()> {
         match (cell, self.storage, self.largest_decimal) {
             (Cell::Integer(value), Storage::Int64, None) => self.plain.extend_from_slice(&value.to_le_bytes()),
             (Cell::Integer(value), Storage::Int32, None) => {
@@ -134,7 +151,7 @@ impl ColumnWriter {
             }
             _ => return None,
         }
-        Some(self.plain.len() - start)
+        Some(())
     }
 
     fn push_decimal(&mut self, unscaled: i128) {

@@ -1,7 +1,6 @@
 //! Parquet's dictionaries, and its hybrid of run lengths and bit packing.
 
 use super::layout::Storage;
-use crate::transform::murmur3;
 
 /// Bit packing takes numbers in groups of this size. A run of equal numbers must be at least as long.
 const GROUP: usize = 8;
@@ -26,7 +25,8 @@ const fn bit_width(largest: u16) -> u32 {
 
 fn write_hybrid(mut numbers: &[u16], width: u32, out: &mut Vec<u8>) {
     while let Some(&first) = numbers.first() {
-        let mut count = numbers.iter().position(|it| *it != first).unwrap_or(numbers.len());
+        let mut count = GROUP * numbers.as_chunks().0.iter().take_while(|group| **group == [first; GROUP]).count();
+        count += numbers.iter().skip(count).take_while(|it| **it == first).count();
         if count >= GROUP {
             write_varint(count << 1, out);
             out.extend(first.to_le_bytes().iter().take(width.div_ceil(8) as usize));
@@ -57,6 +57,18 @@ pub fn write_levels(levels: &[u16], largest: u16, out: &mut Vec<u8>) {
 /// Appends a bit for each byte.
 pub fn write_booleans(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend(bytes.chunks(8).map(|group| group.iter().rfold(0, |bits, bit| bits << 1 | bit)));
+}
+
+/// Hashes a value in the plain encoding, which has at least four bytes.
+#[inline(always)]
+fn hash(value: &[u8]) -> usize {
+    let mix = |hash: u64, word: u64| {
+        let product = u128::from(hash ^ word) * 0x9e37_79b9_7f4a_7c15;
+        (product >> 64) as u64 ^ product as u64
+    };
+    let short = || value.last_chunk().map_or(0, |it| u32::from_le_bytes(*it).into());
+    let last = value.last_chunk().map_or_else(short, |it| u64::from_le_bytes(*it));
+    mix(value.as_chunks().0.iter().fold(0, |hash, word| mix(hash, u64::from_le_bytes(*word))), last) as usize
 }
 
 /// The distinct values of a column chunk, as long as they are few.
@@ -111,7 +123,7 @@ impl Dictionary {
 
     #[inline(always)]
     fn index_of(&mut self, value: &[u8]) -> Option<u16> {
-        let hash = murmur3(value) as usize;
+        let hash = hash(value);
         for probe in 0..MAX_PROBES {
             let slot = self.slots.get_mut(hash.wrapping_add(probe) % (2 * MAX_ENTRIES))?;
             match self.starts.get(usize::from(*slot)) {

@@ -1,6 +1,6 @@
 //! Writes rows as a Parquet file in memory.
 
-use super::column::ColumnWriter;
+use super::column::{ColumnWriter, Parent};
 use super::layout::message_type;
 use crate::{Cell, DataFile, Field, FormatError, Partition, Rows, Schema, Span, Type};
 use bytes::Bytes;
@@ -15,6 +15,8 @@ const GROUP_COMPRESSED_BYTES: usize = 8 << 20;
 const GROUP_PLAIN_BYTES: usize = 32 << 20;
 /// The sizes of the pages and of the row group are checked after this many bytes of values.
 const CHECK_BYTES: usize = 32 << 10;
+/// So many rows are split together, one column after the other. They stay in the processor's cache meanwhile.
+const BLOCK_ROWS: usize = 64;
 /// About the memory of the `parquet` crate for an open file, and for each of its columns.
 const FILE_OVERHEAD: usize = 10 << 10;
 const COLUMN_OVERHEAD: usize = 512;
@@ -22,20 +24,21 @@ const COLUMN_OVERHEAD: usize = 512;
 /// A field of the schema, with what splitting its values into columns needs.
 struct Splitter {
     name: String,
-    required: bool,
     is_repeated: bool,
     /// The definition level at which it is not null.
     definition: u16,
     /// The repetition level of its children.
     repetition: u16,
     children: Vec<Self>,
-    /// The primitive columns within it.
-    columns: Range<usize>,
+    /// The index of the first primitive column within it.
+    column: usize,
 }
 
 /// The columns of the open row group.
 struct Columns {
     writers: Vec<ColumnWriter>,
+    /// A stack with the rows that are being split, and then the nested values of each level.
+    parents: Vec<Parent>,
     plain_bytes: usize,
     rows: u64,
 }
@@ -43,65 +46,57 @@ struct Columns {
 impl Columns {
     fn add(&mut self, fields: &[Field], prefix: &str, levels: (u16, u16), file: &SchemaDescriptor) -> Vec<Splitter> {
         Vec::from_iter(fields.iter().map(|field| {
-            let (name, first) = (format!("{prefix}{}", field.name), self.writers.len());
+            let (name, column) = (format!("{prefix}{}", field.name), self.writers.len());
             let (required, is_repeated) = (field.required, matches!(field.of, Type::List(_) | Type::Map(_)));
             let (definition, repetition) = (levels.0 + u16::from(!required), levels.1 + u16::from(is_repeated));
             if field.of.is_primitive() {
-                self.writers.push(ColumnWriter::new(field, file.column(first)));
+                self.writers.push(ColumnWriter::new(field, file.column(column)));
             }
             let inner = (definition + u16::from(is_repeated), repetition);
             let children = self.add(field.of.fields(), &format!("{name}."), inner, file);
-            Splitter {
-                name,
-                required,
-                is_repeated,
-                definition,
-                repetition,
-                children,
-                columns: first..self.writers.len(),
-            }
+            Splitter { name, is_repeated, definition, repetition, children, column }
         }))
     }
 
-    /// Adds the fields of a struct, an element of a list or an entry of a map. Fails with the field that does not fit.
-    fn push<'a>(
-        &mut self,
-        fields: &'a [Splitter],
-        rows: &Rows,
-        cells: &[Cell],
-        repetition: u16,
-    ) -> Result<(), &'a Splitter> {
-        let mut cells = cells.iter();
-        for field in fields {
-            match *cells.next().unwrap_or(&Cell::Null) {
-                Cell::Null if !field.required => self.push_nulls(field, field.definition - 1, repetition),
-                cell if field.children.is_empty() => {
-                    let writer = self.writers.get_mut(field.columns.start).ok_or(field)?;
-                    self.plain_bytes += writer.push(rows, cell, repetition).ok_or(field)?;
-                }
-                Cell::Nested(span) if !field.is_repeated && span.len() <= field.children.len() => {
-                    self.push(&field.children, rows, rows.cells(span), repetition)?;
-                }
-                Cell::Nested(span) if span.is_empty() => self.push_nulls(field, field.definition, repetition),
-                Cell::Nested(span) if field.is_repeated => {
-                    let mut level = repetition;
-                    for entry in rows.cells(span).chunks(field.children.len()) {
-                        self.push(&field.children, rows, entry, level)?;
-                        level = field.repetition;
-                    }
-                }
-                _ => return Err(field),
+    /// Adds the fields of the parents from `first` on, and removes these. Fails with the field that does not fit.
+    fn push<'a>(&mut self, fields: &'a [Splitter], rows: &Rows, first: usize) -> Result<(), &'a Splitter> {
+        let end = self.parents.len();
+        for (position, field) in fields.iter().enumerate() {
+            if field.children.is_empty() {
+                let writer = self.writers.get_mut(field.column).ok_or(field)?;
+                self.plain_bytes += writer.push_all(rows, self.parents.split_at(first).1, position).ok_or(field)?;
+            } else {
+                self.descend(field, rows, first..end, position).ok_or(field)?;
+                self.push(&field.children, rows, end)?;
             }
         }
+        self.parents.truncate(first);
         Ok(())
     }
 
-    #[inline]
-    fn push_nulls(&mut self, field: &Splitter, definition: u16, repetition: u16) {
-        for writer in self.writers.get_mut(field.columns.clone()).unwrap_or_default() {
-            writer.push_null(definition, repetition);
-            self.plain_bytes += 1;
+    /// Puts the structs, elements or entries of a field on the stack. Returns `None` if a value does not fit.
+    fn descend(&mut self, field: &Splitter, rows: &Rows, parents: Range<usize>, position: usize) -> Option<()> {
+        let width = field.children.len();
+        for index in parents {
+            let Parent { cells, definition, mut repetition } = *self.parents.get(index)?;
+            match rows.get(cells, position) {
+                Cell::Null if definition < field.definition => {
+                    self.parents.push(Parent { cells: Span::EMPTY, definition, repetition });
+                }
+                Cell::Nested(all) if field.is_repeated && !all.is_empty() => {
+                    for start in all.range().step_by(width) {
+                        let cells = Span::new(start, all.range().end.min(start + width));
+                        self.parents.push(Parent { cells, definition: field.definition + 1, repetition });
+                        repetition = field.repetition;
+                    }
+                }
+                Cell::Nested(cells) if cells.len() <= width => {
+                    self.parents.push(Parent { cells, definition: field.definition, repetition });
+                }
+                _ => return None,
+            }
         }
+        Some(())
     }
 }
 
@@ -133,33 +128,34 @@ impl ParquetWriter {
             .set_offset_index_disabled(true);
         let message = message_type(schema).map_err(unwritable)?;
         let file = SerializedFileWriter::new(Vec::new(), message, properties.build().into()).map_err(unwritable)?;
-        let mut columns = Columns { writers: Vec::new(), plain_bytes: 0, rows: 0 };
+        let mut columns = Columns { writers: Vec::new(), parents: Vec::new(), plain_bytes: 0, rows: 0 };
         let fields = columns.add(&schema.fields, "", (0, 0), file.schema_descr());
         Ok(Self { file, fields, columns, next_check: CHECK_BYTES, record_count: 0, failure: None })
     }
 
-    /// Adds a selection of rows, such as all of [`Rows::roots`]. A call for a single row is as cheap.
+    /// Adds a selection of rows, such as all of [`Rows::roots`]. A call for a single row allocates nothing.
     ///
     /// # Errors
     /// Fails if a row does not fit the schema, such as a row of a later schema. All further calls then fail, too.
     pub fn write(&mut self, rows: &Rows, selection: &[Span]) -> Result<(), FormatError> {
         if self.failure.is_none() {
-            self.failure = selection.iter().try_for_each(|row| self.write_row(rows, *row)).err();
+            self.failure = selection.chunks(BLOCK_ROWS).try_for_each(|block| self.write_block(rows, block)).err();
         }
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    fn write_row(&mut self, rows: &Rows, row: Span) -> Result<(), FormatError> {
-        if row.len() > self.fields.len() {
+    fn write_block(&mut self, rows: &Rows, block: &[Span]) -> Result<(), FormatError> {
+        if block.iter().any(|row| row.len() > self.fields.len()) {
             return Err(FormatError::Invalid("a row has more columns than the schema of its file".into()));
         }
-        if let Err(Splitter { name, .. }) = self.columns.push(&self.fields, rows, rows.cells(row), 0) {
+        self.columns.parents.extend(block.iter().map(|&cells| Parent { cells, definition: 0, repetition: 0 }));
+        if let Err(Splitter { name, .. }) = self.columns.push(&self.fields, rows, 0) {
             return Err(FormatError::Invalid(format!(
                 "a value of the column `{name}` is missing or does not fit its type"
             )));
         }
-        self.columns.rows += 1;
-        self.record_count += 1;
+        self.columns.rows += block.len() as u64;
+        self.record_count += block.len() as u64;
         if self.columns.plain_bytes < self.next_check { Ok(()) } else { self.close_full_pages().map_err(unwritable) }
     }
 
@@ -192,6 +188,7 @@ impl ParquetWriter {
     pub fn buffered_size(&self) -> usize {
         let overhead = COLUMN_OVERHEAD * (1 + self.file.flushed_row_groups().len());
         FILE_OVERHEAD
+            + self.columns.parents.capacity() * size_of::<Parent>()
             + self.file.bytes_written()
             + self.columns.writers.iter().map(|it| it.memory() + overhead).sum::<usize>()
     }

@@ -96,18 +96,19 @@ impl Reader<'_> {
         field: &FieldPlan,
         cells: Span,
     ) -> Result<()> {
+        let in_field = |error: ValueError| error.in_field(&field.name);
         let cell = match &field.converter {
-            None => self.avro(model, id, input, &field.plan),
-            Some(converter) => self.through_json(model, id, input, &field.plan, Some(converter)),
+            None => self.avro(model, id, input, &field.plan).map_err(in_field)?,
+            Some(converter) => self.through_json(model, id, input, &field.plan, Some(converter)).map_err(in_field)?,
         };
-        match cell {
-            Ok(Cell::Null) => {}
-            Ok(cell) => self.rows.set(cells, field.position, cell),
-            Err(error) => return Err(error.in_field(&field.name)),
+        if !matches!(cell, Cell::Null) {
+            self.rows.set(cells, field.position, cell);
         }
         Ok(())
     }
 
+    /// Reads a value. The common types need no call, whose result would pass through memory.
+    #[inline(always)]
     pub(super) fn avro(&mut self, model: &Model, mut id: TypeId, input: &mut Input<'_>, plan: &Plan) -> Result<Cell> {
         if let Shape::Union(union) = &model[id].shape {
             let mut rest = *input;
@@ -122,6 +123,13 @@ impl Reader<'_> {
             (Shape::Int, Plan::Scalar(Type::Int | Type::Long, _)) => Cell::Integer(input.int()?.into()),
             (Shape::Long, Plan::Scalar(Type::Long, _)) => Cell::Integer(input.long()?),
             (Shape::Double, Plan::Scalar(Type::Double, _)) => Cell::Float(f64::from_le_bytes(input.fixed()?)),
+            _ => self.avro_other(model, id, input, plan)?,
+        })
+    }
+
+    #[inline(never)]
+    fn avro_other(&mut self, model: &Model, id: TypeId, input: &mut Input<'_>, plan: &Plan) -> Result<Cell> {
+        Ok(match (&model[id].shape, plan) {
             (Shape::Record(_), Plan::Struct(plan)) | (Shape::Union(_), Plan::Union(plan)) => {
                 let cells = self.avro_row(model, id, input, plan, None)?;
                 self.end_struct(cells, plan)?
