@@ -3,12 +3,13 @@
 use crate::disk::{SharedDisk, is_file_in};
 use crate::location::Location;
 use crate::properties::Layers;
-use crate::settings::{Kind, WORKLOAD};
+use crate::settings::{Kind, UNENCRYPTED, WORKLOAD, is_exposed};
 use crate::{CatalogError, CatalogSettings, sas};
 use futures::future::BoxFuture;
 use millrace_bucket::{Network, Sockets, Store, open_store};
 use millrace_config::HostPort;
 use millrace_config::bucket::{Credentials, StoreOptions};
+use millrace_config::client::HttpUrl;
 use millrace_http_client::Stream;
 use millrace_model::{Clock, Offload, Random};
 use millrace_peer::Dial;
@@ -47,6 +48,7 @@ pub(crate) struct Context {
     pub seams: Seams,
     /// The node's identity, if the settings ask for it.
     pub workload: Option<Credentials>,
+    allows_plaintext: bool,
     objects: Objects,
     /// The granted directories, each with true if it may be changed. Those come first.
     directories: Vec<(Location, bool)>,
@@ -104,6 +106,7 @@ impl Context {
         Ok(Self {
             seams,
             workload: reach.workload.filter(|_| settings.uses_workload),
+            allows_plaintext: settings.allows_plaintext,
             objects,
             directories: granted.filter_map(|(dir, writes)| Some((Location::of_directory(dir)?, writes))).collect(),
             buckets: reach.buckets.iter().filter_map(|url| Location::of_bucket(url)).collect(),
@@ -111,7 +114,14 @@ impl Context {
     }
 
     pub fn of_store(store: Arc<dyn Store>, seams: Seams) -> Self {
-        Self { seams, workload: None, objects: Objects::Given(store), directories: Vec::new(), buckets: Vec::new() }
+        Self {
+            seams,
+            workload: None,
+            allows_plaintext: false,
+            objects: Objects::Given(store),
+            directories: Vec::new(),
+            buckets: Vec::new(),
+        }
     }
 
     pub fn network(&self) -> Result<&Network, String> {
@@ -119,6 +129,11 @@ impl Context {
             Objects::Network(network) => Ok(network),
             _ => Err("the tables of a warehouse in a directory cannot have files in an object store".to_owned()),
         }
+    }
+
+    /// Returns true if a URL that a catalog has named lacks the TLS that the settings demand.
+    pub fn lacks_tls(&self, url: &HttpUrl) -> bool {
+        is_exposed(url) && !self.allows_plaintext
     }
 
     /// Runs a job that blocks or takes long.
@@ -162,7 +177,13 @@ impl Context {
                 open_store(&StoreOptions::directory(&path), &disk, &self.seams.offload).map_err(|it| it.to_string())
             }
             (None, Objects::Given(store)) => Ok(Arc::clone(store)),
-            (None, _) => sas::open(self.network()?, layers.store_options(root, self.workload.as_ref())?),
+            (None, _) => {
+                let (network, options) = (self.network()?, layers.store_options(root, self.workload.as_ref())?);
+                if let Some(url) = options.endpoint.as_ref().filter(|url| self.lacks_tls(url)) {
+                    return Err(format!("the store at {url} {UNENCRYPTED}"));
+                }
+                sas::open(network, options)
+            }
         }
     }
 }

@@ -14,6 +14,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 pub(crate) const WORKLOAD: &str = "workload.identity";
+pub(crate) const UNENCRYPTED: &str = "is on another machine without TLS; use https, or set allow-plaintext = true";
+const PLAINTEXT: &str = "allow-plaintext";
 const WAREHOUSE: &str = "warehouse";
 const URI: &str = "catalog.uri";
 const TOKEN: &str = "catalog.token";
@@ -49,6 +51,7 @@ pub struct CatalogSettings {
     pub(crate) properties: Properties,
     pub(crate) tls: TlsSettings,
     pub(crate) uses_workload: bool,
+    pub(crate) allows_plaintext: bool,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -64,8 +67,6 @@ pub(crate) struct RestSettings {
     pub signing: Option<(String, String)>,
     /// Whether the catalog is asked for credentials. Some refuse to load a table if they cannot vend any.
     pub wants_credentials: bool,
-    /// Whether requests may go to another machine without TLS.
-    pub allows_plaintext: bool,
     /// The texts that no error may repeat.
     pub secrets: Vec<String>,
 }
@@ -80,6 +81,11 @@ fn is_on(settings: &Settings, key: &str) -> bool {
 
 fn url(settings: &Settings, key: &str) -> Option<HttpUrl> {
     get(settings, key)?.parse().ok()
+}
+
+/// Returns true if requests to a URL cross the network unencrypted.
+pub(crate) fn is_exposed(url: &HttpUrl) -> bool {
+    !url.has_tls && !url.address.is_loopback()
 }
 
 fn is_of_store(key: &str) -> bool {
@@ -108,7 +114,10 @@ fn fault(settings: &Settings, key: &str) -> Option<String> {
     let reason = match key {
         TOKEN if get(settings, CREDENTIAL).is_some() => "catalog.credential is also set; remove one of them",
         _ if URLS.contains(&key) && key != TOKEN_URI && text.contains(['?', '#']) => "must be a URL without a query",
-        _ if URLS.contains(&key) => text.parse::<HttpUrl>().err()?,
+        _ if URLS.contains(&key) => match text.parse::<HttpUrl>() {
+            Ok(url) if is_exposed(&url) && !is_on(settings, PLAINTEXT) => UNENCRYPTED,
+            parsed => parsed.err()?,
+        },
         TABLE_ROOT => Location::parse(text).err()?,
         "s3.path-style-access" if !is_on(settings, key) && get(settings, "s3.endpoint").is_some() => {
             "cannot be false with s3.endpoint, which always gets the bucket in the path"
@@ -148,17 +157,10 @@ fn signing(settings: &Settings, properties: &Properties) -> Result<(String, Stri
 fn rest(settings: &Settings, properties: &Properties, uri: HttpUrl) -> Result<RestSettings, FieldProblem> {
     let is_given = |key: &&String| kind_of(key) == Some(FieldType::Password) && get(settings, key).is_some();
     let given = Vec::from_iter(settings.keys().filter(is_given).map(String::as_str));
-    let is_login = |key: &&str| [TOKEN, CREDENTIAL, "catalog.header.authorization"].contains(&&*key.to_lowercase());
-    let is_open = |key: &&str| url(settings, key).is_some_and(|url| !url.has_tls && !url.address.is_loopback());
-    let allows_plaintext = is_on(settings, "catalog.allow-plaintext") || !given.iter().any(is_login);
-    if let Some(key) = [URI, TOKEN_URI].into_iter().find(is_open).filter(|_| !allows_plaintext) {
-        return Err(problem(key, "would get the login without TLS; use https, or set catalog.allow-plaintext = true"));
-    }
     let signing = is_on(settings, SIGV4).then(|| signing(settings, properties)).transpose();
     let client_secret = get(settings, CREDENTIAL).and_then(|text| Some(text.split_once(':')?.1));
     Ok(RestSettings {
         uri,
-        allows_plaintext,
         signing: signing.map_err(|reason| problem(SIGV4, reason))?,
         wants_credentials: !is_on(settings, WORKLOAD) && !given.iter().any(|key| is_of_store(key)),
         secrets: given.iter().filter_map(|key| get(settings, key)).chain(client_secret).map(str::to_owned).collect(),
@@ -183,7 +185,8 @@ impl CatalogSettings {
         let first_of_tls = properties.keys().find(|key| key.starts_with("ssl.")).map_or("", String::as_str);
         let tls =
             TlsSettings::from_properties(&properties).map_err(|it| vec![problem(first_of_tls, it.to_string())])?;
-        Ok(Self { kind: kind.map_err(|it| vec![it])?, properties, tls, uses_workload: is_on(settings, WORKLOAD) })
+        let (uses_workload, allows_plaintext) = (is_on(settings, WORKLOAD), is_on(settings, PLAINTEXT));
+        Ok(Self { kind: kind.map_err(|it| vec![it])?, properties, tls, uses_workload, allows_plaintext })
     }
 
     /// Returns true for a REST catalog, and false if the warehouse is its own catalog.

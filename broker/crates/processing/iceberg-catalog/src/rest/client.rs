@@ -34,6 +34,8 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(
 const RETRY_TIME: Duration = Duration::from_secs(5);
 /// The age from which the status 403 renews a token. It usually means a missing right, but for some gateways a dead token.
 const TRUSTED: Duration = Duration::from_mins(1);
+/// The type of error for a missing file or route, as opposed to a missing table.
+const NOT_FOUND: &str = "NotFoundException";
 const LARGEST_TOKEN_ANSWER: usize = 256 << 10;
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// A prefix can have several names, and some catalogs send it encoded.
@@ -71,11 +73,12 @@ impl Answer {
         self.body.pointer(pointer)?.as_str()
     }
 
-    /// A proxy that has lost its route also answers 404, and that must not look like a dropped table.
+    /// A proxy that has lost its route also answers 404, and so does a catalog that does not find the warehouse or
+    /// the metadata file. None of these must look like a dropped table.
     pub fn misses_the_table(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
             && self.is_of_catalog()
-            && !self.text("/error/type").is_some_and(|it| it.contains("Warehouse"))
+            && !self.text("/error/type").is_some_and(|it| it.contains("Warehouse") || it == NOT_FOUND)
     }
 
     fn is_of_catalog(&self) -> bool {
@@ -151,9 +154,7 @@ impl Client {
         // From here on, this property is the token of one table.
         properties.remove("token");
         // A catalog behind a proxy may not know that its clients have TLS.
-        let is_as_safe = |new: &HttpUrl| {
-            new.has_tls || !uri.has_tls && (new.address.is_loopback() || self.settings.allows_plaintext)
-        };
+        let is_as_safe = |new: &HttpUrl| new.has_tls || !uri.has_tls && !self.context.lacks_tls(new);
         let uri = get(&properties, "uri").and_then(|it| it.parse().ok()).filter(is_as_safe).unwrap_or(uri.clone());
         let in_url =
             |key| get(&properties, key).map(|it| utf8_percent_encode(it.trim_matches('/'), IN_PREFIX).to_string());
@@ -327,6 +328,7 @@ impl Client {
             ..400 | 404 if !answer.is_of_catalog() => CatalogError::Unavailable(format!(
                 "{text}, and not like a catalog; check catalog.uri, which ends before /v1 and must not redirect"
             )),
+            404 if answer.text("/error/type") == Some(NOT_FOUND) => CatalogError::Unavailable(text),
             _ => CatalogError::Refused(text),
         }
     }

@@ -14,8 +14,9 @@ use crate::{Catalog, CatalogError, CommitError, Files, LoadedTable, NewTable, Ta
 use client::{Answer, Client, Server};
 use futures::future::BoxFuture;
 use millrace_http_client::StatusCode;
-use millrace_iceberg_format::{Requirement, TableMetadata, Update};
+use millrace_iceberg_format::{Field, FieldId, Requirement, TableMetadata, Update};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -32,6 +33,23 @@ fn namespace_path(server: &Server, levels: &[String]) -> String {
 
 fn table_path(server: &Server, name: &TableName) -> String {
     format!("{}/tables/{}", namespace_path(server, name.namespace()), encoded(name.name()))
+}
+
+/// Nessie renumbers the fields of a new table in this order, but keeps the ids of its key as they were sent.
+fn numbered_depth_first(mut table: NewTable) -> NewTable {
+    fn number(fields: &mut [Field], last: &mut FieldId, new_ids: &mut BTreeMap<FieldId, FieldId>) {
+        for field in fields {
+            last.0 += 1;
+            new_ids.insert(std::mem::replace(&mut field.id, *last), *last);
+            number(field.of.fields_mut(), last, new_ids);
+        }
+    }
+    let mut new_ids = BTreeMap::new();
+    number(&mut table.schema.fields, &mut FieldId(0), &mut new_ids);
+    for id in table.spec.fields.iter_mut().map(|it| &mut it.source_id).chain(&mut table.schema.identifier_field_ids) {
+        *id = new_ids.get(id).copied().unwrap_or(*id);
+    }
+    table
 }
 
 impl Rest {
@@ -97,7 +115,16 @@ impl Rest {
 
     /// Returns the body of the request that creates a table.
     fn creation(&self, server: &Server, name: &TableName, table: NewTable) -> Result<Value, CatalogError> {
-        let NewTable { schema, spec, mut properties } = table;
+        let NewTable { schema, spec, properties } = numbered_depth_first(table);
+        // A catalog leaves it to its clients to apply these.
+        let of_catalog = |prefix: &'static str| {
+            server
+                .properties
+                .iter()
+                .filter_map(move |(key, text)| Some((key.strip_prefix(prefix)?.into(), text.clone())))
+        };
+        let mut properties =
+            Properties::from_iter(of_catalog("table-default.").chain(properties).chain(of_catalog("table-override.")));
         properties.insert("format-version".to_owned(), "2".to_owned());
         let mut body = json!({
             "name": name.name(), "schema": schema, "partition-spec": spec, "stage-create": false, "properties": properties,
@@ -130,12 +157,22 @@ impl Catalog for Rest {
                 (namespace_path(server, name.namespace()) + "/tables", self.creation(server, name, table)?);
             self.create_namespace(server, name.namespace()).await?;
             let answer = self.client.post(server, &path, &body, None).await.map_err(CommitError::into_cause)?;
+            // Some catalogs vend no credentials with a new table. A conflict can also be with a view.
+            if (answer.status.is_success() || answer.status == StatusCode::CONFLICT)
+                && let Some(table) = self.load(name).await?
+            {
+                return Ok(table);
+            }
             if answer.status.is_success() {
                 return self.table(name, answer, None).await;
             }
-            // A view can have the name, too.
-            let present = if answer.status == StatusCode::CONFLICT { self.load(name).await? } else { None };
-            present.ok_or_else(|| self.client.error(&format!("create the table {name}"), &answer))
+            let is_of_location = answer.text("/error/message").is_some_and(|it| it.to_lowercase().contains("location"));
+            Err(match self.client.error(&format!("create the table {name}"), &answer) {
+                CatalogError::Refused(text) if is_of_location => {
+                    CatalogError::Refused(format!("{text}; catalog.table-root sets the location of new tables"))
+                }
+                error => error,
+            })
         })
     }
 

@@ -23,7 +23,8 @@ fn a_wrong_setting_is_named_without_its_value() {
         ("warehouse=/lake s3.secret-acces-key=hunter2", "s3.secret-acces-key", "s3.secret-access-key"),
         ("warehouse=/lake catalog.token=hunter2", "catalog.token", "without catalog.uri"),
         ("catalog.uri=https://a:hunter2@c.test", "catalog.uri", "without a user"),
-        ("catalog.uri=http://c.test catalog.token=hunter2", "catalog.uri", "without TLS"),
+        ("catalog.uri=http://c.test", "catalog.uri", "allow-plaintext"),
+        (&format!("warehouse=s3://b {KEYS} s3.endpoint=http://store.test"), "s3.endpoint", "allow-plaintext"),
         (&format!("{rest} catalog.header.Host=hunter2"), "catalog.header.Host", "not a header"),
         (&format!("{rest} catalog.rest.sigv4-enabled=true"), "catalog.rest.sigv4-enabled", "access-key-id"),
     ] {
@@ -49,7 +50,7 @@ async fn the_needed_address_is_the_one_that_the_store_asks_for() {
         "warehouse=s3a://b/x",
         "warehouse=s3://b.c",
         "warehouse=s3://b s3.path-style-access=true",
-        "warehouse=s3://b s3.endpoint=http://store.test:9000",
+        "warehouse=s3://b s3.endpoint=http://store.test:9000 allow-plaintext=true",
         "warehouse=gs://b",
         "warehouse=abfss://b@a.dfs.core.windows.net/x",
         "warehouse=abfss://b@a.dfs.cloud.test/x",

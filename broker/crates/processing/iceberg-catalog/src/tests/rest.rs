@@ -4,12 +4,12 @@ use super::server::{LOST, Script};
 use super::{append, fails, name, new_table, opened, reach, seams};
 use crate::{Catalog, LoadedTable, NewTable, Reach};
 use millrace_config::bucket::Credentials;
-use millrace_iceberg_format::TableMetadata;
+use millrace_iceberg_format::{Field, FieldId, PartitionSpec, TableMetadata, Type};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-const REST: &str = "catalog.uri=http://catalog.test/api/ catalog.allow-plaintext=true";
+const REST: &str = "catalog.uri=http://catalog.test/api/ allow-plaintext=true";
 const MISSING: &str = r#"{"error": {"type": "NoSuchTableException", "message": "no", "code": 404}}"#;
 
 fn table_at(location: &str, mut answer: Value) -> String {
@@ -43,8 +43,12 @@ async fn a_table_is_created_with_its_namespaces_where_the_configuration_says() {
     let (script, catalog) =
         start("warehouse=a&b catalog.header.X-Own=1 catalog.table-root=s3://b/x gcs.oauth2.token=a");
     let config = json!({
-        "defaults": {"header.X-Own": "0", "prefix": "no"},
-        "overrides": {"uri": "http://next.test", "prefix": "c/a%3Ab|", "namespace-separator": "%2E"},
+        "defaults": {"header.X-Own": "0", "prefix": "no", "table-default.x": "1", "table-default.format-version": "3"},
+        "overrides": {
+            "uri": "http://next.test", "prefix": "c/a%3Ab|", "namespace-separator": "%2E",
+            "table-default.write.metadata.previous-versions-max": "9",
+            "table-override.write.metadata.delete-after-commit.enabled": "false",
+        },
     });
     let table = table_at("s3://b/t", json!({}));
     script.answer(&[
@@ -65,9 +69,48 @@ async fn a_table_is_created_with_its_namespaces_where_the_configuration_says() {
         "/namespaces/a ",
         r#"POST|"namespace":["a"]"#,
         r#"POST|"namespace":["a","b"]"#,
-        r#"a%2Eb/tables |"location":"s3://b/x/a.b/t"|"format-version":"2""#,
+        r#"a%2Eb/tables |"location":"s3://b/x/a.b/t"|"format-version":"2"|"x":"1"|max":"2"|enabled":"false""#,
         "GET|/tables/t |!delegation",
     ]);
+}
+
+#[tokio::test]
+async fn a_new_table_gets_the_credentials_that_only_a_load_vends() {
+    let (script, catalog) = start("gcs.service.host=http://store.test");
+    let [bare, vended] = [json!({}), json!({"config": {"gcs.oauth2.token": "a"}})].map(|it| table_at("gs://b/t", it));
+    script.answer(&[(200, "{}"), (200, "{}"), (200, &bare), (200, &vended), (200, "")]);
+    catalog.create(&name(), new_table()).await.unwrap().files.put("gs://b/t/x", Vec::new()).await.unwrap();
+    script.got(&["config", "namespaces", "POST", "GET|/tables/t ", "PUT|Bearer a"]);
+
+    script.answer(&[(200, "{}"), (400, r#"{"error": {"message": "Location information cannot be null"}}"#)]);
+    fails(catalog.create(&name(), new_table()).await, "catalog.table-root");
+}
+
+#[tokio::test]
+async fn the_key_of_a_new_table_has_the_id_that_nessie_gives_its_column() {
+    let ((script, catalog), mut table) = (start(""), new_table());
+    table.schema.fields.insert(0, Field::new(FieldId(2), "tags", Type::list(Type::String, false), false));
+    table.schema.assign_ids(FieldId(2));
+    table.schema.identifier_field_ids.push(FieldId(1));
+    table.spec = PartitionSpec::new(&["id".parse().unwrap()], &table.schema).unwrap();
+    script.answer(&[(200, "{}"), (200, "{}"), (200, &table_at("s3://b/t", json!({}))), (404, MISSING)]);
+    catalog.create(&name(), table).await.unwrap();
+    let ids = r#""element-id":2|"id":3,"name":"id"|"identifier-field-ids":[3]|"source-id":3"#;
+    script.got(&["config", "namespaces", ids, "GET"]);
+}
+
+#[tokio::test]
+async fn a_catalog_cannot_lead_to_another_machine_without_tls() {
+    let script = Script::default();
+    let config = json!({
+        "uri": "http://next.test", "gcs.service.host": "http://store.test", "gcs.oauth2.token": "hunter2",
+        "allow-plaintext": "true",
+    });
+    script.answer(&[(200, &json!({"overrides": config}).to_string()), (200, &table_at("gs://b/t", json!({})))]);
+    let catalog = opened("catalog.uri=http://localhost", reach(script.clone())).unwrap();
+    let files = catalog.load(&name()).await.unwrap().unwrap().files;
+    fails(files.put("gs://b/t/x", Vec::new()).await, "set allow-plaintext = true");
+    script.got(&["host: localhost"; 2]);
 }
 
 #[tokio::test]
@@ -94,6 +137,7 @@ async fn a_commit_is_sent_once_and_only_the_catalog_itself_can_say_that_a_table_
     for (status, body, words) in [
         (404, "<html>".to_owned(), "check catalog.uri"),
         (404, MISSING.replace("Table", "Warehouse"), "NoSuchWarehouse"),
+        (404, MISSING.replace("NoSuchTable", "NotFound"), "Unavailable("),
         (200, r#"{"metadata": {"format-version": 3}}"#.to_owned(), "format version 3"),
         (200, table_at("s3://shared/cluster", json!({})), "contains the bucket of a cluster"),
         (200, table_at("file:/lake/t", json!({})), "grants.write has no directory"),
