@@ -28,6 +28,10 @@ fn files(texts: &[&str]) -> Value {
     json!({"files": texts.iter().enumerate().map(file).collect::<Vec<_>>()})
 }
 
+fn view(name: &str, plugin: &str) -> String {
+    format!("[topic]\nname = '{name}'\nkind = 'view'\nof = 'orders'\n[[plugin]]\nstage = 'fetch'\n{plugin}")
+}
+
 fn post(http: u16, id: u32) {
     let record = json!({"id": id, "tenant": "a/b é+%20"});
     assert_eq!(rest(http, "POST", "/v1/topics/orders/records", Some(record)).0, 200);
@@ -210,9 +214,6 @@ impl Site {
     /// Writes the tables of `orders`, of a masked view, of a view that depends on its reader, and of two topics.
     fn with_tables() -> Self {
         let site = Self::start();
-        let view = |name: &str, plugin: &str| {
-            format!("[topic]\nname = '{name}'\nkind = 'view'\nof = 'orders'\n[[plugin]]\nstage = 'fetch'\n{plugin}")
-        };
         let masked = view("masked", "use = 'mask-fields'\nconfig.fields = ['tenant']");
         let mine = view("mine", "use = 'filter-fields'\nconfig.where = 'tenant == $caller.name'");
         site.change("POST /v1/apply", &files(&["[topic]\nname = 'orders'", "[topic]\nname = 'wages'", &masked, &mine]));
@@ -270,8 +271,17 @@ fn a_node_serves_a_table_only_to_those_who_may_read_all_its_records() {
         assert!(error["type"] == "ForbiddenException" && !error.to_string().contains(hidden), "{error}");
     }
     expect_readers(&site);
+
+    // The table keeps the row that the view has shown only to the owner, and Alice must not count it.
+    site.change("POST /v1/apply", &files(&[&view("mine", "use = 'filter-fields'\nconfig.where = 'id == 7'")]));
+    let answer = until(|| site.load("alice", "mine"), |(status, _)| *status == 200).1.to_string();
+    assert!(!answer.contains("-records") && !answer.contains("millrace.progress"), "{answer}");
+    let size = |user| site.ask(user, "GET /v1/iceberg-tables?topic=mine", "").1[0]["last_commit"].take();
+    until(|| size("admin"), |commit| commit["bytes"].is_u64());
+    assert_eq!(until(|| size("alice"), Value::is_object)["bytes"], Value::Null);
     site.allow(&["masked", "mine", "orders", "wages"]);
     assert_eq!(statuses(), [200; 4]);
+    assert!(site.load("alice", "mine").1.to_string().contains("total-records"));
 
     let token = site.ask("alice", "POST /iceberg/v1/oauth/tokens", "grant_type=client_credentials").1;
     let bearer = format!("Bearer {}", token["access_token"].as_str().unwrap());

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A caller gets a table only with READ on all topics whose records are in it, or will be.
 //! - The table of a view that depends on its reader has what the connector's owner sees. Others need READ on the source.
+//! - The rows from a view can be those of its earlier plugins. So their counts, sizes and offsets need READ on the source.
 //! - A caller gets metadata only: no file, no credential and no setting of a connector.
 
 use crate::guard::Guard;
@@ -36,8 +37,12 @@ pub struct CatalogEntry {
 
 impl CatalogEntry {
     /// Moves the times of the commits back by the lead of a sandbox's clock, because DuckDB ignores commits in its future.
-    fn new(LoadedTable { metadata, metadata_location, .. }: LoadedTable, lead_ms: i64) -> Self {
+    fn new(LoadedTable { metadata, metadata_location, .. }: LoadedTable, lead_ms: i64, has_counts: bool) -> Self {
         let mut metadata = Arc::unwrap_or_clone(metadata);
+        if !has_counts {
+            metadata.properties.retain(|key, _| !key.starts_with("millrace."));
+            metadata.snapshots.iter_mut().for_each(|it| it.summary.retain(|key, _| key == "operation"));
+        }
         let move_back = |time: &mut i64| *time = time.saturating_sub(lead_ms);
         move_back(&mut metadata.last_updated_ms);
         metadata.snapshots.iter_mut().for_each(|it| move_back(&mut it.timestamp_ms));
@@ -124,10 +129,14 @@ impl CatalogService {
                 format!("several connectors write a table {}; use the name of one as the warehouse", table.name);
             return Err(ControlError::Admin { kind: ErrorKind::InvalidRequest, reason });
         }
+        let has_counts = iceberg_topics(&table)?
+            .into_iter()
+            .flat_map(|(_, topic)| image.linked(&Relation::SourceOf(topic)))
+            .all(|source| self.guard.may_topic(caller, Operation::Read, &source));
         let io = required(&self.io)?;
         let lead_ms = self.clients_clock.as_ref().map(|clock| clock.now()).map_or(0, |now| io.clock.now().since(now));
         // Whole seconds do not vary with the time between the two readings.
-        let entry = io.compute(move || CatalogEntry::new(table, lead_ms / 1000 * 1000)).await;
+        let entry = io.compute(move || CatalogEntry::new(table, lead_ms / 1000 * 1000, has_counts)).await;
         entry.map(Some).map_err(|_| ControlError::NoServices)
     }
 

@@ -72,6 +72,8 @@ impl ConnectorService {
         let (caller, loaded) = (listing.caller, listing.load(connector, table).await);
         let sees_place = self.guard.may(caller, Operation::DescribeConfigs, Resource::connector(&connector.name))
             || self.is_reader(caller, connector, &table.topics);
+        // A table can have rows that a reader of its present topics may not see.
+        let sees_size = self.guard.may(caller, Operation::Describe, Resource::connector(&connector.name));
         let visible =
             |error: &str| if self.guard.may_see_errors(caller, connector) { error } else { WITHHELD }.to_owned();
         let found = loaded.as_ref().ok().and_then(Option::as_ref);
@@ -84,7 +86,7 @@ impl ConnectorService {
             state: run.state,
             error: run.trace.clone(),
             backlog: listing.backlog(connector, table).map(|it| self.guard.visible_backlog(caller, it)),
-            last_commit: found.and_then(last_commit),
+            last_commit: found.and_then(|it| last_commit(it, sees_size)),
             catalog_error: loaded.as_ref().err().map(|error| visible(error)),
             location: found.filter(|_| sees_place).map(|it| it.metadata.location.clone()),
             attach: sees_place
@@ -111,9 +113,9 @@ impl Listing<'_> {
     }
 }
 
-fn last_commit(table: &LoadedTable) -> Option<IcebergCommit> {
+fn last_commit(table: &LoadedTable, with_size: bool) -> Option<IcebergCommit> {
     let snapshot = table.metadata.current_snapshot()?;
-    let total = |key: &str| snapshot.summary.get(key)?.parse().ok();
+    let total = |key: &str| snapshot.summary.get(key).filter(|_| with_size)?.parse().ok();
     Some(IcebergCommit {
         snapshot_id: snapshot.snapshot_id.0,
         time_ms: snapshot.timestamp_ms,
