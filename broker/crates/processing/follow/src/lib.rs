@@ -87,6 +87,7 @@ mod portion;
 mod progress;
 mod query;
 mod retraction;
+mod sinks;
 mod stamp;
 mod state_file;
 mod table_writers;
@@ -117,6 +118,7 @@ use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
 use query::Clearing;
+use sinks::HoldingSinks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -156,6 +158,7 @@ impl FollowStage {
             let mut known = Arc::<Image>::default();
             let mut topics = BTreeMap::<TopicId, FollowedTopic>::new();
             let (mut deletion, mut retiring) = (Instant::now(), JoinSet::new());
+            let mut sinks = HoldingSinks::default();
             loop {
                 let image = Arc::clone(&images.borrow_and_update());
                 // A task tries again if its partition has not changed yet.
@@ -170,7 +173,7 @@ impl FollowStage {
                 tokio::select! {
                     biased;
                     () = sleep_until(deletion), if topics.values().any(FollowedTopic::deletes_processed) => {
-                        self.delete_processed(&topics).await;
+                        self.delete_processed(&topics, &mut sinks).await;
                         deletion = Instant::now() + DELETION_INTERVAL;
                     }
                     changed = images.changed() => if changed.is_err() {
@@ -181,8 +184,9 @@ impl FollowStage {
         })
     }
 
-    /// Deletes the records that all attachments have processed, from topics with `keep = false`. No task starts meanwhile, so none loses records.
-    async fn delete_processed(&self, topics: &BTreeMap<TopicId, FollowedTopic>) {
+    /// Deletes the records that all attachments and sinks have processed, from topics with `keep = false`. No task
+    /// starts meanwhile, so none loses records.
+    async fn delete_processed(&self, topics: &BTreeMap<TopicId, FollowedTopic>, sinks: &mut HoldingSinks) {
         let mut slowest = BTreeMap::new();
         for (id, topic) in topics.iter().filter(|(_, topic)| topic.deletes_processed()) {
             for ((partition, _), RunningTask { task, .. }) in &topic.tasks {
@@ -190,6 +194,12 @@ impl FollowStage {
                 *offset = task.committed.load(Ordering::Relaxed).min(*offset);
             }
         }
+        slowest.retain(|at, offset| self.io.partitions.get(*at).is_some_and(|it| it.log_start().get() < *offset));
+        if slowest.is_empty() {
+            return;
+        }
+        sinks.refresh(&self.io);
+        sinks.hold_back(&self.io, &mut slowest).await;
         let open = slowest.into_iter().filter_map(|(at, offset)| Some((self.io.partitions.get(at)?, offset)));
         let open = open.map(|(partition, offset)| {
             let offset = partition.before_held(Offset::new(offset)).get();
@@ -209,6 +219,10 @@ impl FollowStage {
             {
                 return tracing::warn!(topic, %error, "processed records are not deleted, because this topic cannot be synced");
             }
+        }
+        // A sink that was created meanwhile may have begun at the start of the log.
+        if sinks.refresh(&self.io) {
+            return;
         }
         if let Some(error) = self.io.partitions.delete_records(wanted).await.into_iter().find_map(Result::err) {
             tracing::warn!(%error, "records that plugins have processed cannot be deleted; it is tried again");

@@ -55,7 +55,7 @@ impl Deletion {
         match self {
             Self::Topic if reader.kind == ReaderKind::Redrive => !has_letters_of_connector(before, &reader.topic),
             Self::Topic => matches!(reader.kind, ReaderKind::Group | ReaderKind::Queue),
-            Self::Processed => reader.kind != ReaderKind::Plugin,
+            Self::Processed => !matches!(reader.kind, ReaderKind::Plugin | ReaderKind::Sink),
             Self::Retention(_) | Self::History => true,
             Self::Hold(_) => hold(after, &reader.group, &reader.topic) < hold(before, &reader.group, &reader.topic),
         }
