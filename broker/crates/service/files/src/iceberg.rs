@@ -99,8 +99,12 @@ pub fn relative_warehouse(table: &ConnectorFile) -> Option<&Located<String>> {
 /// Returns the absolute path, without links, of a warehouse that is relative to its topic file.
 ///
 /// # Errors
-/// Fails if neither the directory nor its parent exists.
+/// Fails if neither the directory nor its parent exists, or if the path begins with `~`.
 pub fn absolute_warehouse(Located { value, place }: &Located<String>) -> Result<String, Problem> {
+    let value = value.trim();
+    if value.starts_with('~') {
+        return Err(place.problem("~ is not expanded; write the whole path, or one that is relative to this file"));
+    }
     let path = Path::new(".").join(&place.file).with_file_name(value);
     let real = fs::canonicalize(&path).or_else(|error| {
         let (parent, name) = path.parent().zip(path.file_name()).ok_or(error)?;

@@ -137,7 +137,13 @@ impl<'a> Exporter<'a> {
         }
         match connector_of(self.image, &topic.name) {
             Some(it) if self.may(Operation::DescribeConfigs, Resource::connector(&it.name)) => {
-                add_iceberg_table(&mut file, it, &stated_settings(&it.spec, topic), &is_registered, self.owners);
+                add_iceberg_table(
+                    &mut file,
+                    it,
+                    &stated_settings(&it.spec, topic, self.image),
+                    &is_registered,
+                    self.owners,
+                );
                 self.tables.insert(&it.name);
             }
             Some(_) => {

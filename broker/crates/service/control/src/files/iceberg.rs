@@ -7,7 +7,7 @@
 use super::FileService;
 use crate::ControlError;
 use crate::plan::{Desired, Differences, Plan};
-use crate::queries::StoredTypes;
+use crate::queries::{FILTERS, StoredTypes};
 use millrace_access::{Caller, Operation, Resource, Right};
 use millrace_api::ApplyRequest;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
@@ -17,7 +17,7 @@ use millrace_connector_config::{CLASS, masked};
 use millrace_files::Located;
 use millrace_files::connector::ConnectorFile;
 use millrace_files::iceberg::{WAREHOUSE, connector_of, relative_warehouse};
-use millrace_files::query::Definition;
+use millrace_files::query::{Definition, plugin_tables};
 use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, Settings, Topic};
 use sql_expr::Type;
 use std::collections::BTreeSet;
@@ -48,8 +48,9 @@ impl FileService {
             plan.differences.extend(differences.all);
             plan.commands.push(Command::Connector { name: connector.name.clone(), change: ConnectorChange::Delete });
             plan.warnings.push(format!(
-                "the Iceberg table of {topic} keeps its files, but gets no more records or deletions, and is no longer \
-                 maintained; with [iceberg] in the file again, it continues where it has ended"
+                "the Iceberg table of {topic} keeps its files, but gets no more records or deletions, is no longer \
+                 maintained, and cannot be read through the catalog of the nodes; with [iceberg] in the file again, it \
+                 continues where it has ended"
             ));
         }
         Ok(())
@@ -69,7 +70,7 @@ impl FileService {
             self.guard.authorize_config(caller, image, &table.name.value, Operation::DescribeConfigs)?;
             let planned =
                 planned.get_or_insert_with(|| image.apply(image.index() + 1, &Command::All(plan.commands.clone())).0);
-            let columns = planned.topic(topic).and_then(|topic| columns_of_query(topic));
+            let columns = planned.topic(topic).and_then(|topic| columns_of_query(topic, planned));
             match check_name(topic, table, files, image).and_then(|()| completed(table, columns, request)) {
                 Ok(file) => all.push(file),
                 Err(problem) => problems.push(problem),
@@ -106,6 +107,14 @@ fn completed(
         let value = request.warehouses.get(&place.file).ok_or_else(|| place.problem(reason))?.clone();
         file.settings.insert(WAREHOUSE.to_owned(), Located { value, place: place.clone() });
     }
+    if let Some(Located { value, place }) = file.settings.get(WAREHOUSE)
+        && is_directory(value.trim())
+        && value.contains(',')
+    {
+        return Err(
+            place.problem(format!("{value} has a comma, so grants.write cannot list it; choose another directory"))
+        );
+    }
     if let Some(columns) = columns.filter(|_| !table.settings.contains_key(COLUMNS)) {
         check_types(&columns).map_err(|reason| whole.problem(reason))?;
         file.settings.insert(COLUMNS.to_owned(), Located { value: declaration(&columns), place: whole.clone() });
@@ -120,14 +129,14 @@ fn completed(
 }
 
 /// Returns the settings that an export writes into `[iceberg]`: without secrets, and without those that a plan adds.
-pub(super) fn stated_settings(spec: &ConnectorSpec, topic: &Topic) -> Settings {
+pub(super) fn stated_settings(spec: &ConnectorSpec, topic: &Topic, image: &Image) -> Settings {
     let mut settings = masked(spec);
     for (key, implied) in iceberg_grants(&settings) {
         let all = settings.remove(&key).unwrap_or_default();
         let further = Vec::from_iter(&items(&all) - &items(&implied)).join(",");
         settings.extend((!further.is_empty()).then_some((key, further)));
     }
-    if settings.get(COLUMNS) == columns_of_query(topic).as_deref().map(declaration).as_ref() {
+    if settings.get(COLUMNS) == columns_of_query(topic, image).as_deref().map(declaration).as_ref() {
         settings.remove(COLUMNS);
     }
     settings
@@ -137,10 +146,28 @@ fn items(list: &str) -> BTreeSet<&str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
-/// Returns the columns that the query of a topic writes as plain JSON.
-fn columns_of_query(topic: &Topic) -> Option<Columns> {
-    let is_plain = TopicSchemas::of(&topic.name, &topic.config).value.format != RecordFormat::Registry;
-    let columns = StoredTypes::of(&Definition::of_topic(topic.query().filter(|_| is_plain)?)).result_columns()?;
+pub(super) fn is_directory(warehouse: &str) -> bool {
+    warehouse.starts_with('/') || warehouse.starts_with("file:")
+}
+
+/// Returns true if the values of a topic or a view name no schema.
+pub(super) fn is_plain(topic: &Topic, image: &Image) -> bool {
+    let format = |topic: &Topic| TopicSchemas::of(&topic.name, &topic.config).value.format;
+    format(topic) == RecordFormat::Json || format(image.source(topic)) != RecordFormat::Registry
+}
+
+/// Returns the query whose results are the values of a topic or a view, with its text.
+pub(super) fn query_of(topic: &Topic) -> Option<Definition> {
+    if topic.view_of.is_none() {
+        return topic.query().map(|query| Definition { text: query.text.clone(), ..Definition::of_topic(query) });
+    }
+    let mut tables = plugin_tables(&topic.attachments).into_iter();
+    tables.rfind(|it| !FILTERS.contains(&it.attachment.plugin.name.as_str()))?.query
+}
+
+/// Returns the columns that the query of a topic or a view writes as plain JSON.
+pub(super) fn columns_of_query(topic: &Topic, image: &Image) -> Option<Columns> {
+    let columns = StoredTypes::of(&query_of(topic).filter(|_| is_plain(topic, image))?).result_columns()?;
     Some(columns.into_iter().map(|it| (it.field.name, it.field.shape.sql_type())).collect())
 }
 

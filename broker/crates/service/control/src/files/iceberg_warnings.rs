@@ -1,8 +1,8 @@
 //! Warns of plans after which an Iceberg sink would stop at its next record, or its table would not be what the files suggest.
 //! These are no errors, because a plan asks no catalog, and so does not know whether a table exists or which columns it has.
 
-use super::iceberg::COLUMNS;
-use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
+use super::iceberg::{COLUMNS, columns_of_query, is_directory, is_plain, query_of};
+use crate::queries::StoredTypes;
 use millrace_connect::{Connectors, IcebergTable};
 use millrace_files::iceberg::{CATALOG, WAREHOUSE};
 use millrace_metadata::{Connector, Image, Topic};
@@ -12,9 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 const KEY: &str = "key.columns";
 /// The settings that say which catalog has a table.
 const PLACE: [&str; 3] = [CATALOG, "catalog.prefix", WAREHOUSE];
+const FORMER_TABLE: &str = "if this is another table, the former one keeps its files, but is no longer maintained, and \
+    deleted rows are not erased from it; drop it when nobody reads it";
 const NEW_TABLE: &str = "to fill a new table, give it another name with the setting table";
 
-/// Returns the warnings for a change of the metadata. They name only the connectors that change.
+/// Returns the warnings for a change of the metadata. They are only about the connectors and the topics that change.
 pub(super) fn warnings(runtime: &Connectors, before: &Image, after: &Image) -> BTreeSet<String> {
     let sinks = after.connectors().filter(|it| it.spec.plugin.is_iceberg());
     let sinks = Vec::from_iter(sinks.map(|sink| (&**sink, runtime.iceberg_tables(after, sink))));
@@ -25,13 +27,22 @@ pub(super) fn warnings(runtime: &Connectors, before: &Image, after: &Image) -> B
         let topics = Vec::from_iter(tables.iter().flat_map(|it| &it.topics).filter_map(|name| after.topic(name)));
         if kept.is_some() {
             all.extend(topics.iter().filter_map(|topic| changed_view(topic, before)));
+            all.extend(topics.iter().filter_map(|topic| newly_compacted(sink, topic, before, after)));
         }
-        if old.is_some_and(|old| old.spec == sink.spec) {
+        let is_unchanged = old.is_some_and(|old| old.spec == sink.spec);
+        for topic in &topics {
+            if !is_unchanged || before.topic(&topic.name).and_then(|old| query_of(old)) != query_of(topic) {
+                all.extend(key_of_updates(sink, topic).into_iter().chain(other_fields(sink, topic, before, after)));
+            }
+        }
+        if is_unchanged {
             continue;
         }
         let is_plain = !topics.is_empty() && topics.iter().all(|topic| is_plain(topic, after));
         let of_place = kept.map_or_else(|| unshared_directory(sink, after), |old| changed_layout(old, sink));
-        let found = [of_place, second_writer(sink, tables, &sinks), missing_columns(sink).filter(|_| is_plain)];
+        let of_former = old.filter(|_| kept.is_none()).map(|_| FORMER_TABLE.to_owned());
+        let found =
+            [of_former, of_place, second_writer(sink, tables, &sinks), missing_columns(sink).filter(|_| is_plain)];
         all.extend(found.into_iter().flatten().map(|reason| format!("connector {}: {reason}", sink.name)));
     }
     all
@@ -50,10 +61,56 @@ fn columns(sink: &Connector) -> BTreeMap<String, Type> {
     declared.into_iter().map(|it| (it.field.name, it.field.shape.sql_type())).collect()
 }
 
-/// Returns true if the values of a topic or a view name no schema.
-fn is_plain(topic: &Topic, image: &Image) -> bool {
-    let format = |topic: &Topic| TopicSchemas::of(&topic.name, &topic.config).value.format;
-    format(topic) == RecordFormat::Json || format(image.source(topic)) != RecordFormat::Registry
+fn appends(sink: &Connector) -> bool {
+    setting(sink, "mode").eq_ignore_ascii_case("append")
+}
+
+fn newly_compacted(sink: &Connector, topic: &Topic, before: &Image, after: &Image) -> Option<String> {
+    let name = &topic.name;
+    let is_compacted = |image: &Image| Some(image.source(image.topic(name)?).has_policy("compact") == Some(true));
+    if is_compacted(before)? || !is_compacted(after)? || appends(sink) {
+        return None;
+    }
+    let effect = match setting(sink, KEY) {
+        "" => "stops if it exists without a key; to keep appending, set mode = \"append\"",
+        _ => "refuses each record whose key does not have the fields of key.columns",
+    };
+    Some(format!("{name} becomes compacted, so its Iceberg table {effect}; {NEW_TABLE}"))
+}
+
+fn key_of_updates(sink: &Connector, topic: &Topic) -> Option<String> {
+    (topic.query()?.is_updating && !matches!(setting(sink, KEY), "" | "_key")).then(|| {
+        format!(
+            "the query of {} updates its results, so its Iceberg table refuses each one whose key has a null in {KEY}, \
+             or consists of other columns; remove {KEY} to identify rows by _key",
+            topic.name
+        )
+    })
+}
+
+/// Warns if the records of a query can have fields for which the table has no column.
+fn other_fields(sink: &Connector, topic: &Topic, before: &Image, after: &Image) -> Option<String> {
+    let takes_all = setting(sink, "ignore.other.fields").eq_ignore_ascii_case("true")
+        || setting(sink, "record.columns").contains("value");
+    let query = query_of(topic).filter(|_| !takes_all && is_plain(topic, after))?;
+    let (name, is_view, declared) = (&topic.name, topic.view_of.is_some(), columns(sink));
+    let former = before.topic(name).filter(|_| !is_view).and_then(|old| columns_of_query(old, before));
+    let is_removed = |(old, _): &(String, Type)| !declared.keys().any(|it| it.eq_ignore_ascii_case(old));
+    let text = Vec::from_iter(query.text.split_whitespace()).join(" ").to_lowercase();
+    // The query of a topic copies undeclared fields only if it selects nothing else.
+    let has_star = text.starts_with(if is_view { "select *" } else { "select * from" }) && !text.contains("from (");
+    let has_open_source = !query.columns.is_empty() || query.keys.contains_key(COLUMNS);
+    let cause = match former.unwrap_or_default().into_iter().find(is_removed) {
+        Some((field, _)) => format!("earlier results in {name} can have the field {field}"),
+        None if has_open_source && (has_star || StoredTypes::of(&query).keeps_values) => {
+            format!("with *, the query of {name} passes on fields that are not declared")
+        }
+        None => return None,
+    };
+    Some(format!(
+        "{cause}, and its Iceberg table refuses a record with a field that has no column; set ignore.other.fields = \
+         true to leave such fields out, or declare all with the setting columns"
+    ))
 }
 
 fn changed_view(view: &Topic, before: &Image) -> Option<String> {
@@ -62,7 +119,7 @@ fn changed_view(view: &Topic, before: &Image) -> Option<String> {
 }
 
 fn unshared_directory(sink: &Connector, image: &Image) -> Option<String> {
-    let directory = Some(setting(sink, WAREHOUSE)).filter(|it| it.starts_with('/') || it.starts_with("file:"))?;
+    let directory = Some(setting(sink, WAREHOUSE)).filter(|it| is_directory(it))?;
     let can_move = sink.spec.node.is_none() && BTreeSet::from_iter(image.brokers().map(|it| it.host())).len() > 1;
     (setting(sink, CATALOG).is_empty() && can_move).then(|| {
         format!(
@@ -89,17 +146,8 @@ fn second_writer(sink: &Connector, own: &[IcebergTable], all: &[(&Connector, Vec
 }
 
 fn missing_columns(sink: &Connector) -> Option<String> {
-    if !setting(sink, "value.converter").is_empty() {
-        return None;
-    }
-    let declared = columns(sink);
-    if declared.is_empty() {
-        let reason =
-            "its records have no schema, so it cannot create a table; declare their fields with the setting columns";
-        return (!setting(sink, "record.columns").contains("value")).then(|| reason.to_owned());
-    }
-    // The columns for the parts of a record begin with an underscore, and are not declared.
-    let mut key = setting(sink, KEY).split(',').map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('_'));
-    let name = key.find(|name| !declared.contains_key(*name))?;
-    Some(format!("{KEY} has {name}, which columns does not declare, so it cannot create a table"))
+    let reason =
+        "its records have no schema, so it cannot create a table; declare their fields with the setting columns";
+    let has_none = setting(sink, "value.converter").is_empty() && columns(sink).is_empty();
+    (has_none && !setting(sink, "record.columns").contains("value")).then(|| reason.to_owned())
 }
