@@ -6,6 +6,7 @@ use millrace::connector::{Polled, SourceRecord};
 use postgres_client::{KEY_SCHEMA, VALUE_SCHEMA};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -80,14 +81,19 @@ pub struct EventWriter {
     end: String,
     /// The times of the origin and of the poll, in milliseconds.
     times: [i64; 2],
+    is_after_truncation: bool,
     /// The schemas that the broker knows for the topics of this poll.
     announced: BTreeMap<String, Schemas>,
 }
 
 impl EventWriter {
-    /// `now` is the field `ts_ms` of the following events.
+    /// `now` is the field `ts_ms` of the following events, unless that would decrease.
     pub fn begin_poll(&mut self, now: i64) {
         self.announced.clear();
+        self.set_time(now.max(self.times[1]));
+    }
+
+    fn set_time(&mut self, now: i64) {
         self.times[1] = now;
         self.end = format!(r#"","ts_ms":{now}}}"#);
     }
@@ -108,6 +114,13 @@ impl EventWriter {
         B: Iterator<Item = Cell<'b>> + Clone,
         A: Iterator<Item = Cell<'a>> + Clone,
     {
+        // Only `ts_ms` orders a truncation with the rows of its transaction in other partitions. The pause keeps that
+        // time from passing the clock, with which the next run begins.
+        let truncates = event.operation == Operation::Truncate;
+        if std::mem::replace(&mut self.is_after_truncation, truncates) != truncates {
+            std::thread::sleep(Duration::from_millis(1));
+            self.set_time(self.times[1] + 1);
+        }
         self.key.clear();
         let (is_key, [has_typed_key, has_typed_value]) = (|column: &ColumnFormat| column.is_key, table.is_typed);
         let of_key = match (&event.before, &event.after) {
