@@ -11,7 +11,7 @@ mod pgbench;
 mod publication;
 mod redrive;
 mod rewrite;
-mod server;
+pub mod server;
 mod session;
 mod sink;
 mod sink_cases;
@@ -32,7 +32,7 @@ fn with(mut config: Value, further: &Value) -> Value {
 }
 
 /// Returns the config of a source for the database `a`, whose topics begin with `a.`.
-fn source_config(server: &Postgres, further: &Value) -> Value {
+pub fn source_config(server: &Postgres, further: &Value) -> Value {
     let config = json!({
         "connector.class": "postgres-cdc", "database.hostname": "127.0.0.1", "database.port": server.port().to_string(),
         "database.user": "owner", "database.password": PASSWORD, "database.dbname": "a", "topic.prefix": "a",

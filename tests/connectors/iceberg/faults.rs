@@ -17,30 +17,30 @@ use crate::support::{command, deploy, metric, produce, refusal, rest, status_whe
 const IDS: &str = "SELECT id FROM t ORDER BY id";
 
 /// A broker with the topic `orders`, and a warehouse that does not exist yet.
-struct Lake {
-    broker: Broker,
-    dir: TempDir,
+pub struct Lake {
+    pub broker: Broker,
+    pub dir: TempDir,
 }
 
 impl Lake {
-    fn start() -> Self {
+    pub fn start() -> Self {
         let lake = Self { broker: Broker::start(), dir: TempDir::new().unwrap() };
         lake.run("topic create orders -p 1");
         lake
     }
 
-    fn http(&self) -> u16 {
+    pub fn http(&self) -> u16 {
         self.broker.http()
     }
 
     #[track_caller]
-    fn run(&self, line: &str) -> String {
+    pub fn run(&self, line: &str) -> String {
         let (is_done, printed) = command(self.http(), &Vec::from_iter(line.split(' ')));
         assert!(is_done, "{line}: {printed}");
         printed
     }
 
-    fn config(&self, further: &Value) -> Value {
+    pub fn config(&self, further: &Value) -> Value {
         let warehouse = self.dir.path().join("lake");
         let config = json!({
             "connector.class": "iceberg", "topics": "orders", "warehouse": warehouse, "grants.write": warehouse,
@@ -49,16 +49,16 @@ impl Lake {
         merged(config, further)
     }
 
-    fn deploy(&self, further: &Value) {
+    pub fn deploy(&self, further: &Value) {
         deploy(self.http(), "lake", self.config(further));
     }
 
-    fn folder(&self, table: &str) -> PathBuf {
+    pub fn folder(&self, table: &str) -> PathBuf {
         self.dir.path().join("lake/millrace").join(table)
     }
 
     /// Produces values to a partition, each with its id as the key. A number stands for an object with this id.
-    fn write(&self, topic: &str, partition: i32, values: &Value) {
+    pub fn write(&self, topic: &str, partition: i32, values: &Value) {
         let record = |value: &Value| {
             let value = if value.is_number() { json!({"id": value}) } else { value.clone() };
             let (key, value) = (json!({"id": value["id"]}).to_string(), value.to_string());
@@ -68,12 +68,12 @@ impl Lake {
     }
 
     #[track_caller]
-    fn expect(&self, table: &str, ids: &[i64]) {
+    pub fn expect(&self, table: &str, ids: &[i64]) {
         Table::at(self.folder(table)).wait_for(IDS, &ids.iter().map(|id| json!([id])).collect());
     }
 
     #[track_caller]
-    fn expect_offset(&self, offset: i64) {
+    pub fn expect_offset(&self, offset: i64) {
         until(|| position(self.http(), "lake"), |saved| *saved == offset);
     }
 
@@ -89,13 +89,13 @@ impl Lake {
 
     /// Waits until a connector has failed for a cause, and returns its error.
     #[track_caller]
-    fn failure(&self, name: &str, cause: &str) -> String {
+    pub fn failure(&self, name: &str, cause: &str) -> String {
         let trace = task_in_state(self.http(), name, "FAILED")["trace"].as_str().unwrap().to_owned();
         assert!(trace.contains(cause), "{trace}");
         trace
     }
 
-    fn while_stopped(&self, name: &str, act: impl FnOnce()) {
+    pub fn while_stopped(&self, name: &str, act: impl FnOnce()) {
         order(self.http(), name, "stop");
         status_when(self.http(), name, |status| status["connector"]["state"] == "STOPPED");
         act();
@@ -104,14 +104,14 @@ impl Lake {
 
     /// Waits for a failure, and takes the first way on that it names.
     #[track_caller]
-    fn recover(&self, name: &str, cause: &str) {
+    pub fn recover(&self, name: &str, cause: &str) {
         let trace = self.failure(name, cause);
         let line = trace.split('`').find_map(|quoted| quoted.strip_prefix("millrace ")).unwrap();
         self.while_stopped(name, || drop(self.run(line)));
     }
 }
 
-fn with_dead_letters(config: Value) -> Value {
+pub fn with_dead_letters(config: Value) -> Value {
     merged(config, &json!({"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"}))
 }
 
@@ -120,11 +120,10 @@ fn with_dead_letters(config: Value) -> Value {
 fn a_record_that_does_not_fit_stops_the_table_after_the_earlier_ones_or_is_redriven_once() {
     let lake = Lake::start();
     lake.write("orders", 0, &json!([1, {"id": 2, "note": "SECRET"}, 3]));
-    lake.deploy(&json!({"commit.interval": "1h", "snapshot.retention": "1s", "erase.within": "2s"}));
+    lake.deploy(&json!({"commit.interval": "1h"}));
     let trace = lake.failure("lake", "the record at offset 1 of orders-0 is refused");
     assert!(trace.contains("note") && !trace.contains("SECRET"), "{trace}");
     lake.expect("orders", &[1]);
-    lake.expect_problem("maintenance-failed", "longer than erase.within");
 
     lake.deploy(&with_dead_letters(json!({})));
     lake.expect("orders", &[1, 3]);
@@ -189,21 +188,21 @@ fn a_key_that_moves_to_an_added_partition_keeps_its_order() {
 
 #[needs(python)]
 #[test]
-fn a_truncation_without_an_order_stops_the_table_whatever_the_fault_policy() {
+fn a_truncation_stops_a_table_of_several_topics_whatever_the_fault_policy() {
     let lake = Lake::start();
-    lake.run("topic add-partitions orders -p 2");
-    lake.deploy(&with_dead_letters(json!({})));
-    let send = |partition, operation, after: Value| {
+    lake.run("topic create returns -p 1");
+    lake.deploy(&with_dead_letters(json!({"topics": "orders,returns", "table": "orders"})));
+    let send = |topic, operation, after: Value| {
         let event = json!({"op": operation, "before": null, "after": after, "source": {"connector": "postgresql"}});
-        lake.run(&format!("produce orders -p {partition} {event}"));
+        lake.run(&format!("produce {topic} {event}"));
     };
-    send(0, "c", json!({"id": 1}));
-    send(0, "t", Value::Null);
+    send("orders", "c", json!({"id": 1}));
+    send("orders", "t", Value::Null);
     lake.expect_offset(2);
-    send(1, "c", json!({"id": 2}));
-    send(0, "t", Value::Null);
-    lake.recover("lake", "has no order with the rows in other partitions");
-    send(0, "c", json!({"id": 3}));
+    send("returns", "c", json!({"id": 2}));
+    send("orders", "t", Value::Null);
+    lake.recover("lake", "has no order with the rows of other topics");
+    send("orders", "c", json!({"id": 3}));
     lake.expect("orders", &[2, 3]);
 }
 

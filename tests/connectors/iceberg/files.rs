@@ -16,7 +16,7 @@ use super::support::{Table, duckdb, python};
 use crate::support::{deploy, rest};
 
 /// A directory with topic files, in which a user runs commands for a node.
-struct Project {
+pub struct Project {
     dir: TempDir,
     broker: String,
 }
@@ -28,11 +28,11 @@ impl Project {
         Self { dir, broker: format!("127.0.0.1:{http}") }
     }
 
-    fn path(&self, relative: &str) -> PathBuf {
+    pub fn path(&self, relative: &str) -> PathBuf {
         self.dir.path().canonicalize().unwrap().join(relative)
     }
 
-    fn save(&self, name: &str, text: &str) {
+    pub fn save(&self, name: &str, text: &str) {
         fs::write(self.path(&format!("topics/{name}.toml")), text).unwrap();
     }
 
@@ -44,12 +44,12 @@ impl Project {
     }
 
     /// Returns all that a script prints, as an error if it fails.
-    fn run(&self, script: &str) -> Result<String, String> {
+    pub fn run(&self, script: &str) -> Result<String, String> {
         let output = self.shell(script).output().unwrap();
         if output.status.success() { Ok(tools::everything(&output)) } else { Err(tools::everything(&output)) }
     }
 
-    fn json(&self, command: &str) -> Value {
+    pub fn json(&self, command: &str) -> Value {
         serde_json::from_str(&tools::stdout(&mut self.shell(&format!("millrace {command} --json")))).unwrap()
     }
 
@@ -65,7 +65,7 @@ impl Project {
     }
 }
 
-fn start() -> (Project, Broker) {
+pub fn start() -> (Project, Broker) {
     let broker = Broker::of(Kind::Millrace, Options::default());
     rest(broker.http(), "GET", "/v1/status", None);
     (Project::new(broker.http()), broker)
@@ -92,12 +92,12 @@ fn expect_order(printed: &str) {
     assert_eq!(python(&format!("{before}\nresult = [list(it.values()) for it in {last}.to_pylist()]")), rows);
 }
 
-fn post(http: u16, id: u32) {
+pub fn post(http: u16, id: u32) {
     assert_eq!(rest(http, "POST", "/v1/topics/orders/records", Some(json!({"id": id, "price": 2}))).0, 200);
 }
 
 #[track_caller]
-fn expect_texts(printed: &str, texts: &[&str]) {
+pub fn expect_texts(printed: &str, texts: &[&str]) {
     assert!(texts.iter().all(|text| printed.contains(text)), "expected {texts:#?} in:\n{printed}");
 }
 
@@ -158,6 +158,8 @@ fn a_table_has_the_columns_of_its_query_and_continues_after_it_was_removed_from_
     project.save("orders", "[topic]\nname = 'orders'");
     project.save("sums", &with_table.replace("::REAL", ""));
     expect_texts(&project.run("millrace apply topics").unwrap_err(), &["mean can have any number of digits"]);
+    project.save("sums", &format!("{with_table}partition.by = 'meam'"));
+    expect_texts(&project.run("millrace plan topics").unwrap_err(), &["no column meam; did you mean mean?"]);
     project.save("sums", &with_table);
     project.run("millrace apply topics").unwrap();
     post(broker.http(), 1);
@@ -215,6 +217,12 @@ fn a_mistake_is_refused_with_its_file_line_and_key() {
         ("warehouse = 'a'\ncommit.interval = 'soon'", "5: iceberg.commit.interval: "),
         ("warehouse = 'a'\ncolumns = 'id WHOLE'", "5: iceberg.columns: "),
         ("warehouse = 'a'\npartition.by = 'week(at)'", "5: iceberg.partition.by: "),
+        (
+            "warehouse = 'a'\ncolumns = 'id INT'\nkey.columns = ['idd']",
+            "6: iceberg.key.columns: the table has no column idd; did you mean id?",
+        ),
+        ("warehouse = 'a'\ncolumns = 'id REAL'\nkey.columns = ['ID']", "6: iceberg.key.columns: the column ID cannot"),
+        ("warehouse = 'a'\ncolumns = 'id INT'\npartition.by = 'day(id)'", "6: iceberg.partition.by: the table cannot"),
         ("warehouse = 'a'\ntopics = 'other'", "5: iceberg.topics: this follows from the topic"),
         ("warehouse = 'a'\non-fault = 'pass'", "5: iceberg.on-fault: "),
         ("warehouse = 'a'\nfile.size = '1GiB'\n'file.size' = '1MiB'", "6: iceberg.\"file.size\": is set twice"),
@@ -245,7 +253,6 @@ fn a_plan_warns_of_what_would_stop_a_table_or_leave_it_wrong() {
     for (from, to, warning) in [
         ("name = \"orders\"", "name = 'orders'\npartitions = 2", "if an Iceberg table of orders has a key"),
         ("[iceberg]", "[iceberg]\nkey.columns = ['id']", "unless that has the key of the new settings"),
-        ("[iceberg]", "[iceberg]\nkey.columns = ['idd']", "has idd, which columns does not declare"),
         ("id BIGINT", "id TEXT", "unless TEXT only widens the column id"),
         ("columns =", "#", "its records have no schema"),
         ("\"public-lake\"", "'lake'\ntable = 'orders'", "another connector also writes millrace.orders"),

@@ -2,6 +2,9 @@
 
 mod catalogs;
 mod drivers;
+mod events;
 mod faults;
+mod features;
 mod files;
+mod order;
 mod support;

@@ -83,10 +83,6 @@ class Trial:
             "grants.network": self.catalog.address,
             "grants.write": str(self.run.home / "lake"),
         }
-        # A truncation has no order with the rows of other partitions.
-        topic = '[topic]\nname = "db.public.drafts"\npartitions = 1\n'
-        files = {"files": [{"file": "drafts.toml", "text": topic}]}
-        self.request("POST", "/v1/apply", files)
         for name, config in [("source", source), ("sink", sink)]:
             self.request("PUT", f"/connectors/{name}/config", common | config)
 

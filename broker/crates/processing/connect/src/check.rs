@@ -116,6 +116,9 @@ impl Connectors {
         );
         problems.extend(of_node.into_iter().filter(|_| is_here));
         problems.extend(of_plugin);
+        if problems.is_empty() {
+            problems = class.check_with_topics(image, &stored);
+        }
         problems.extend(unlisted_transforms(&stored));
         if kind == ConnectorKind::Source
             && class.needs_topic()

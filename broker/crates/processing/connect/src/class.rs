@@ -6,7 +6,7 @@ use crate::worker::Worker;
 use futures::future::BoxFuture;
 use millrace_client::GroupOffset;
 use millrace_connector_config::Resolved;
-use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
+use millrace_metadata::{Connector, ConnectorKind, Image, PluginReference, Settings};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::Field;
 use millrace_plugin_types::FieldProblem;
@@ -43,6 +43,11 @@ pub(crate) trait ConnectorClass: Sync {
         secrets: Vec<String>,
         config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>>;
+
+    /// Returns the settings of a valid config that do not fit its topics.
+    fn check_with_topics(&self, _image: &Image, _stored: &Settings) -> Vec<FieldProblem> {
+        Vec::new()
+    }
 
     /// Returns the settings of a valid config that this node cannot use. It reaches no other system.
     fn check_on_node<'a>(&self, _node: &'a Connectors, _config: &'a Resolved) -> BoxFuture<'a, Vec<FieldProblem>> {

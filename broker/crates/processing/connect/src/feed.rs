@@ -23,6 +23,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 const FETCH: FetchOptions = FetchOptions { max_wait_ms: 2000, max_bytes: 4 << 20, ..FetchOptions::COMMITTED };
+/// The wait of a fetch while a partition is urgent.
+const SHORT_WAIT_MS: i32 = 20;
 
 /// The time after which operators are shown why a partition cannot be fetched. Shorter failures are usual while its leader changes.
 const REPORTED: Duration = Duration::from_secs(10);
@@ -44,6 +46,11 @@ pub(crate) struct Assigned {
     pub next: Offset,
     /// The leader epoch of the batch before it, with which a fetch notices that the log has lost records.
     pub last_epoch: Option<i32>,
+    /// The offset and the leader epoch after the records that the target has queued to order them.
+    pub queued_until: Option<(Offset, Option<i32>)>,
+    pub is_queue_full: bool,
+    /// Whether other partitions wait for its next fetch, or soon will because its queue is full.
+    pub is_urgent: bool,
     /// What the target saves with the offset. `None` if the offset is not the progress of a task.
     pub mark: Option<String>,
     pub starts: RunStarts,
@@ -54,12 +61,17 @@ pub(crate) struct Assigned {
     /// Whether the task has chosen the offset itself, and no open sink has compared it with that of its target yet.
     pub is_tentative: bool,
     /// Whether the last fetch found no further records.
-    is_at_end: bool,
+    pub is_at_end: bool,
     /// Since when its fetches fail, and the last error.
     error: Option<(Instant, String)>,
 }
 
 impl Assigned {
+    /// Returns the offset and the leader epoch for its next fetch.
+    pub fn fetch_position(&self) -> (Offset, Option<i32>) {
+        self.queued_until.unwrap_or((self.next, self.last_epoch))
+    }
+
     /// Returns the topic to which the records were written.
     pub fn origin(&self) -> &Arc<str> {
         self.inbox_of.as_ref().unwrap_or(&self.topic)
@@ -96,6 +108,7 @@ struct OpenFetch {
     partitions: BTreeMap<TopicPartition, Offset>,
     /// Whether it may wait longer than usual, because the task had read all records.
     is_long: bool,
+    is_short: bool,
 }
 
 /// The partitions of a task.
@@ -114,7 +127,9 @@ pub(crate) struct Feed {
     /// The partitions by what the sink knows them by.
     ids: BTreeMap<(Arc<str>, i32), TopicPartition>,
     /// The most records of a partition at a time.
-    most: usize,
+    pub most: usize,
+    /// The most bytes of a partition in a fetch for queues.
+    pub queued_fetch_bytes: i32,
     /// The index of the metadata for which the partitions were last compared.
     index: u64,
     pub partitions: BTreeMap<TopicPartition, Assigned>,
@@ -170,6 +185,11 @@ pub(crate) fn is_saved_by_task(offset: &GroupOffset) -> bool {
     offset.metadata.starts_with(TOPIC_ID)
 }
 
+/// Returns true if a sink of a broker has saved an offset, and not a consumer or an operator.
+pub fn is_saved_by_sink(offset: &GroupOffset) -> bool {
+    is_saved_by_task(offset) || offset.metadata.starts_with(TENTATIVE)
+}
+
 impl Feed {
     /// Finds the partitions of a task and their saved offsets. With `table_of`, one task has all partitions of a table.
     pub async fn open(
@@ -188,6 +208,7 @@ impl Feed {
             share: (worker.id.task.unwrap_or(0), u32::try_from(worker.connector.tasks.len()).unwrap_or(u32::MAX)),
             table_of,
             most: settings.rate.map_or(usize::MAX, |rate| rate.div_ceil(10) as usize),
+            queued_fetch_bytes: i32::MAX,
             ids: BTreeMap::new(),
             index: 0,
             partitions: BTreeMap::new(),
@@ -260,6 +281,9 @@ impl Feed {
                 routed: None,
                 next,
                 last_epoch: None,
+                queued_until: None,
+                is_queue_full: false,
+                is_urgent: false,
                 mark: mark.map(str::to_owned),
                 starts: RunStarts::read(found.map_or("", |it| &it.metadata)),
                 durable: saved,
@@ -348,9 +372,9 @@ impl Feed {
         Some((at, self.partitions.get_mut(&at)?))
     }
 
-    /// Returns true if a partition has advanced since the last flush.
+    /// Returns true if a partition has advanced since the last flush, or has queued records.
     pub fn has_moved(&self) -> bool {
-        self.partitions.values().any(|partition| partition.next.get() != partition.durable)
+        self.partitions.values().any(|partition| partition.fetch_position().0.get() != partition.durable)
     }
 
     /// Returns the durable offsets that are not saved, except those in deleted topics.
@@ -403,16 +427,24 @@ impl Feed {
         };
         // The target may have taken fewer records than a fetch has assumed.
         let mut offsets = self.asked.values().flat_map(|open| &open.partitions);
-        let is_ahead = offsets.any(|(at, from)| self.partitions.get(at).is_some_and(|it| it.next != *from));
-        if is_ahead || self.asked.values().any(|open| open.is_long) && self.partitions.keys().any(is_misplaced) {
+        let is_ahead =
+            offsets.any(|(at, from)| self.partitions.get(at).is_some_and(|it| it.fetch_position().0 != *from));
+        let awaited = self.partitions.iter().filter(|(_, it)| it.is_urgent && !it.is_queue_full);
+        let is_slow = awaited.filter_map(|(at, _)| self.asked.get(&leader_of(&image, *at)?)).any(|it| !it.is_short);
+        if is_ahead
+            || is_slow
+            || self.asked.values().any(|open| open.is_long) && self.partitions.keys().any(is_misplaced)
+        {
             self.fetches = JoinSet::new();
             self.asked.clear();
         }
         let busy: BTreeSet<_> = self.asked.values().flat_map(|open| open.partitions.keys()).collect();
         let ends = BTreeMap::from_iter(fetched.iter().map(|it| (it.at, (it.chunk.next, it.chunk.last_epoch))));
-        for (at, partition) in self.partitions.iter().filter(|(at, _)| !busy.contains(at) && !is_held(at)) {
+        for (at, partition) in
+            self.partitions.iter().filter(|(at, it)| !it.is_queue_full && !busy.contains(at) && !is_held(at))
+        {
             if let Some(leader) = leader_of(&image, *at).filter(|leader| !self.asked.contains_key(leader)) {
-                let (offset, last_epoch) = ends.get(at).copied().unwrap_or((partition.next, partition.last_epoch));
+                let (offset, last_epoch) = ends.get(at).copied().unwrap_or(partition.fetch_position());
                 let topic = Arc::clone(&partition.topic);
                 let partition = PartitionRef { topic, topic_id: at.topic, index: at.partition };
                 leaders.entry(leader).or_default().push(FetchPosition { partition, offset, last_epoch });
@@ -420,13 +452,17 @@ impl Feed {
         }
         let is_long = self.is_at_end();
         let max_wait_ms = if is_long { long_fetch_ms(self.io.clock.monotonic_ns()) } else { FETCH.max_wait_ms };
-        let options = FetchOptions { max_wait_ms, ..FETCH };
+        let is_short = self.partitions.values().any(|it| it.is_urgent);
+        let mut options = FetchOptions { max_wait_ms: if is_short { SHORT_WAIT_MS } else { max_wait_ms }, ..FETCH };
+        if self.partitions.values().any(|it| it.queued_until.is_some_and(|(end, _)| end > it.next)) {
+            options.partition_max_bytes = options.partition_max_bytes.min(self.queued_fetch_bytes);
+        }
         for (leader, mut wanted) in leaders {
             self.turn += 1;
             let first = self.turn % wanted.len();
             wanted.rotate_left(first);
             let partitions = wanted.iter().map(|it| (it.partition.id(), it.offset)).collect();
-            self.asked.insert(leader, OpenFetch { partitions, is_long });
+            self.asked.insert(leader, OpenFetch { partitions, is_long, is_short });
             let (io, most) = (Arc::clone(&self.io), self.most);
             // A view can show each principal other records.
             let client = io.client.acting_for(&self.owner.caller);

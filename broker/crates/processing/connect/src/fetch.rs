@@ -16,9 +16,18 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Fetched {
     pub at: TopicPartition,
+    pub from: Offset,
     pub chunk: Chunk,
     /// The reason if the chunk stands for records that the sink cannot get.
     pub missing: Option<Missing>,
+    /// The positions of records that the target does not need.
+    pub needless: Vec<usize>,
+}
+
+impl Fetched {
+    pub const fn new(at: TopicPartition, from: Offset, chunk: Chunk, missing: Option<Missing>) -> Self {
+        Self { at, from, chunk, missing, needless: Vec::new() }
+    }
 }
 
 /// The reason why a sink cannot get the records at its offset.
@@ -80,11 +89,11 @@ async fn read(
     if code == Some(ErrorCode::OffsetOutOfRange) {
         let start = boundary(io, at, OffsetSpec::LogStart).await?;
         if from < start {
-            return Ok(Some(Fetched { at, chunk: Chunk::empty(start), missing: Some(Missing::Deleted) }));
+            return Ok(Some(Fetched::new(at, from, Chunk::empty(start), Some(Missing::Deleted))));
         }
         let end = boundary(io, at, OffsetSpec::HighWatermark).await?;
         if from > end {
-            return Ok(Some(Fetched { at, chunk: Chunk::empty(from), missing: Some(Missing::AfterEnd(end)) }));
+            return Ok(Some(Fetched::new(at, from, Chunk::empty(from), Some(Missing::AfterEnd(end)))));
         }
     }
     if code == Some(ErrorCode::UnknownServerError) && !result.as_ref().is_err_and(ClientError::is_of_object) {
@@ -95,7 +104,7 @@ async fn read(
     }
     let result = result?;
     if result.diverges_at.is_some() {
-        return Ok(Some(Fetched { at, chunk: Chunk::empty(from), missing: Some(Missing::Replaced) }));
+        return Ok(Some(Fetched::new(at, from, Chunk::empty(from), Some(Missing::Replaced))));
     }
     let (batches, aborted) = result.into_batches();
     if batches.is_empty() {
@@ -104,8 +113,8 @@ async fn read(
     let merge = move || chunk::merge(batches, aborted, from..Offset::new(i64::MAX), most);
     Ok(Some(match io.compute(merge).await?? {
         Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
-            Fetched { at, chunk: Chunk::empty(after), missing: Some(Missing::Unreadable(error)) }
+            Fetched::new(at, from, Chunk::empty(after), Some(Missing::Unreadable(error)))
         }
-        chunk => Fetched { at, chunk, missing: None },
+        chunk => Fetched::new(at, from, chunk, None),
     }))
 }

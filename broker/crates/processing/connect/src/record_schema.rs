@@ -1,5 +1,6 @@
 //! The schemas that keys and values keep while transforms see only their JSON.
 
+use millrace_schema::Writer;
 use millrace_schema::connect::ConnectSchema;
 use std::sync::Arc;
 
@@ -8,11 +9,13 @@ use std::sync::Arc;
 pub(crate) struct RecordSchema {
     pub schema: ConnectSchema,
     pub json: String,
+    /// The registered schema that the records of a sink have before their transforms.
+    pub writer: Option<Arc<Writer>>,
 }
 
 impl RecordSchema {
-    pub fn new(schema: ConnectSchema) -> Arc<Self> {
-        Arc::new(Self { json: schema.to_json(), schema })
+    pub fn new(schema: ConnectSchema, writer: Option<&Arc<Writer>>) -> Arc<Self> {
+        Arc::new(Self { json: schema.to_json(), schema, writer: writer.cloned() })
     }
 }
 

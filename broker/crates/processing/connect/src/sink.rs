@@ -10,7 +10,7 @@ use crate::ledger::Fate;
 use crate::retry::retries;
 use crate::routing::Routing;
 use crate::rows::{Effects, Refused, Rows};
-use crate::target::{Exclusions, Flushed, Offer, Receipt, SinkTarget};
+use crate::target::{Exclusion, Flushed, Offer, Receipt, SinkTarget};
 use crate::tolerance;
 use crate::transforms::Transforms;
 use crate::worker::{Worker, task_subject};
@@ -63,6 +63,7 @@ impl<'a> SinkTask<'a> {
         Box::pin(self.open()).await?;
         let mut timer = FlushTimer::new(self.worker.io.cluster.watch());
         while !self.worker.must_stop() && self.feed.check_rights().is_ok() {
+            let has_released = self.feed.is_for_tables() && Box::pin(self.receive_queued()).await?;
             let again = self.waiting.iter().map(|(at, delivery)| (delivery.due, *at)).min();
             self.fetch_after(&[]);
             tokio::select! {
@@ -81,7 +82,7 @@ impl<'a> SinkTask<'a> {
                     continue;
                 }
                 fetched = self.feed.next(), if self.waiting.len() < MOST_WAITING => {
-                    let fetched = fetched?;
+                    let fetched = self.target.admit(&mut self.feed, fetched?).await?;
                     if self.feed.is_for_tables() {
                         self.fetch_after(&fetched);
                     }
@@ -94,6 +95,7 @@ impl<'a> SinkTask<'a> {
                         Box::pin(self.deliver(at, delivery)).await?;
                     }
                 }
+                () = std::future::ready(()), if has_released => {}
             }
             if self.feed.has_moved() || !self.waiting.is_empty() {
                 timer.hasten();
@@ -104,6 +106,23 @@ impl<'a> SinkTask<'a> {
         }
         Box::pin(self.flush(true)).await?;
         self.target.close().await
+    }
+
+    /// Delivers the records that the target has queued, as far as it is their turn. Returns false if there are none.
+    async fn receive_queued(&mut self) -> Result<bool, Failure> {
+        let released = self.target.release(&mut self.feed).await?;
+        if let Some(failure) = self.target.halt() {
+            self.flush(true).await?;
+            return Err(failure);
+        }
+        if released.is_empty() {
+            return Ok(false);
+        }
+        self.fetch_after(&[]);
+        for fetched in released {
+            Box::pin(self.receive(fetched)).await?;
+        }
+        Ok(true)
     }
 
     /// Begins the fetches for the next records, as if the target had taken these.
@@ -133,7 +152,7 @@ impl<'a> SinkTask<'a> {
     }
 
     /// Runs the next records of a partition through the transforms, and delivers them.
-    async fn receive(&mut self, Fetched { at, chunk, missing }: Fetched) -> Result<(), Failure> {
+    async fn receive(&mut self, Fetched { at, chunk, missing, needless, .. }: Fetched) -> Result<(), Failure> {
         let assigned =
             self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
         // A fetch may have waited since before a right was revoked.
@@ -158,7 +177,7 @@ impl<'a> SinkTask<'a> {
         let fetched = Rows::new(records, (0..offsets.len()).collect());
         let exclusions = match &origins {
             Some(origins) => self.target.exclude(&self.feed, at, (&fetched, origins)).await?,
-            None => Exclusions::new(),
+            None => needless.into_iter().map(|position| (position, Exclusion::Needless)).collect(),
         };
         let transformed = self.transform(&fetched, (&topic, at), origins.as_ref().unwrap_or(&offsets)).await?;
         let is_changed = transformed.is_some() || !exclusions.is_empty();

@@ -1,6 +1,7 @@
 //! What the task of a sink delivers to: a WebAssembly component, or Iceberg tables.
 
 use crate::feed::Feed;
+use crate::fetch::Fetched;
 use crate::record_schema::Schemas;
 use crate::rows::{Refused, Rows};
 use futures::future::BoxFuture;
@@ -48,7 +49,7 @@ pub(crate) struct Flushed {
     pub obstacle: Option<String>,
 }
 
-/// The reason why a target must not get a redriven record.
+/// The reason why a target must not get a record.
 pub(crate) enum Exclusion {
     /// It has a newer record, or gets this one from the topic.
     Needless,
@@ -63,6 +64,25 @@ pub(crate) type Exclusions = BTreeMap<usize, Exclusion>;
 pub(crate) trait SinkTarget: Send {
     /// Opens it, and moves the feed to the offsets that it has stored.
     fn open<'a>(&'a mut self, feed: &'a mut Feed) -> BoxFuture<'a, Result<(), Failure>>;
+
+    /// Sees records before the transforms, and returns those that need not wait for [`Self::release`].
+    fn admit<'a>(
+        &'a mut self,
+        _feed: &'a mut Feed,
+        fetched: Vec<Fetched>,
+    ) -> BoxFuture<'a, Result<Vec<Fetched>, Failure>> {
+        Box::pin(async { Ok(fetched) })
+    }
+
+    /// Returns the queued records whose turn it is.
+    fn release<'a>(&'a mut self, _feed: &'a mut Feed) -> BoxFuture<'a, Result<Vec<Fetched>, Failure>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Returns the reason why the task must fail after a flush.
+    fn halt(&self) -> Option<Failure> {
+        None
+    }
 
     /// Takes records. There is at least one.
     fn put<'a>(&'a mut self, offer: Offer<'a>) -> BoxFuture<'a, Result<Receipt, Failure>>;

@@ -96,6 +96,14 @@ impl Transforms {
         }
     }
 
+    /// Leaves the results of Kafka Connect's transforms beside their schemas, for a sink that reads those itself.
+    pub fn keeping_envelopes(mut self) -> Self {
+        let is_kept = |converter| !self.converts_first && matches!(converter, Converter::Json { envelope: true, .. });
+        self.converters =
+            self.converters.map(|converter| if is_kept(converter) { Converter::Bytes } else { converter });
+        self
+    }
+
     /// Returns true if the records of topics that need no registry remain as they are.
     pub fn is_empty(&self) -> bool {
         self.chain.is_empty() && self.converters == [Converter::Bytes; 2]

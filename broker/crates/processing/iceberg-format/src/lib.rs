@@ -28,7 +28,7 @@ mod tests;
 mod transform;
 mod update;
 
-pub use changes::{Changes, Operation};
+pub use changes::{Changes, Lookup, Operation};
 pub use data::deletes::{PositionDeleteWriter, position_delete, position_delete_schema};
 pub use data::reader::{Footer, ParquetFile, RowGroup, RowGroupReader};
 pub use data::writer::ParquetWriter;

@@ -39,6 +39,8 @@ pub(crate) struct Event<'a> {
     pub dialect: Dialect,
     pub before: Option<Body<'a>>,
     pub after: Option<Body<'a>>,
+    /// Its `source`, `ts_ms` and `ts_us`.
+    pub origin: [Option<Body<'a>>; 3],
 }
 
 /// Returns true for the shape of change events. One plan must be able to read both of their rows.
@@ -56,7 +58,7 @@ impl<'a> Event<'a> {
     /// Returns the event for a value that is a row.
     pub fn of_row(value: Option<Opened<'a>>) -> Self {
         let action = if value.is_some() { Action::Update } else { Action::Delete };
-        Self { action, dialect: Dialect::Row, before: None, after: value.map(|it| it.body) }
+        Self { action, dialect: Dialect::Row, before: None, after: value.map(|it| it.body), origin: [None; 3] }
     }
 
     /// Returns the parts of a change event, or else [`Self::of_row`].
@@ -84,21 +86,25 @@ impl<'a> Event<'a> {
     fn of_avro(model: &'a Model, id: TypeId, bytes: &'a [u8]) -> Result<Option<Self>, ValueError> {
         let avro::Shape::Record(record) = &model[id].shape else { return Ok(None) };
         let (mut input, mut code, mut before, mut after) = (Input(bytes), Vec::new(), None, None);
+        let mut origin = [None; 3];
         for field in &record.fields {
             let own = crate::read::take_value(model, field.of, &mut input).map_err(|it| it.in_field(&field.name))?;
             match field.name.as_str() {
                 "before" => before = Body::branch(model, field.of, own)?,
                 "after" => after = Body::branch(model, field.of, own)?,
+                "source" => origin[0] = Body::branch(model, field.of, own)?,
+                "ts_ms" => origin[1] = Body::branch(model, field.of, own)?,
+                "ts_us" => origin[2] = Body::branch(model, field.of, own)?,
                 "op" => avro::append_json(model, field.of, &mut Input(own), &mut code)?,
                 _ => {}
             }
         }
         crate::read::check_end(input)?;
-        Ok(Some(Self { action: action(&code)?, dialect: Dialect::Event, before, after }))
+        Ok(Some(Self { action: action(&code)?, dialect: Dialect::Event, before, after, origin }))
     }
 
     fn of_json(json: &'a [u8], is_typed: bool) -> Result<Option<Self>, ValueError> {
-        let Some([Some(code), Some(source), before, after]) = parts(json) else { return Ok(None) };
+        let Some([Some(code), Some(source), before, after, millis, micros]) = parts(json) else { return Ok(None) };
         let is_from_connector = || before.or(after).or_else(|| source.field("connector")).is_some();
         if !(is_typed || code.kind == Kind::String && source.kind == Kind::Object && is_from_connector()) {
             return Ok(None);
@@ -107,13 +113,14 @@ impl<'a> Event<'a> {
         let [before, after] =
             [before, after].map(|row| row.filter(|it| it.kind != Kind::Null).map(|it| Body::Json(it.text)));
         let dialect = if is_bare { Dialect::BareDebezium } else { Dialect::Event };
-        Ok(Some(Self { action: action(code.text)?, dialect, before, after }))
+        let origin = [Some(source), millis, micros].map(|part| part.map(|it| Body::Json(it.text)));
+        Ok(Some(Self { action: action(code.text)?, dialect, before, after, origin }))
     }
 }
 
-/// Returns `op`, `source`, `before` and `after` of a valid object.
-fn parts(json: &[u8]) -> Option<[Option<Json<'_>>; 4]> {
-    let (mut scanner, mut parts) = (Scanner::new(json).ok()?, [None; 4]);
+/// Returns `op`, `source`, `before`, `after`, `ts_ms` and `ts_us` of a valid object.
+fn parts(json: &[u8]) -> Option<[Option<Json<'_>>; 6]> {
+    let (mut scanner, mut parts) = (Scanner::new(json).ok()?, [None; 6]);
     scanner.kind().ok().filter(|kind| *kind == Kind::Object)?;
     scanner.enter().ok()?;
     while let Some(name) = scanner.next_field().ok()? {
@@ -123,6 +130,8 @@ fn parts(json: &[u8]) -> Option<[Option<Json<'_>>; 4]> {
             b"source" => parts[1] = value,
             b"before" => parts[2] = value,
             b"after" => parts[3] = value,
+            b"ts_ms" => parts[4] = value,
+            b"ts_us" => parts[5] = value,
             _ => {}
         }
     }

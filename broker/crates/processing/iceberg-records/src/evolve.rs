@@ -3,11 +3,11 @@
 //! Versions can come in any order. So a column whose field a schema lacks stays, and so does one that is wider than its
 //! field. A declared column keeps its type, and each value is checked against that.
 
-use crate::names::{self, Version};
+use crate::names;
 use crate::shape::{Form, Member, Shape};
 use millrace_iceberg_format::{Field, FieldId, Type};
 use millrace_schema::ValueError;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The only field of the struct for a record without fields, because Parquet has no empty groups. It is always null.
 const FILLER: &str = "_empty";
@@ -106,36 +106,4 @@ fn retyped(column: &Type, field: &Type) -> ValueError {
         type_name(field),
         type_name(column)
     ))
-}
-
-/// Notes the version in the columns that it has. Fails if it lacks one that an earlier version has had.
-pub(crate) fn check_removals(
-    columns: &mut [Field],
-    members: &[Member],
-    version: Version<'_>,
-) -> Result<(), ValueError> {
-    let mut by_position = BTreeMap::from_iter(names::positions(columns, members).into_iter().zip(members));
-    for (position, column) in columns.iter_mut().enumerate() {
-        let outcome = match (by_position.remove(&Some(position)), version.noted_in(column)) {
-            (Some(member), _) => {
-                version.note(column);
-                check_parts(&mut column.of, &member.shape, version)
-            }
-            (None, Some(earlier)) if earlier < version.id => Err(ValueError::new(format!(
-                "it was removed or renamed after the schema {earlier}; set allow.removed.fields to keep its column \
-                 with nulls in new rows, or write to a new table"
-            ))),
-            (None, _) => Ok(()),
-        };
-        outcome.map_err(|error| error.in_field(&column.name))?;
-    }
-    Ok(())
-}
-
-fn check_parts(column: &mut Type, shape: &Shape, version: Version<'_>) -> Result<(), ValueError> {
-    match (column.fields_mut(), shape) {
-        (columns, Shape::Struct(members) | Shape::Union(members)) => check_removals(columns, members, version),
-        ([.., last], Shape::List(items) | Shape::Map(items)) => check_parts(&mut last.of, items, version),
-        _ => Ok(()),
-    }
 }

@@ -47,6 +47,10 @@ pub(crate) fn of_table(options: &Options, record: &OpenedRecord<'_>, table: &Sch
     Err(if names.len() < table.identifier_field_ids.len() {
         "an identifier field of the table is within a struct; use a table whose identifier fields are columns"
             .to_owned()
+    } else if names.is_empty() && record.record.is_compacted && options.mode != Mode::Append {
+        "the topic is compacted, but the table has no identifier fields; set mode = \"append\" to keep appending, or \
+         name a new table with the setting table to get one row for each key"
+            .to_owned()
     } else if names.is_empty() && needs_key(options, record) {
         "the records replace rows by their keys, but the table has no identifier fields; set mode to append, or write \
          to a new table, with key.columns if earlier records have no key"
@@ -160,6 +164,19 @@ impl KeyPlan {
 
     pub fn differs(&self, rows: &Rows, one: Span, other: Span) -> bool {
         self.columns.iter().any(|(at, _)| !are_equal(rows, rows.get(one, *at), rows.get(other, *at)))
+    }
+}
+
+/// Adds the rule and the way on to the refusal of a record whose key is not that of its table.
+pub(crate) fn with_advice(error: RecordError, record: &OpenedRecord<'_>) -> RecordError {
+    match error {
+        RecordError::Refused(reason) if record.record.is_compacted && !record.event.is_change() => {
+            RecordError::Refused(format!(
+                "{reason}; on a compacted topic, key.columns must be the key of the record. Remove key.columns, and a \
+                 new table identifies its rows by _key"
+            ))
+        }
+        other => other,
     }
 }
 

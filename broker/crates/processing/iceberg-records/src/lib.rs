@@ -22,15 +22,19 @@ mod mapper;
 mod mapping;
 mod names;
 mod options;
+mod place;
 mod plan;
 mod read;
 mod record;
 mod record_columns;
+mod removals;
 mod shape;
 mod source;
 #[cfg(test)]
 mod tests;
+mod toast;
 
 pub use mapper::Mapper;
 pub use options::{Columns, Mode, Options, RecordColumn};
+pub use place::Place;
 pub use record::{Content, Outcome, Record, RecordError};

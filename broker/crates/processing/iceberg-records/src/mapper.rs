@@ -4,9 +4,9 @@ use crate::event::{Action, Event};
 use crate::mapping::{Mapping, OpenedRecord, TableSchema};
 use crate::read::{Buffers, Reader};
 use crate::source::{Body, MOST_SCHEMAS, Sources};
-use crate::{Content, Mode, Options, Outcome, Record, RecordColumn, RecordError, key};
+use crate::{Content, Mode, Options, Outcome, Place, Record, RecordColumn, RecordError, key, removals, toast};
 use json_scan::Json;
-use millrace_iceberg_format::{Changes, FieldId, Operation, Schema, Span};
+use millrace_iceberg_format::{Changes, FieldId, Lookup, Operation, Schema, Span};
 use millrace_schema::{Part, ValueError};
 
 /// The header with which postgres-cdc marks an event whose row may be missing. A later event brings or deletes it.
@@ -68,6 +68,54 @@ impl Mapper {
         self.try_push(record, changes).inspect_err(|_| changes.roll_back(mark))
     }
 
+    /// Returns true unless the table is known to consist of other records than change events.
+    pub fn takes_events(&self) -> bool {
+        self.options.mode != Mode::Append && self.table.as_ref().is_none_or(|it| it.takes_events)
+    }
+
+    /// Returns true if the rows of the table may depend on the order of its records.
+    pub fn needs_order(&self) -> bool {
+        self.takes_events() || self.schema().is_some_and(|it| !it.identifier_field_ids.is_empty())
+    }
+
+    /// Returns true if the bytes of a record's key identify its row, and its timestamp is its place.
+    pub fn is_keyed_by_bytes(&self) -> bool {
+        let has_own_key = |schema: &Schema| {
+            schema.fields.iter().any(|it| it.name == RecordColumn::Key.name() && schema.identifier_field_ids == [it.id])
+        };
+        !self.takes_events() && self.schema().is_some_and(has_own_key)
+    }
+
+    /// Like [`Self::push`] for changes that are not written, and returns the place of the record. With `only_keys`, a
+    /// record whose key identifies its row counts as a tombstone, so that its row need not be read.
+    ///
+    /// # Errors
+    /// Fails if the parts that it reads do not fit the table.
+    pub fn preview(
+        &mut self,
+        record: &Record<'_>,
+        only_keys: bool,
+        changes: &mut Changes,
+    ) -> Result<Place, RecordError> {
+        let value = if self.takes_events() { self.values.open(Part::Value, record.value)? } else { None };
+        let event = Some(Event::of(value)?).filter(Event::is_change);
+        let place = event.map_or(Place::of_record(record.timestamp), |it| Place::of_event(&it, record));
+        let action = event.map(|it| it.action);
+        if action == Some(Action::Truncate) {
+            changes.push(Operation::Truncate, Span::EMPTY);
+            return Ok(place);
+        }
+        let has_key = self.schema().map(|it| !it.identifier_field_ids.is_empty());
+        if only_keys && action.is_some() && has_key == Some(false) {
+            changes.push(Operation::Append, Span::EMPTY);
+            return Ok(place);
+        }
+        let is_done = only_keys
+            && (action.is_some() || record.is_compacted)
+            && self.push(&Record { value: Content::Null, ..*record }, changes) == Ok(Outcome::Changed);
+        if is_done { Ok(place) } else { self.push(record, changes).map(|_| place) }
+    }
+
     #[inline]
     fn try_push(&mut self, record: &Record<'_>, changes: &mut Changes) -> Result<Outcome, RecordError> {
         let Self { options, table, has_evolved, keys, values, mappings, buffers } = self;
@@ -83,7 +131,7 @@ impl Mapper {
         };
         match event.action {
             _ if event.is_change() && table.as_ref().is_some_and(|it| !it.takes_events) => return Err(stray_event()),
-            Action::Truncate if !record.is_in_only_partition => return Err(RecordError::UnorderedTruncation),
+            Action::Truncate if !record.is_ordered => return Err(RecordError::UnorderedTruncation),
             Action::Truncate if table.is_some() => {
                 changes.push(Operation::Truncate, Span::EMPTY);
                 return Ok(Outcome::Changed);
@@ -94,21 +142,31 @@ impl Mapper {
             Action::Read | Action::Create | Action::Update => {}
         }
         let record = &OpenedRecord { record, key, value, event };
-        let id = MappingId::of(record);
-        if let Some((_, mapping)) = mappings.iter().find(|(known, _)| *known == id) {
-            return apply(mapping, record, options, buffers, changes);
-        }
-        let (mapping, evolved) =
-            Mapping::new(options, table.as_ref(), record).map_err(|it| incompatible(record, it))?;
-        let outcome = apply(&mapping, record, options, buffers, changes);
-        if table.as_ref().is_none_or(|it| it.schema != evolved.schema) {
-            outcome.clone()?;
-            (*table, *has_evolved) = (Some(evolved), true);
+        let (id, size) = (MappingId::of(record), changes.rows.size());
+        let is_valid = |mapping: &Mapping| mapping.valid_until.is_none_or(|end| removals::time_of(record) <= end);
+        let outcome = if let Some((_, mapping)) = mappings.iter().find(|(known, it)| *known == id && is_valid(it)) {
+            apply(mapping, record, options, buffers, changes)?
+        } else {
+            let (mapping, evolved) =
+                Mapping::new(options, table.as_ref(), record).map_err(|it| incompatible(record, it))?;
+            let outcome = apply(&mapping, record, options, buffers, changes);
+            if table.as_ref().is_none_or(|it| it.schema != evolved.schema) {
+                outcome.clone()?;
+                (*table, *has_evolved) = (Some(evolved), true);
+                mappings.clear();
+            }
+            mappings.insert(0, (id, mapping));
+            mappings.truncate(MOST_SCHEMAS);
+            outcome?
+        };
+        if event.is_change()
+            && changes.rows.size() - size > Lookup::LARGE_ROW
+            && table.as_mut().is_some_and(|it| toast::note_large_values(&mut it.schema.fields, &event, changes))
+        {
+            *has_evolved = true;
             mappings.clear();
         }
-        mappings.insert(0, (id, mapping));
-        mappings.truncate(MOST_SCHEMAS);
-        outcome
+        Ok(outcome)
     }
 }
 
@@ -163,10 +221,12 @@ fn apply(
     let row = mapping.read(reader, record, body, (event.action != Action::Read).then_some(&mut kept))?;
     // Any other record may have a key that is unrelated to that of the table.
     if let Some(own) = record.key.filter(|_| event.is_change() || record.record.is_compacted || body.is_none()) {
-        key.read(reader, own.body, row, event.is_change())?;
+        key.read(reader, own.body, row, event.is_change()).map_err(|error| key::with_advice(error, record))?;
     }
+    let lookup = mapping.large.as_ref().and_then(|it| it.lookup(record, reader.rows, row, &kept));
     if event.action == Action::Delete {
         let row = key.extract(reader.rows, row)?;
+        changes.lookups.extend(lookup);
         changes.push(Operation::Delete, row);
         return Ok(Outcome::Changed);
     }
@@ -175,11 +235,12 @@ fn apply(
         old.filter(|old| key.differs(reader.rows, *old, row)).map(|it| key.extract(reader.rows, it)).transpose()?;
     kept.retain(|position| key.columns.iter().all(|(at, _)| at != position));
     let is_provisional = !kept.is_empty() && record.record.headers.to_pairs().iter().any(|it| it.0 == PROVISIONAL);
-    if old.is_some() || event.action == Action::Create && !is_provisional {
+    if old.is_some() || event.action == Action::Create && !is_provisional && lookup.is_none() {
         refuse_placeholders(mapping, &kept)?;
     }
     reader.check_required(row, &mapping.row, &kept)?;
     old.into_iter().for_each(|old| changes.push(Operation::Delete, old));
+    changes.lookups.extend(lookup);
     changes.push(Operation::Upsert { kept, is_provisional }, row);
     Ok(Outcome::Changed)
 }
@@ -198,7 +259,7 @@ fn appended_row(mapping: &Mapping, record: &OpenedRecord<'_>, reader: &mut Reade
     reader.check_required(row, &mapping.row, &[]).map(|()| row)
 }
 
-/// Fails if a new row has a placeholder, as Debezium writes it when a key changes. The old row is deleted by then.
+/// Fails if a new row has a placeholder, for which no earlier row has the value.
 #[inline]
 fn refuse_placeholders(mapping: &Mapping, kept: &[usize]) -> Result<(), ValueError> {
     match kept.first().and_then(|position| mapping.row.fields.iter().find(|it| it.position == *position)) {

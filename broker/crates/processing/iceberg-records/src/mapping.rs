@@ -7,7 +7,8 @@ use crate::read::{self, Reader};
 use crate::record_columns::RecordColumnPlan;
 use crate::shape::{Member, Shape};
 use crate::source::{Body, Opened};
-use crate::{Content, Options, Record, RecordColumn, evolve, names};
+use crate::toast::LargeColumns;
+use crate::{Content, Options, Record, RecordColumn, evolve, names, removals};
 use millrace_iceberg_format::{Field, FieldId, Schema, Span};
 use millrace_schema::Format;
 
@@ -71,6 +72,9 @@ enum Layout {
 pub(crate) struct Mapping {
     pub row: StructPlan,
     pub key: Option<KeyPlan>,
+    pub large: Option<LargeColumns>,
+    /// The time after which a record with its schema has lost a field.
+    pub valid_until: Option<i64>,
     layout: Layout,
     record_columns: Vec<RecordColumnPlan>,
 }
@@ -90,7 +94,11 @@ impl Mapping {
             Shape::Json | Shape::Map(_) if declares_fields() => (Layout::Fields, &[][..]),
             _ => (Layout::Single, &[Member::new(VALUE, shape.clone())][..]),
         };
-        let (evolved, wanted) = evolved(options, table, record, members)?;
+        let (mut evolved, wanted) = evolved(options, table, record, members)?;
+        let valid_until = match options.allows_removed_fields {
+            true => None,
+            false => removals::check(&mut evolved.schema.fields, members, record).map_err(|it| it.to_string())?,
+        };
         let columns = &evolved.schema.fields;
         let record_columns = Vec::from_iter(wanted.iter().filter_map(|it| it.plan(columns, record, declared)));
         let row =
@@ -110,7 +118,7 @@ impl Mapping {
             .check()
             .map_err(|error| format!("{error}; rename or remove the field in a view or a transform"))?;
         let key = KeyPlan::new(&evolved.schema, record.key_shape(), options);
-        Ok((Self { row, key, layout, record_columns }, evolved))
+        Ok((Self { large: LargeColumns::new(columns, &row), row, key, valid_until, layout, record_columns }, evolved))
     }
 
     /// Reads a row with its record columns, like [`Reader::row`].
@@ -207,11 +215,7 @@ fn add_fields(
     let declared = Vec::from_iter(options.columns.0.members().iter().filter(applies).cloned());
     evolve::fields(columns, &declared, &Shape::Unknown)
         .map_err(|it| format!("the setting columns differs from the table: {it}"))?;
-    evolve::fields(columns, members, &options.columns.0).map_err(|it| it.to_string())?;
-    let Some(writer) = writer.filter(|_| !options.allows_removed_fields) else { return Ok(()) };
-    let record = writer.registered.schema.record_name(writer.root).unwrap_or_default();
-    evolve::check_removals(columns, members, names::Version { id: writer.registered.id, record })
-        .map_err(|it| it.to_string())
+    evolve::fields(columns, members, &options.columns.0).map_err(|it| it.to_string())
 }
 
 /// Puts the columns of a new table in the order of the schema. Those that are only declared come last.

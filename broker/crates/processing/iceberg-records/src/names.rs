@@ -1,17 +1,20 @@
 //! Finds the columns of a record's fields.
 //!
 //! After a restart, only the table's schema tells which fields other versions had. So the description of a column
-//! has a note `Also named: NAME` for each alias of Avro, and `From schema: ID RECORD`. Tables store these
-//! notes, so they must not change.
+//! has a note `Also named: NAME` for each alias of Avro, and `From schema: ID RECORD` or `From time: MILLISECONDS RECORD`.
+//! Tables store these and the other notes, so they must not change.
 
 use crate::shape::Member;
 use millrace_iceberg_format::Field;
+use millrace_schema::Writer;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Query engines show a description as a comment of one line.
 const SEPARATOR: &str = " | ";
 const ALIAS: &str = "Also named: ";
 const SCHEMA: &str = "From schema: ";
+const TIME: &str = "From time: ";
+const LARGE: &str = "Has had large values";
 const RECORDS: &str = "The table is made of ";
 const EVENTS: &str = "change events";
 
@@ -47,24 +50,49 @@ pub(crate) fn note_kind(columns: &mut [Field], is_event: bool) {
     }
 }
 
-/// A registered schema. Of two with the same name of their record, that with the smaller id counts as earlier.
+pub(crate) fn is_large(column: &Field) -> bool {
+    notes(column, LARGE).any(str::is_empty)
+}
+
+/// Notes that a column has had a large value of Debezium. Returns true for the first one.
+pub(crate) fn note_large(column: &mut Field) -> bool {
+    let is_first = !is_large(column);
+    add_note(column, LARGE, "");
+    is_first
+}
+
+/// A version of a schema. Of two with the same name of their record, that with the smaller number counts as earlier.
 #[derive(Clone, Copy)]
 pub(crate) struct Version<'a> {
-    pub id: i32,
+    /// Its id in a registry, or else the time of its record.
+    pub number: i64,
+    pub is_time: bool,
     /// The name of its record, which can be empty.
     pub record: &'a str,
 }
 
-impl Version<'_> {
-    /// Returns the id of the first schema of this record that has filled a column.
-    pub fn noted_in(self, column: &Field) -> Option<i32> {
-        let mut noted = notes(column, SCHEMA).map(|note| note.split_once(' ').unwrap_or((note, "")));
+impl<'a> Version<'a> {
+    pub fn of(Writer { registered, root, .. }: &'a Writer) -> Self {
+        Self {
+            number: registered.id.into(),
+            is_time: false,
+            record: registered.schema.record_name(*root).unwrap_or_default(),
+        }
+    }
+
+    const fn label(self) -> &'static str {
+        if self.is_time { TIME } else { SCHEMA }
+    }
+
+    /// Returns the number of the first schema of this record that has filled a column.
+    pub fn noted_in(self, column: &Field) -> Option<i64> {
+        let mut noted = notes(column, self.label()).map(|note| note.split_once(' ').unwrap_or((note, "")));
         noted.find(|(_, record)| *record == self.record.trim())?.0.parse().ok()
     }
 
     pub fn note(self, column: &mut Field) {
         if self.noted_in(column).is_none() {
-            add_note(column, SCHEMA, format!("{} {}", self.id, self.record.trim()).trim_end());
+            add_note(column, self.label(), format!("{} {}", self.number, self.record.trim()).trim_end());
         }
     }
 }

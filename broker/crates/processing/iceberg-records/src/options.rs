@@ -1,7 +1,7 @@
 //! The settings that decide what a record becomes.
 
-use crate::evolve;
 use crate::shape::{Member, Shape};
+use crate::{evolve, key};
 use millrace_iceberg_format::{FieldId, Schema};
 use std::str::FromStr;
 
@@ -40,6 +40,26 @@ impl Options {
             return Err("a table with the mode append has no key; remove mode or key.columns".to_owned());
         }
         Ok(())
+    }
+
+    /// Returns the columns of a new table for plain JSON, if any are declared. It has no key yet.
+    pub fn declared_schema(&self) -> Option<Schema> {
+        let (declared @ Shape::Struct(members), mut table) = (&self.columns.0, Schema::default()) else { return None };
+        let in_key = self.key_columns.iter().filter_map(|name| RecordColumn::named(name));
+        evolve::fields(&mut table.fields, members, &Shape::Unknown).ok()?;
+        for column in self.record_columns.iter().copied().chain(in_key) {
+            evolve::fields(&mut table.fields, &[Member::new(column.name(), column.shape())], declared).ok()?;
+        }
+        table.assign_ids(FieldId(0));
+        Some(table)
+    }
+
+    /// Checks that `key.columns` can be the key of a new table.
+    ///
+    /// # Errors
+    /// Fails if one of them is missing, nested or a float.
+    pub fn check_key(&self, table: &Schema) -> Result<(), String> {
+        key::set(&mut table.clone(), &self.key_columns)
     }
 }
 

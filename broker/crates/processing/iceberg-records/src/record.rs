@@ -3,7 +3,7 @@
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId, Timestamp};
 use millrace_schema::connect::ConnectSchema;
-use millrace_schema::{Datum, ValueError};
+use millrace_schema::{Datum, ValueError, Writer};
 use thiserror::Error;
 
 /// A record with its place.
@@ -25,8 +25,8 @@ pub struct Record<'a> {
     pub offset: Offset,
     /// Whether its topic is compacted.
     pub is_compacted: bool,
-    /// True if no other partition of the table's topics has ever had a record. Only a truncation needs this.
-    pub is_in_only_partition: bool,
+    /// True if its order with the records of the table's other partitions is known. Only a truncation needs this.
+    pub is_ordered: bool,
 }
 
 /// A key or a value.
@@ -44,8 +44,8 @@ pub enum Content<'a> {
         json: &'a [u8],
         /// Its schema.
         schema: &'a ConnectSchema,
-        /// The JSON of the schema, by which the mapper recognizes it.
-        schema_json: &'a str,
+        /// The registered schema that it had before the transforms.
+        writer: Option<&'a Writer>,
     },
 }
 
@@ -67,10 +67,10 @@ pub enum RecordError {
     /// The table cannot take any record with this schema, so it must stop. The text has the way on.
     #[error("{0}")]
     Incompatible(String),
-    /// It is a truncation without [`Record::is_in_only_partition`]. The table must stop.
+    /// It is a truncation without [`Record::is_ordered`]. The table must stop.
     #[error(
-        "it truncates the table, but has no order with the rows in other partitions; give the table one topic with one \
-         partition, or add t to skipped.operations of the source"
+        "it truncates the table, but has no order with the rows of other topics or partitions; give each topic its own \
+         table, or add t to skipped.operations of the source"
     )]
     UnorderedTruncation,
 }

@@ -44,14 +44,7 @@ impl RecordColumn {
             }
             (Self::Key, shape @ Shape::Scalar(of, _), _) if key::can_identify(of) => shape.clone(),
             (Self::Key, shape, _) if !identifies && *shape != Shape::Unknown => shape.clone(),
-            (Self::Key | Self::Value | Self::Topic, ..) => Shape::plain(Type::String),
-            (Self::Headers, ..) => {
-                let parts = [("key", Type::String), ("value", Type::Binary)];
-                Shape::List(Shape::Struct(parts.map(|(name, of)| Member::new(name, Shape::plain(of))).into()).into())
-            }
-            (Self::Timestamp, ..) => Shape::plain(Type::Timestamptz),
-            (Self::Partition, ..) => Shape::plain(Type::Int),
-            (Self::Offset, ..) => Shape::plain(Type::Long),
+            _ => self.shape(),
         };
         if let Some(needed) = present.and_then(|of| self.other_type_than(of)) {
             let reason = format!(
@@ -60,6 +53,20 @@ impl RecordColumn {
             return Err(ValueError::new(reason).in_field(self.name()));
         }
         evolve::fields(columns, &[Member::new(self.name(), shape)], declared)
+    }
+
+    /// Returns its shape, unless a key or a declaration gives it another.
+    pub(crate) fn shape(self) -> Shape {
+        match self {
+            Self::Key | Self::Value | Self::Topic => Shape::plain(Type::String),
+            Self::Headers => {
+                let parts = [("key", Type::String), ("value", Type::Binary)];
+                Shape::List(Shape::Struct(parts.map(|(name, of)| Member::new(name, Shape::plain(of))).into()).into())
+            }
+            Self::Timestamp => Shape::plain(Type::Timestamptz),
+            Self::Partition => Shape::plain(Type::Int),
+            Self::Offset => Shape::plain(Type::Long),
+        }
     }
 
     /// Returns the type that it needs, unless it can be written to a column of this one.

@@ -54,6 +54,8 @@ pub(crate) struct Member {
     pub name: String,
     pub shape: Shape,
     pub doc: Option<String>,
+    /// Whether only the values of a plugin tell its type.
+    pub is_inferred: bool,
     /// Its earlier names in Avro.
     pub aliases: Vec<String>,
     /// The schema that converts its JSON, if Avro holds it in another notation than connectors do.
@@ -205,7 +207,8 @@ fn member(name: &str, schema: &ConnectSchema, origin: Option<Origin<'_>>, depth:
     }
     let is_converted = origin.and_then(Origin::avro).is_some() && has_notation(schema);
     let converter = is_converted.then(|| schema.clone().into());
-    Member { converter, ..Member::new(name, Shape::of(schema, origin, depth + 1)) }
+    let is_inferred = schema.evidence == Evidence::Inferred;
+    Member { converter, is_inferred, ..Member::new(name, Shape::of(schema, origin, depth + 1)) }
 }
 
 /// Returns true if a value, or the elements of its lists and maps, must be converted.

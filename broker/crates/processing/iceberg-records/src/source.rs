@@ -20,14 +20,22 @@ pub(crate) struct Source {
     pub shape: Shape,
     /// Whether its values are change events.
     pub is_envelope: bool,
+    /// The name of a schema that each record has beside its payload. It can be empty.
+    pub inline_name: Option<String>,
     /// Whether its values are read as Avro.
     is_direct: bool,
     /// The schemas that convert its JSON. The first one that can do so applies.
     converters: Vec<ConnectSchema>,
 }
 
-static PLAIN: Source =
-    Source { serial: 0, shape: Shape::Unknown, is_envelope: false, is_direct: false, converters: Vec::new() };
+static PLAIN: Source = Source {
+    serial: 0,
+    shape: Shape::Unknown,
+    is_envelope: false,
+    inline_name: None,
+    is_direct: false,
+    converters: Vec::new(),
+};
 
 /// The bytes of a value.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +69,8 @@ pub(crate) struct Opened<'a> {
 #[derive(Debug)]
 enum Identity {
     Registered(Arc<Schema>, TypeId),
-    Described(Box<str>),
+    /// With the id of its writer. Its JSON would not tell whether a type is only assumed.
+    Described(Box<ConnectSchema>, Option<i32>),
     Inline(Box<[u8]>),
 }
 
@@ -108,13 +117,15 @@ impl Sources {
         let (source, json) = match content {
             Content::Null => return Ok(None),
             Content::Registered(datum) => return self.open_registered(part, datum),
-            Content::Described { mut json, schema, schema_json } => {
+            Content::Described { mut json, schema, writer } => {
                 if part == Part::Key && schema.is_text() {
                     json::write_text(json, &mut self.decoded);
                     json = &self.decoded;
                 }
-                let is_it = |it: &Identity| matches!(it, Identity::Described(known) if **known == *schema_json);
-                let create = || Ok((Identity::Described(schema_json.into()), Source::new(schema, None)));
+                let id = writer.map(|it| it.registered.id);
+                let is_it =
+                    |it: &Identity| matches!(it, Identity::Described(known, of) if *of == id && **known == *schema);
+                let create = || Ok((Identity::Described(schema.clone().into(), id), Source::new(schema, None)));
                 (self.cache.get(is_it, create)?, json)
             }
             Content::Plain(bytes) => match schema_and_payload(bytes) {
@@ -149,7 +160,14 @@ impl Sources {
 impl Source {
     fn new(schema: &ConnectSchema, origin: Option<Origin<'_>>) -> Self {
         let shape = Shape::of(schema, origin, 0);
-        Self { serial: 0, is_envelope: event::is_envelope(&shape), shape, is_direct: false, converters: Vec::new() }
+        Self {
+            serial: 0,
+            is_envelope: event::is_envelope(&shape),
+            shape,
+            inline_name: None,
+            is_direct: false,
+            converters: Vec::new(),
+        }
     }
 
     fn registered(part: Part, origin: Origin<'_>) -> Self {
@@ -173,7 +191,7 @@ impl Source {
             set_notation(&mut schema, notation);
             schema
         });
-        let source = Self::new(&usual, None);
+        let source = Self { inline_name: Some(schema.name), ..Self::new(&usual, None) };
         Ok(if usual.differs_from_registered() { Self { converters: vec![usual, numeric], ..source } } else { source })
     }
 

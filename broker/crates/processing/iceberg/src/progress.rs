@@ -21,6 +21,53 @@ pub struct Progress {
     pub connector: String,
     /// The topics.
     pub topics: BTreeMap<TopicId, TopicProgress>,
+    /// What the connector compares the next records with.
+    #[serde(default, skip_serializing_if = "Checks::is_empty")]
+    pub checks: Checks,
+}
+
+/// The place of a change event among those of other partitions: its time, its position in the log of its database, the
+/// timestamp of its record, and whether a snapshot has read it.
+pub type StoredPlace = (i64, i64, i64, bool);
+
+/// What a connector needs to notice records that would make a table wrong. The writer only stores it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Checks {
+    /// The last time at which the table is known to have needed no tombstone of its topics.
+    pub caught_up: Option<CaughtUp>,
+    /// The latest change of a row from each partition.
+    pub newest: BTreeMap<PartitionId, StoredPlace>,
+    /// The last truncation.
+    pub truncation: Option<(PartitionId, StoredPlace)>,
+    /// The reason why the table has stopped. It remains until an operator sets an offset.
+    pub doubt: Option<Doubt>,
+}
+
+impl Checks {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A time at which a table was empty, or had all records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct CaughtUp {
+    /// The time.
+    pub at_ms: Timestamp,
+    /// The shortest `delete.retention.ms` since then, or the largest number if no topic was compacted.
+    pub retention_ms: i64,
+}
+
+/// A check that has failed, with its error.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Doubt {
+    /// Compaction may have removed tombstones that the table needs.
+    Tombstones(String),
+    /// The next record may be older than one that the table has.
+    Order(String),
 }
 
 /// The records of one topic that a table has.

@@ -195,7 +195,7 @@ impl Writer {
     }
 
     /// Returns the addresses that ascending keys have after all staged changes.
-    async fn find_rows(&mut self, hashes: &[KeyHash]) -> Result<Vec<Address>> {
+    pub async fn find_rows(&mut self, hashes: &[KeyHash]) -> Result<Vec<Address>> {
         let mut addresses = vec![Address::NOWHERE; hashes.len()];
         let mut found = |at: usize, address| addresses.get_mut(at).into_iter().for_each(|it| *it = address);
         if !hashes.is_empty() && !self.staged.changes.truncates {
@@ -208,7 +208,7 @@ impl Writer {
     }
 
     /// Returns committed and staged files, after it has uploaded the latter.
-    async fn readable_files(&mut self, ids: Vec<FileId>) -> Result<Vec<LiveFile>> {
+    pub async fn readable_files(&mut self, ids: Vec<FileId>) -> Result<Vec<LiveFile>> {
         if ids.iter().any(|id| self.contents.file(*id).is_none()) {
             self.staged.close_all().await?;
         }

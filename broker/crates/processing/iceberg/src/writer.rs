@@ -11,8 +11,8 @@ use crate::staged::{ROWS_BETWEEN_CHECKS, Staged};
 use crate::storage::{Storage, patiently};
 use crate::{Environment, RefusedChange, TableError, TableOptions, history};
 use millrace_iceberg_catalog::{Catalog, LoadedTable, NewTable, TableName};
-use millrace_iceberg_format::{Changes, Operation, PartitionSpec, PartitionTerm, Schema, TableMetadata};
-use std::collections::BTreeSet;
+use millrace_iceberg_format::{Changes, Operation, PartitionSpec, PartitionTerm, Rows, Schema, TableMetadata};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The largest [`TableOptions::file_size`], with which positions still fit into 32 bits.
@@ -33,6 +33,8 @@ pub struct Writer {
     pub divergence: Option<TableError>,
     pub index: Index,
     pub staged: Staged,
+    /// The last rows that key changes have deleted and not added again, with the numbers of those changes.
+    pub moving: VecDeque<(i64, Rows)>,
     /// Whether the changes are upserts or appends, from the first change on.
     is_keyed: Option<bool>,
     /// False if an error has cost changes or the index.
@@ -87,6 +89,7 @@ impl Writer {
             staged: Staged::new(&storage, metadata.schema().clone(), options.file_size)?,
             contents: Contents::default(),
             maintenance: Maintenance::default(),
+            moving: VecDeque::new(),
             has_committed: false,
             is_keyed: None,
             is_intact: true,
@@ -139,8 +142,16 @@ impl Writer {
         self.staged.set_layout(schema, spec).await
     }
 
-    pub async fn write(&mut self, mut changes: Changes, tolerates: bool) -> Result<Vec<RefusedChange>> {
+    pub async fn write(&mut self, changes: Changes, tolerates: bool) -> Result<Vec<RefusedChange>> {
         self.settle_changes().await?;
+        match changes.lookups.is_empty() {
+            true => self.write_resolved(changes, tolerates).await,
+            false => Box::pin(self.write_with_lookups(&changes, tolerates)).await,
+        }
+    }
+
+    /// Writes changes that need no lookups.
+    pub async fn write_resolved(&mut self, mut changes: Changes, tolerates: bool) -> Result<Vec<RefusedChange>> {
         // A refused change has no effect, so it can stay among the others.
         let mut refused = self.find_refused(&changes).await?;
         if let Some(first) = refused.first().filter(|_| !tolerates) {
@@ -150,7 +161,7 @@ impl Writer {
         self.stage(changes).await.map(|()| refused)
     }
 
-    async fn stage(&mut self, Changes { rows, operations }: Changes) -> Result<()> {
+    async fn stage(&mut self, Changes { rows, operations, .. }: Changes) -> Result<()> {
         let mut appended = Vec::new();
         for (operation, row) in operations.into_iter().zip(rows.roots()) {
             let is_keyed = !matches!(operation, Operation::Append);

@@ -7,7 +7,7 @@ use crate::error::ConnectError;
 use crate::lake::OpenCatalog;
 use crate::owner::Owner;
 use millrace_client::{GroupOffset, OffsetSpec};
-use millrace_iceberg::{Progress, Table, TableError};
+use millrace_iceberg::{Doubt, Progress, Table, TableError};
 use millrace_iceberg_catalog::{LoadedTable, TableName};
 use millrace_metadata::{Connector, INBOXES, Image, inbox_name};
 use millrace_model::{Offset, PartitionId, TopicId};
@@ -107,7 +107,7 @@ async fn with_offsets(
     mut progress: Progress,
     offsets: &[&GroupOffset],
 ) -> Result<Progress, ConnectError> {
-    let image = io.cluster.image();
+    let (image, before) = (io.cluster.image(), offsets_in(&progress));
     for GroupOffset { topic: name, partition, offset, .. } in offsets {
         let Some(topic) = image.topic(name) else { continue };
         let (source, partition, next) = (image.source(topic), PartitionId::new(*partition), Offset::new(*offset));
@@ -120,5 +120,17 @@ async fn with_offsets(
         set_offset(&mut progress, (topic.at(partition), name), next, epoch);
     }
     progress.topics.values_mut().for_each(|topic| topic.partitions.retain(|_, (offset, _)| *offset >= Offset::ZERO));
+    // Offsets that change nothing accept the cause of a stop. After any others, the checks apply again.
+    let is_unchanged = offsets_in(&progress) == before;
+    let accepted = progress.checks.doubt.take().filter(|_| is_unchanged);
+    progress.checks.caught_up.take_if(|_| matches!(accepted, Some(Doubt::Tombstones(_))));
+    let is_set = |partition: &PartitionId| offsets.iter().any(|it| it.partition == partition.get());
+    if matches!(accepted, Some(Doubt::Order(_))) || before.iter().all(|(partition, _)| is_set(partition)) {
+        (progress.checks.newest, progress.checks.truncation) = Default::default();
+    }
     Ok(progress)
+}
+
+fn offsets_in(progress: &Progress) -> Vec<(PartitionId, Offset)> {
+    progress.topics.values().flat_map(|topic| &topic.partitions).map(|(partition, end)| (*partition, end.0)).collect()
 }

@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use millrace_client::GroupOffset;
 use millrace_connector_config::{Action, Resolved, check_types};
 use millrace_iceberg_catalog::CatalogSettings;
-use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
+use millrace_metadata::{Connector, ConnectorKind, Image, PluginReference, Settings};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::FieldProblem;
 use millrace_plugins::Plugins;
@@ -40,6 +40,10 @@ impl ConnectorClass for Iceberg {
             problems.extend(CatalogSettings::read(resolved).err().unwrap_or_default());
         }
         Box::pin(async { Ok((described, problems)) })
+    }
+
+    fn check_with_topics(&self, image: &Image, stored: &Settings) -> Vec<FieldProblem> {
+        IcebergSettings::read(stored).0.check_columns(image)
     }
 
     fn check_on_node<'a>(&self, node: &'a Connectors, config: &'a Resolved) -> BoxFuture<'a, Vec<FieldProblem>> {
@@ -88,7 +92,7 @@ async fn prepare(worker: &mut Worker) -> Result<Box<SinkTask<'_>>, Failure> {
     let transforms = (!is_raw).then(|| {
         Transforms::new(io, &worker.plugins, &connector.name, &connector.spec, &common, Arc::clone(&converters))
     });
-    let transforms = transforms.map(Arc::new);
+    let transforms = transforms.map(|it| Arc::new(it.keeping_envelopes()));
     let context = TaskContext {
         io: Arc::clone(io),
         connector: Arc::clone(connector),

@@ -13,17 +13,19 @@ use millrace_client::OffsetSpec;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_connector_config::Converter;
 use millrace_iceberg::RefusedChange;
-use millrace_iceberg_format::{Changes, KeyColumns, Operation};
-use millrace_iceberg_records::{Content, Mapper, Record, RecordError};
+use millrace_iceberg_format::{Changes, KeyColumns, Operation, Schema};
+use millrace_iceberg_records::{Content, Mapper, Place, Record, RecordError};
 use millrace_metadata::ConnectorKind;
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
+use millrace_model::validate::TimestampType;
 use millrace_model::{Offset, PartitionId};
 use millrace_plugin_host::connector::{Failure, Outcome, Unconfirmed};
 use millrace_schema::{Datum, Part};
 use millrace_topic_io::TopicError;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 /// The bytes of changes that are passed to the writer at once. Small records can become large rows.
@@ -33,7 +35,7 @@ const ROOM: usize = 4 << 20;
 enum Interruption {
     NoRoom,
     NeedsSchema,
-    /// It is a truncation, and it is not known yet whether other partitions have records.
+    /// It is a truncation, whose order with other partitions is not checked yet.
     NeedsOrder,
     Refused(String),
     Incompatible(String),
@@ -42,8 +44,28 @@ enum Interruption {
 /// What the record at an offset does to the row with a key.
 pub(super) struct KeyChange {
     pub offset: Offset,
-    pub key: Vec<u8>,
+    /// The hash of the key. An append and a truncation have none.
+    pub key: Option<u64>,
     pub operation: Operation,
+    pub place: Place,
+    pub is_tombstone: bool,
+}
+
+/// The state of a mapping that writes nothing.
+struct Preview {
+    only_keys: bool,
+    /// For each change of the last run, its place, and whether its record is a tombstone.
+    places: Vec<(Place, bool)>,
+}
+
+fn hash_of(key: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key);
+    hasher.finish()
+}
+
+fn key_of(schema: &Schema) -> Option<KeyColumns> {
+    KeyColumns::new(schema, &schema.identifier_field_ids).ok().filter(|_| !schema.identifier_field_ids.is_empty())
 }
 
 /// A key or a value after its converter.
@@ -58,7 +80,9 @@ impl Converted<'_> {
         match (self, known) {
             (Self::Null, _) => Content::Null,
             (Self::Bytes(bytes), None) => Content::Plain(bytes),
-            (Self::Bytes(json), Some(it)) => Content::Described { json, schema: &it.schema, schema_json: &it.json },
+            (Self::Bytes(json), Some(it)) => {
+                Content::Described { json, schema: &it.schema, writer: it.writer.as_deref() }
+            }
             (Self::Registered(datum), _) => Content::Registered(datum),
         }
     }
@@ -75,7 +99,9 @@ struct Mapping {
     frames: [Option<FrameReader>; 2],
     converters: [Converter; 2],
     is_compacted: bool,
-    is_in_only_partition: bool,
+    has_append_times: bool,
+    preview: Option<Preview>,
+    is_ordered: bool,
     is_redriven: bool,
     tolerates: bool,
     /// The sources of which the table gets no result.
@@ -88,7 +114,8 @@ struct Mapping {
 impl Mapping {
     /// Maps the rows that are not taken yet. It pauses only before the first result of a record.
     fn run(&mut self, rows: &Rows) -> (Changes, Option<Interruption>) {
-        let mut changes = Changes::default();
+        let arena = millrace_iceberg_format::Rows::for_records(rows.section.len().min(ROOM / 3));
+        let mut changes = Changes { rows: arena, ..Changes::default() };
         let (mut current, mut mark) = (None, changes.rows.mark());
         self.starts.clear();
         for (row, (source, record)) in rows.iter().enumerate().skip(self.receipt.taken) {
@@ -121,17 +148,52 @@ impl Mapping {
     }
 
     /// Like [`Self::run`], but keeps only the keys of the changes.
-    fn preview(&mut self, rows: &Rows, columns: &KeyColumns, all: &mut Vec<KeyChange>) -> Option<Interruption> {
+    fn preview(&mut self, rows: &Rows, only_keys: bool, all: &mut Vec<KeyChange>) -> Option<Interruption> {
+        if only_keys && self.mapper.is_keyed_by_bytes() {
+            return self.preview_key_bytes(rows, all);
+        }
+        self.preview = Some(Preview { only_keys, places: Vec::new() });
         let (changes, interruption) = self.run(rows);
-        for (index, (operation, row)) in changes.iter().enumerate() {
-            let start = self.starts.get(self.starts.partition_point(|it| it.0 <= index) - 1);
-            let (offset, mut key) = (start.and_then(|it| self.offsets.get(*rows.sources.get(it.1)?)), Vec::new());
-            if *operation != Operation::Truncate {
+        let (columns, places) = (self.mapper.schema().and_then(key_of), self.preview.take()?.places);
+        let (mut starts, mut offset, mut key) = (self.starts.iter().peekable(), Offset::ZERO, Vec::new());
+        all.reserve(changes.len());
+        for (index, ((operation, row), (place, is_tombstone))) in changes.iter().zip(places).enumerate() {
+            while let Some((_, first)) = starts.next_if(|it| it.0 <= index) {
+                offset = *self.offsets.get(*rows.sources.get(*first)?)?;
+            }
+            key.clear();
+            if let Some(columns) = columns.as_ref().filter(|_| *operation != Operation::Truncate) {
                 columns.write(&changes.rows, row, &mut key);
             }
-            all.extend(offset.map(|offset| KeyChange { offset: *offset, key, operation: operation.clone() }));
+            // The time of the append says nothing about the order of the events of one transaction.
+            let place = if self.has_append_times { Place { timestamp_ms: 0, ..place } } else { place };
+            let key = (!key.is_empty()).then(|| hash_of(&key));
+            all.push(KeyChange { offset, key, operation: operation.clone(), place, is_tombstone });
         }
         interruption
+    }
+
+    /// Like [`Self::preview`], but decodes nothing.
+    fn preview_key_bytes(&mut self, rows: &Rows, all: &mut Vec<KeyChange>) -> Option<Interruption> {
+        all.reserve(rows.sources.len());
+        for (source, record) in rows.iter().skip(self.receipt.taken) {
+            let key = match self.convert(Part::Key, &record) {
+                Ok(Converted::Bytes(bytes)) => Some(hash_of(&bytes)),
+                Ok(Converted::Registered(datum)) => Some(hash_of(datum.payload)),
+                Err(Interruption::NeedsSchema) => return Some(Interruption::NeedsSchema),
+                Ok(Converted::Null) | Err(_) => None,
+            };
+            self.receipt.taken += 1;
+            let (offset, place) = (*self.offsets.get(source)?, Place::of_record(record.timestamp));
+            all.push(KeyChange {
+                offset,
+                key,
+                operation: Operation::Delete,
+                place,
+                is_tombstone: record.value.is_none(),
+            });
+        }
+        None
     }
 
     /// Rejects the records of the changes that the writer has refused, or goes back to the first of them.
@@ -187,9 +249,17 @@ impl Mapping {
             partition: self.partition,
             offset: self.offsets.get(source).copied().unwrap_or(Offset::ZERO),
             is_compacted: self.is_compacted,
-            is_in_only_partition: self.is_in_only_partition,
+            is_ordered: self.is_ordered,
         };
-        let Err(error) = self.mapper.push(&record, changes) else { return Ok(()) };
+        let pushed = match &mut self.preview {
+            Some(Preview { only_keys, places }) => {
+                places.truncate(changes.len());
+                let place = self.mapper.preview(&record, *only_keys, changes);
+                place.map(|place| places.resize(changes.len(), (place, matches!(value, Converted::Null))))
+            }
+            None => self.mapper.push(&record, changes).map(drop),
+        };
+        let Err(error) = pushed else { return Ok(()) };
         let mut reason = error.to_string();
         for (part, content) in [("key", record.key), ("value", record.value)] {
             if matches!(content, Content::Plain([0, _, _, _, _, _, ..])) {
@@ -220,6 +290,7 @@ impl OpenTable {
             if let Some(schema) = mapping.mapper.take_schema() {
                 self.writer.evolve(schema).await.map_err(|error| self.failure(&error))?;
                 self.describe_to(&mut mapping.mapper);
+                self.previewer = None;
             }
             let refused = self.writer.write(changes, mapping.tolerates).await.map_err(|error| self.failure(&error))?;
             if let Some(interruption) = mapping.reject(refused).or(interruption) {
@@ -242,34 +313,49 @@ impl OpenTable {
         mapper
     }
 
+    pub fn previewer(&mut self) -> &Mapper {
+        let mapper = self.previewer.take().unwrap_or_else(|| self.new_mapper());
+        self.previewer.insert(mapper)
+    }
+
     /// Returns what records would do to the rows with their keys, and writes nothing. It leaves out those that do not fit.
-    pub async fn preview(&mut self, offer: Offer<'_>) -> Result<Vec<KeyChange>, Failure> {
-        let (mut mapping, mut all) = (self.begin(offer, self.new_mapper())?, Vec::new());
-        (mapping.tolerates, mapping.is_in_only_partition) = (true, true);
-        while let Some(key) = self.key_columns().filter(|_| mapping.receipt.taken < offer.rows.sources.len()) {
+    /// With `only_keys`, an upsert can count as a deletion, and it ends with a source at which the table will halt.
+    pub async fn preview(
+        &mut self,
+        offer: Offer<'_>,
+        only_keys: bool,
+    ) -> Result<(Vec<KeyChange>, Option<usize>), Failure> {
+        let mapper = self.previewer.take().unwrap_or_else(|| self.new_mapper());
+        let (mut mapping, mut all) = (self.begin(offer, mapper)?, Vec::new());
+        mapping.tolerates = true;
+        while mapping.receipt.taken < offer.rows.sources.len() {
             let (rows, interruption);
             rows = offer.rows.clone();
             (interruption, mapping, all) =
-                self.context.io.compute(move || (mapping.preview(&rows, &key, &mut all), mapping, all)).await?;
+                self.context.io.compute(move || (mapping.preview(&rows, only_keys, &mut all), mapping, all)).await?;
             let mut can_continue = matches!(interruption, None | Some(Interruption::NoRoom));
             for frames in mapping.frames.iter_mut().flatten() {
                 can_continue |= self.context.converters.load_schemas(frames).await?;
             }
+            if only_keys && !can_continue {
+                break;
+            }
             mapping.refused.extend(offer.rows.sources.get(mapping.receipt.taken).filter(|_| !can_continue));
         }
-        Ok(all)
+        self.previewer = Some(mapping.mapper);
+        Ok((all, offer.rows.sources.get(mapping.receipt.taken).copied()))
     }
 
     /// Returns the key of the table, if it has one.
     pub fn key_columns(&self) -> Option<KeyColumns> {
-        let (schema, _) = self.writer.schema().filter(|(it, _)| !it.identifier_field_ids.is_empty())?;
-        KeyColumns::new(schema, &schema.identifier_field_ids).ok()
+        key_of(self.writer.schema()?.0)
     }
 
     fn begin(&self, offer: Offer<'_>, mapper: Mapper) -> Result<Box<Mapping>, Failure> {
         let is_raw = self.context.transforms.is_none();
         let (context, topic, image) = (&self.context, &offer.known_as.0, self.context.io.cluster.image());
         let stored = image.topic(topic).map(|it| TopicSettings::of(image.source(it), &context.io.broker_keys(&image)));
+        let stored = stored.transpose().map_err(TopicError::from)?;
         Ok(Box::new(Mapping {
             mapper,
             topic: Arc::clone(topic),
@@ -278,8 +364,10 @@ impl OpenTable {
             schemas: offer.schemas.to_vec(),
             frames: if is_raw { context.converters.frame_readers(topic)? } else { [None, None] },
             converters: if is_raw { context.common.converters } else { [Converter::Bytes; 2] },
-            is_compacted: stored.transpose().map_err(TopicError::from)?.is_some_and(|it| it.compact),
-            is_in_only_partition: false,
+            is_compacted: stored.as_ref().is_some_and(|it| it.compact),
+            has_append_times: stored.is_some_and(|it| it.timestamp_type == TimestampType::LogAppendTime),
+            preview: None,
+            is_ordered: false,
             is_redriven: offer.origins.is_some(),
             tolerates: context.common.tolerates,
             refused: offer.refused.iter().map(|it| it.source).collect(),
@@ -313,13 +401,14 @@ impl OpenTable {
                 }
             }
             Interruption::NeedsOrder => {
+                let is_merged = self.merge.truncating == Some((offer.at, offset));
                 for at in self.ways_on.partitions.keys() {
-                    if *at != offer.at && retried(|| boundary(io, *at, OffsetSpec::HighWatermark)).await? > Offset::ZERO
-                    {
+                    let has_order = *at == offer.at || is_merged && at.topic == offer.at.topic;
+                    if !has_order && retried(|| boundary(io, *at, OffsetSpec::HighWatermark)).await? > Offset::ZERO {
                         return Err(stop(&RecordError::UnorderedTruncation.to_string()));
                     }
                 }
-                mapping.is_in_only_partition = true;
+                mapping.is_ordered = true;
             }
             Interruption::Refused(reason) => {
                 return Err(self.ways_on.stop(&not_tolerated(&self.context.connector, &record, &reason).reason));

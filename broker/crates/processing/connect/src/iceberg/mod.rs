@@ -1,7 +1,7 @@
 //! The sink that keeps Iceberg tables up to date. It is a target of the task that all sinks have (`connect/sink.rs`).
 //!
 //! ```text
-//! feed ─▶ transforms, if any ─▶ mapping ─changes─▶ table ─commit with offsets─▶ catalog;  then offsets in the group
+//! feed ─▶ merge ─▶ transforms ─▶ mapping ─changes─▶ table ─commit with offsets─▶ catalog;  then offsets in the group
 //! ```
 //!
 //! Invariants:
@@ -10,17 +10,21 @@
 //!   notices if it was dropped. An operator's offsets go to the table first.
 //! - A dead letter is committed before the table passes its record. A table gets all results of a record, or none.
 //! - A task continues only if the logs still have what the table has, as their leader epochs show.
+//! - The changes of a row from different partitions, and truncations, reach the table in the order of their times.
 //! - A redriven record replaces no row of a later record with its key.
 
 mod admin;
 mod class;
 mod mapping;
+mod merge;
+mod order;
 mod overdue;
 mod redriven;
 mod resume;
 mod settings;
 mod table;
 mod task;
+mod tombstones;
 mod ways_on;
 
 pub use admin::iceberg_topics;

@@ -50,7 +50,8 @@ impl OpenTable {
                 assigned.saved = -1;
             }
         }
-        Ok(())
+        self.begin_merge(feed);
+        self.halt().map_or(Ok(()), Err)
     }
 
     fn end_of(&self, at: TopicPartition) -> Option<TableEnd> {

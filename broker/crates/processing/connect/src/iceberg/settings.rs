@@ -3,12 +3,15 @@
 use crate::class::problem;
 use crate::owner::Owner;
 use crate::topics::task_of_table;
+use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
+use millrace_config::suggest::nearest;
 use millrace_config::units;
-use millrace_connector_config::{ConnectorSettings, Topics};
+use millrace_connector_config::{ConnectorSettings, Converter, Topics};
 use millrace_iceberg::{TableOptions, ignored_property};
 use millrace_iceberg_catalog::TableName;
-use millrace_iceberg_format::PartitionTerm;
-use millrace_metadata::{Connector, ConnectorKind, IN_TOPIC_FILE, Image, Settings};
+use millrace_iceberg_format::{PartitionSpec, PartitionTerm, Schema};
+use millrace_iceberg_records::RecordColumn;
+use millrace_metadata::{Connector, ConnectorKind, IN_TOPIC_FILE, Image, Settings, Topic};
 use millrace_model::ContentHash;
 use millrace_plugin_types::FieldType::{Boolean, Text, Texts};
 use millrace_plugin_types::{Field, FieldProblem, FieldType};
@@ -225,6 +228,39 @@ impl IcebergSettings {
         Ok(())
     }
 
+    /// Returns true if it has topics, and neither they nor its converter give the values a schema.
+    fn reads_plain_json(&self, image: &Image) -> bool {
+        let ([_, typing], [_, converter]) = (&self.common.typed.parts, self.common.converters);
+        let format = |topic: &Topic| TopicSchemas::of(&topic.name, &topic.config).value.format;
+        let mut topics = image.topics().filter(|topic| self.common.topics.contains(&topic.name)).peekable();
+        typing.converter().is_none()
+            && !matches!(converter, Converter::Json { envelope: true, .. })
+            && topics.peek().is_some()
+            && topics.all(|it| format(it) == RecordFormat::Json || format(image.source(it)) != RecordFormat::Registry)
+    }
+
+    /// Returns the problems of `key.columns` and `partition.by`, if the declared columns are all that the records have.
+    pub fn check_columns(&self, image: &Image) -> Vec<FieldProblem> {
+        let Some(table) = self.records.declared_schema().filter(|_| self.reads_plain_json(image)) else {
+            return Vec::new();
+        };
+        let is_missing = |name: &&String| !table.fields.iter().any(|it| it.name.eq_ignore_ascii_case(name));
+        let of_key = match self.records.key_columns.iter().find(is_missing) {
+            Some(name) => Some(missing_column(name, &table)),
+            None => self.records.check_key(&table).err(),
+        };
+        let mut terms =
+            PartitionTerm::parse_list(self.layout.partition_by.as_deref().unwrap_or_default()).unwrap_or_default();
+        // The first record decides whether the table has this column, and its type.
+        terms.retain(|term| term.column.split('.').next() != Some(RecordColumn::Key.name()));
+        let of_partitions = match terms.iter().find(|term| table.field_named(&term.column).is_none()) {
+            Some(term) => Some(missing_column(&term.column, &table)),
+            None => PartitionSpec::new(&terms, &table).err().map(|error| error.to_string()),
+        };
+        let reasons = [("key.columns", of_key), ("partition.by", of_partitions)];
+        reasons.into_iter().filter_map(|(key, reason)| Some(problem(key, reason?))).collect()
+    }
+
     /// Returns the tables of a connector, also those of deleted topics.
     pub fn tables(&self, image: &Image, connector: &Connector, owner: &Owner) -> Vec<IcebergTable> {
         let topics: BTreeSet<_> = match &self.common.topics {
@@ -240,6 +276,15 @@ impl IcebergSettings {
         }
         let task_of = |name: &TableName| task_of_table(name.name(), self.common.most_tasks) as usize;
         tables.into_iter().map(|(name, topics)| IcebergTable { task: task_of(&name), name, topics }).collect()
+    }
+}
+
+fn missing_column(name: &str, table: &Schema) -> String {
+    let known = table.all_fields();
+    match nearest(name, known.iter().map(|it| it.0.as_str())) {
+        Some(near) if near == name => format!("{name} is a part of another column; name a whole column"),
+        Some(near) => format!("the table has no column {name}; did you mean {near}?"),
+        None => format!("the table has no column {name}; correct it, or add it to columns or record.columns"),
     }
 }
 

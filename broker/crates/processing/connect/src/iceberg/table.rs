@@ -1,6 +1,8 @@
 //! One table of a task: its writer, the times of its commits and of its maintenance, and its outages.
 
+use super::merge::Merge;
 use super::settings::IcebergSettings;
+use super::tombstones::TombstoneWatch;
 use super::ways_on::WaysOn;
 use crate::feed::{Assigned, Feed};
 use crate::lake::OpenCatalog;
@@ -8,7 +10,7 @@ use crate::owner::Owner;
 use crate::transforms::Transforms;
 use crate::typed::Converters;
 use millrace_connector_config::ConnectorSettings;
-use millrace_iceberg::{Environment, Progress, Table, TableError};
+use millrace_iceberg::{Checks, Doubt, Environment, Progress, Table, TableError};
 use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_records::Mapper;
 use millrace_metadata::{Connector, Image};
@@ -53,6 +55,7 @@ pub(super) fn own_progress(image: &Image, connector: &str, stored: Option<&Progr
         incarnation: image.owned_incarnation().max(before).unwrap_or(0),
         connector: connector.to_owned(),
         topics: stored.map(|it| it.topics.clone()).unwrap_or_default(),
+        checks: stored.map(|it| it.checks.clone()).unwrap_or_default(),
     }
 }
 
@@ -96,6 +99,18 @@ pub(super) struct OpenTable {
     pub writer: Table,
     /// `None` before the first records, and while it works on another thread.
     pub mapper: Option<Mapper>,
+    /// The mapper for records that are not written yet.
+    pub previewer: Option<Mapper>,
+    /// The reason why the keys of the next records cannot be found.
+    pub preview_failure: Option<Failure>,
+    /// It has no queues if the records need no order.
+    pub merge: Merge,
+    /// When the merge last had records that could leave, or none at all.
+    pub last_turn: Instant,
+    pub log_ends_noted: Instant,
+    pub tombstones: TombstoneWatch,
+    /// Those for the next commit.
+    pub checks: Checks,
     /// The progress of the last commit, which the writer forgets after an error.
     pub committed: Option<Progress>,
     pub outage: Option<Outage>,
@@ -128,6 +143,13 @@ impl OpenTable {
         Ok(Self {
             committed: writer.progress().cloned(),
             mapper: None,
+            previewer: None,
+            preview_failure: None,
+            merge: Merge::default(),
+            last_turn: Instant::now(),
+            log_ends_noted: Instant::now(),
+            tombstones: TombstoneWatch::default(),
+            checks: writer.progress().map(|it| it.checks.clone()).unwrap_or_default(),
             outage: None,
             since_first_record: None,
             since_commit: None,
@@ -143,6 +165,20 @@ impl OpenTable {
 
     pub fn failure(&self, error: &TableError) -> Failure {
         self.ways_on.failure(error, self.committed.as_ref())
+    }
+
+    /// Makes the task commit a doubt and fail, so that a restart does not pass over it.
+    pub fn stop_for(&mut self, doubt: Doubt) {
+        self.checks.doubt.get_or_insert(doubt);
+        self.note_records();
+    }
+
+    /// Returns the reason why its task must fail after a commit.
+    pub fn halt(&self) -> Option<Failure> {
+        let Some(Doubt::Order(reason) | Doubt::Tombstones(reason)) = &self.checks.doubt else {
+            return self.preview_failure.clone();
+        };
+        (!self.partitions.is_empty()).then(|| self.ways_on.stop(reason))
     }
 
     /// Returns its partitions in a feed.
@@ -169,7 +205,7 @@ impl OpenTable {
 
     /// Commits and maintains the table as far as that is due. Returns true if it has committed.
     pub async fn flush(&mut self, feed: &Feed, force: bool) -> Result<bool, Failure> {
-        if self.assigned(feed).any(|(_, it)| it.next.get() != it.durable) {
+        if self.note_catching_up(feed, force).await || self.assigned(feed).any(|(_, it)| it.next.get() != it.durable) {
             self.note_records();
         }
         let is_due = self.buffers() && (force || self.is_commit_due());
@@ -201,6 +237,12 @@ impl OpenTable {
         let TaskContext { io, connector, common, .. } = &*context;
         let mut progress = own_progress(&io.cluster.image(), &connector.name, self.committed.as_ref());
         self.assigned(feed).for_each(|(at, it)| set_offset(&mut progress, (at, &it.topic), it.next, it.last_epoch));
+        if self.previewer().takes_events() {
+            self.merge.save(&mut self.checks);
+        }
+        if self.previewer().needs_order() {
+            progress.checks = self.checks.clone();
+        }
         let (began, since) =
             (Stopwatch::start(&*io.clock), self.outage.take().map_or_else(Instant::now, |it| it.since));
         let Err(error) = self.writer.commit(progress).await else {

@@ -3,11 +3,11 @@
 use super::table::{OpenTable, TaskContext};
 use crate::error::TaskError;
 use crate::feed::Feed;
-use crate::fetch::boundary;
+use crate::fetch::{Fetched, boundary};
 use crate::retry::retried;
 use crate::rows::Rows;
 use crate::target::{Exclusions, Flushed, Offer, Receipt, SinkTarget};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::{StreamExt, stream};
 use millrace_client::OffsetSpec;
 use millrace_iceberg_catalog::TableName;
@@ -27,10 +27,12 @@ pub(super) struct Tables {
     barriers: Vec<Barrier>,
 }
 
-/// Holds partitions back until others have reached the ends that they had when the task was opened.
+/// Holds a partition back until its inbox has reached the end that it had when the task was opened. If the partition was
+/// set back, only its present offset shows which redriven records it delivers again.
 struct Barrier {
-    held: Vec<TopicPartition>,
-    ends: Vec<(TopicPartition, Offset)>,
+    held: TopicPartition,
+    inbox: TopicPartition,
+    end: Offset,
 }
 
 /// Runs a job for each table, and returns the results in their order.
@@ -82,37 +84,18 @@ impl Tables {
             self.positions.extend(table.partitions.iter().map(|at| (*at, self.tables.len())));
             self.tables.push(table);
         }
-        for (first, held) in self.precedences(feed) {
-            let (io, mut ends) = (&self.context.io, Vec::new());
-            for at in first {
-                ends.push((at, retried(|| boundary(io, at, OffsetSpec::LastStable)).await?));
-            }
-            self.barriers.push(Barrier { held, ends });
+        let io = &self.context.io;
+        for inbox in feed.partitions.keys() {
+            let Some(held) = origin_of(feed, *inbox) else { continue };
+            let end = retried(|| boundary(io, *inbox, OffsetSpec::LastStable)).await?;
+            self.barriers.push(Barrier { held, inbox: *inbox, end });
         }
         self.lift_barriers(feed);
         Ok(())
     }
 
-    /// Returns partitions whose present records must be read before those of others.
-    fn precedences(&self, feed: &Feed) -> Vec<(Vec<TopicPartition>, Vec<TopicPartition>)> {
-        // If a partition was set back, only its present offset shows which redriven records it delivers again.
-        let mut all =
-            Vec::from_iter(feed.partitions.keys().filter_map(|at| Some((vec![*at], vec![origin_of(feed, *at)?]))));
-        // Keys move to added partitions, so those have their newer values.
-        for table in self.tables.iter().filter(|table| table.key_columns().is_some()) {
-            for of_topic in table.partitions.chunk_by(|a, b| a.topic == b.topic) {
-                let has_begun =
-                    |at| feed.partitions.get(at).is_some_and(|it| it.next > Offset::ZERO && it.inbox_of.is_none());
-                let (old, added) = of_topic.split_at(of_topic.iter().rposition(has_begun).map_or(0, |last| last + 1));
-                all.extend((!added.is_empty()).then(|| (old.to_vec(), added.to_vec())));
-            }
-        }
-        all
-    }
-
     fn lift_barriers(&mut self, feed: &Feed) {
-        let is_behind = |(at, end): &(TopicPartition, Offset)| feed.partitions.get(at).is_some_and(|it| it.next < *end);
-        self.barriers.retain(|barrier| barrier.ends.iter().any(is_behind));
+        self.barriers.retain(|barrier| feed.partitions.get(&barrier.inbox).is_some_and(|it| it.next < barrier.end));
     }
 
     async fn flush_all(&mut self, feed: &mut Feed, force: bool) -> Result<Flushed, Failure> {
@@ -142,6 +125,7 @@ impl Tables {
         }
         flushed.works |= flushed.buffered.is_empty() && feed.is_at_end();
         flushed.obstacle = self.tables.iter().find_map(|table| Some(table.outage.as_ref()?.reason.clone()));
+        flushed.obstacle = flushed.obstacle.or_else(|| self.tables.iter().find_map(OpenTable::lasting_wait));
         Ok(flushed)
     }
 }
@@ -163,6 +147,40 @@ impl SinkTarget for Tables {
         Box::pin(self.open_all(feed))
     }
 
+    fn admit<'a>(&'a mut self, feed: &'a mut Feed, all: Vec<Fetched>) -> BoxFuture<'a, Result<Vec<Fetched>, Failure>> {
+        Box::pin(async move {
+            let mut admitted = Vec::new();
+            for fetched in all {
+                // A fetch may have waited since before a right was revoked.
+                if feed.check_rights().is_ok() && !self.holds(&fetched.at) {
+                    admitted.extend(self.table_of(fetched.at)?.admit(feed, fetched).await?);
+                }
+            }
+            Ok(admitted)
+        })
+    }
+
+    fn release<'a>(&'a mut self, feed: &'a mut Feed) -> BoxFuture<'a, Result<Vec<Fetched>, Failure>> {
+        Box::pin(async move {
+            let (mut jobs, mut released) = (Vec::<BoxFuture<'_, _>>::new(), Vec::new());
+            for table in &mut self.tables {
+                table.align_queues(feed, table.outage.is_some());
+                if table.needs_log_ends() {
+                    jobs.push(Box::pin(table.note_log_ends()));
+                }
+            }
+            join_all(jobs).await;
+            for table in &mut self.tables {
+                released.append(&mut table.release(feed).await?);
+            }
+            Ok(released)
+        })
+    }
+
+    fn halt(&self) -> Option<Failure> {
+        self.tables.iter().find_map(OpenTable::halt)
+    }
+
     fn put<'a>(&'a mut self, offer: Offer<'a>) -> BoxFuture<'a, Result<Receipt, Failure>> {
         Box::pin(async move { self.table_of(offer.at)?.put(offer).await })
     }
@@ -177,7 +195,7 @@ impl SinkTarget for Tables {
 
     fn holds(&self, at: &TopicPartition) -> bool {
         let table = self.positions.get(at).and_then(|position| self.tables.get(*position));
-        table.is_some_and(|it| it.outage.is_some()) || self.barriers.iter().any(|it| it.held.contains(at))
+        table.is_some_and(|it| it.outage.is_some()) || self.barriers.iter().any(|it| it.held == *at)
     }
 
     fn exclude<'a>(
@@ -188,7 +206,7 @@ impl SinkTarget for Tables {
     ) -> BoxFuture<'a, Result<Exclusions, Failure>> {
         Box::pin(async move {
             let origin = origin_of(feed, inbox).and_then(|at| Some((at, feed.partitions.get(&at)?)));
-            self.table_of(inbox)?.exclusions(origin.ok_or(TaskError::TopicDeleted)?, records).await
+            self.table_of(inbox)?.exclusions(feed, origin.ok_or(TaskError::TopicDeleted)?, records).await
         })
     }
 }

@@ -21,6 +21,10 @@ pub(super) struct WaysOn {
 }
 
 impl WaysOn {
+    pub fn name_of(&self, at: TopicPartition) -> String {
+        format!("{}-{}", self.partitions.get(&at).map_or("", |topic| topic), at.partition)
+    }
+
     /// Returns the steps that set offsets.
     pub fn steps(&self, offsets: &NewOffsets) -> String {
         let name = match self.connector.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it)) {
@@ -35,7 +39,7 @@ impl WaysOn {
     }
 
     /// Returns the steps after which the table continues at a progress, or else begins anew.
-    fn steps_to(&self, progress: Option<&Progress>) -> String {
+    pub fn steps_to(&self, progress: Option<&Progress>) -> String {
         let offset = |at: &TopicPartition| Some(progress?.topics.get(&at.topic)?.partitions.get(&at.partition)?.0);
         self.steps(&self.partitions.iter().map(|(at, topic)| ((Arc::clone(topic), at.partition), offset(at))).collect())
     }

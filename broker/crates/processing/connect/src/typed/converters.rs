@@ -54,8 +54,8 @@ pub(crate) struct Converters {
     pub(super) registries: Registries,
     /// Whether the plugin defines [`SETTING`].
     pub exchanges_schemas: bool,
-    /// The schemas by their JSON.
-    parsed: Cache<Vec<u8>, Arc<RecordSchema>>,
+    /// The schemas by their JSON and the address of their writer.
+    parsed: Cache<(Vec<u8>, Option<usize>), Arc<RecordSchema>>,
     /// The schemas of the types of registered ones.
     read: Cache<(usize, TypeId), (Arc<Schema>, Arc<RecordSchema>)>,
     /// The schemas of the results of transforms, by the name of the part and the schema before them.
@@ -101,22 +101,22 @@ impl Converters {
         self.targets(topic).iter().any(Option::is_some)
     }
 
-    pub(super) fn schema_of(&self, writer: &Writer) -> Arc<RecordSchema> {
+    pub(super) fn schema_of(&self, writer: &Arc<Writer>) -> Arc<RecordSchema> {
         let key = (address(&writer.registered.schema), writer.root);
         self.read.get(&key).map(|(_, known)| known).unwrap_or_else(|| {
-            let new = RecordSchema::new(ConnectSchema::of(&writer.registered.schema, writer.root));
+            let new = RecordSchema::new(ConnectSchema::of(&writer.registered.schema, writer.root), Some(writer));
             self.read.put(key, (Arc::clone(&writer.registered.schema), Arc::clone(&new)), &new);
             new
         })
     }
 
-    pub(super) fn parse(&self, json: &[u8]) -> Result<Arc<RecordSchema>, String> {
-        let json = json.to_vec();
-        if let Some(known) = self.parsed.get(&json) {
+    pub(super) fn parse(&self, json: &[u8], writer: Option<&Arc<Writer>>) -> Result<Arc<RecordSchema>, String> {
+        let key = (json.to_vec(), writer.map(address));
+        if let Some(known) = self.parsed.get(&key) {
             return Ok(known);
         }
-        let new = RecordSchema::new(ConnectSchema::parse(&json).map_err(|error| error.to_string())?);
-        self.parsed.put(json, Arc::clone(&new), &new);
+        let new = RecordSchema::new(ConnectSchema::parse(json).map_err(|error| error.to_string())?, writer);
+        self.parsed.put(key, Arc::clone(&new), &new);
         Ok(new)
     }
 

@@ -75,7 +75,7 @@ impl Converters {
                 let Some((_, slot)) = HEADERS.iter().zip(&mut *current).find(|(known, _)| **known == name) else {
                     continue;
                 };
-                let parsed = json.filter(|json| *json != b"null").map(|json| self.parse(json)).transpose();
+                let parsed = json.filter(|json| *json != b"null").map(|json| self.parse(json, None)).transpose();
                 *slot = parsed.map_err(|it| {
                     self.registries.fail(format!("the source has an invalid schema for {topic}: {it}"))
                 })?;
@@ -158,7 +158,8 @@ impl Converters {
         let envelope = (item.of(schemas.get(item.source)).is_some() || item.part == Part::Key && is_from_value)
             .then(|| serde_json::from_slice::<Envelope<'_>>(item.bytes).ok());
         let Some(Envelope { schema, payload }) = envelope.flatten() else { return Ok(None) };
-        let known = self.parse(if schema.get() == "null" { b"{}" } else { schema.get().as_bytes() })?;
+        let writer = item.of(schemas.get(item.source)).and_then(|it| it.writer.as_ref());
+        let known = self.parse(if schema.get() == "null" { b"{}" } else { schema.get().as_bytes() }, writer)?;
         let [of_keys, _] = self.settings.converters;
         match item.part == Part::Key && known.schema.is_text() && of_keys == Converter::Bytes {
             true => out.extend(serde_json::from_str::<String>(payload.get()).map_err(|_| "it is no string")?.bytes()),
@@ -190,7 +191,8 @@ impl Converters {
         let known = self.learned.get(&key).map(|[_, known]| known);
         let original = Original { schema: &declared.schema, json: &original };
         let learned = ConnectSchema::after_transforms(known.as_ref().map(|it| &it.schema), &json, original);
-        let Some(new) = learned.map_err(|error| error.to_string())?.map(RecordSchema::new) else { return Ok(known) };
+        let Some(new) = learned.map_err(|error| error.to_string())? else { return Ok(known) };
+        let new = RecordSchema::new(new, declared.writer.as_ref());
         self.learned.put(key, [Arc::clone(declared), Arc::clone(&new)], &new);
         Ok(Some(new))
     }

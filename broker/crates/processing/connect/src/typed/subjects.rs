@@ -61,8 +61,7 @@ impl Converters {
                 .fail(format!("the schema {id} is {found}, and the converter writes {wanted}; change one of them")));
         }
         let message = target.message.as_deref().or(name.as_deref().filter(|name| found.schema.indexes(name).is_some()));
-        let writer = self.checked(Arc::clone(&found), message, declared)?;
-        Ok(writer.into())
+        self.checked(Arc::clone(&found), message, declared)
     }
 
     /// Fails if the schema would give a value of the records another meaning.
@@ -71,8 +70,9 @@ impl Converters {
         registered: Arc<Registered>,
         message: Option<&str>,
         declared: Option<&Arc<RecordSchema>>,
-    ) -> Result<Writer, TaskError> {
-        let (id, writer) = (registered.id, Writer::new(registered, message).map_err(|it| self.registries.fail(it))?);
+    ) -> Result<Arc<Writer>, TaskError> {
+        let (id, writer) =
+            (registered.id, Writer::new(registered, message).map(Arc::new).map_err(|it| self.registries.fail(it))?);
         match declared.and_then(|declared| declared.schema.conflict_with(&self.schema_of(&writer).schema)) {
             Some(conflict) => Err(self.registries.fail(format!(
                 "the schema {id} cannot be used: {conflict}; register one that has this type, or let the converter register it"
@@ -95,7 +95,8 @@ impl Converters {
         }
         let (format, query) = (format_of(converter), Query::Latest { subject: Arc::clone(&subject) });
         let latest = catalog.fetch(&query).await.map_err(|error| self.refusal(&subject, &error, &[]))?;
-        let latest = latest.filter(|it| it.schema.format() == format).and_then(|it| Writer::new(it, None).ok());
+        let latest =
+            latest.filter(|it| it.schema.format() == format).and_then(|it| Writer::new(it, None).ok()).map(Arc::new);
         let style = Style {
             is_bare: !converter.has_connect_properties,
             wraps_nullables: converter.wraps_nullables,
@@ -106,12 +107,12 @@ impl Converters {
             self.io.compute(move || own.schema.derive(format, style, earlier.as_ref().map(|it| &it.schema))).await?;
         let Derivation { text, changes } = derived.map_err(|it| self.registries.fail(format!("{subject}: {it}")))?;
         let registered = match latest.filter(|_| changes.is_empty()) {
-            Some(latest) => latest.registered,
+            Some(latest) => Arc::clone(&latest.registered),
             None => {
                 catalog.register(&subject, format, &text).await.map_err(|it| self.refusal(&subject, &it, &changes))?
             }
         };
-        let writer = Arc::new(self.checked(registered, None, Some(declared))?);
+        let writer = self.checked(registered, None, Some(declared))?;
         self.registered.put(key, (Arc::clone(declared), Arc::clone(&writer)), declared);
         Ok(writer)
     }

@@ -19,6 +19,9 @@ const LAST_DATE: i64 = -2_147_472_692;
 const FIRST_DATE: i64 = -2_147_472_691;
 const LAST_TIMESTAMP: i64 = 9_223_372_036_825_200_000;
 const FIRST_TIMESTAMP: i64 = -9_223_372_036_832_400_000;
+/// Its snapshots have other numbers for such dates.
+const LAST_READ_DATE: i64 = -622_191_234;
+const FIRST_READ_DATE: i64 = -625_821_272;
 
 impl Reader<'_> {
     /// Converts a number. Without a unit, that of a date counts days, and that of a timestamp milliseconds.
@@ -70,8 +73,8 @@ impl Reader<'_> {
 #[inline]
 fn in_range(count: i64, column: &Type) -> Result<Cell> {
     Ok(Cell::Integer(match (column, count) {
-        (Type::Date, LAST_DATE) => i32::MAX.into(),
-        (Type::Date, FIRST_DATE) => (-i32::MAX).into(),
+        (Type::Date, LAST_DATE | LAST_READ_DATE) => i32::MAX.into(),
+        (Type::Date, FIRST_DATE | FIRST_READ_DATE) => (-i32::MAX).into(),
         (Type::Date, _) if i32::try_from(count).is_err() => return Err(out_of_range(column)),
         (Type::Time, ..0 | DAY..) => return Err(out_of_range(column)),
         (_, LAST_TIMESTAMP) => i64::MAX,

@@ -14,7 +14,9 @@ fn event(op: &str, before: &Value, after: &Value) -> Value {
 fn envelope(columns: &Value) -> Value {
     let row = |name| json!({"field": name, "type": "struct", "name": "t.Value", "optional": true, "fields": columns});
     let text = |name| json!({"field": name, "type": "string"});
-    let source = json!({"field": "source", "type": "struct", "name": "t.Source", "fields": [text("connector")]});
+    let optional = |name, of| json!({"field": name, "type": of, "optional": true});
+    let fields = [optional("version", "string"), text("connector"), optional("lsn", "int64")];
+    let source = json!({"field": "source", "type": "struct", "name": "t.Source", "fields": fields});
     json!({"type": "struct", "name": "t.Envelope", "fields": [row("before"), row("after"), source, text("op")]})
 }
 
@@ -63,7 +65,7 @@ fn events_give_the_same_changes_in_every_format() {
         let headers = HeaderSource::Pairs(&[(b"__millrace.provisional", Some(b"true"))]);
         assert_begins(mapper.shown(Record { headers, ..put("c", &partial) }), "provisional");
         assert_eq!(mapper.shown(truncation), "truncate");
-        assert_begins(mapper.shown(Record { is_in_only_partition: false, ..truncation }), "refused: it truncates");
+        assert_begins(mapper.shown(Record { is_ordered: false, ..truncation }), "refused: it truncates");
         let mut with_key = |key| mapper.shown(Record { key: plain(key), ..put("c", &row) });
         assert_begins(with_key(r#"{"the id":8}"#), "refused: field the id: it differs");
         assert_begins(with_key(r#"{"the id":7,"doc":"{}"}"#), "stop: the key of the record");
@@ -117,6 +119,12 @@ fn a_compacted_topic_has_a_row_for_each_key() {
     assert_eq!(mapper.shown(compacted(r#"{"id":1}"#, value)), "upsert [1,2,'t']");
     assert_eq!(mapper.shown(compacted("1", Content::Null)), "delete [1,null,'t']");
     assert_begins(mapper.shown(compacted("k", Content::Null)), "refused: its key: field id");
+    assert!(
+        mapper.shown(compacted("user-1", plain(r#"{"id":1}"#))).contains("key.columns must be the key of the record")
+    );
+    let mut keyless = Mapper::new(declaring("n INT"));
+    assert_eq!(keyless.value(value), "[2]");
+    assert!(keyless.shown(compacted("k", value)).contains(r#"set mode = "append""#));
 }
 
 #[test]
@@ -135,4 +143,32 @@ fn the_keys_of_a_serializer_for_numbers_are_bytes() {
     let mut mapper = Mapper::new(Options { mode: crate::Mode::Upsert, ..declaring("n INT") });
     let rows = [1, 128].map(|key| mapper.shown(record(Content::Plain(&i32::to_be_bytes(key)), plain("{}"))));
     assert_eq!(rows, ["upsert [null,x00000001]", "upsert [null,x00000080]"]);
+}
+
+#[test]
+fn only_debezium_needs_lookups_and_only_after_a_large_value() {
+    let list = json!({"field": "list", "type": "array", "optional": true, "items": {"type": "double"}});
+    let schema = envelope(&json!([{"field": "id", "type": "int32"}, list]));
+    for format in [Some(Format::Avro), Some(Format::Json), None] {
+        for (version, length, expected) in [("3.6.0.Final", 300, 1), ("3.6.0.Final", 3, 0), ("millrace", 300, 0)] {
+            let (value, mut mapper) = (converter(format, &schema), Mapper::new(declaring("id INT, list DOUBLE[]")));
+            let mut changes = Changes::default();
+            for list in [json!(vec![0.5; length]), Value::Null] {
+                let mut update = event("u", &Value::Null, &json!({"id": 1, "list": list}));
+                update["source"] = json!({"version": version, "connector": "postgresql", "lsn": 8});
+                mapper.push(&record(plain(r#"{"id":1}"#), value(&update)), &mut changes).unwrap();
+                mapper = mapper.restarted(Options::default());
+            }
+            assert_eq!(changes.lookups.len(), expected, "{format:?} {version} {length}");
+        }
+    }
+}
+
+#[test]
+fn a_small_array_beside_a_large_text_in_a_wide_table_is_not_large() {
+    let mut mapper =
+        Mapper::new(declaring(&format!("text TEXT, list INT[], {}", join((0..60).map(|n| format!("c{n} INT"))))));
+    let after = json!({"text": "x".repeat(3000), "list": [1, 2]});
+    mapper.shown(record(plain("1"), bare(&json!({"op": "c", "after": after, "source": {"version": "3", "lsn": 8}}))));
+    assert_eq!([0, 1].map(|at| crate::names::is_large(&mapper.schema().unwrap().fields[at])), [true, false]);
 }

@@ -1,6 +1,7 @@
 //! Versions in any order, restarts, and tables that exist beforehand.
 
 use super::*;
+use millrace_schema::connect::{ConnectSchema, Original};
 
 fn decimal(precision: u32, scale: u32) -> String {
     format!(r#"{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":{scale}}}"#)
@@ -75,4 +76,35 @@ fn an_existing_table_keeps_its_order_its_types_and_its_key() {
     ] {
         assert_begins(of_table(options, table).value(plain("{}")), "stop: the table has the key (id)");
     }
+}
+
+#[test]
+fn schemas_beside_their_payloads_are_ordered_by_the_times_of_their_records() {
+    let at = |time, names: &[&str]| {
+        let fields = join(names.iter().map(|name| format!(r#"{{"field":"{name}","type":"int32"}}"#)));
+        let value = format!(r#"{{"schema":{{"type":"struct","fields":[{fields}]}},"payload":{{"a":1}}}}"#);
+        Record { timestamp: Timestamp::new(time), ..record(Content::Null, plain(value.leak())) }
+    };
+    let mut mapper = Mapper::default();
+    assert_eq!([at(5, &["a", "b"]), at(4, &["a"])].map(|it| mapper.shown(it)), ["[1,null]"; 2]);
+    for mut mapper in [mapper.restarted(Options::default()), mapper] {
+        assert_begins(mapper.shown(at(6, &["a"])), "stop: field b: it was removed");
+    }
+}
+
+#[test]
+fn behind_a_plugin_a_field_is_removed_only_if_the_registered_schema_lacks_it() {
+    let mut mapper = Mapper::default();
+    let mut result = |id, fields: &[(&str, &str)], json: &str| {
+        let (writer, json) = (avro(id, fields), json.as_bytes());
+        let schema = &ConnectSchema::of(&writer.registered.schema, writer.root);
+        let schema = &ConnectSchema::after_transforms(None, json, Original { schema, json }).unwrap().unwrap();
+        mapper.value(Content::Described { json, schema, writer: Some(&writer) })
+    };
+    let fields = [("a", "int"), ("b", r#"["null","int"]"#)];
+    assert_eq!(result(2, &fields, r#"{"a":1,"b":null,"added":3}"#), "[1,3]");
+    assert_eq!(result(2, &fields, r#"{"a":1,"b":2,"added":3}"#), "[1,3,2]");
+    assert_eq!(result(1, &fields[..1], r#"{"a":1}"#), "[1,null,null]");
+    assert_eq!(result(3, &fields, r#"{"a":1}"#), "[1,null,null]");
+    assert_begins(result(4, &fields[..1], r#"{"a":1}"#), "stop: field b: it was removed or renamed after the schema 2");
 }

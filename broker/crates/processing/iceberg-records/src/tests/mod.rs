@@ -56,7 +56,7 @@ fn record<'a>(key: Content<'a>, value: Content<'a>) -> Record<'a> {
         partition,
         offset,
         is_compacted: false,
-        is_in_only_partition: true,
+        is_ordered: true,
     }
 }
 

@@ -140,7 +140,7 @@ fn through_json(mapper: &mut Mapper, schema: &ConnectSchema, datum: &Datum<'_>) 
     let (mut decoded, mut json) = (Vec::new(), Vec::new());
     datum.decode(millrace_schema::Part::Value, &mut decoded).ok()?;
     schema.convert(Conversion::FromRegistered, &decoded, &mut json).ok()?;
-    Some(mapper.value(Content::Described { json: &json, schema, schema_json: "" }))
+    Some(mapper.value(Content::Described { json: &json, schema, writer: None }))
 }
 
 #[test]

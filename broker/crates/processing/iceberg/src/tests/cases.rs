@@ -7,7 +7,9 @@ use crate::progress::{Checkpoint, KEY};
 use crate::{Progress, Table, TableError, TableOptions};
 use millrace_bucket::sim::Faults;
 use millrace_iceberg_catalog::TableName;
-use millrace_iceberg_format::{Cell, Changes, Commit, Content, Operation, RefKind, SnapshotRef, TableMetadata, Update};
+use millrace_iceberg_format::{
+    Cell, Changes, Commit, Content, Lookup, Operation, RefKind, SnapshotRef, TableMetadata, Update,
+};
 use millrace_model::{Random, lock};
 use std::sync::Arc;
 
@@ -281,6 +283,31 @@ async fn a_kept_value_without_an_earlier_row_is_refused_with_its_column() {
     assert!(matches!(&refused[..], [it] if it.index == 1 && it.reason.contains("column `text`")), "{refused:?}");
     table.commit(progress(4)).await.unwrap();
     assert_eq!(bench.engine.rows(), [upsert(2, 20).row]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rows_follow_their_keys_across_writes_and_commits_with_little_memory() {
+    let bench = Bench::new(0);
+    let (mut table, random) = (bench.open(options(), 1 << 16).await.unwrap(), &bench.machine);
+    let (mut rows, mut changes) = (Vec::from_iter((0..300).map(|id| upsert(id, id))), Changes::default());
+    commit(&mut table, &rows).await.unwrap();
+    for step in 300..3000 {
+        let row = &mut rows[random.below(300)].row;
+        let moved = Operation::Upsert { kept: vec![1, 2], is_provisional: false };
+        for (id, operation) in [(row[0].replace(step).unwrap(), Operation::Delete), (step, moved)] {
+            changes.lookups.push(Lookup { index: changes.len(), key_change: Some(step), doubtful_nulls: Vec::new() });
+            let row = changes.rows.add_cells(&[Cell::Integer(id), Cell::Null, Cell::Null]);
+            changes.push(operation, row);
+            if random.below(300) == 0 || step == 2999 {
+                assert!(table.write(std::mem::take(&mut changes), false).await.unwrap().is_empty());
+                if random.below(2) == 0 || step == 2999 {
+                    table.commit(progress(super::model::offset(table.progress()) + 1)).await.unwrap();
+                }
+            }
+        }
+    }
+    rows.sort_by_key(|it| it.row);
+    assert!(bench.engine.rows().iter().eq(rows.iter().map(|it| &it.row)));
 }
 
 #[test]

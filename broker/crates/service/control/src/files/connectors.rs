@@ -105,7 +105,11 @@ async fn plan_file(
     if same.is_some_and(|same| owner.as_ref().is_none_or(|owner| *owner == same.owner)) {
         return Ok(());
     }
-    let (registered, _) = image.apply(image.index(), &Command::All(commands.clone()));
+    // The columns of a table depend on its topics as the plan leaves them.
+    let is_table = settings.get(CLASS).is_some_and(|class| find_plugin(image, class).is_ok_and(|it| it.is_iceberg()));
+    let planned = is_table.then(|| image.apply(image.index() + 1, &Command::All(plan.commands.clone())).0);
+    let base: &Image = planned.as_ref().unwrap_or(image);
+    let (registered, _) = base.apply(base.index(), &Command::All(commands.clone()));
     guard.authorize_config(caller, image, name, Operation::AlterConfigs)?;
     let checked = connectors.check(caller, &registered, settings).await.map_err(|error| match error {
         ConnectError::Forbidden(denied) => ControlError::Forbidden(denied),

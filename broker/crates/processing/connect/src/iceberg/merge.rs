@@ -1,0 +1,370 @@
+//! Merges the partitions of a table by the places of their records. It does no I/O.
+//!
+//! Only changes of one row, and truncations, need an order. So the records leave in *rounds*, in which no row is changed
+//! by two partitions, and a truncation is alone. The partitions of a round can be written one after the other, and the
+//! table can commit between any two records. While keys stay in their partitions, a round has thousands of records.
+//!
+//! A partition without records must not hold up the others. So the caller notes the ends of the logs from time to time:
+//! a record before one set of ends may leave when each partition has shown a later record, or has reached the next set.
+//! Records after the next set do not count, so a timestamp in the future holds up nothing.
+
+use super::mapping::KeyChange;
+use crate::error::TaskError;
+use crate::fetch::Fetched;
+use bytes::{Buf, Bytes};
+use millrace_iceberg::{Checks, StoredPlace};
+use millrace_iceberg_format::Operation;
+use millrace_iceberg_records::Place;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::{NewRecord, Records};
+use millrace_model::{Batch, Offset, PartitionId, TopicPartition};
+use millrace_topic_io::chunk::Chunk;
+use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+
+/// The most rows that a round changes. The last changes of at least so many rows are remembered.
+const MOST_ROWS: usize = 1 << 14;
+
+/// What the order of a change depends on.
+#[derive(Clone, Copy)]
+struct Change {
+    offset: Offset,
+    /// The hash of its key.
+    row: Option<u64>,
+    place: Place,
+    truncates: bool,
+    /// Whether it is a tombstone among change events, whose own time says little.
+    is_trailing: bool,
+}
+
+/// The size at which a queue is full. A round has no more records either.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Room {
+    pub bytes: usize,
+    pub records: usize,
+}
+
+/// A chunk, with its first record that has not left.
+struct Cursor {
+    chunk: Chunk,
+    taken: usize,
+    section: Bytes,
+}
+
+/// The fetched records of a partition that have not left.
+pub(super) struct Queue {
+    pub at: TopicPartition,
+    /// The offset at which they begin, and that after them.
+    pub next: Offset,
+    pub end: Offset,
+    /// Whether it takes no records until it is empty.
+    pub is_closed: bool,
+    /// Whether its last fetch has found nothing.
+    pub is_dry: bool,
+    /// The end of the log as it was noted before the last time, and the last time.
+    pub log_ends: (Offset, Offset),
+    chunks: VecDeque<Cursor>,
+    bytes: usize,
+    changes: VecDeque<Change>,
+    last_added: Option<Change>,
+    /// The records of this round that a truncation has overtaken.
+    overtaken: Vec<Offset>,
+}
+
+impl Queue {
+    pub fn new(at: TopicPartition, next: Offset, log_ends: (Offset, Offset)) -> Self {
+        let (chunks, changes, overtaken) = (VecDeque::new(), VecDeque::new(), Vec::new());
+        Self {
+            at,
+            next,
+            end: next,
+            is_closed: false,
+            is_dry: false,
+            log_ends,
+            chunks,
+            bytes: 0,
+            changes,
+            last_added: None,
+            overtaken,
+        }
+    }
+
+    pub fn add(&mut self, chunk: Chunk, changes: Vec<KeyChange>, has_events: bool) {
+        for KeyChange { offset, key: row, operation, mut place, is_tombstone } in changes {
+            let is_trailing = has_events && is_tombstone;
+            if let Some(tombstone) = self.changes.back_mut().filter(|it| it.is_trailing) {
+                tombstone.place = tombstone.place.min(place);
+            }
+            if let Some(deletion) = self.last_added.filter(|last| is_trailing && last.row == row) {
+                place = deletion.place;
+            }
+            let change = Change { offset, row, place, truncates: operation == Operation::Truncate, is_trailing };
+            self.changes.push_back(*self.last_added.insert(change));
+        }
+        let section = chunk.records.as_ref().map(Batch::records_section).unwrap_or_default();
+        (self.end, self.bytes) = (chunk.next, self.bytes + section.len());
+        self.chunks.push_back(Cursor { chunk, taken: 0, section });
+    }
+
+    pub fn is_full(&self, room: Room) -> bool {
+        self.is_closed
+            || self.bytes + self.changes.len() * size_of::<Change>() >= room.bytes
+            || self.changes.len() >= room.records
+    }
+
+    /// Returns true if its next record has waited for earlier ones.
+    fn is_due(&self) -> bool {
+        self.changes.front().is_some_and(|it| it.offset < self.log_ends.0)
+    }
+
+    pub fn is_behind(&self) -> bool {
+        self.end < self.log_ends.1
+    }
+
+    /// Returns the offset of the first record that must wait for its turn.
+    fn first_waiting(&self) -> Offset {
+        self.changes.front().map_or(self.end, |it| it.offset)
+    }
+
+    /// Removes the records before the first one that waits.
+    fn take(&mut self) -> Result<Fetched, TaskError> {
+        let (mut taken, mut records) = (Chunk::empty(self.first_waiting()), BatchBuilder::new());
+        while let Some(Cursor { chunk, taken: count, section }) = self.chunks.front_mut() {
+            if let Some(batch) = &chunk.records {
+                let offsets = chunk.offsets.iter().skip(*count).take_while(|it| **it < taken.next);
+                let mut bytes = 0;
+                for (offset, record) in offsets.zip(Records::new(section, i32::MAX).map_while(Result::ok)) {
+                    NewRecord::of(batch.header(), &record).append_to(&mut records)?;
+                    taken.offsets.push(*offset);
+                    (*count, bytes) = (*count + 1, bytes + record.bytes().len());
+                }
+                section.advance(bytes);
+                self.bytes -= bytes;
+            }
+            taken.last_epoch = chunk.last_epoch;
+            if self.chunks.pop_front_if(|it| it.chunk.next <= taken.next).is_none_or(|it| it.chunk.next == taken.next) {
+                break;
+            }
+        }
+        taken.records = (!records.is_empty()).then(|| records.build()).transpose()?;
+        self.is_closed &= !self.chunks.is_empty();
+        let needless = self.overtaken.drain(..).filter_map(|it| taken.offsets.binary_search(&it).ok()).collect();
+        Ok(Fetched { needless, ..Fetched::new(self.at, std::mem::replace(&mut self.next, taken.next), taken, None) })
+    }
+}
+
+/// What a merge needs next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Nothing,
+    Records(TopicPartition),
+    LogEnds,
+    Round,
+}
+
+/// A record that is not known to be newer than a change which the table has got from another partition.
+#[derive(Clone, Copy)]
+pub(super) struct Disorder {
+    pub at: TopicPartition,
+    pub offset: Offset,
+    pub other: TopicPartition,
+    /// What the record and that change do, as a clause.
+    pub conflict: &'static str,
+}
+
+/// The turn of the record that is next by its place.
+enum Turn {
+    Now,
+    NextRound,
+    Overtaken,
+    Unknown(TopicPartition, &'static str),
+}
+
+struct LastChange {
+    row: u64,
+    queue: usize,
+    round: u64,
+    place: Place,
+}
+
+/// A hash table with linear probing. Each record needs it twice.
+#[derive(Default)]
+struct LastChanges {
+    /// Positions in `all`. At most half of them are in use.
+    slots: Vec<u32>,
+    all: Vec<LastChange>,
+}
+
+impl LastChanges {
+    /// Returns the slot for a row, and its change.
+    fn find(&self, row: u64) -> (usize, Option<&LastChange>) {
+        let mut slot = row as usize;
+        loop {
+            slot &= self.slots.len().saturating_sub(1);
+            match self.slots.get(slot).and_then(|at| self.all.get(*at as usize)) {
+                Some(other) if other.row != row => slot += 1,
+                found => return (slot, found),
+            }
+        }
+    }
+
+    fn insert(&mut self, change: LastChange) {
+        if 2 * self.all.len() >= self.slots.len() {
+            self.slots = vec![u32::MAX; (2 * self.slots.len()).max(2 * MOST_ROWS)];
+            std::mem::take(&mut self.all).into_iter().for_each(|it| self.insert(it));
+        }
+        let (slot, _) = self.find(change.row);
+        let Some(at) = self.slots.get_mut(slot) else { return };
+        if let Some(last) = self.all.get_mut(*at as usize) {
+            *last = change;
+        } else {
+            *at = self.all.len() as u32;
+            self.all.push(change);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Merge {
+    /// They are sorted by their partitions.
+    pub queues: Vec<Queue>,
+    pub room: Room,
+    /// The record of the last round, if that was a truncation.
+    pub truncating: Option<(TopicPartition, Offset)>,
+    pub disorder: Option<Disorder>,
+    round: u64,
+    recent: LastChanges,
+    /// The rows that were recent before, and the latest of their places.
+    earlier: (LastChanges, Option<Place>),
+    newest: BTreeMap<PartitionId, StoredPlace>,
+    truncation: Option<(PartitionId, StoredPlace)>,
+}
+
+const fn stored(place: Place) -> StoredPlace {
+    (place.time_ms, place.position, place.timestamp_ms, place.is_read)
+}
+
+impl Merge {
+    pub fn new(queues: Vec<Queue>, room: Room, checks: &Checks) -> Self {
+        Self { queues, room, newest: checks.newest.clone(), truncation: checks.truncation, ..Self::default() }
+    }
+
+    pub fn save(&self, checks: &mut Checks) {
+        (checks.newest, checks.truncation) = (self.newest.clone(), self.truncation);
+    }
+
+    pub fn queue(&mut self, at: TopicPartition) -> Option<&mut Queue> {
+        let index = self.queues.binary_search_by_key(&at, |it| it.at).ok()?;
+        self.queues.get_mut(index)
+    }
+
+    pub fn need(&self) -> Need {
+        let is_due = self.queues.iter().any(Queue::is_due);
+        // Waiting for full queues makes the rounds large.
+        let has_enough = |it: &Queue| it.is_full(self.room) || is_due && it.is_dry && !it.changes.is_empty();
+        match self.queues.iter().find(|it| it.is_behind() && !has_enough(it)) {
+            _ if self.queues.iter().any(|it| it.next < it.first_waiting()) => Need::Round,
+            _ if self.queues.iter().all(|it| it.changes.is_empty()) => Need::Nothing,
+            Some(queue) => Need::Records(queue.at),
+            None if is_due => Need::Round,
+            None => Need::LogEnds,
+        }
+    }
+
+    /// Returns the next round. The table must have got the last one.
+    pub fn next_round(&mut self) -> Result<Vec<Fetched>, TaskError> {
+        (self.round, self.truncating, self.disorder) = (self.round + 1, None, None);
+        if self.recent.all.len() >= MOST_ROWS {
+            let latest = self.recent.all.iter().map(|it| it.place).max();
+            self.earlier = (std::mem::take(&mut self.recent), latest);
+        }
+        if !self.queues.iter().any(|it| it.changes.is_empty() && it.is_behind()) {
+            self.choose();
+        }
+        self.queues.iter_mut().filter(|it| it.next < it.first_waiting()).map(Queue::take).collect()
+    }
+
+    /// Removes the changes of a round from the queues.
+    fn choose(&mut self) -> Option<()> {
+        let head = |(index, queue): (usize, &Queue)| {
+            Some(Reverse((queue.changes.front().filter(|it| it.offset < queue.log_ends.1)?.place, index)))
+        };
+        let mut heads = BinaryHeap::from_iter(self.queues.iter().enumerate().filter_map(head));
+        let (mut due, mut count) = (self.queues.iter().filter(|it| it.is_due()).count(), 0);
+        while due > 0 && count < self.room.records && self.recent.all.len() < MOST_ROWS && self.truncating.is_none() {
+            let mut first = heads.peek_mut()?;
+            let Reverse((_, index)) = *first;
+            let queue = self.queues.get(index)?;
+            let (at, offset) = (queue.at, queue.first_waiting());
+            let changes = queue.changes.iter().take_while(|it| it.offset == offset);
+            let turn = changes.map(|it| self.turn((index, at), it, count == 0)).find(|it| !matches!(it, Turn::Now));
+            match turn {
+                Some(Turn::Unknown(other, conflict)) => {
+                    self.disorder = Some(Disorder { at, offset, other, conflict });
+                    break;
+                }
+                Some(Turn::NextRound) => break,
+                _ => {}
+            }
+            let queue = self.queues.get_mut(index)?;
+            while let Some(change) = queue.changes.pop_front_if(|it| it.offset == offset) {
+                let Change { row, place, truncates, is_trailing, .. } = change;
+                if turn.is_some() {
+                    queue.overtaken.push(offset);
+                } else if truncates {
+                    (self.truncating, self.truncation) = (Some((at, offset)), Some((at.partition, stored(place))));
+                } else if !is_trailing {
+                    let newest = self.newest.entry(at.partition).or_default();
+                    *newest = stored(place).max(*newest);
+                }
+                if let Some(row) = row {
+                    self.recent.insert(LastChange { row, queue: index, round: self.round, place });
+                }
+            }
+            if queue.changes.is_empty() && queue.is_behind() {
+                break;
+            }
+            match head((index, &*queue)) {
+                Some(next) => *first = next,
+                None => _ = PeekMut::pop(first),
+            }
+            due -= usize::from(offset < queue.log_ends.0 && !queue.is_due());
+            count += 1;
+        }
+        None
+    }
+
+    fn turn(&self, (queue, at): (usize, TopicPartition), change: &Change, is_first: bool) -> Turn {
+        let (place, sibling) = (stored(change.place), |partition| TopicPartition { partition, ..at });
+        if let Some((partition, truncation)) = self.truncation
+            && (partition != at.partition && place <= truncation && !change.is_trailing)
+        {
+            // The time alone is no proof, because a clock can be set back.
+            return match (1..truncation.1).contains(&place.1) {
+                true => Turn::Overtaken,
+                false => Turn::Unknown(sibling(partition), "it changes the table after a truncation"),
+            };
+        }
+        if change.truncates {
+            return match self.newest.iter().find(|(other, newest)| **other != at.partition && **newest >= place) {
+                Some((other, _)) => Turn::Unknown(sibling(*other), "it truncates the table after a change"),
+                None if is_first => Turn::Now,
+                None => Turn::NextRound,
+            };
+        }
+        if change.place.has_new_key && !is_first {
+            return Turn::NextRound;
+        }
+        let earlier = |row| (Some(change.place) <= self.earlier.1).then(|| self.earlier.0.find(row).1).flatten();
+        match change.row.and_then(|row| self.recent.find(row).1.or_else(|| earlier(row))).filter(|it| it.queue != queue)
+        {
+            Some(last) if last.place >= change.place && !change.is_trailing => {
+                let other = self.queues.get(last.queue).map_or(at, |it| it.at);
+                Turn::Unknown(other, "it changes a row after a record with the same key columns")
+            }
+            Some(last) if last.round == self.round => Turn::NextRound,
+            _ => Turn::Now,
+        }
+    }
+}

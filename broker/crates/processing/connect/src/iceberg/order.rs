@@ -1,0 +1,209 @@
+//! Passes the fetched records of a table with a key or with change events through its [`Merge`].
+
+use super::merge::{Disorder, Merge, Need, Queue, Room};
+use super::table::OpenTable;
+use crate::error::TaskError;
+use crate::feed::{Feed, leader_of};
+use crate::fetch::Fetched;
+use crate::rows::Rows;
+use millrace_client::{Destination, OffsetSpec, PartitionRef};
+use millrace_iceberg::Doubt;
+use millrace_model::{Offset, TopicPartition};
+use millrace_plugin_host::connector::Failure;
+use millrace_topic_io::chunk::Chunk;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The bytes that the queues of a task share.
+const ROOM: usize = 16 << 20;
+/// A queue that is not full takes a chunk of up to so many times its room.
+const OVERFILL: usize = 4;
+/// The least and the most bytes with which a queue is full.
+const QUEUE: (usize, usize) = (16 << 10, 2 << 20);
+/// The least time for which a record waits for earlier ones that are on their way to other partitions.
+const GRACE: Duration = Duration::from_millis(200);
+/// The times without a round at which the fetches for a partition that is behind do not wait. Hidden records end no wait.
+const URGENT: Range<Duration> = Duration::from_millis(700)..Duration::from_secs(3);
+/// The time for which the task waits for the ends of a leader's logs.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The time after which operators are shown what the records wait for.
+const REPORTED: Duration = Duration::from_secs(90);
+
+impl OpenTable {
+    /// Begins to merge the partitions, if there are several.
+    pub fn begin_merge(&mut self, feed: &mut Feed) {
+        let own = self.assigned(feed).filter(|(_, it)| it.inbox_of.is_none());
+        let queues = Vec::from_iter(own.map(|(at, it)| Queue::new(at, it.next, (Offset::ZERO, Offset::ZERO))));
+        if queues.len() > 1 && self.previewer().needs_order() {
+            let bytes = (ROOM / feed.partitions.len()).clamp(QUEUE.0, QUEUE.1);
+            feed.queued_fetch_bytes = i32::try_from(OVERFILL * bytes).unwrap_or(i32::MAX);
+            self.merge = Merge::new(queues, Room { bytes, records: feed.most.max(1) }, &self.checks);
+        }
+    }
+
+    /// Returns the records, unless they wait for their turn or must be fetched again.
+    pub async fn admit(&mut self, feed: &mut Feed, mut fetched: Fetched) -> Result<Option<Fetched>, Failure> {
+        let (at, from, room) = (fetched.at, fetched.from, self.merge.room);
+        let is_next = |feed: &Feed| feed.partitions.get(&at).is_some_and(|it| it.fetch_position().0 == from);
+        if self.checks.doubt.is_some() || !is_next(feed) || !self.check_tombstones(feed, &fetched).await? {
+            return Ok(None);
+        }
+        let Some(queue) = self.merge.queue(at) else { return Ok(Some(fetched)) };
+        // The task stops at a fault only when the table has the records before it.
+        let is_first = queue.next == queue.end;
+        queue.is_closed = !is_first;
+        if fetched.missing.is_some() {
+            return Ok(is_first.then_some(fetched));
+        }
+        let bytes = fetched.chunk.records.as_ref().map_or(1, |it| it.records_section().len());
+        let count = (fetched.chunk.offsets.len() * OVERFILL * room.bytes).div_ceil(bytes);
+        let (rows, had_schema) = (shorten(&mut fetched.chunk, count)?, self.previewer().schema().is_some());
+        let (source, count) = ((at, feed.partitions.get(&at).ok_or(TaskError::TopicDeleted)?), rows.sources.len());
+        let (changes, unseen) = match self.key_changes(source, rows, &fetched.chunk.offsets, true).await {
+            Ok(seen) => seen,
+            Err(failure) => {
+                self.preview_failure = self.preview_failure.take().or(is_first.then_some(failure));
+                return Ok(None);
+            }
+        };
+        shorten(&mut fetched.chunk, count - unseen)?;
+        let previewer = self.previewer();
+        let (has_events, needs_order) = (previewer.takes_events(), previewer.needs_order());
+        // The first row tells the key. The tombstones before it were read without that.
+        if !needs_order || !had_schema && previewer.schema().is_some() {
+            self.align_queues(feed, true);
+            self.merge.queues.retain(|_| needs_order);
+            return Ok((!needs_order && is_next(feed)).then_some(fetched));
+        }
+        if let Some((queue, assigned)) = self.merge.queue(at).zip(feed.partitions.get_mut(&at)) {
+            assigned.queued_until = Some((fetched.chunk.next, fetched.chunk.last_epoch));
+            queue.add(fetched.chunk, changes, has_events);
+            queue.is_closed = unseen > 0;
+            (assigned.is_queue_full, assigned.is_urgent) = (queue.is_full(room), queue.is_full(room));
+        }
+        Ok(None)
+    }
+
+    /// Empties all queues, or those that do not begin at the offset of the feed because the table has not taken a whole round.
+    pub fn align_queues(&mut self, feed: &mut Feed, empties_all: bool) {
+        let waited = self.last_turn.elapsed();
+        for queue in &mut self.merge.queues {
+            let Some(assigned) = feed.partitions.get_mut(&queue.at) else { continue };
+            if empties_all || assigned.next != queue.next {
+                (*queue, assigned.queued_until) = (Queue::new(queue.at, assigned.next, queue.log_ends), None);
+            }
+            (assigned.is_queue_full, queue.is_dry) = (queue.is_full(self.merge.room), assigned.is_at_end);
+            assigned.is_urgent = if assigned.is_queue_full {
+                waited < URGENT.end
+            } else {
+                queue.is_behind() && URGENT.contains(&waited)
+            };
+        }
+    }
+
+    /// Returns the records whose turn it is.
+    pub async fn release(&mut self, feed: &mut Feed) -> Result<Vec<Fetched>, Failure> {
+        let need = self.merge.need();
+        if matches!(need, Need::Nothing | Need::Round) {
+            self.last_turn = Instant::now();
+        }
+        if need != Need::Round {
+            return Ok(Vec::new());
+        }
+        let (mut merge, round);
+        merge = std::mem::take(&mut self.merge);
+        (round, self.merge) = self.context.io.compute(move || (merge.next_round(), merge)).await?;
+        for queue in &self.merge.queues {
+            let is_full = queue.is_full(self.merge.room);
+            feed.partitions.entry(queue.at).and_modify(|it| (it.is_queue_full, it.is_urgent) = (is_full, is_full));
+        }
+        let round = round?;
+        if let Some(disorder) = self.merge.disorder.filter(|_| round.is_empty()) {
+            self.stop_for(Doubt::Order(self.explain(disorder)));
+        }
+        Ok(round)
+    }
+
+    pub fn needs_log_ends(&self) -> bool {
+        let age = self.log_ends_noted.elapsed();
+        match self.merge.need() {
+            // A log that has lost records may never reach its noted end.
+            Need::Records(_) => age.min(self.last_turn.elapsed()) > REPORTED / 8,
+            need => need == Need::LogEnds && age >= GRACE,
+        }
+    }
+
+    /// Asks for the high watermarks, because a transaction does not become stable in all of its partitions at once.
+    pub async fn note_log_ends(&mut self) {
+        let advances = self.merge.need() == Need::LogEnds;
+        for (at, end) in self.log_ends(OffsetSpec::HighWatermark).await.unwrap_or_default() {
+            let Some(Queue { log_ends: ends, .. }) = self.merge.queue(at) else { continue };
+            let (earlier, later) = if advances { (ends.1, end) } else { *ends };
+            *ends = (earlier.min(end), later.min(end));
+        }
+        self.log_ends_noted = Instant::now();
+    }
+
+    /// Returns an offset of each partition, or `None` if a leader does not answer.
+    pub async fn log_ends(&mut self, spec: OffsetSpec) -> Option<Vec<(TopicPartition, Offset)>> {
+        let (io, mut ends) = (&self.context.io, Vec::new());
+        let (image, mut leaders) = (io.cluster.image(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new());
+        for at in self.ways_on.partitions.keys() {
+            let (own, stored) = leaders.entry(leader_of(&image, *at)?).or_default();
+            own.push(*at);
+            stored.push(PartitionRef::of(image.source(image.topic_by_id(at.topic)?), at.partition));
+        }
+        for (leader, (own, stored)) in leaders {
+            let answers = io.client.list_offsets(Destination::Broker(leader), &stored, spec);
+            let answers = timeout(PATIENCE, answers).await.ok()?.ok()?;
+            for (at, end) in own.into_iter().zip(answers) {
+                ends.push((at, end.ok()?));
+            }
+        }
+        Some(ends)
+    }
+
+    /// Returns the reason if records have waited for a long time.
+    pub fn lasting_wait(&self) -> Option<String> {
+        let cause = match (self.last_turn.elapsed() > REPORTED).then(|| self.merge.need())? {
+            Need::Records(at) => format!("{} has an open transaction or no leader", self.ways_on.name_of(at)),
+            Need::LogEnds => "the leader of one does not answer".to_owned(),
+            Need::Nothing | Need::Round => return None,
+        };
+        Some(format!(
+            "table {}: it needs all of its partitions to order their records, but {cause}",
+            self.ways_on.table
+        ))
+    }
+
+    fn explain(&self, Disorder { at, offset, other, conflict }: Disorder) -> String {
+        let ways_on = &self.ways_on;
+        let steps = |offset| {
+            let topic = ways_on.partitions.get(&at).into_iter();
+            ways_on.steps(&topic.map(|topic| ((Arc::clone(topic), at.partition), Some(offset))).collect())
+        };
+        format!(
+            "the record at offset {offset} of {} is out of order: {conflict} from {}, but its time is not later. To write \
+             it and the next records all the same, {}. To leave it out, {}. If it only arrived late, a table that is \
+             filled anew gets the right order. To prevent this, produce such records to one partition",
+            ways_on.name_of(at),
+            ways_on.name_of(other),
+            steps(offset),
+            steps(offset.next())
+        )
+    }
+}
+
+/// Cuts a chunk to a number of records, and returns them. The rest is fetched again.
+fn shorten(chunk: &mut Chunk, count: usize) -> Result<Rows, TaskError> {
+    let mut rows = Rows::new(chunk.records.clone(), (0..chunk.offsets.len()).collect());
+    if let Some(next) = chunk.offsets.get(count).copied() {
+        rows = Rows::collect(rows.iter().take(count))?;
+        chunk.offsets.truncate(count);
+        (chunk.records, chunk.next) = (rows.batch.clone(), next);
+    }
+    Ok(rows)
+}

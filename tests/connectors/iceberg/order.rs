@@ -1,0 +1,150 @@
+//! The order of a table's records across partitions, truncations, and tombstones that compaction removes.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use millrace_model::{Clock as _, SystemClock};
+use millrace_tests::broker::{Broker, Options};
+use millrace_tests::patience::until;
+use millrace_tests::record::Record;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::faults::{Lake, with_dead_letters};
+use super::support::Table;
+use crate::postgres::server::Postgres;
+use crate::postgres::source_config;
+use crate::support::{committed, deploy, produce};
+
+const ROWS: &str = "SELECT id, n FROM t ORDER BY id";
+
+fn keyed() -> Value {
+    json!({"key.columns": "id", "columns": "id BIGINT, n BIGINT"})
+}
+
+fn a_minute_ago() -> i64 {
+    SystemClock::default().now().get() - 60_000
+}
+
+fn record(partition: i32, id: Option<i64>, value: Option<Value>, time: i64) -> Record {
+    let [key, value] = [id.map(|id| json!({"id": id})), value].map(|part| part.map(|it| it.to_string().into_bytes()));
+    Record::new(key.as_deref(), value.as_deref(), time).on(partition)
+}
+
+/// Returns the insertion of a row, or a truncation if it is null. All events are of one millisecond.
+fn event(partition: i32, lsn: i64, row: &Value, time: i64) -> Record {
+    let operation = if row.is_null() { "t" } else { "c" };
+    let value = json!({"op": operation, "after": row, "source": {"lsn": lsn}, "ts_ms": time});
+    record(partition, row["id"].as_i64(), Some(value), time)
+}
+
+#[needs(python)]
+#[test]
+fn the_latest_record_of_a_key_wins_in_any_partition_and_a_tie_stops_the_table() {
+    let (lake, start, mut rows) = (Lake::start(), a_minute_ago(), BTreeMap::new());
+    lake.run("topic add-partitions orders -p 3");
+    let change = |n: i64| {
+        let (id, is_deletion) = (n * n % 101, n % 7 == 0);
+        rows.insert(id, (!is_deletion).then(|| json!([id, n])));
+        let value = (!is_deletion).then(|| json!({"id": id, "n": n}));
+        record((n * n % 31 % 3) as i32, is_deletion.then_some(id), value, start + n)
+    };
+    produce(&lake.broker.bootstrap(), "orders", &Vec::from_iter((0..1000).map(change)));
+    lake.deploy(&with_dead_letters(keyed()));
+    let table = Table::at(lake.folder("orders"));
+    table.wait_for(ROWS, &rows.into_values().flatten().collect());
+
+    let tie = [0, 1].map(|n| record(n, None, Some(json!({"id": -1, "n": n})), start + 1000));
+    lake.while_stopped("lake", || produce(&lake.broker.bootstrap(), "orders", &tie));
+    lake.failure("lake", "of orders-1 is out of order");
+    lake.while_stopped("lake", || ());
+    lake.recover("lake", "of orders-1 is out of order");
+    table.wait_for("SELECT n FROM t WHERE id = -1", &json!([[1]]));
+}
+
+#[needs(python)]
+#[test]
+fn a_truncation_deletes_the_earlier_rows_of_all_partitions_even_if_they_arrive_later() {
+    let (lake, time) = (Lake::start(), a_minute_ago());
+    lake.run("topic add-partitions orders -p 3");
+    let insert = |partition, lsn: i64| event(partition, lsn, &json!({"id": lsn}), time);
+    let truncate = |partition, lsn| event(partition, lsn, &Value::Null, time);
+    let send = |records: &[Record]| produce(&lake.broker.bootstrap(), "orders", records);
+    let unfit = |lsn: i64| event(0, lsn, &json!({"id": lsn, "n": 1}), time);
+    send(&[insert(0, 1), unfit(2), insert(2, 3), truncate(1, 5), insert(0, 6), unfit(7), insert(1, 8)]);
+    lake.deploy(&with_dead_letters(json!({})));
+    lake.expect("orders", &[6, 8]);
+    lake.expect_offset(4);
+    lake.deploy(&with_dead_letters(keyed()));
+    lake.run("dead-letters redrive dead");
+    send(&[insert(2, 4), insert(2, 10)]);
+    lake.expect("orders", &[6, 7, 8, 10]);
+
+    lake.while_stopped("lake", || send(&[truncate(1, 9)]));
+    lake.recover("lake", "it truncates the table after a change from orders-2");
+    send(&[insert(0, 11)]);
+    lake.expect("orders", &[11]);
+}
+
+#[needs(python, postgres)]
+#[test]
+fn a_truncation_of_postgres_keeps_only_the_later_rows_of_its_transaction() {
+    let (lake, server) = (Lake::start(), Postgres::start());
+    let insert = |first: i64| format!("INSERT INTO t SELECT generate_series({first}, {first} + 9)");
+    server.sql("a", &format!("CREATE TABLE t (id int PRIMARY KEY); {}", insert(0)));
+    let topics = json!({"topic.prefix": "db"});
+    lake.run("topic create db.public.t -p 3 -c message.timestamp.type=LogAppendTime");
+    deploy(lake.http(), "source", source_config(&server, &topics));
+    lake.deploy(&json!({"topics": "db.public.t"}));
+    lake.expect("db_public_t", &Vec::from_iter(0..10));
+    server.sql("a", &format!("BEGIN; {}; COMMIT", [10, 20, 25].map(insert).join("; TRUNCATE t; ")));
+    lake.expect("db_public_t", &Vec::from_iter(25..35));
+}
+
+#[needs(python)]
+#[test]
+fn a_table_stops_only_if_it_may_have_missed_a_tombstone() {
+    let config = [("log.cleaner.backoff.ms".to_owned(), "50".to_owned())].into();
+    let lake = Lake { broker: Broker::with(Options { config, ..Options::default() }), dir: TempDir::new().unwrap() };
+    lake.run(
+        "topic create orders -p 1 -c cleanup.policy=compact -c segment.ms=1 -c min.cleanable.dirty.ratio=0 -c \
+         delete.retention.ms=0",
+    );
+    // Compaction leaves out the last segment. The rows that close it have negative ids, and are never replaced.
+    let mut fillers = 1_i64..;
+    let mut erase = |id: i64| {
+        produce(&lake.broker.bootstrap(), "orders", &[record(0, Some(id), None, SystemClock::default().now().get())]);
+        let keys = || {
+            lake.write("orders", 0, &json!([-fillers.next().unwrap()]));
+            Vec::from_iter(committed(&lake.broker.bootstrap(), "orders").into_iter().filter_map(|it| it.record.key))
+        };
+        until(keys, |keys| !keys.contains(&json!({"id": id}).to_string().into_bytes()));
+    };
+    let table = Table::at(lake.folder("orders"));
+    let expect = |ids: Value| table.wait_for("SELECT list(id ORDER BY id) FROM t WHERE id > 0", &json!([[ids]]));
+    lake.write("orders", 0, &json!([1, 2, 3, 4]));
+    erase(4);
+    lake.write("orders", 0, &json!([5]));
+    lake.deploy(&json!({"limits.rate": 20}));
+    expect(json!([1, 2, 3, 5]));
+    lake.while_stopped("lake", || lake.write("orders", 0, &json!([6])));
+    expect(json!([1, 2, 3, 5, 6]));
+
+    lake.while_stopped("lake", || erase(1));
+    let trace = lake.failure("lake", "it may keep deleted rows");
+    let accept = trace.rsplit('`').find_map(|quoted| quoted.strip_prefix("millrace ")).unwrap();
+    lake.while_stopped("lake", || {
+        lake.run("topic alter-config orders -c delete.retention.ms=86400000");
+        lake.run(accept);
+    });
+    lake.write("orders", 0, &json!([7]));
+    expect(json!([1, 2, 3, 5, 6, 7]));
+    lake.while_stopped("lake", || {
+        lake.run("topic alter-config orders -c delete.retention.ms=0");
+        erase(2);
+    });
+    lake.failure("lake", "it may keep deleted rows");
+    fs::remove_dir_all(lake.folder("orders")).unwrap();
+    lake.recover("lake", "it may keep deleted rows");
+    expect(json!([3, 5, 6, 7]));
+}
