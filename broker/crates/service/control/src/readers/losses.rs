@@ -8,7 +8,7 @@ use millrace_api::{Backlog, ReaderKind};
 use millrace_metadata::{Image, TargetState};
 use millrace_model::{Offset, PartitionId, TopicPartition};
 use millrace_topic_io::TopicIo;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// What the accounts so far show about a reader in a partition.
@@ -47,10 +47,16 @@ struct SuspectedLoss<'a> {
 pub(super) struct LossWatch(BTreeMap<(String, TopicPartition), KnownPosition>);
 
 impl LossWatch {
-    /// Reports the losses since the last accounts.
-    pub(super) async fn check(&mut self, stats: &ClusterStats, io: &TopicIo, accounts: &Accounts) {
+    /// Reports the losses since the last accounts, except those of the `retired` groups.
+    pub(super) async fn check(
+        &mut self,
+        stats: &ClusterStats,
+        io: &TopicIo,
+        accounts: &Accounts,
+        retired: &BTreeSet<String>,
+    ) {
         let image = io.cluster.image();
-        let suspected = self.observe(&image, accounts);
+        let suspected = self.observe(&image, accounts, retired);
         if suspected.is_empty() {
             return;
         }
@@ -65,9 +71,14 @@ impl LossWatch {
         }
     }
 
-    fn observe<'a>(&mut self, image: &Image, accounts: &'a Accounts) -> Vec<SuspectedLoss<'a>> {
+    fn observe<'a>(
+        &mut self,
+        image: &Image,
+        accounts: &'a Accounts,
+        retired: &BTreeSet<String>,
+    ) -> Vec<SuspectedLoss<'a>> {
         let (before, mut suspected) = (std::mem::take(&mut self.0), Vec::new());
-        let groups = accounts.groups.by_name.values();
+        let groups = accounts.groups.by_name.values().filter(|it| !retired.contains(&it.group.name));
         for (group, committed) in groups.flat_map(|group| group.topics.iter().map(move |it| (group, it))) {
             let Some(topic) = image.topic(&committed.topic).filter(|it| is_watched(image, group, &it.name)) else {
                 continue;

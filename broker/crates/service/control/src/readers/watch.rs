@@ -5,9 +5,11 @@ use super::ReaderService;
 use super::losses::LossWatch;
 use super::progress::{ReaderProgress, ReaderTrouble};
 use crate::groups::read;
-use crate::stats::{AccountScope, ClusterStats, brokers, is_sink_of, kind_of, owner_of_group, step_of_group};
+use crate::stats::{AccountScope, Accounts, ClusterStats, brokers, is_sink_of, kind_of, owner_of_group, step_of_group};
 use millrace_api::reports::GroupReport;
 use millrace_api::{Backlog, GroupOwner, Hold, ReaderKind};
+use millrace_client::PendingOffsets;
+use millrace_connect::is_saved_by_sink;
 use millrace_metadata::Image;
 use millrace_metrics::ReaderSample;
 use millrace_model::{PartitionId, lock};
@@ -22,13 +24,14 @@ use tokio::time::{sleep, timeout};
 const INTERVAL: Duration = Duration::from_secs(15);
 /// The age from which a transaction is a problem.
 const LONG_TRANSACTION_MS: i64 = 180_000;
-/// The time in which a coordinator must name the members of a group.
-const MEMBERS_LIMIT: Duration = Duration::from_secs(1);
+/// The time in which a coordinator must name the members or the offsets of a group.
+const COORDINATOR_LIMIT: Duration = Duration::from_secs(1);
 /// The most partitions that a problem names.
 const MOST_NAMED: usize = 10;
 
 /// A reader in one topic.
 struct WatchedReader {
+    subject: String,
     progress: ReaderProgress,
     growing: Slot,
     stalled: Slot,
@@ -60,7 +63,8 @@ async fn check_readers(
     losses: &mut LossWatch,
 ) -> Vec<ReaderSample> {
     let accounts = stats.take_accounts(AccountScope::Coordinated).await;
-    losses.check(stats, io, &accounts).await;
+    let retired = groups_of_deleted_sinks(io, &accounts).await;
+    losses.check(stats, io, &accounts, &retired).await;
     let (image, mut before, mut samples) = (io.cluster.image(), std::mem::take(watched), Vec::new());
     for (name, group) in &accounts.groups.by_name {
         let kind = kind_of(&image, group);
@@ -79,8 +83,13 @@ async fn check_readers(
                 oldest_ms: backlog.oldest_ms.unwrap_or(0),
                 holds: Vec::from_iter(BTreeSet::from_iter(backlog.holds.iter().map(Hold::reason))),
             });
-            let Some((subject, next_step)) = describe(&image, group, topic, &backlog) else { continue };
-            let mut reader = before.remove(&key).unwrap_or_else(|| WatchedReader {
+            let Some((subject, next_step)) =
+                describe(&image, group, topic, &backlog).filter(|_| !retired.contains(name))
+            else {
+                continue;
+            };
+            let mut reader = before.remove(&key).filter(|it| it.subject == subject).unwrap_or_else(|| WatchedReader {
+                subject: subject.clone(),
                 progress: ReaderProgress::new(kind),
                 growing: io.cluster.problems().slot(Code::LagGrowing, subject.clone()),
                 expiring: io.cluster.problems().slot(Code::RecordsExpiring, subject.clone()),
@@ -99,6 +108,21 @@ async fn check_readers(
         }
     }
     samples
+}
+
+/// Returns the groups that only keep the offsets of a deleted sink. Those of Kafka Connect have the same names.
+async fn groups_of_deleted_sinks(io: &TopicIo, accounts: &Accounts) -> BTreeSet<String> {
+    let (image, mut found) = (io.cluster.image(), BTreeSet::new());
+    for (name, group) in &accounts.groups.by_name {
+        if name.starts_with("connect-") && group.members == 0 && kind_of(&image, group) == ReaderKind::Group {
+            let offsets = timeout(COORDINATOR_LIMIT, io.client.group_offsets(name, None, PendingOffsets::Ignore)).await;
+            // Without an answer, the next check decides.
+            if offsets.ok().and_then(Result::ok).is_none_or(|all| all.iter().any(is_saved_by_sink)) {
+                found.insert(name.clone());
+            }
+        }
+    }
+    found
 }
 
 fn named(partitions: &[i32]) -> String {
@@ -147,7 +171,7 @@ async fn expected_to_read(
         ReaderKind::Queue => {}
         ReaderKind::Sink if image.sink_of_group(&group.group.name).is_some_and(|it| is_sink_of(it, topic)) => {}
         ReaderKind::Group if group.members > 0 => {
-            let members = timeout(MEMBERS_LIMIT, read::members(&io.client, &group.group)).await;
+            let members = timeout(COORDINATOR_LIMIT, read::members(&io.client, &group.group)).await;
             let members = members.ok().and_then(Result::ok).unwrap_or_default();
             let assigned = members.iter().flat_map(|it| &it.partitions).filter(|(name, _)| name == topic);
             let assigned = BTreeSet::from_iter(assigned.map(|(_, partition)| *partition));
