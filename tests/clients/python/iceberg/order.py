@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
+
 from pipelines.cluster import PATIENCE, Cluster, Refused
 
 from .programs import Run, until
