@@ -1,5 +1,6 @@
 //! Turns the records of a partition into changes, and passes them to the writer of their table.
 
+use super::merge::KeyChange;
 use super::table::OpenTable;
 use crate::convert::convert;
 use crate::fetch::boundary;
@@ -39,16 +40,6 @@ enum Interruption {
     NeedsOrder,
     Refused(String),
     Incompatible(String),
-}
-
-/// What the record at an offset does to the row with a key.
-pub(super) struct KeyChange {
-    pub offset: Offset,
-    /// The hash of the key. An append and a truncation have none.
-    pub key: Option<u64>,
-    pub operation: Operation,
-    pub place: Place,
-    pub is_tombstone: bool,
 }
 
 /// The state of a mapping that writes nothing.

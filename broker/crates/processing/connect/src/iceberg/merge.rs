@@ -8,7 +8,6 @@
 //! a record before one set of ends may leave when each partition has shown a later record, or has reached the next set.
 //! Records after the next set do not count, so a timestamp in the future holds up nothing.
 
-use super::mapping::KeyChange;
 use crate::error::TaskError;
 use crate::fetch::Fetched;
 use bytes::{Buf, Bytes};
@@ -25,6 +24,16 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 /// The most rows that a round changes. The last changes of at least so many rows are remembered.
 const MOST_ROWS: usize = 1 << 14;
+
+/// What the record at an offset does to the row with a key.
+pub(super) struct KeyChange {
+    pub offset: Offset,
+    /// The hash of the key. An append and a truncation have none.
+    pub key: Option<u64>,
+    pub operation: Operation,
+    pub place: Place,
+    pub is_tombstone: bool,
+}
 
 /// What the order of a change depends on.
 #[derive(Clone, Copy)]

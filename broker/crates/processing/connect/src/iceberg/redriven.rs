@@ -2,7 +2,7 @@
 //!
 //! A table keeps no trace of deleted rows, so the logs decide: they are read from the first redriven record on.
 
-use super::mapping::KeyChange;
+use super::merge::KeyChange;
 use super::table::{OpenTable, TaskContext};
 use crate::feed::{Assigned, Feed, leader_of};
 use crate::fetch::boundary;

@@ -2,7 +2,6 @@
 
 use super::merge::Merge;
 use super::settings::IcebergSettings;
-use super::tombstones::TombstoneWatch;
 use super::ways_on::WaysOn;
 use crate::feed::{Assigned, Feed};
 use crate::lake::OpenCatalog;
@@ -10,7 +9,7 @@ use crate::owner::Owner;
 use crate::transforms::Transforms;
 use crate::typed::Converters;
 use millrace_connector_config::ConnectorSettings;
-use millrace_iceberg::{Checks, Doubt, Environment, Progress, Table, TableError};
+use millrace_iceberg::{CaughtUp, Checks, Doubt, Environment, Progress, Table, TableError};
 use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_records::Mapper;
 use millrace_metadata::{Connector, Image};
@@ -19,6 +18,8 @@ use millrace_model::{Clock, LeaderEpoch, Offset, Timestamp, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -89,6 +90,19 @@ pub(super) struct Outage {
     since: Instant,
     next_attempt: Instant,
     pub reason: String,
+}
+
+/// The state of the check for missed tombstones.
+#[derive(Default)]
+pub(super) struct TombstoneWatch {
+    /// The index of the metadata from which the retention is.
+    pub index: Option<u64>,
+    pub retention_ms: i64,
+    pub sampled: Option<Timestamp>,
+    /// Ends of the logs that the table has not reached, each with what holds when it has.
+    pub samples: VecDeque<(CaughtUp, Vec<(TopicPartition, Offset)>)>,
+    /// The offsets that were fetched since the table was empty, and the number of their records.
+    pub backfill: Option<(BTreeMap<TopicPartition, Range<Offset>>, usize)>,
 }
 
 pub(super) struct OpenTable {

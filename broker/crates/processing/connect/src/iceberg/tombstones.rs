@@ -14,10 +14,10 @@ use millrace_client::{OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_config::units::show_age;
 use millrace_iceberg::{CaughtUp, Doubt};
-use millrace_model::{Offset, Timestamp, TopicPartition};
+use millrace_model::{Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::{TopicError, TopicIo};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -27,18 +27,6 @@ const SAMPLES: usize = 32;
 const IDLE_COMMITS_MS: i64 = 600_000;
 /// The most records of a new table that are read again to rule out a loss.
 const MOST_RECOUNTED: usize = 1 << 18;
-
-#[derive(Default)]
-pub(super) struct TombstoneWatch {
-    /// The index of the metadata from which the retention is.
-    index: Option<u64>,
-    retention_ms: i64,
-    sampled: Option<Timestamp>,
-    /// Ends of the logs that the table has not reached, each with what holds when it has.
-    samples: VecDeque<(CaughtUp, Vec<(TopicPartition, Offset)>)>,
-    /// The offsets that were fetched since the table was empty, and the number of their records.
-    backfill: Option<(BTreeMap<TopicPartition, Range<Offset>>, usize)>,
-}
 
 impl OpenTable {
     /// Follows the configs of the topics, and returns what holds for a table that has caught up now.
