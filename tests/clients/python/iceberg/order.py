@@ -92,6 +92,7 @@ def main(run: Run, kills: int) -> None:
         for first in range(0, kills, KILLS_IN_ROUND):
             for _ in range(min(KILLS_IN_ROUND, kills - first)):
                 trial.write()
+                # This waits for nothing. It moves the kill to a random point of the merge or of a commit.
                 time.sleep(trial.dice.uniform(0, 1))
                 trial.dice.choice(cluster.nodes).kill()
                 cluster.start()
