@@ -15,10 +15,13 @@ use parquet::file::metadata::{ColumnChunkMetaData, ColumnChunkMetaDataBuilder, P
 use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
 use parquet::schema::types::ColumnDescPtr;
 use std::cell::RefCell;
+use std::ops::Range;
 use zstd::bulk::Compressor;
 
 const PAGE_BYTES: usize = 128 << 10;
 const PAGE_VALUES: usize = 20_000;
+/// About the size of the header of a page.
+const PAGE_HEADER_BYTES: usize = 32;
 const ZSTD_LEVEL: i32 = 1;
 /// The characters or bytes of a bound in a manifest, as in Iceberg's default `truncate(16)`.
 const MANIFEST_BOUND_LENGTH: usize = 16;
@@ -50,6 +53,27 @@ impl Totals {
     }
 }
 
+/// A page whose compressed bytes are in [`ColumnWriter::compressed`].
+struct ClosedPage {
+    bytes: Range<usize>,
+    plain_size: usize,
+    num_values: u32,
+    encoding: Encoding,
+    page_type: PageType,
+}
+
+impl ClosedPage {
+    fn with_bytes(self, all: &Bytes) -> CompressedPage {
+        let Self { bytes, plain_size, num_values, encoding, page_type } = self;
+        let (buf, def_level_encoding, rep_level_encoding) = (all.slice(bytes), Encoding::RLE, Encoding::RLE);
+        let page = match page_type {
+            PageType::DICTIONARY_PAGE => Page::DictionaryPage { buf, num_values, encoding, is_sorted: false },
+            _ => Page::DataPage { buf, num_values, encoding, def_level_encoding, rep_level_encoding, statistics: None },
+        };
+        CompressedPage::new(page, plain_size)
+    }
+}
+
 pub struct ColumnWriter {
     id: FieldId,
     of: Type,
@@ -64,20 +88,23 @@ pub struct ColumnWriter {
     definitions: Vec<u16>,
     repetitions: Vec<u16>,
     dictionary: Dictionary,
-    pages: Vec<CompressedPage>,
+    pages: Vec<ClosedPage>,
+    /// All chunks use this memory, because fresh memory costs a page fault for every 4 KiB.
+    compressed: Vec<u8>,
     chunk: Totals,
     file: Totals,
 }
 
-fn compress(page: &[u8]) -> Result<Bytes> {
+/// Appends a compressed page, and returns its range.
+fn compress(page: &[u8], out: &mut Vec<u8>) -> Result<Range<usize>> {
     thread_local!(static COMPRESSOR: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) });
     let mut compressor = COMPRESSOR.take().map_or_else(|| Compressor::new(ZSTD_LEVEL), Ok)?;
     // Without it, a compaction would copy damaged values into a new file.
     compressor.include_checksum(true)?;
     let compressed = compressor.compress(page)?;
     COMPRESSOR.set(Some(compressor));
-    // The copy has no spare capacity.
-    Ok(Bytes::copy_from_slice(&compressed))
+    out.extend_from_slice(&compressed);
+    Ok(out.len() - compressed.len()..out.len())
 }
 
 impl ColumnWriter {
@@ -98,6 +125,7 @@ impl ColumnWriter {
             repetitions: Vec::new(),
             dictionary: Dictionary::default(),
             pages: Vec::new(),
+            compressed: Vec::new(),
             chunk: Totals::default(),
             file: Totals::default(),
         }
@@ -174,7 +202,12 @@ impl ColumnWriter {
     pub fn memory(&self) -> usize {
         let levels = (self.definitions.capacity() + self.repetitions.capacity()) * size_of::<u16>();
         let bounds = self.chunk.bounds.size() + self.file.bounds.size();
-        size_of::<Self>() + self.chunk.bytes + self.dictionary.size() + self.plain.capacity() + levels + bounds
+        size_of::<Self>()
+            + self.compressed.capacity()
+            + self.dictionary.size()
+            + self.plain.capacity()
+            + levels
+            + bounds
     }
 
     pub const fn is_page_full(&self) -> bool {
@@ -194,13 +227,11 @@ impl ColumnWriter {
                 _ => page.extend_from_slice(&self.plain),
             }
         }
-        let (buf, num_values) = (compress(&page)?, u32::try_from(self.definitions.len())?);
-        self.chunk.bytes += buf.len();
+        let (bytes, num_values) = (compress(&page, &mut self.compressed)?, u32::try_from(self.definitions.len())?);
+        self.chunk.bytes += bytes.len();
         self.chunk.values += u64::from(num_values);
-        let (def_level_encoding, rep_level_encoding) = (Encoding::RLE, Encoding::RLE);
-        let compressed =
-            Page::DataPage { buf, num_values, encoding, def_level_encoding, rep_level_encoding, statistics: None };
-        self.pages.push(CompressedPage::new(compressed, page.len()));
+        let (plain_size, page_type) = (page.len(), PageType::DATA_PAGE);
+        self.pages.push(ClosedPage { bytes, plain_size, num_values, encoding, page_type });
         self.plain.clear();
         self.definitions.clear();
         self.repetitions.clear();
@@ -215,9 +246,9 @@ impl ColumnWriter {
         let (dictionary, mut chunk) = (std::mem::take(&mut self.dictionary), std::mem::take(&mut self.chunk));
         if !dictionary.starts.is_empty() {
             chunk.bounds.include(&dictionary.plain, &self.of);
-            let (buf, num_values) = (compress(&dictionary.plain)?, dictionary.starts.len().try_into()?);
-            let page = Page::DictionaryPage { buf, num_values, encoding: Encoding::PLAIN, is_sorted: false };
-            self.pages.insert(0, CompressedPage::new(page, dictionary.plain.len()));
+            let (bytes, plain_size) = (compress(&dictionary.plain, &mut self.compressed)?, dictionary.plain.len());
+            let (num_values, page_type) = (dictionary.starts.len().try_into()?, PageType::DICTIONARY_PAGE);
+            self.pages.insert(0, ClosedPage { bytes, plain_size, num_values, encoding: Encoding::PLAIN, page_type });
         }
         let statistics =
             chunk.stated_bounds().for_footer(&self.of, self.bound_length(FOOTER_BOUND_LENGTH), chunk.nulls);
@@ -236,19 +267,22 @@ impl ColumnWriter {
     }
 
     fn write_pages(&mut self) -> Result<(Bytes, ColumnChunkMetaDataBuilder)> {
-        let mut sink = TrackedWrite::new(Vec::new());
+        let all = Bytes::from(std::mem::take(&mut self.compressed));
+        let mut sink = TrackedWrite::new(Vec::with_capacity(all.len() + PAGE_HEADER_BYTES * self.pages.len()));
         let (mut uncompressed, mut dictionary_bytes, mut kinds) = (0, 0, Vec::<PageEncodingStats>::new());
         for page in self.pages.drain(..) {
-            let (page_type, encoding) = (page.page_type(), page.encoding());
+            let (page_type, encoding) = (page.page_type, page.encoding);
             match kinds.last_mut().filter(|it| (it.page_type, it.encoding) == (page_type, encoding)) {
                 Some(kind) => kind.count += 1,
                 None => kinds.push(PageEncodingStats { page_type, encoding, count: 1 }),
             }
-            uncompressed += SerializedPageWriter::new(&mut sink).write_page(page)?.uncompressed_size;
+            uncompressed += SerializedPageWriter::new(&mut sink).write_page(page.with_bytes(&all))?.uncompressed_size;
             if page_type == PageType::DICTIONARY_PAGE {
                 dictionary_bytes = sink.bytes_written();
             }
         }
+        self.compressed = all.into();
+        self.compressed.clear();
         let metadata = ColumnChunkMetaData::builder(self.descriptor.clone())
             .set_compression(Compression::ZSTD(Default::default()))
             .set_encodings(kinds.iter().map(|it| it.encoding).chain([Encoding::RLE]).collect())
