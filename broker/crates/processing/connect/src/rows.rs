@@ -17,6 +17,13 @@ pub(crate) struct Rows {
     pub sources: Vec<usize>,
 }
 
+/// Where a record begins in its [`Rows`].
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Bookmark {
+    pub row: usize,
+    byte: usize,
+}
+
 impl Rows {
     pub fn new(batch: Option<Batch>, sources: Vec<usize>) -> Self {
         Self { section: batch.as_ref().map(Batch::records_section).unwrap_or_default(), batch, sources }
@@ -38,11 +45,17 @@ impl Rows {
 
     /// Returns the records with their sources. The broker has encoded them, so all can be read.
     pub fn iter(&self) -> impl Iterator<Item = (usize, NewRecord<'_>)> {
-        let records = self.batch.iter().flat_map(|batch| {
-            let records = Records::new(&self.section, batch.header().records_count).map_while(Result::ok);
-            records.map(|record| NewRecord::of(batch.header(), &record))
-        });
-        self.sources.iter().copied().zip(records)
+        self.iter_from(Bookmark::default()).map(|(_, source, record)| (source, record))
+    }
+
+    /// Like [`Self::iter`] from a record on, with a bookmark for each.
+    pub fn iter_from(&self, mut next: Bookmark) -> impl Iterator<Item = (Bookmark, usize, NewRecord<'_>)> {
+        let mut records = Records::new(self.section.get(next.byte..).unwrap_or_default(), i32::MAX);
+        std::iter::from_fn(move || {
+            let (own, source, record) = (next, *self.sources.get(next.row)?, records.next()?.ok()?);
+            next = Bookmark { row: own.row + 1, byte: own.byte + record.bytes().len() };
+            Some((own, source, NewRecord::of(self.batch.as_ref()?.header(), &record)))
+        })
     }
 
     /// Returns the records at some positions.

@@ -82,9 +82,10 @@ pub struct Rows {
 
 #[expect(clippy::indexing_slicing, reason = "a span of another arena is a bug, which must not turn into wrong values")]
 impl Rows {
-    /// Creates an arena with room for the rows of records of about this size, so that it need not be copied as it grows.
-    pub fn for_records(bytes: usize) -> Self {
-        Self { cells: Vec::with_capacity(bytes / 8), bytes: Vec::with_capacity(bytes), roots: Vec::new() }
+    /// Makes room for the rows of records of about this size, so that the arena need not be copied as it grows.
+    pub fn make_room(&mut self, bytes: usize) {
+        self.cells.reserve(bytes / 8);
+        self.bytes.reserve(bytes);
     }
 
     /// Returns the number of rows.

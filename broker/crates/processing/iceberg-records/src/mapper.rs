@@ -54,6 +54,11 @@ impl Mapper {
         self.table.as_ref().map(|it| &it.schema)
     }
 
+    /// Returns true if [`Self::take_schema`] has a schema.
+    pub const fn has_evolved(&self) -> bool {
+        self.has_evolved
+    }
+
     /// Returns the schema if it has changed since the last call. The table must get it before the changes.
     pub fn take_schema(&mut self) -> Option<Schema> {
         if std::mem::take(&mut self.has_evolved) { self.schema().cloned() } else { None }

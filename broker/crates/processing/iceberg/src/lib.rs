@@ -45,4 +45,4 @@ pub use error::{RefusedChange, TableError, Warning};
 pub use options::TableOptions;
 pub use progress::{CaughtUp, Checks, Doubt, Progress, StoredPlace, TopicProgress};
 pub use properties::ignored_property;
-pub use table::Table;
+pub use table::{Appends, Table};

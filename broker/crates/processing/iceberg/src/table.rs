@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use millrace_iceberg_catalog::{Catalog, TableName};
 use millrace_iceberg_format::{Changes, Operation, Schema, TableMetadata};
 use millrace_model::Timestamp;
+use std::any::Any;
 use std::sync::Arc;
 
 /// After a longer outage, a writer gives up its uncommitted files, which other engines remove as orphans by their age.
@@ -27,24 +28,47 @@ pub struct Table {
     outage_since: Option<Timestamp>,
 }
 
+/// Makes the changes of a table without a key on the thread that writes them. If it returns few at a time, they are
+/// written while the processor's cache has them.
+pub trait Appends: Any + Send {
+    /// Returns the next changes, which must fit [`Table::schema`].
+    fn next_changes(&mut self) -> Option<&Changes>;
+}
+
 enum Call {
     Evolve(Schema),
     Write(Changes, bool),
+    Append(Box<dyn Appends>),
     Commit(Progress),
     Reset(Progress),
     Maintain,
 }
 
+/// What a [`Call`] gives back.
+#[derive(Default)]
+struct Reply {
+    refused: Vec<RefusedChange>,
+    source: Option<Box<dyn Any + Send>>,
+}
+
 impl Call {
-    async fn run(self, writer: &mut Writer) -> Result<Vec<RefusedChange>, TableError> {
+    async fn run(self, writer: &mut Writer) -> Result<Reply, TableError> {
+        let mut reply = Reply::default();
         match self {
             Self::Evolve(schema) => writer.evolve(schema).await?,
-            Self::Write(changes, tolerates) => return writer.write(changes, tolerates).await,
+            Self::Write(changes, tolerates) => reply.refused = writer.write(changes, tolerates).await?,
+            Self::Append(mut source) => {
+                writer.settle_changes().await?;
+                while let Some(changes) = source.next_changes() {
+                    writer.stage(changes).await?;
+                }
+                reply.source = Some(source);
+            }
             Self::Commit(progress) => writer.commit(progress).await?,
             Self::Reset(progress) => writer.commit_staged(&progress).await?,
             Self::Maintain => writer.maintain().await?,
         }
-        Ok(Vec::new())
+        Ok(reply)
     }
 }
 
@@ -128,7 +152,15 @@ impl Table {
     /// # Errors
     /// Fails if files cannot be written or read.
     pub async fn write(&mut self, changes: Changes, tolerates: bool) -> Result<Vec<RefusedChange>, TableError> {
-        self.call(Call::Write(changes, tolerates)).await
+        Ok(self.call(Call::Write(changes, tolerates)).await?.refused)
+    }
+
+    /// Adds the changes of a source to the next commit, and gives the source back.
+    ///
+    /// # Errors
+    /// Fails if the table does not exist, or files cannot be written.
+    pub async fn append<S: Appends>(&mut self, source: Box<S>) -> Result<Box<S>, TableError> {
+        self.call(Call::Append(source)).await?.source.and_then(|it| it.downcast().ok()).ok_or_else(no_schema)
     }
 
     /// Commits all changes, which must be those from [`Self::progress`] up to `progress`. Does nothing if there is
@@ -159,17 +191,15 @@ impl Table {
         self.call(Call::Maintain).await.map(drop)
     }
 
-    fn call(&mut self, call: Call) -> BoxFuture<'_, Result<Vec<RefusedChange>, TableError>> {
+    fn call(&mut self, call: Call) -> BoxFuture<'_, Result<Reply, TableError>> {
         Box::pin(async move {
             if !matches!(call, Call::Reset(_)) {
                 self.check()?;
             }
             let Some(mut writer) = self.writer.as_mut().map_err(|error| error.clone())?.take() else {
                 return match call {
-                    Call::Write(changes, _) if changes.operations.iter().any(adds_row) => {
-                        Err(TableError::Invalid("rows were written before their schema".to_owned()))
-                    }
-                    _ => Ok(Vec::new()),
+                    Call::Write(changes, _) if changes.operations.iter().any(adds_row) => Err(no_schema()),
+                    _ => Ok(Reply::default()),
                 };
             };
             self.writer = Err(interrupted());
@@ -182,7 +212,7 @@ impl Table {
                 }
                 let can_repeat = matches!(call, Call::Commit(_));
                 let error = match call.run(&mut writer).await {
-                    Ok(refused) => return (Ok(Some(writer)), Ok(refused)),
+                    Ok(reply) => return (Ok(Some(writer)), Ok(reply)),
                     Err(error) => writer.diagnose(error).await,
                 };
                 let is_usable = can_repeat && writer.is_intact && matches!(error, TableError::Unavailable(_));
@@ -195,6 +225,10 @@ impl Table {
             result
         })
     }
+}
+
+fn no_schema() -> TableError {
+    TableError::Invalid("rows were written before their schema".to_owned())
 }
 
 const fn adds_row(operation: &Operation) -> bool {

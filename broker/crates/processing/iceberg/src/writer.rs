@@ -158,12 +158,13 @@ impl Writer {
             changes.operations.truncate(first.index);
             refused.truncate(1);
         }
-        self.stage(changes).await.map(|()| refused)
+        self.stage(&changes).await.map(|()| refused)
     }
 
-    async fn stage(&mut self, Changes { rows, operations, .. }: Changes) -> Result<()> {
+    /// Writes changes that cannot be refused.
+    pub async fn stage(&mut self, Changes { rows, operations, .. }: &Changes) -> Result<()> {
         let mut appended = Vec::new();
-        for (operation, row) in operations.into_iter().zip(rows.roots()) {
+        for (operation, row) in operations.iter().zip(rows.roots()) {
             let is_keyed = !matches!(operation, Operation::Append);
             if matches!(operation, Operation::Truncate) {
                 appended.clear();
@@ -176,8 +177,8 @@ impl Writer {
             }
             if is_keyed {
                 let batch = &mut self.staged.changes.batch;
-                batch.rows.copy_row(&rows, *row);
-                batch.operations.push(operation);
+                batch.rows.copy_row(rows, *row);
+                batch.operations.push(operation.clone());
                 if batch.size() >= self.storage.environment.batch_size() {
                     self.flush_batch().await?;
                 }
@@ -186,7 +187,7 @@ impl Writer {
             }
         }
         for selection in appended.chunks(ROWS_BETWEEN_CHECKS) {
-            self.staged.append(&rows, selection)?;
+            self.staged.append(rows, selection)?;
             self.staged.relieve().await?;
         }
         self.relieve().await

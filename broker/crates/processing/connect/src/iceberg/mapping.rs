@@ -6,14 +6,14 @@ use crate::convert::convert;
 use crate::fetch::boundary;
 use crate::record_schema::{RecordSchema, Schemas};
 use crate::retry::retried;
-use crate::rows::Rows;
+use crate::rows::{Bookmark, Rows};
 use crate::target::{Offer, Receipt};
 use crate::tolerance::not_tolerated;
 use crate::typed::{FrameReader, Framed};
 use millrace_client::OffsetSpec;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_connector_config::Converter;
-use millrace_iceberg::RefusedChange;
+use millrace_iceberg::{Appends, RefusedChange};
 use millrace_iceberg_format::{Changes, KeyColumns, Operation, Schema};
 use millrace_iceberg_records::{Content, Mapper, Place, Record, RecordError};
 use millrace_metadata::ConnectorKind;
@@ -31,6 +31,8 @@ use std::sync::Arc;
 
 /// The bytes of changes that are passed to the writer at once. Small records can become large rows.
 const ROOM: usize = 4 << 20;
+/// The same for appends, which stay in the processor's cache. Upserts gain more from looking up many keys together.
+const APPEND_ROOM: usize = 96 << 10;
 
 /// The reason why the mapping pauses before a record.
 enum Interruption {
@@ -82,6 +84,9 @@ impl Converted<'_> {
 /// The mapping of one offer. It moves to another thread and back.
 struct Mapping {
     mapper: Mapper,
+    rows: Rows,
+    /// The last record that a run has begun.
+    bookmark: Bookmark,
     topic: Arc<str>,
     partition: PartitionId,
     /// The offsets in the topic, by the sources of the rows.
@@ -97,31 +102,48 @@ struct Mapping {
     tolerates: bool,
     /// The sources of which the table gets no result.
     refused: BTreeSet<usize>,
+    /// The results of the last run.
+    changes: Changes,
+    interruption: Option<Interruption>,
     /// For each record of the last run, the index of its first change, and its first row.
     starts: Vec<(usize, usize)>,
     receipt: Receipt,
 }
 
+impl Appends for Mapping {
+    /// Leaves the last run to the task, which may have to evolve the table first.
+    fn next_changes(&mut self) -> Option<&Changes> {
+        self.run(APPEND_ROOM);
+        (matches!(self.interruption, Some(Interruption::NoRoom)) && !self.mapper.has_evolved()).then_some(&self.changes)
+    }
+}
+
 impl Mapping {
     /// Maps the rows that are not taken yet. It pauses only before the first result of a record.
-    fn run(&mut self, rows: &Rows) -> (Changes, Option<Interruption>) {
-        let arena = millrace_iceberg_format::Rows::for_records(rows.section.len().min(ROOM / 3));
-        let mut changes = Changes { rows: arena, ..Changes::default() };
-        let (mut current, mut mark) = (None, changes.rows.mark());
+    fn run(&mut self, room: usize) {
+        let rows = std::mem::take(&mut self.rows);
         self.starts.clear();
-        for (row, (source, record)) in rows.iter().enumerate().skip(self.receipt.taken) {
+        self.changes.clear();
+        self.changes.rows.make_room(rows.section.len().min(room / 3));
+        self.interruption = self.push_all(&rows, room).err();
+        self.rows = rows;
+    }
+
+    fn push_all(&mut self, rows: &Rows, room: usize) -> Result<(), Interruption> {
+        let (mut current, mut mark) = (None, self.changes.rows.mark());
+        for (bookmark @ Bookmark { row, .. }, source, record) in rows.iter_from(self.bookmark) {
             if current.replace(source) != Some(source) {
-                (self.receipt.taken, mark) = (row, changes.rows.mark());
-                self.starts.push((changes.len(), row));
-                if changes.size() > ROOM {
-                    return (changes, Some(Interruption::NoRoom));
+                (self.receipt.taken, self.bookmark, mark) = (row, bookmark, self.changes.rows.mark());
+                self.starts.push((self.changes.len(), row));
+                if self.changes.size() > room {
+                    return Err(Interruption::NoRoom);
                 }
             }
             if self.refused.contains(&source) {
                 continue;
             }
-            let Err(interruption) = self.push((row, source), &record, &mut changes) else { continue };
-            changes.roll_back(mark);
+            let Err(interruption) = self.push((row, source), &record) else { continue };
+            self.changes.roll_back(mark);
             match interruption {
                 Interruption::Refused(reason) if self.tolerates => {
                     self.refused.insert(source);
@@ -131,20 +153,21 @@ impl Mapping {
                         reason,
                     });
                 }
-                other => return (changes, Some(other)),
+                other => return Err(other),
             }
         }
         self.receipt.taken = rows.sources.len();
-        (changes, None)
+        Ok(())
     }
 
     /// Like [`Self::run`], but keeps only the keys of the changes.
-    fn preview(&mut self, rows: &Rows, only_keys: bool, all: &mut Vec<KeyChange>) -> Option<Interruption> {
+    fn preview(&mut self, only_keys: bool, all: &mut Vec<KeyChange>) -> Option<Interruption> {
         if only_keys && self.mapper.is_keyed_by_bytes() {
-            return self.preview_key_bytes(rows, all);
+            return self.preview_key_bytes(&self.rows.clone(), all);
         }
         self.preview = Some(Preview { only_keys, places: Vec::new() });
-        let (changes, interruption) = self.run(rows);
+        self.run(ROOM);
+        let (rows, changes) = (&self.rows, &self.changes);
         let (columns, places) = (self.mapper.schema().and_then(key_of), self.preview.take()?.places);
         let (mut starts, mut offset, mut key) = (self.starts.iter().peekable(), Offset::ZERO, Vec::new());
         all.reserve(changes.len());
@@ -161,7 +184,7 @@ impl Mapping {
             let key = (!key.is_empty()).then(|| hash_of(&key));
             all.push(KeyChange { offset, key, operation: operation.clone(), place, is_tombstone });
         }
-        interruption
+        self.interruption.take()
     }
 
     /// Like [`Self::preview`], but decodes nothing.
@@ -223,12 +246,7 @@ impl Mapping {
         }
     }
 
-    fn push(
-        &mut self,
-        (row, source): (usize, usize),
-        record: &NewRecord<'_>,
-        changes: &mut Changes,
-    ) -> Result<(), Interruption> {
+    fn push(&mut self, (row, source): (usize, usize), record: &NewRecord<'_>) -> Result<(), Interruption> {
         let (key, value) = (self.convert(Part::Key, record)?, self.convert(Part::Value, record)?);
         let [of_key, of_value] = self.schemas.get(row).unwrap_or(const { &[None, None] });
         let record = Record {
@@ -242,6 +260,7 @@ impl Mapping {
             is_compacted: self.is_compacted,
             is_ordered: self.is_ordered,
         };
+        let changes = &mut self.changes;
         let pushed = match &mut self.preview {
             Some(Preview { only_keys, places }) => {
                 places.truncate(changes.len());
@@ -275,9 +294,12 @@ impl OpenTable {
         let mut mapping = self.begin(offer, mapper)?;
         self.note_records();
         while mapping.receipt.taken < offer.rows.sources.len() && mapping.receipt.halt.is_none() {
-            let (rows, changes, interruption);
-            rows = offer.rows.clone();
-            ((changes, interruption), mapping) = self.context.io.compute(move || (mapping.run(&rows), mapping)).await?;
+            if self.writer.schema().is_some_and(|(schema, _)| schema.identifier_field_ids.is_empty()) {
+                mapping = self.writer.append(mapping).await.map_err(|error| self.failure(&error))?;
+            } else {
+                ((), mapping) = self.context.io.compute(move || (mapping.run(ROOM), mapping)).await?;
+            }
+            let (changes, interruption) = (std::mem::take(&mut mapping.changes), mapping.interruption.take());
             if let Some(schema) = mapping.mapper.take_schema() {
                 self.writer.evolve(schema).await.map_err(|error| self.failure(&error))?;
                 self.describe_to(&mut mapping.mapper);
@@ -320,10 +342,9 @@ impl OpenTable {
         let (mut mapping, mut all) = (self.begin(offer, mapper)?, Vec::new());
         mapping.tolerates = true;
         while mapping.receipt.taken < offer.rows.sources.len() {
-            let (rows, interruption);
-            rows = offer.rows.clone();
+            let interruption;
             (interruption, mapping, all) =
-                self.context.io.compute(move || (mapping.preview(&rows, only_keys, &mut all), mapping, all)).await?;
+                self.context.io.compute(move || (mapping.preview(only_keys, &mut all), mapping, all)).await?;
             let mut can_continue = matches!(interruption, None | Some(Interruption::NoRoom));
             for frames in mapping.frames.iter_mut().flatten() {
                 can_continue |= self.context.converters.load_schemas(frames).await?;
@@ -349,6 +370,8 @@ impl OpenTable {
         let stored = stored.transpose().map_err(TopicError::from)?;
         Ok(Box::new(Mapping {
             mapper,
+            rows: offer.rows.clone(),
+            bookmark: Bookmark::default(),
             topic: Arc::clone(topic),
             partition: offer.at.partition,
             offsets: offer.origins.unwrap_or(offer.offsets).to_vec(),
@@ -362,6 +385,8 @@ impl OpenTable {
             is_redriven: offer.origins.is_some(),
             tolerates: context.common.tolerates,
             refused: offer.refused.iter().map(|it| it.source).collect(),
+            changes: Changes::default(),
+            interruption: None,
             starts: Vec::new(),
             receipt: Receipt::default(),
         }))
