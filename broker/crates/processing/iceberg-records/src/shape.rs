@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MOST_DIGITS: u32 = 38;
 /// The precision that Confluent's converter gives a decimal that has none.
 const UNSTATED_PRECISION: u32 = 64;
+const BITS: &str = "io.debezium.data.Bits";
 /// The depth at which a nested value becomes JSON.
 const DEPTH: usize = TableSchema::MAX_DEPTH - 2;
 
@@ -38,6 +39,8 @@ pub(crate) enum Form {
     /// A string, which is not Base64.
     Text,
     Bytes,
+    /// The bytes of a bit string.
+    Bits,
     /// An integer, which a float must hold exactly.
     Integer,
     /// A float of 32 bits.
@@ -147,6 +150,7 @@ impl Shape {
             (Kind::String, _) if schema.name == connect::UUID => Self::plain(Type::Uuid),
             (Kind::String, _) if schema.name == connect::ZONED_TIMESTAMP => Self::plain(Type::Timestamptz),
             (Kind::String, _) => Self::Scalar(Type::String, Form::Text),
+            (Kind::Bytes, _) if schema.name == BITS => Self::Scalar(Type::Binary, Form::Bits),
             (Kind::Bytes, _) => match origin.and_then(Origin::avro) {
                 Some(&avro::Shape::Fixed(size @ 1..)) if let Ok(size) = size.try_into() => {
                     Self::Scalar(Type::Fixed(size), Form::Bytes)

@@ -57,7 +57,9 @@ pub(crate) struct LargeColumns {
 impl LargeColumns {
     pub fn new(columns: &[Field], row: &StructPlan) -> Option<Self> {
         let is_doubtful = |field: &&FieldPlan| {
-            matches!(field.plan, Plan::List(_) | Plan::Scalar(Type::String, Form::Decimal(_)))
+            let is_nested = matches!(field.plan, Plan::List(_) | Plan::Struct(_));
+            (is_nested
+                || matches!(field.plan, Plan::Scalar(Type::String, Form::Decimal(_)) | Plan::Scalar(_, Form::Bits)))
                 && columns.get(field.position).is_some_and(names::is_large)
         };
         // A column that the schema no longer has is null for certain.

@@ -150,7 +150,7 @@ impl Reader<'_> {
     fn avro_scalar(&mut self, shape: &Shape, input: &mut Input<'_>, column: &Type, form: Form) -> Result<Option<Cell>> {
         let mut bytes = || if let Shape::Fixed(size) = shape { input.take(*size) } else { input.prefixed() };
         Ok(Some(match (shape, column, form) {
-            (Shape::Bytes | Shape::Fixed(_), Type::Binary | Type::Fixed(_), Form::Bytes) => {
+            (Shape::Bytes | Shape::Fixed(_), Type::Binary | Type::Fixed(_), Form::Bytes | Form::Bits) => {
                 scalar::check_length(self.rows.add_bytes(bytes()?), column)?
             }
             (Shape::Bytes | Shape::Fixed(_), &Type::Decimal { precision, scale }, Form::Decimal(Some(own)))

@@ -165,6 +165,33 @@ fn only_debezium_needs_lookups_and_only_after_a_large_value() {
 }
 
 #[test]
+fn null_for_large_bits_or_a_large_geometry_needs_a_lookup_and_null_for_bytes_does_not() {
+    let (large, wkb) = ("AAAA".repeat(900), json!({"field": "wkb", "type": "bytes"}));
+    let cases = [
+        (json!({"type": "bytes", "name": "io.debezium.data.Bits"}), json!(large), 1),
+        (
+            json!({"type": "struct", "name": "io.debezium.data.geometry.Geometry", "fields": [wkb]}),
+            json!({"wkb": large}),
+            1,
+        ),
+        (json!({"type": "bytes"}), json!(large), 0),
+    ];
+    for (mut column, large, expected) in cases {
+        (column["field"], column["optional"]) = (json!("large"), json!(true));
+        for format in [Format::Avro, Format::Json] {
+            let value = converter(Some(format), &envelope(&json!([{"field": "id", "type": "int32"}, column])));
+            let (mut mapper, mut changes) = (Mapper::new(Options::default()), Changes::default());
+            for large in [&large, &Value::Null] {
+                let mut update = event("u", &Value::Null, &json!({"id": 1, "large": large}));
+                update["source"] = json!({"version": "3.6.0.Final", "connector": "postgresql", "lsn": 8});
+                mapper.push(&record(plain(r#"{"id":1}"#), value(&update)), &mut changes).unwrap();
+            }
+            assert_eq!(changes.lookups.len(), expected, "{format:?} {column}");
+        }
+    }
+}
+
+#[test]
 fn a_small_array_beside_a_large_text_in_a_wide_table_is_not_large() {
     let mut mapper =
         Mapper::new(declaring(&format!("text TEXT, list INT[], {}", join((0..60).map(|n| format!("c{n} INT"))))));
