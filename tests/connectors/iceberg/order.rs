@@ -5,8 +5,10 @@ use std::fs;
 
 use millrace_model::{Clock as _, SystemClock};
 use millrace_tests::broker::{Broker, Options};
-use millrace_tests::patience::until;
+use millrace_tests::librdkafka;
+use millrace_tests::patience::{Closing, PATIENCE, until};
 use millrace_tests::record::Record;
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -14,6 +16,7 @@ use super::faults::{Lake, with_dead_letters};
 use super::support::Table;
 use crate::postgres::server::Postgres;
 use crate::postgres::source_config;
+use crate::runtime::stored;
 use crate::support::{committed, deploy, produce};
 
 const ROWS: &str = "SELECT id, n FROM t ORDER BY id";
@@ -84,6 +87,43 @@ fn a_truncation_deletes_the_earlier_rows_of_all_partitions_even_if_they_arrive_l
     lake.recover("lake", "it truncates the table after a change from orders-2");
     send(&[insert(0, 11)]);
     lake.expect("orders", &[11]);
+}
+
+#[needs(python)]
+#[test]
+fn deletions_wait_for_the_first_rows_in_an_open_transaction_and_aborted_records_change_nothing() {
+    let (lake, time) = (Lake::start(), a_minute_ago());
+    lake.run("topic add-partitions orders -p 3");
+    let bootstrap = lake.broker.bootstrap();
+    let producer: Closing<ThreadedProducer<DefaultProducerContext>> =
+        Closing::new(librdkafka::config(&bootstrap).set("transactional.id", "orders").create().unwrap());
+    producer.init_transactions(PATIENCE).unwrap();
+    let begin = |records: &[Record]| {
+        producer.begin_transaction().unwrap();
+        for record in records {
+            let mut message = BaseRecord::to("orders").partition(record.partition).timestamp(record.timestamp);
+            (message.key, message.payload) = (record.key.as_ref(), record.value.as_ref());
+            producer.send(message).map_err(|(error, _)| error).unwrap();
+        }
+        producer.flush(PATIENCE).unwrap();
+    };
+    let insert = |partition, id: i64| event(partition, id, &json!({"id": id}), time + id);
+    begin(&[insert(0, 1), insert(0, 2), insert(0, 3)]);
+    // The dead letters show that the sink has fetched the partitions with the deletions.
+    let unfit = |partition| event(partition, 4, &json!({"id": 4, "n": 1}), time + 4);
+    let deletion = json!({"op": "d", "before": {"id": 1}, "source": {"lsn": 5}, "ts_ms": time + 5});
+    let deletions = [record(1, Some(1), Some(deletion), time + 5), record(2, Some(2), None, time + 5)];
+    produce(&bootstrap, "orders", &[[unfit(1), unfit(2)], deletions].concat());
+    lake.deploy(&with_dead_letters(json!({})));
+    stored(&bootstrap, "dead", 2);
+    producer.commit_transaction(PATIENCE).unwrap();
+    lake.expect("orders", &[3]);
+
+    // Two partitions end with aborted records, and must not hold up the third.
+    begin(&[record(0, Some(3), None, time + 6), event(1, 7, &Value::Null, time + 7), insert(2, 8)]);
+    produce(&bootstrap, "orders", &[insert(2, 9)]);
+    producer.abort_transaction(PATIENCE).unwrap();
+    lake.expect("orders", &[3, 9]);
 }
 
 #[needs(python, postgres)]

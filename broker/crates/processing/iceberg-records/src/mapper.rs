@@ -92,7 +92,8 @@ impl Mapper {
     }
 
     /// Like [`Self::push`] for changes that are not written, and returns the place of the record. With `only_keys`, a
-    /// record whose key identifies its row counts as a tombstone, so that its row need not be read.
+    /// record whose key identifies its row counts as a tombstone, so that its row need not be read. A deletion before
+    /// the first row has an empty key: the key columns are not known yet, but another partition may have its row.
     ///
     /// # Errors
     /// Fails if the parts that it reads do not fit the table.
@@ -106,6 +107,7 @@ impl Mapper {
         let event = Some(Event::of(value)?).filter(Event::is_change);
         let place = event.map_or(Place::of_record(record.timestamp), |it| Place::of_event(&it, record));
         let action = event.map(|it| it.action);
+        let deletes = action == Some(Action::Delete) || value.is_none() && self.takes_events();
         if action == Some(Action::Truncate) {
             changes.push(Operation::Truncate, Span::EMPTY);
             return Ok(place);
@@ -113,6 +115,10 @@ impl Mapper {
         let has_key = self.schema().map(|it| !it.identifier_field_ids.is_empty());
         if only_keys && action.is_some() && has_key == Some(false) {
             changes.push(Operation::Append, Span::EMPTY);
+            return Ok(place);
+        }
+        if deletes && has_key.is_none() {
+            changes.push(Operation::Delete, Span::EMPTY);
             return Ok(place);
         }
         let is_done = only_keys

@@ -28,7 +28,7 @@ const MOST_ROWS: usize = 1 << 14;
 /// What the record at an offset does to the row with a key.
 pub(super) struct KeyChange {
     pub offset: Offset,
-    /// The hash of the key. An append and a truncation have none.
+    /// The hash of the key. An append, a truncation and a deletion before the first row have none.
     pub key: Option<u64>,
     pub operation: Operation,
     pub place: Place,
@@ -105,7 +105,9 @@ impl Queue {
             if let Some(tombstone) = self.changes.back_mut().filter(|it| it.is_trailing) {
                 tombstone.place = tombstone.place.min(place);
             }
-            if let Some(deletion) = self.last_added.filter(|last| is_trailing && last.row == row) {
+            let is_its_event =
+                |last: &Change| last.row == row && (row.is_some() || !last.is_trailing && !last.truncates);
+            if let Some(deletion) = self.last_added.filter(|last| is_trailing && is_its_event(last)) {
                 place = deletion.place;
             }
             let change = Change { offset, row, place, truncates: operation == Operation::Truncate, is_trailing };
@@ -239,6 +241,8 @@ pub(super) struct Merge {
     /// They are sorted by their partitions.
     pub queues: Vec<Queue>,
     pub room: Room,
+    /// Whether the queued records were read with a schema. Without one, deletions have no keys.
+    pub has_schema: bool,
     /// The record of the last round, if that was a truncation.
     pub truncating: Option<(TopicPartition, Offset)>,
     pub disorder: Option<Disorder>,

@@ -41,6 +41,7 @@ impl OpenTable {
             let bytes = (ROOM / feed.partitions.len()).clamp(QUEUE.0, QUEUE.1);
             feed.queued_fetch_bytes = i32::try_from(OVERFILL * bytes).unwrap_or(i32::MAX);
             self.merge = Merge::new(queues, Room { bytes, records: feed.most.max(1) }, &self.checks);
+            self.merge.has_schema = self.previewer().schema().is_some();
         }
     }
 
@@ -60,7 +61,7 @@ impl OpenTable {
         }
         let bytes = fetched.chunk.records.as_ref().map_or(1, |it| it.records_section().len());
         let count = (fetched.chunk.offsets.len() * OVERFILL * room.bytes).div_ceil(bytes);
-        let (rows, had_schema) = (shorten(&mut fetched.chunk, count)?, self.previewer().schema().is_some());
+        let rows = shorten(&mut fetched.chunk, count)?;
         let (source, count) = ((at, feed.partitions.get(&at).ok_or(TaskError::TopicDeleted)?), rows.sources.len());
         let (changes, unseen) = match self.key_changes(source, rows, &fetched.chunk.offsets, true).await {
             Ok(seen) => seen,
@@ -72,8 +73,9 @@ impl OpenTable {
         shorten(&mut fetched.chunk, count - unseen)?;
         let previewer = self.previewer();
         let (has_events, needs_order) = (previewer.takes_events(), previewer.needs_order());
-        // The first row tells the key. The tombstones before it were read without that.
-        if !needs_order || !had_schema && previewer.schema().is_some() {
+        let has_schema = previewer.schema().is_some();
+        // The first row tells the key. The deletions before it were read without that, so they are fetched again.
+        if !needs_order || std::mem::replace(&mut self.merge.has_schema, has_schema) != has_schema {
             self.align_queues(feed, true);
             self.merge.queues.retain(|_| needs_order);
             return Ok((!needs_order && is_next(feed)).then_some(fetched));
