@@ -125,6 +125,8 @@ impl Tables {
         }
         flushed.works |= flushed.buffered.is_empty() && feed.is_at_end();
         flushed.obstacle = self.tables.iter().find_map(|table| Some(table.outage.as_ref()?.reason.clone()));
+        // A merge also waits for a partition whose fetches fail, and only the feed knows why they do.
+        flushed.obstacle = flushed.obstacle.or_else(|| feed.lasting_error());
         flushed.obstacle = flushed.obstacle.or_else(|| self.tables.iter().find_map(OpenTable::lasting_wait));
         Ok(flushed)
     }
