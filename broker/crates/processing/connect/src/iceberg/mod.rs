@@ -17,6 +17,8 @@ mod admin;
 mod class;
 mod mapping;
 mod merge;
+#[cfg(test)]
+mod merge_tests;
 mod order;
 mod overdue;
 mod redriven;
