@@ -12,7 +12,7 @@ use millrace_access::{Denied, KeptDecision, Operation, RecordHolder, Right, orig
 use millrace_client::{FetchOptions, FetchPosition, GroupOffset, OffsetSpec, PartitionRef, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_dead_letters::inbox;
-use millrace_metadata::{Image, Topic};
+use millrace_metadata::{Connector, Image, Topic};
 use millrace_model::{NodeId, Offset, TopicPartition};
 use millrace_plugin_host::connector::{Failure, Position};
 use millrace_topic_io::TopicIo;
@@ -142,8 +142,14 @@ pub(crate) struct Feed {
 /// The name of a topic, and that of its source if it is an inbox.
 type Names = (Arc<str>, Option<Arc<str>>);
 
+/// Returns the topics and views that a sink reads with its present config, whether it runs or not.
+pub fn topics_of_sink<'a>(io: &Arc<TopicIo>, image: &'a Image, sink: &Connector) -> Vec<&'a Arc<Topic>> {
+    let topics = ConnectorSettings::read(sink.spec.kind, &sink.spec.settings).0.topics;
+    topics_of(image, &Owner::new(io, &sink.spec), &sink.name, &topics)
+}
+
 /// Returns the topics of all tasks.
-fn topics_of<'a>(image: &'a Image, Feed { owner, connector, topics, .. }: &Feed) -> Vec<&'a Arc<Topic>> {
+fn topics_of<'a>(image: &'a Image, owner: &Owner, connector: &str, topics: &Topics) -> Vec<&'a Arc<Topic>> {
     match topics {
         Topics::Named(names) => names.iter().filter_map(|name| image.topic(name)).collect(),
         _ => image
@@ -157,7 +163,7 @@ fn topics_of<'a>(image: &'a Image, Feed { owner, connector, topics, .. }: &Feed)
 fn share_of(image: &Image, feed: &Feed) -> BTreeMap<TopicPartition, Names> {
     let (group, task) = (&feed.group, feed.share);
     let mut share = BTreeMap::new();
-    for topic in topics_of(image, feed) {
+    for topic in topics_of(image, &feed.owner, &feed.connector, &feed.topics) {
         let name = Arc::<str>::from(topic.name.as_str());
         let inbox =
             image.topic(&inbox::name(&name, group)).map(|it| (it, (it.name.as_str().into(), Some(Arc::clone(&name)))));
@@ -308,7 +314,8 @@ impl Feed {
     /// Makes the sink know its topics by their aliases. Fails if two would have one name, because the sink would mix up their offsets.
     pub fn rename(&mut self, settings: &ConnectorSettings) -> Result<(), Failure> {
         let (image, mut by_alias) = (self.io.cluster.image(), BTreeMap::new());
-        for topic in topics_of(&image, self).into_iter().map(|topic| &topic.name) {
+        for topic in topics_of(&image, &self.owner, &self.connector, &self.topics).into_iter().map(|topic| &topic.name)
+        {
             if let Some(other) = by_alias.insert(settings.route(topic), topic).filter(|other| *other != topic) {
                 return Err(Failure::fatal(format!(
                     "RegexRouter gives {other} and {topic} the same name, and this sink could not tell their offsets apart; \

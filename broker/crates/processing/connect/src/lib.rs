@@ -106,7 +106,7 @@ pub use check::Checked;
 pub use class::Described;
 pub use connectors::Connectors;
 pub use error::{ConnectError, TaskError};
-pub use feed::is_saved_by_sink;
+pub use feed::{is_saved_by_sink, topics_of_sink};
 pub use iceberg::{IcebergTable, iceberg_topics};
 pub use lake::LakeOptions;
 pub use millrace_iceberg::Progress as IcebergProgress;

@@ -80,6 +80,8 @@ struct Search {
     is_new: bool,
     /// True if the next batch cannot be read, or the view halts at it.
     is_blocked: bool,
+    /// The timestamp of the batch for which the view has no result. It is never reported, because its records can be hidden.
+    unshown_time: Option<Timestamp>,
 }
 
 impl Search {
@@ -102,7 +104,8 @@ impl Search {
     /// Returns true if the waiting records have reached half of the retention. Their size is estimated from their offsets.
     fn is_expiring(&self, now: Timestamp) -> bool {
         let (source, settings) = (&self.source, self.source.settings());
-        let age = self.progress.oldest.filter(|it| it.get() >= 0).and_then(|it| u64::try_from(now.since(it)).ok());
+        let oldest = self.progress.oldest.or(self.unshown_time);
+        let age = oldest.filter(|it| it.get() >= 0).and_then(|it| u64::try_from(now.since(it)).ok());
         let is_old = |keep: Duration| age.is_some_and(|age| Duration::from_millis(age) >= keep / 2);
         let is_large = settings.retention_bytes.is_some_and(|keep| {
             let [waiting, all] =
@@ -207,6 +210,7 @@ impl BacklogCounter {
             progress,
             is_new,
             is_blocked,
+            unshown_time: None,
         })
     }
 
@@ -254,7 +258,11 @@ impl BacklogCounter {
             }
             None => read.slice.to_bytes().into_iter().collect(),
             Some(reading) => {
-                let stored = StoredBatch::all(read.slice);
+                let mut stored = StoredBatch::all(read.slice).peekable();
+                search.unshown_time = stored.peek().map(|first| match first {
+                    StoredBatch::Read(batch) => batch.header().max_timestamp,
+                    StoredBatch::InFile(header, _) => header.max_timestamp,
+                });
                 match self.views.show(reading, (index, progress.end), stored, most as usize, until).await {
                     Ok(shown) => shown.parts,
                     Err(ViewError::Late) => return size,
@@ -272,6 +280,7 @@ impl BacklogCounter {
         }
         progress.counted_reads += u8::from(progress.records > 0);
         search.is_blocked = progress.end == search.progress.end;
+        search.unshown_time = search.unshown_time.filter(|_| search.is_blocked);
         search.progress = progress;
         size
     }

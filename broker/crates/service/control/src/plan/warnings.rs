@@ -1,9 +1,9 @@
 //! Consequences of a change of a topic that its differences do not show.
 
 use super::{Desired, links, successors};
-use crate::stats::is_sink_of;
 use millrace_config::FileLocation;
 use millrace_config::kafka_keys::declared_topics;
+use millrace_connect::is_sink_of;
 use millrace_metadata::{Attachment, DELETE_ON_DISABLE, Follow, Image, REMOTE_STORAGE, Stage, Topic, topic_of_file};
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Reports the records that were deleted before a consumer group, a paused plugin or a paused sink had committed them.
-//! Queues, and the plugins and sinks that run, notice their own losses.
+//! Queues, and the plugins and sinks that run, notice their own losses. A sink cannot where it has no offset yet.
 
 use super::watch::describe;
-use crate::stats::{AccountScope, Accounts, ClusterStats, is_sink_of, kind_of, step_of_group};
+use crate::stats::{AccountScope, Accounts, ClusterStats, kind_of, step_of_group};
 use millrace_api::reports::GroupReport;
 use millrace_api::{Backlog, ReaderKind};
 use millrace_metadata::{Image, TargetState};
@@ -79,12 +79,10 @@ impl LossWatch {
     ) -> Vec<SuspectedLoss<'a>> {
         let (before, mut suspected) = (std::mem::take(&mut self.0), Vec::new());
         let groups = accounts.groups.by_name.values().filter(|it| !retired.contains(&it.group.name));
-        for (group, committed) in groups.flat_map(|group| group.topics.iter().map(move |it| (group, it))) {
-            let Some(topic) = image.topic(&committed.topic).filter(|it| is_watched(image, group, &it.name)) else {
-                continue;
-            };
-            let partitions = accounts.of(&group.group.name, &topic.name);
-            for (index, offset) in committed.offsets.iter().copied().filter(|(_, offset)| *offset >= 0) {
+        for group in groups {
+            for (name, index, offset) in watched_partitions(image, accounts, group) {
+                let Some(topic) = image.topic(name) else { continue };
+                let partitions = accounts.of(&group.group.name, name);
                 let at = topic.at(PartitionId::new(index));
                 let key = (group.group.name.clone(), at);
                 let known = before.get(&key).copied();
@@ -95,10 +93,11 @@ impl LossWatch {
                 let account = partitions.binary_search_by_key(&index, |it| it.partition).ok();
                 let account = account.and_then(|position| partitions.get(position));
                 let end = account.filter(|it| it.backlog.records == 0 && !it.is_undecided).map(|it| it.end);
+                let offset = offset.or_else(|| known.map(|it| it.committed)).unwrap_or(log_start);
                 let (position, offsets) = KnownPosition::after(known, offset, log_start, end);
                 self.0.insert(key, position);
                 if !offsets.is_empty() {
-                    suspected.push(SuspectedLoss { group, topic: &committed.topic, at, offsets });
+                    suspected.push(SuspectedLoss { group, topic: name, at, offsets });
                 }
             }
         }
@@ -106,13 +105,33 @@ impl LossWatch {
     }
 }
 
-fn is_watched(image: &Image, group: &GroupReport, topic: &str) -> bool {
+/// Returns the topic, the number and the committed offset of each partition in which a reader does not notice a loss.
+fn watched_partitions<'a>(
+    image: &Image,
+    accounts: &Accounts,
+    group: &'a GroupReport,
+) -> Vec<(&'a str, i32, Option<i64>)> {
+    let mut all = Vec::new();
+    for committed in group.topics.iter().filter(|it| is_watched(image, accounts, group, &it.topic)) {
+        let offsets = committed.offsets.iter().filter(|(_, offset)| *offset >= 0);
+        all.extend(offsets.map(|(index, offset)| (committed.topic.as_str(), *index, Some(*offset))));
+    }
+    for (topic, partitions) in &group.uncommitted {
+        if accounts.groups.sinks.contains(&group.group.name, topic) {
+            all.extend(partitions.keys().map(|index| (topic.as_str(), *index, None)));
+        }
+    }
+    all
+}
+
+fn is_watched(image: &Image, accounts: &Accounts, group: &GroupReport, topic: &str) -> bool {
     let name = &group.group.name;
     match kind_of(image, group) {
         ReaderKind::Group => true,
         ReaderKind::Plugin => step_of_group(image, name).is_some_and(|(owner, step)| owner.control(step).paused),
         ReaderKind::Sink => {
-            image.sink_of_group(name).is_some_and(|it| it.target != TargetState::Running && is_sink_of(it, topic))
+            image.sink_of_group(name).is_some_and(|it| it.target != TargetState::Running)
+                && accounts.groups.sinks.contains(name, topic)
         }
         _ => false,
     }

@@ -5,7 +5,7 @@ use super::ReaderService;
 use super::losses::LossWatch;
 use super::progress::{ReaderProgress, ReaderTrouble};
 use crate::groups::read;
-use crate::stats::{AccountScope, Accounts, ClusterStats, brokers, is_sink_of, kind_of, owner_of_group, step_of_group};
+use crate::stats::{AccountScope, Accounts, ClusterStats, brokers, kind_of, owner_of_group, step_of_group};
 use millrace_api::reports::GroupReport;
 use millrace_api::{Backlog, GroupOwner, Hold, ReaderKind};
 use millrace_client::PendingOffsets;
@@ -95,12 +95,13 @@ async fn check_readers(
                 expiring: io.cluster.problems().slot(Code::RecordsExpiring, subject.clone()),
                 stalled: io.cluster.problems().slot(Code::ReaderStalled, subject),
             });
+            let is_read_by_sink = accounts.groups.sinks.contains(name, topic);
             let (lag, stalled) = match reader.progress.observe(partitions) {
                 Some(ReaderTrouble::Growing(lag)) => (Some(lag), Vec::new()),
+                Some(ReaderTrouble::Stalled(all)) if is_read_by_sink => (None, all),
                 Some(ReaderTrouble::Stalled(all)) => (None, expected_to_read(io, &image, (group, topic), all).await),
                 None => (None, Vec::new()),
             };
-            let is_read_by_sink = image.sink_of_group(name).is_some_and(|sink| is_sink_of(sink, topic));
             let expiring = partitions.iter().filter(|it| it.is_expiring && is_read_by_sink).map(|it| it.partition);
             reader.report_expiring(&Vec::from_iter(expiring), &next_step);
             reader.report(lag, &stalled, &backlog, next_step);
@@ -169,7 +170,6 @@ async fn expected_to_read(
 ) -> Vec<i32> {
     match kind_of(image, group) {
         ReaderKind::Queue => {}
-        ReaderKind::Sink if image.sink_of_group(&group.group.name).is_some_and(|it| is_sink_of(it, topic)) => {}
         ReaderKind::Group if group.members > 0 => {
             let members = timeout(COORDINATOR_LIMIT, read::members(&io.client, &group.group)).await;
             let members = members.ok().and_then(Result::ok).unwrap_or_default();

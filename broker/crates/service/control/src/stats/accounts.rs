@@ -243,7 +243,7 @@ fn positions<'a>(image: &'a Image, groups: &'a GroupStats) -> Vec<ReaderPosition
                 let Some(mut found) = position(image, groups, (group, topic.as_str()), (*partition, 0), None) else {
                     continue;
                 };
-                found.query.client = Some(client.clone());
+                found.query.client = (!groups.sinks.contains(&group.group.name, topic)).then(|| client.clone());
                 all.push(found);
             }
         }

@@ -1,6 +1,7 @@
 //! All groups with their lag. The coordinators report the offsets, and then the leaders the ends of the topics that are
 //! read.
 
+use super::sinks::SinkTopics;
 use super::{ClusterStats, Reports, answering, brokers, count, merged};
 use crate::groups::read::lag_in;
 use millrace_api::reports::{GroupReport, ReportRequest, TopicOffsetsReport};
@@ -16,6 +17,8 @@ use std::sync::Arc;
 pub(crate) struct GroupStats {
     /// The groups by name, with their lag in each topic whose leaders have answered.
     pub by_name: BTreeMap<String, GroupReport>,
+    /// Empty unless the groups were taken for accounts.
+    pub sinks: SinkTopics,
     pub unanswered: Vec<UnansweredBroker>,
     pub time_ms: i64,
     pub(super) ends: Ends,
@@ -58,8 +61,12 @@ impl ClusterStats {
         nodes: BTreeSet<NodeId>,
         request: ReportRequest,
     ) -> GroupStats {
-        let only = request.group.clone();
-        let Reports { of_nodes, unanswered, time_ms } = self.reports(nodes, request).await;
+        let (only, is_for_watch) = (request.group.clone(), request.is_patient);
+        let sinks = if request.consumers { self.sink_topics(image, only.as_deref()) } else { SinkTopics::default() };
+        let Reports { mut of_nodes, unanswered, time_ms } = self.reports(nodes, request).await;
+        for (node, report) in of_nodes.iter_mut().filter(|_| is_for_watch) {
+            sinks.add_missing_groups(image, *node, &mut report.groups);
+        }
         let (mut groups, mut read, mut entries) = (BTreeMap::new(), BTreeSet::new(), 0);
         for mut group in of_nodes.into_values().flat_map(|report| report.groups) {
             if only.as_ref().is_some_and(|name| *name != group.group.name) {
@@ -68,6 +75,7 @@ impl ClusterStats {
             group
                 .topics
                 .retain(|it| image.topic(&it.topic).is_some_and(|_| !it.offsets.is_empty() || group.group.is_share()));
+            sinks.add_uncommitted(image, &mut group);
             read.extend(group.topics.iter().filter_map(|it| Some(image.source(image.topic(&it.topic)?).id)));
             read.extend(group.uncommitted.keys().filter_map(|it| Some(image.source(image.topic(it)?).id)));
             entries += group.uncommitted.values().map(BTreeMap::len).sum::<usize>();
@@ -85,7 +93,8 @@ impl ClusterStats {
         for group in groups.values_mut().filter(|it| !it.group.is_share()) {
             group.topics.iter_mut().for_each(|committed| committed.lag = lag(image, committed, &ends));
         }
-        GroupStats { by_name: groups, unanswered: merged(&[&unanswered, &leaders.unanswered]), time_ms, ends, entries }
+        let unanswered = merged(&[&unanswered, &leaders.unanswered]);
+        GroupStats { by_name: groups, sinks, unanswered, time_ms, ends, entries }
     }
 }
 

@@ -9,12 +9,13 @@ mod accounts;
 mod cache;
 mod groups;
 mod readers;
+mod sinks;
 mod transactions;
 
 pub(crate) use accounts::{AccountScope, Accounts, PartitionAccount};
 pub(crate) use cache::Cache;
 pub(crate) use groups::{GroupStats, owner_of_group, step_of_group};
-pub(crate) use readers::{is_sink_of, kind_of};
+pub(crate) use readers::kind_of;
 pub(crate) use transactions::{HANGING, Transactions};
 
 use crate::plugins::halts;
@@ -25,6 +26,7 @@ use millrace_api::reports::{ReplicaReport, Report, ReportRequest};
 use millrace_cluster::{ClusterHandle, Reporter};
 use millrace_metadata::{Image, Topic, topic_of_file};
 use millrace_model::{Clock, NodeId, TopicId};
+use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +40,7 @@ const FENCED_LIMIT: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(crate) struct ClusterStats {
     metadata: Arc<dyn ClusterMetadata>,
+    io: Arc<TopicIo>,
     cluster: ClusterHandle,
     clock: Arc<dyn Clock>,
     reporter: Arc<dyn Reporter<ReportRequest, Report>>,
@@ -111,6 +114,7 @@ impl ClusterStats {
     pub(crate) fn new(metadata: &Arc<dyn ClusterMetadata>, NodeHandles { io, reporter, .. }: &NodeHandles) -> Self {
         Self {
             metadata: Arc::clone(metadata),
+            io: Arc::clone(io),
             cluster: io.cluster.clone(),
             clock: Arc::clone(&io.clock),
             reporter: Arc::clone(reporter),

@@ -1,10 +1,11 @@
 //! The readers of a topic with their offsets. Whatever deletes records must ask here who has not read them.
 
+use super::sinks::SinkTopics;
 use super::{ClusterStats, Reports, brokers, owner_of_group};
 use millrace_api::reports::{GroupReport, ReportRequest};
 use millrace_api::{GroupOwner, ReaderKind, TopicReader, UnansweredBroker};
 use millrace_config::kafka_keys::declared_topics;
-use millrace_metadata::{Connector, ConnectorKind, Image, Topic};
+use millrace_metadata::{Image, Topic};
 use std::collections::BTreeMap;
 
 impl ClusterStats {
@@ -19,7 +20,8 @@ impl ClusterStats {
     pub(crate) async fn all_readers(&self, image: &Image) -> AllReaders {
         let request = ReportRequest { groups: true, ..ReportRequest::default() };
         let Reports { of_nodes, unanswered, .. } = self.reports(brokers(image), request).await;
-        AllReaders { groups: of_nodes.into_values().flat_map(|report| report.groups).collect(), unanswered }
+        let groups = of_nodes.into_values().flat_map(|report| report.groups).collect();
+        AllReaders { groups, sinks: self.sink_topics(image, None), unanswered }
     }
 }
 
@@ -27,13 +29,14 @@ impl ClusterStats {
 #[derive(Debug)]
 pub(crate) struct AllReaders {
     groups: Vec<GroupReport>,
+    sinks: SinkTopics,
     pub unanswered: Vec<UnansweredBroker>,
 }
 
 impl AllReaders {
     /// See [`ClusterStats::readers_of`].
     pub(crate) fn of(&self, image: &Image, topic: &Topic) -> Vec<TopicReader> {
-        readers(image, topic, &self.groups)
+        readers(image, topic, &self.groups, &self.sinks)
     }
 
     /// Returns the topics and views in which a group has offsets.
@@ -43,7 +46,7 @@ impl AllReaders {
     }
 }
 
-fn readers(image: &Image, topic: &Topic, groups: &[GroupReport]) -> Vec<TopicReader> {
+fn readers(image: &Image, topic: &Topic, groups: &[GroupReport], sinks: &SinkTopics) -> Vec<TopicReader> {
     let (partitions, mut all) = (image.source(topic).partitions.len(), BTreeMap::new());
     let mut add = |group: &str, kind: ReaderKind, read: &Topic, known: &[(i32, i64)]| {
         let mut offsets = vec![None; partitions];
@@ -59,8 +62,8 @@ fn readers(image: &Image, topic: &Topic, groups: &[GroupReport]) -> Vec<TopicRea
         for (_, follow) in read.followers() {
             add(&follow.group(&read.name), ReaderKind::Plugin, read, &[]);
         }
-        for sink in image.connectors().filter(|it| is_sink_of(it, &read.name)) {
-            add(&sink.group(), ReaderKind::Sink, read, &[]);
+        for group in sinks.groups().filter(|it| sinks.contains(it, &read.name)) {
+            add(group, ReaderKind::Sink, read, &[]);
         }
         for (group, configs) in image.group_configs() {
             if declared_topics(configs).any(|name| name == read.name) {
@@ -75,13 +78,6 @@ fn readers(image: &Image, topic: &Topic, groups: &[GroupReport]) -> Vec<TopicRea
         }
     }
     all.into_values().collect()
-}
-
-/// Returns true if the connector is a sink that reads the topic with its present config.
-pub(crate) fn is_sink_of(connector: &Connector, topic: &str) -> bool {
-    let listed = connector.spec.settings.get("topics").filter(|list| !list.trim().is_empty());
-    connector.spec.kind == ConnectorKind::Sink
-        && listed.map_or_else(|| connector.topics.contains(topic), |list| list.split(',').any(|it| it.trim() == topic))
 }
 
 /// Returns what has its offsets in a group.
