@@ -4,7 +4,7 @@
 use crate::delivery::{Delivery, PUT, source, without};
 use crate::error::TaskError;
 use crate::feed::Feed;
-use crate::fetch::{Fetched, Missing};
+use crate::fetch::{Fetched, Missing, boundary};
 use crate::idle::FlushTimer;
 use crate::ledger::Fate;
 use crate::retry::retries;
@@ -14,7 +14,7 @@ use crate::target::{Exclusion, Flushed, Offer, Receipt, SinkTarget};
 use crate::tolerance;
 use crate::transforms::Transforms;
 use crate::worker::{Worker, task_subject};
-use millrace_client::{GroupOffset, Producer};
+use millrace_client::{GroupOffset, OffsetSpec, Producer};
 use millrace_connector_config::ConnectorSettings;
 use millrace_dead_letters::inbox;
 use millrace_metadata::{ConnectorChange, RunState};
@@ -32,6 +32,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// While so many partitions wait for another attempt, no more records are fetched.
 const MOST_WAITING: usize = 16;
+/// The length after which the command in an error names no further partitions.
+const LONGEST_OPTIONS: usize = 1000;
 
 pub(crate) struct SinkTask<'a> {
     worker: &'a mut Worker,
@@ -255,12 +257,14 @@ impl<'a> SinkTask<'a> {
         if !matches!(missing, Missing::Replaced) {
             self.flush(true).await?;
         }
+        let is_deleted = matches!(missing, Missing::Deleted);
+        let others = if is_deleted && !self.settings.tolerates { self.other_gaps(at).await } else { String::new() };
+        let also = if others.is_empty() { "" } else { ", as were records of the other partitions in this command" };
         let Range { start: from, end: next } = offsets;
         let index = at.partition;
         let partition = format!("{topic}-{index}");
         let connector = &self.worker.connector.name;
         let set_offset = format!("millrace connector offsets {connector} --set {topic}/{index}");
-        let is_deleted = matches!(missing, Missing::Deleted);
         let (subject, reason) = match missing {
             Missing::Unreadable(error) => {
                 (format!("the batch at offset {from} of {partition}"), format!("it cannot be read: {error}"))
@@ -268,8 +272,8 @@ impl<'a> SinkTask<'a> {
             Missing::Deleted => (
                 format!("the gap from offset {from} to {next} of {partition}"),
                 format!(
-                    "its records were deleted before the sink read them; to continue without them, stop the \
-                     connector, run `{set_offset}={next}`, and resume the connector"
+                    "its records were deleted before the sink read them{also}; to continue without them, stop the \
+                     connector, run `{set_offset}={next}{others}`, and resume the connector"
                 ),
             ),
             // The next attempt finds out whether any of them is durable in the target.
@@ -304,6 +308,20 @@ impl<'a> SinkTask<'a> {
         }
         self.worker.metrics.skipped.inc_by(next.since(from).unsigned_abs());
         Ok(())
+    }
+
+    /// Returns the options that move the task's other partitions past their deleted records.
+    async fn other_gaps(&mut self, known: TopicPartition) -> String {
+        let (io, mut options) = (Arc::clone(&self.worker.io), String::new());
+        for (at, assigned) in &self.feed.partitions {
+            if *at != known && assigned.inbox_of.is_none() && options.len() < LONGEST_OPTIONS {
+                // The task stops again at a gap that is not named here.
+                let Ok(start) = boundary(&io, *at, OffsetSpec::LogStart).await else { break };
+                let option = || format!(" --set {}/{}={start}", assigned.topic, at.partition);
+                options.extend((assigned.next < start).then(option));
+            }
+        }
+        options
     }
 
     /// Makes one attempt, and moves the offset over the records that are confirmed or skipped. The others wait for the

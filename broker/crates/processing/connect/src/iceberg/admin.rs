@@ -111,6 +111,16 @@ async fn with_offsets(
     for GroupOffset { topic: name, partition, offset, .. } in offsets {
         let Some(topic) = image.topic(name) else { continue };
         let (source, partition, next) = (image.source(topic), PartitionId::new(*partition), Offset::new(*offset));
+        // A partition that alone has no offset would count as added, and its deleted records as a gap.
+        let is_removed = |index: &PartitionId| {
+            offsets.iter().any(|it| it.topic == *name && it.partition == index.get() && it.offset < 0)
+        };
+        let known = progress.topics.get(&topic.id).map(|it| &it.partitions);
+        let keeps_others = known.is_some_and(|all| all.contains_key(&partition) && !all.keys().all(is_removed));
+        let next = match next < Offset::ZERO && keeps_others && source.partition(partition).is_some() {
+            true => io.client.offset(source, partition, OffsetSpec::LogStart).await?,
+            false => next,
+        };
         let epoch =
             match next > Offset::ZERO && next > io.client.offset(source, partition, OffsetSpec::LogStart).await? {
                 // The operator may be skipping a batch that cannot be read.

@@ -42,6 +42,8 @@ impl OpenTable {
                     tracing::warn!(topic, partition, %next, "a sink continues at the offset in its table, not at that of its group");
                 }
                 (assigned.next, assigned.last_epoch) = (next, Some(epoch.get()).filter(|epoch| *epoch >= 0));
+            } else if assigned.is_tentative && assigned.inbox_of.is_none() && self.needs_whole_log(&image, at) {
+                assigned.next = Offset::ZERO;
             } else if let Some(spec) = self.beginning(assigned) {
                 assigned.next = retried(|| boundary(&context.io, at, spec)).await?;
             }
@@ -64,6 +66,15 @@ impl OpenTable {
         named.max_by_key(|it| &it.partitions)
     }
 
+    /// Returns true if a partition without an offset was added or recreated after the table had begun to read its topic.
+    /// Records before the start of its log are then a gap. The log of a mirror topic need not have begun at 0.
+    fn needs_whole_log(&self, image: &Image, at: TopicPartition) -> bool {
+        let known = self.committed.as_ref().and_then(|it| it.topics.get(&at.topic));
+        let is_reset = known.is_some_and(|it| it.partitions.is_empty());
+        let topic = image.topic_by_id(at.topic).filter(|it| !is_reset && !image.source(it).is_mirror());
+        topic.is_some_and(|it| self.progress_by_name(&it.name).is_some())
+    }
+
     /// Returns where a partition begins for which the table has no offset, unless that is the offset of the group.
     fn beginning(&self, assigned: &Assigned) -> Option<OffsetSpec> {
         let is_of_other_target = assigned.mark.as_ref().is_some_and(|saved| !self.mark().starts_with(&table_in(saved)));
@@ -73,7 +84,7 @@ impl OpenTable {
             (true, _) if assigned.inbox_of.is_some() => None,
             (true, true) => Some(OffsetSpec::LastStable),
             (true, false) => Some(OffsetSpec::LogStart),
-            // All records of an added partition or of a recreated topic are newer than the table.
+            // Only a topic that is new to the table begins at its end.
             (false, true) if assigned.is_tentative => {
                 self.progress_by_name(&assigned.topic).map(|_| OffsetSpec::LogStart)
             }
