@@ -5,7 +5,8 @@ use super::iceberg::{COLUMNS, columns_of_query, is_directory, is_plain, query_of
 use crate::queries::StoredTypes;
 use millrace_connect::{Connectors, IcebergTable};
 use millrace_files::iceberg::{CATALOG, WAREHOUSE};
-use millrace_metadata::{Connector, Image, Topic};
+use millrace_metadata::{Attachment, Connector, Image, Topic};
+use serde_json::Value;
 use sql_expr::Type;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +32,8 @@ pub(super) fn warnings(runtime: &Connectors, before: &Image, after: &Image) -> B
         }
         let is_unchanged = old.is_some_and(|old| old.spec == sink.spec);
         for topic in &topics {
+            let is_known = is_unchanged && outdated_rows(sink, &topic.name, before).is_some();
+            all.extend(outdated_rows(sink, &topic.name, after).filter(|_| !is_known));
             if !is_unchanged || before.topic(&topic.name).and_then(|old| query_of(old)) != query_of(topic) {
                 all.extend(key_of_updates(sink, topic).into_iter().chain(other_fields(sink, topic, before, after)));
             }
@@ -116,6 +119,35 @@ fn other_fields(sink: &Connector, topic: &Topic, before: &Image, after: &Image) 
 fn changed_view(view: &Topic, before: &Image) -> Option<String> {
     before.topic(&view.name).filter(|old| old.view_of.is_some() && old.attachments != view.attachments)?;
     Some(format!("the Iceberg table of {} keeps its rows, also what the view now hides; {NEW_TABLE}", view.name))
+}
+
+/// Warns of a view that filters a compacted topic, because a view cannot retract a key.
+fn outdated_rows(sink: &Connector, name: &str, image: &Image) -> Option<String> {
+    let view = image.topic(name).filter(|it| it.view_of.is_some() && !appends(sink))?;
+    let source = image.source(view);
+    (source.has_policy("compact") == Some(true) && view.attachments.iter().any(may_hide_changes)).then(|| {
+        format!(
+            "the Iceberg table of {name} keeps the old row of a key whose new record or tombstone the view drops; to \
+             have such rows deleted, give the table to a topic with query = \"SELECT … FROM {} WHERE …\" instead",
+            source.name
+        )
+    })
+}
+
+/// Returns true if a first-party plugin can drop some records of a key and keep others.
+fn may_hide_changes(attachment: &Attachment) -> bool {
+    let config = serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
+    let is = |key: &str, value: &str| config.get(key).and_then(Value::as_str) == Some(value);
+    let has = |list: &str, variant: &str| {
+        config.pointer(list).and_then(Value::as_array).is_some_and(|all| all.iter().any(|it| it.get(variant).is_some()))
+    };
+    let filters = match attachment.plugin.name.as_str() {
+        "filter-fields" => true,
+        "sample" => !is("by", "$key"),
+        "sql" => has("/step/before", "Filter") && ["Field", "Value"].iter().any(|it| has("/step/input/Record", it)),
+        _ => false,
+    };
+    filters || is("tombstones", "drop") || is("deletes", "drop")
 }
 
 fn unshared_directory(sink: &Connector, image: &Image) -> Option<String> {
