@@ -79,7 +79,7 @@ impl Lake {
 
     /// Waits until a problem is listed whose cause has a text.
     #[track_caller]
-    fn expect_problem(&self, code: &str, cause: &str) {
+    pub fn expect_problem(&self, code: &str, cause: &str) {
         let is_it = |it: &Value| it["code"] == code && it["cause"].as_str().unwrap().contains(cause);
         until(
             || rest(self.http(), "GET", "/v1/problems", None).1,
@@ -292,26 +292,6 @@ fn an_outage_of_the_catalog_is_listed_and_costs_no_record_and_foreign_changes_st
     table.python("table.update_schema().rename_column('id', 'other').commit(); result = 0").unwrap();
     lake.write("orders", 0, &json!([5]));
     lake.failure("lake", "was altered");
-}
-
-#[needs(python)]
-#[test]
-fn records_that_retention_will_delete_are_listed_while_the_store_is_down() {
-    let lake = Lake::start();
-    fs::create_dir(lake.dir.path().join("lake")).unwrap();
-    let obstacle = lake.dir.path().join("lake/millrace");
-    fs::write(&obstacle, "").unwrap();
-    let four_days_ago = SystemClock::default().now().get() - 4 * 86_400_000;
-    produce(&lake.broker.bootstrap(), "orders", &[Record::new(None, Some(br#"{"id":1}"#), four_days_ago)]);
-    lake.run("topic create small -p 2 -c retention.bytes=100");
-    lake.write("small", 1, &json!([2]));
-    lake.deploy(&json!({"topics": "orders,small"}));
-    lake.expect_problem("task-failed", "table millrace.");
-    lake.expect_problem("records-expiring", "partition 0");
-    lake.expect_problem("records-expiring", "partition 1");
-    fs::remove_file(obstacle).unwrap();
-    lake.expect("orders", &[1]);
-    lake.expect("small", &[2]);
 }
 
 fn first_segment(data_dir: &Path) -> fs::File {

@@ -7,4 +7,5 @@ mod faults;
 mod features;
 mod files;
 mod order;
+mod retention;
 mod support;
