@@ -125,10 +125,12 @@ fn stops_at_each_gap(config: &Value) {
     lose_and_recover(&["topic delete orders", "topic create orders -p 2"], &[1], 4);
 
     // An operator who deletes offsets asks for the records that are left.
-    for (id, options) in [(5, "--set orders/1=null"), (6, "--set orders/0=null --set orders/1=null")] {
+    for (id, offsets) in [(5, &["1=null"][..]), (6, &["0=null", "1=null"]), (7, &["0=null", "1=null", "0=0"])] {
         lake.while_stopped("lake", || {
+            for offset in offsets {
+                lake.run(&format!("connector offsets lake --set orders/{offset}"));
+            }
             expire(&lake, "orders");
-            lake.run(&format!("connector offsets lake {options}"));
             lake.write("orders", 1, &json!([id]));
         });
         lake.expect("orders", &Vec::from_iter(1..=id));

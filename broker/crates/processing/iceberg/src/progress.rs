@@ -4,7 +4,7 @@ use crate::TableError;
 use millrace_iceberg_format::SnapshotId;
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The key of the [`Checkpoint`] in the properties of the table, and in the summary of each snapshot of a writer.
 pub(crate) const KEY: &str = "millrace.progress";
@@ -77,6 +77,9 @@ pub struct TopicProgress {
     pub name: String,
     /// For each partition, the offset of the next record, and the leader epoch of the batch before it.
     pub partitions: BTreeMap<PartitionId, (Offset, LeaderEpoch)>,
+    /// The partitions that an operator has left without an offset. Any other one without an offset was added later.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unset: BTreeSet<PartitionId>,
 }
 
 impl Progress {

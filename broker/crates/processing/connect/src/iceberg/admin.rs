@@ -111,25 +111,17 @@ async fn with_offsets(
     for GroupOffset { topic: name, partition, offset, .. } in offsets {
         let Some(topic) = image.topic(name) else { continue };
         let (source, partition, next) = (image.source(topic), PartitionId::new(*partition), Offset::new(*offset));
-        // A partition that alone has no offset would count as added, and its deleted records as a gap.
-        let is_removed = |index: &PartitionId| {
-            offsets.iter().any(|it| it.topic == *name && it.partition == index.get() && it.offset < 0)
-        };
-        let known = progress.topics.get(&topic.id).map(|it| &it.partitions);
-        let keeps_others = known.is_some_and(|all| all.contains_key(&partition) && !all.keys().all(is_removed));
-        let next = match next < Offset::ZERO && keeps_others && source.partition(partition).is_some() {
-            true => io.client.offset(source, partition, OffsetSpec::LogStart).await?,
-            false => next,
-        };
         let epoch =
             match next > Offset::ZERO && next > io.client.offset(source, partition, OffsetSpec::LogStart).await? {
                 // The operator may be skipping a batch that cannot be read.
                 true => io.fetch(source, partition, next.plus(-1)..next, 1).await.ok().and_then(|it| it.last_epoch),
                 false => None,
             };
+        if next >= Offset::ZERO && progress.topics.values().all(|it| it.name != **name || it.partitions.is_empty()) {
+            progress.topics.entry(topic.id).or_default().unset.extend(source.numbered().map(|(index, _)| index));
+        }
         set_offset(&mut progress, (topic.at(partition), name), next, epoch);
     }
-    progress.topics.values_mut().for_each(|topic| topic.partitions.retain(|_, (offset, _)| *offset >= Offset::ZERO));
     // Offsets that change nothing accept the cause of a stop. After any others, the checks apply again.
     let is_unchanged = offsets_in(&progress) == before;
     let accepted = progress.checks.doubt.take().filter(|_| is_unchanged);

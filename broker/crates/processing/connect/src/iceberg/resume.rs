@@ -70,7 +70,7 @@ impl OpenTable {
     /// Records before the start of its log are then a gap. The log of a mirror topic need not have begun at 0.
     fn needs_whole_log(&self, image: &Image, at: TopicPartition) -> bool {
         let known = self.committed.as_ref().and_then(|it| it.topics.get(&at.topic));
-        let is_reset = known.is_some_and(|it| it.partitions.is_empty());
+        let is_reset = known.is_some_and(|it| it.unset.contains(&at.partition));
         let topic = image.topic_by_id(at.topic).filter(|it| !is_reset && !image.source(it).is_mirror());
         topic.is_some_and(|it| self.progress_by_name(&it.name).is_some())
     }

@@ -60,6 +60,7 @@ pub(super) fn own_progress(image: &Image, connector: &str, stored: Option<&Progr
     }
 }
 
+/// Sets the offset of a partition, or removes it if it is negative.
 pub(super) fn set_offset(
     progress: &mut Progress,
     (at, name): (TopicPartition, &str),
@@ -68,7 +69,13 @@ pub(super) fn set_offset(
 ) {
     let topic = progress.topics.entry(at.topic).or_default();
     name.clone_into(&mut topic.name);
-    topic.partitions.insert(at.partition, (next, epoch.map_or(LeaderEpoch::NONE, LeaderEpoch::new)));
+    if next < Offset::ZERO {
+        topic.partitions.remove(&at.partition);
+        topic.unset.insert(at.partition);
+    } else {
+        topic.partitions.insert(at.partition, (next, epoch.map_or(LeaderEpoch::NONE, LeaderEpoch::new)));
+        topic.unset.remove(&at.partition);
+    }
 }
 
 /// Measures time on the faster of two clocks, so that it follows the sandbox, and a clock that is set back delays nothing.

@@ -30,7 +30,8 @@ pub fn schema(width: usize) -> Schema {
 
 pub fn progress(offset: usize) -> Progress {
     let partitions = [(PartitionId::new(0), (Offset::new(offset as i64), LeaderEpoch::new(3)))].into();
-    let topics = [(TopicId::NIL, TopicProgress { name: "orders".to_owned(), partitions })].into();
+    let topics =
+        [(TopicId::NIL, TopicProgress { name: "orders".to_owned(), partitions, ..TopicProgress::default() })].into();
     Progress { cluster: "east".to_owned(), incarnation: 1, connector: "lake".to_owned(), topics, ..Progress::default() }
 }
 
