@@ -310,11 +310,15 @@ impl<'a> SinkTask<'a> {
         Ok(())
     }
 
-    /// Returns the options that move the task's other partitions past their deleted records.
+    /// Returns the options that move the task's other partitions past their deleted records. It names only topics that
+    /// the sink has used, because the rights to see its errors follow from those.
     async fn other_gaps(&mut self, known: TopicPartition) -> String {
         let (io, mut options) = (Arc::clone(&self.worker.io), String::new());
+        let sink = io.cluster.image().connector(&self.worker.connector.name).cloned();
         for (at, assigned) in &self.feed.partitions {
-            if *at != known && assigned.inbox_of.is_none() && options.len() < LONGEST_OPTIONS {
+            let is_used =
+                at.topic == known.topic || sink.as_ref().is_some_and(|it| it.topics.contains(&*assigned.topic));
+            if *at != known && is_used && assigned.inbox_of.is_none() && options.len() < LONGEST_OPTIONS {
                 // The task stops again at a gap that is not named here.
                 let Ok(start) = boundary(&io, *at, OffsetSpec::LogStart).await else { break };
                 let option = || format!(" --set {}/{}={start}", assigned.topic, at.partition);
