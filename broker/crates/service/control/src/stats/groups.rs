@@ -11,6 +11,7 @@ use millrace_model::{NodeId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The groups of the cluster.
 #[derive(Debug)]
@@ -18,7 +19,7 @@ pub(crate) struct GroupStats {
     /// The groups by name, with their lag in each topic whose leaders have answered.
     pub by_name: BTreeMap<String, GroupReport>,
     /// Empty unless the groups were taken for accounts.
-    pub sinks: SinkTopics,
+    pub sinks: Arc<SinkTopics>,
     pub unanswered: Vec<UnansweredBroker>,
     pub time_ms: i64,
     pub(super) ends: Ends,
@@ -62,20 +63,24 @@ impl ClusterStats {
         request: ReportRequest,
     ) -> GroupStats {
         let (only, is_for_watch) = (request.group.clone(), request.is_patient);
-        let sinks = if request.consumers { self.sink_topics(image, only.as_deref()) } else { SinkTopics::default() };
+        let sinks = if request.consumers { self.sink_topics(image) } else { Arc::default() };
         let Reports { mut of_nodes, unanswered, time_ms } = self.reports(nodes, request).await;
         for (node, report) in of_nodes.iter_mut().filter(|_| is_for_watch) {
             sinks.add_missing_groups(image, *node, &mut report.groups);
         }
         let (mut groups, mut read, mut entries) = (BTreeMap::new(), BTreeSet::new(), 0);
-        for mut group in of_nodes.into_values().flat_map(|report| report.groups) {
+        let began = Instant::now();
+        let reported = Vec::from_iter(of_nodes.into_values().flat_map(|report| report.groups));
+        for mut group in reported {
             if only.as_ref().is_some_and(|name| *name != group.group.name) {
                 continue;
+            }
+            if sinks.has_group(&group.group.name) && self.has_known_offsets(image, &group, began).await {
+                sinks.add_uncommitted(image, &mut group);
             }
             group
                 .topics
                 .retain(|it| image.topic(&it.topic).is_some_and(|_| !it.offsets.is_empty() || group.group.is_share()));
-            sinks.add_uncommitted(image, &mut group);
             read.extend(group.topics.iter().filter_map(|it| Some(image.source(image.topic(&it.topic)?).id)));
             read.extend(group.uncommitted.keys().filter_map(|it| Some(image.source(image.topic(it)?).id)));
             entries += group.uncommitted.values().map(BTreeMap::len).sum::<usize>();

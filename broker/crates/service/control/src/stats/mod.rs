@@ -28,7 +28,7 @@ use millrace_metadata::{Image, Topic, topic_of_file};
 use millrace_model::{Clock, NodeId, TopicId};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The time in which a node must answer.
@@ -46,6 +46,8 @@ pub(crate) struct ClusterStats {
     reporter: Arc<dyn Reporter<ReportRequest, Report>>,
     groups: Cache<GroupStats>,
     accounts: Cache<Accounts>,
+    /// With the index of the metadata from which they are.
+    sinks: Mutex<Option<(u64, Arc<sinks::SinkTopics>)>>,
 }
 
 /// The responses of several nodes.
@@ -115,6 +117,7 @@ impl ClusterStats {
         Self {
             metadata: Arc::clone(metadata),
             io: Arc::clone(io),
+            sinks: Mutex::default(),
             cluster: io.cluster.clone(),
             clock: Arc::clone(&io.clock),
             reporter: Arc::clone(reporter),

@@ -7,6 +7,7 @@ use millrace_api::{GroupOwner, ReaderKind, TopicReader, UnansweredBroker};
 use millrace_config::kafka_keys::declared_topics;
 use millrace_metadata::{Image, Topic};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 impl ClusterStats {
     /// Returns all readers of a topic and of its views, by group, with the offsets that their coordinators have now. Plugins, sinks and
@@ -21,7 +22,7 @@ impl ClusterStats {
         let request = ReportRequest { groups: true, ..ReportRequest::default() };
         let Reports { of_nodes, unanswered, .. } = self.reports(brokers(image), request).await;
         let groups = of_nodes.into_values().flat_map(|report| report.groups).collect();
-        AllReaders { groups, sinks: self.sink_topics(image, None), unanswered }
+        AllReaders { groups, sinks: self.sink_topics(image), unanswered }
     }
 }
 
@@ -29,7 +30,7 @@ impl ClusterStats {
 #[derive(Debug)]
 pub(crate) struct AllReaders {
     groups: Vec<GroupReport>,
-    sinks: SinkTopics,
+    sinks: Arc<SinkTopics>,
     pub unanswered: Vec<UnansweredBroker>,
 }
 

@@ -1,36 +1,53 @@
 //! What sinks have to read. That follows from their configs, because a sink that does not run saves no offsets.
 
-use super::ClusterStats;
+use super::{ClusterStats, REPORT_LIMIT};
 use millrace_api::GroupState;
 use millrace_api::reports::GroupReport;
+use millrace_client::PendingOffsets;
 use millrace_connect::topics_of_sink;
 use millrace_connector_config::ConnectorSettings;
 use millrace_coordinator::runtime::shards::partition_of;
 use millrace_metadata::{CONSUMER_OFFSETS, ConnectorKind, Image};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
 
 /// The topics and views that each sink reads, by its group.
 #[derive(Debug, Default)]
 pub(crate) struct SinkTopics(BTreeMap<String, BTreeSet<String>>);
 
 impl ClusterStats {
-    /// Returns the topics of all sinks, or only of the one with this group.
-    pub(super) fn sink_topics(&self, image: &Image, only: Option<&str>) -> SinkTopics {
+    /// Returns the topics of all sinks. Their patterns are matched once for each version of the metadata.
+    pub(super) fn sink_topics(&self, image: &Image) -> Arc<SinkTopics> {
+        if let Some((_, known)) = lock(&self.sinks).as_ref().filter(|(index, _)| *index == image.index()) {
+            return Arc::clone(known);
+        }
         let mut all = BTreeMap::new();
         for sink in image.connectors().filter(|it| it.spec.kind == ConnectorKind::Sink) {
-            if only.is_none_or(|group| group == sink.group()) {
-                let topics = topics_of_sink(&self.io, image, sink);
-                all.insert(sink.group(), topics.iter().map(|it| it.name.clone()).collect());
-            }
+            let topics = topics_of_sink(&self.io, image, sink);
+            all.insert(sink.group(), topics.iter().map(|it| it.name.clone()).collect());
         }
-        SinkTopics(all)
+        Arc::clone(&lock(&self.sinks).insert((image.index(), Arc::new(SinkTopics(all)))).1)
+    }
+
+    /// Returns true if the report of a sink's group has its offsets. It has none while its coordinator changes.
+    pub(super) async fn has_known_offsets(&self, image: &Image, group: &GroupReport, began: Instant) -> bool {
+        if !group.topics.is_empty() || image.topic(CONSUMER_OFFSETS).is_none() {
+            return true;
+        }
+        let offsets = Box::pin(self.io.client.group_offsets(&group.group.name, None, PendingOffsets::Ignore));
+        matches!(timeout_at(began + REPORT_LIMIT, offsets).await, Ok(Ok(all)) if all.is_empty())
     }
 }
 
 impl SinkTopics {
     pub(crate) fn contains(&self, group: &str, topic: &str) -> bool {
         self.0.get(group).is_some_and(|topics| topics.contains(topic))
+    }
+
+    pub(super) fn has_group(&self, group: &str) -> bool {
+        self.0.get(group).is_some_and(|topics| !topics.is_empty())
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = &String> {
