@@ -88,7 +88,9 @@ def records(start: int, stop: int, keys: int) -> Iterator[Record]:
 
 @functools.lru_cache(maxsize=1)
 def producer(bootstrap: str) -> Any:
-    return Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 50, "log_level": 0})
+    # The producer outlives its broker, and must not create its topics on the next one.
+    config = {"enable.idempotence": True, "allow.auto.create.topics": False, "linger.ms": 50, "log_level": 0}
+    return Producer({"bootstrap.servers": bootstrap, **config})
 
 
 def fill(bootstrap: str, topic: str, ids: list[int], start: int, stop: int, keys: int) -> dict[str, int]:
