@@ -141,7 +141,7 @@ fn crates() -> BTreeMap<String, BTreeSet<String>> {
     let packages = metadata["packages"].as_array().unwrap().iter().map(|it| (name(it), dependencies(it)));
     packages
         .filter(|(name, _)| {
-            !["features", "fuzz", "needs", "sim", "tests", "replication-model", "wasm-target"].contains(&&**name)
+            !["features", "fuzz", "needs", "pool", "sim", "tests", "replication-model", "wasm-target"].contains(&&**name)
         })
         .collect()
 }
@@ -372,14 +372,12 @@ fn only_the_http_client_opens_http_connections() {
     assert_eq!(Vec::from_iter(files.map(|(path, _)| path)), ["broker/crates/security/http-client/src/connection.rs"]);
 }
 
-/// A library with other features is compiled again, and so is everything that depends on it.
+/// A library or a crate of ours with other features is compiled again, and so is everything that depends on it.
 #[test]
 fn the_tests_use_the_libraries_of_the_broker_with_the_same_features() {
     let libraries = |selection: &str| -> BTreeSet<String> {
         let tree = cargo(&format!("tree --locked --prefix none --format {{p}}[{{f}}] {selection}"));
-        // librdkafka turns on the decoders of formats from before zstd 1.0. Only the crates of the workspace depend on it.
-        let is_compared = |line: &&str| !line.starts_with("millrace") && !line.starts_with("zstd-sys ");
-        tree.lines().filter(is_compared).map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+        tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
     };
     let (broker, tests) = (libraries("--edges normal,build"), libraries("--workspace"));
     let differing: Vec<_> = broker.difference(&tests).collect();
@@ -467,7 +465,7 @@ fn tests_wait_for_events_and_leave_limits_on_time_to_benchmarks() {
 
     // The simulation has its own clock, and guests sleep because their test tells them to.
     let exempt =
-        ["sim/", "guests/", "plugins/", "harness/delay.rs", "harness/patience.rs", "harness/secured.rs", "house.rs"];
+        ["sim/", "guests/", "plugins/", "pool/", "harness/delay.rs", "harness/patience.rs", "harness/secured.rs", "house.rs"];
     for (path, code) in sources("tests") {
         if !exempt.iter().any(|start| path.starts_with(&format!("tests/{start}"))) {
             let found = lines_that_depend_on_time(&code);

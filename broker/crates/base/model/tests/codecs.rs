@@ -213,6 +213,17 @@ fn zstd_frames_without_a_content_size_and_several_in_a_row_are_read() {
 }
 
 #[test]
+fn zstd_frames_from_before_version_1_are_refused() {
+    // A frame of zstd 0.7: the magic number, the header, one raw block, and the end.
+    let old = b"\x27\xB5\x2F\xFD\x00\x00\x40\x00\x03abc\xC0\x00\x00";
+    let current = zstd::stream::encode_all(&b"abc"[..], 1).unwrap();
+    for frames in [old.to_vec(), [&current[..], old].concat()] {
+        assert!(check_frame(Compression::Zstd, &frames).is_err());
+        assert!(decompress_to_vec(Compression::Zstd, &frames, 100).is_err());
+    }
+}
+
+#[test]
 fn attributes_with_an_unknown_codec_are_rejected() {
     use millrace_model::batch::Attributes;
     for codec in Compression::ALL {

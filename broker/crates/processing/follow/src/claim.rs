@@ -196,8 +196,8 @@ impl OffsetKey {
     }
 }
 
-/// Commits an offset in the first partition of a topic, as the task of the leader with this epoch would.
-#[cfg(feature = "testing")]
+/// Commits an offset in the first partition of a topic, as the task of the leader with this epoch would. It is for the tests of
+/// fencing, which need a whole node.
 pub async fn commit_as_leader(io: &TopicIo, topic: &str, epoch: LeaderEpoch) -> Result<(), FollowError> {
     let key = OffsetKey { group: "task".to_owned(), topic: topic.into(), partition: 0, since: 1, epoch };
     let keys = OffsetKeys { main: key.clone(), steps: vec![key], predecessor: None };

@@ -98,7 +98,6 @@ mod upstream;
 mod watermark;
 
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
-#[cfg(feature = "testing")]
 pub use claim::commit_as_leader;
 pub use error::FollowError;
 pub use history::VersionHistory;

@@ -27,6 +27,7 @@ pub(super) fn check(from: &[u8]) -> Result<(), CodecError> {
         return Err(malformed(Compression::Zstd, "the data is empty"));
     }
     while !left.is_empty() {
+        check_magic(left)?;
         let size = zstd_safe::find_frame_compressed_size(left).map_err(wrong)?;
         left = left
             .get(size..)
@@ -34,6 +35,16 @@ pub(super) fn check(from: &[u8]) -> Result<(), CodecError> {
             .ok_or_else(|| malformed(Compression::Zstd, "a frame is incomplete"))?;
     }
     Ok(())
+}
+
+/// Refuses a frame in a format from before zstd 1.0. The library has decoders for these, which no Kafka client needs.
+fn check_magic(frame: &[u8]) -> Result<(), CodecError> {
+    match frame {
+        [0x22..=0x27, 0xB5, 0x2F, 0xFD, ..] | [0xFD, 0x2F, 0xB5, 0x1E, ..] => {
+            Err(malformed(Compression::Zstd, "Unknown frame descriptor"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn stream(context: &mut DCtx<'static>, from: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), CodecError> {
@@ -52,6 +63,9 @@ fn stream(context: &mut DCtx<'static>, from: &[u8], limit: usize, out: &mut Vec<
             out.reserve(STEP.max(at - start));
         }
         let before = input.pos;
+        if hint == 0 {
+            check_magic(from.get(before..).unwrap_or_default())?;
+        }
         let mut output = OutBuffer::around_pos(out, at);
         hint = context.decompress_stream(&mut output, &mut input).map_err(wrong)?;
         if input.pos == before && out.len() == at && out.capacity() > at {
