@@ -16,18 +16,19 @@ import argparse
 import io
 import os
 import random
-import shutil
-import signal
 import sys
-import tempfile
 from pathlib import Path
+
+# Python puts only this folder on the path, and the package `harness` is beside it.
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import burn
 import cold
 import cost
 import kafka
 import stores
-from processes import Processes
+from harness.processes import workspace
+from programs import PATIENCE
 
 
 def main() -> None:
@@ -43,14 +44,12 @@ def main() -> None:
         sys.stdout.reconfigure(line_buffering=True)
     seed = int(os.environ.get("MILLRACE_SEED", random.getrandbits(32)))
     random.seed(seed)
-    processes = Processes(Path(tempfile.mkdtemp(prefix="bucket-")).resolve())
-    print(f"seed {seed}; the files and logs are in {processes.directory}")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    try:
+    with workspace("bucket-", patience=PATIENCE) as processes:
+        # The programs inherit no credentials.
+        home = str(processes.directory)
+        processes.environment = {"PATH": os.environ["PATH"], "HOME": home, "AWS_EC2_METADATA_DISABLED": "true"}
+        print(f"seed {seed}; the files and logs are in {processes.directory}")
         arguments.run(processes, arguments)
-    finally:
-        processes.end()
-    shutil.rmtree(processes.directory)
 
 
 if __name__ == "__main__":

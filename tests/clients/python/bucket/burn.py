@@ -21,8 +21,10 @@ from dataclasses import dataclass, field
 from confluent_kafka import KafkaException, Producer
 
 import servers
+from harness.processes import Processes
+from harness.web import send
 from nodes import Cluster
-from processes import PATIENCE, Processes, until
+from programs import PATIENCE, until
 from wire import EARLIEST_LOCAL, Connection
 
 PARTITIONS, RECORDS, WINDOW_MS = 4, 20, 10_000
@@ -139,7 +141,7 @@ def set_up(cluster: Cluster, partitions: int) -> None:
 def await_three_nodes(cluster: Cluster) -> None:
     def is_complete() -> bool:
         cluster.check_alive()
-        if (voters := json.loads(servers.http(cluster.http[1], "GET", "/v1/status"))["voters"]) != [1, 2, 3]:
+        if (voters := cluster.node(1).request("GET", "/v1/status")["voters"]) != [1, 2, 3]:
             raise ConnectionError(f"the voters are {voters}")
         topics = cluster.clients.metadata().topics.items()
         short = [f"{name}/{it.id}" for name, topic in topics for it in topic.partitions.values() if len(it.isrs) < 3]
@@ -182,7 +184,8 @@ def restore(cluster: Cluster, number: int, partitions: int) -> float:
 
 
 def reads_history(cluster: Cluster) -> bool:
-    with Connection(cluster.kafka.get(cluster.clients.partitions("history")[0].leader, cluster.kafka[1])) as leader:
+    leader_id = cluster.clients.partitions("history")[0].leader
+    with Connection(cluster.node(leader_id if leader_id in cluster.ids else 1).kafka) as leader:
         if (fetched := leader.fetch("history", 0, 0)).first != 0:
             raise ConnectionError(f"a fetch got {fetched}")
     return True
@@ -282,15 +285,15 @@ class Campaign:
         cluster = self.clusters[-1]
         print(f"--- the bucket before the last kill: {self.last_status}")
         print(f"--- the requests to the store so far: {dict(self.store.proxy.requests())}")
-        for node in cluster.running:
+        for node in cluster.running():
             for path in ("/v1/status", "/v1/problems", "/v1/bucket"):
                 try:
-                    answer = servers.http(cluster.http[node], "GET", path).decode()
+                    answer = send(node.http, "GET", path).body.decode()
                 except OSError as error:
                     answer = str(error)
-                print(f"--- {path} of node {node} of {cluster.name}: {answer[:2000]}")
-        logs = [it.data(node).with_suffix(".log") for it in self.clusters for node in it.ids]
-        for log in [cluster.processes.directory / "restore.log", *logs]:
+                print(f"--- {path} of node {node.id} of {cluster.name}: {answer[:2000]}")
+        logs = [node.log for it in self.clusters for node in it.nodes]
+        for log in [cluster.processes.log("restore"), *logs]:
             lines = log.read_text(errors="replace").splitlines() if log.exists() else []
             alarming = [line for line in lines if any(word in line for word in ("WARN", "ERROR", "panicked"))]
             print(f"--- {log} has {len(alarming)} warnings and errors; the last of them, and its last lines:")

@@ -7,7 +7,7 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from processes import PATIENCE, until
+from programs import PATIENCE, until
 from wire import LATEST, Connection
 
 TIERED = {"remote.storage.enable": "true", "retention.ms": "-1"}

@@ -6,8 +6,9 @@ from statistics import median
 
 import servers
 from clients import TIERED
+from harness.processes import Processes
 from nodes import Cluster
-from processes import PATIENCE, Processes, fill_page_cache, until
+from programs import PATIENCE, fill_page_cache, loadgen, until
 from wire import EARLIEST_LOCAL, Connection
 
 TOPIC, SEGMENT_BYTES, RECORD_BYTES = "history", 32 << 20, 1000
@@ -37,7 +38,8 @@ def write(cluster: Cluster, size: int, rate_mb: float) -> int:
     count = 0
     for done in range(0, size, 10**9):
         load = f"produce --topic {TOPIC} --total-bytes {min(10**9, size - done)} --batch-bytes 256k --rate-mb {rate_mb}"
-        count += cluster.processes.loadgen(cluster.kafka[1], f"{load} --record-size {RECORD_BYTES}")["records"]
+        report = loadgen(cluster.processes, cluster.node(1).kafka, f"{load} --record-size {RECORD_BYTES}")
+        count += report["records"]
         await_local_start(cluster, max(count - 3 * SEGMENT_BYTES // RECORD_BYTES, 1))
     return count
 
@@ -69,7 +71,7 @@ def run(processes: Processes, arguments: argparse.Namespace) -> None:
     cluster.start(1)
     until("the leader", lambda: cluster.clients.offsets(TOPIC) == [count])
     [remote] = cluster.clients.offsets(TOPIC, EARLIEST_LOCAL)
-    times = [first_record_ms(cluster.kafka[1], remote * fifth // 5) for fifth in (4, 3, 2, 1, 0)]
+    times = [first_record_ms(cluster.node(1).kafka, remote * fifth // 5) for fifth in (4, 3, 2, 1, 0)]
     each = ", ".join(f"{it:.0f}" for it in times)
     print(f"first record: median {median(times):.0f} ms (goal: at most 200); each, the first after a start: {each}")
 
@@ -83,7 +85,7 @@ def run(processes: Processes, arguments: argparse.Namespace) -> None:
     until("the new leader", lambda: cluster.clients.offsets(TOPIC) == [count])
     fill_page_cache(processes.directory)
     [remote], cpu = cluster.clients.offsets(TOPIC, EARLIEST_LOCAL), cluster.cpu_seconds()
-    report = processes.loadgen(cluster.kafka[2], f"consume --topic {TOPIC} --verify", 50 * arguments.gigabytes)
+    report = loadgen(processes, cluster.node(2).kafka, f"consume --topic {TOPIC} --verify", 50 * arguments.gigabytes)
     assert report["records"] == count, f"{count} records were written, and {report['records']} were read"
     cost = (cluster.cpu_seconds() - cpu) / report["wire_bytes"] * 1e9
     rate = f"{report['wire_mb_s']:.0f} MB/s (goal: at least 200)"

@@ -13,8 +13,9 @@ from statistics import median
 
 import servers
 from clients import TIERED
+from harness.processes import Processes, end
 from nodes import Cluster
-from processes import Processes, fill_page_cache, kill
+from programs import fill_page_cache, loadgen
 
 TOPIC = "load"
 
@@ -44,15 +45,15 @@ def measure(processes: Processes, partitions: int, store: servers.Store | None, 
     cluster.found()
     cluster.clients.create(TOPIC, partitions, 1, TIERED if store else {})
     requests = store.proxy.requests if store else Counter[tuple[str, str]]
-    address, load = cluster.kafka[1], f"produce --topic {TOPIC} --rate-mb {given.rate_mb} --seconds"
+    address, load = cluster.node(1).kafka, f"produce --topic {TOPIC} --rate-mb {given.rate_mb} --seconds"
     # The first write to a partition creates its files.
-    written = processes.loadgen(address, f"fill --topic {TOPIC} --records {partitions}")["records"]
-    written += processes.loadgen(address, f"{load} {given.warm_up}", given.warm_up)["records"]
+    written = loadgen(processes, address, f"fill --topic {TOPIC} --records {partitions}")["records"]
+    written += loadgen(processes, address, f"{load} {given.warm_up}", given.warm_up)["records"]
     cpu, before = cluster.cpu_seconds(), requests()
-    report = processes.loadgen(address, f"{load} {given.seconds}", given.seconds)
+    report = loadgen(processes, address, f"{load} {given.seconds}", given.seconds)
     cpu, made, size = cluster.cpu_seconds() - cpu, requests() - before, report["payload_bytes"]
     figures = Figures(cpu / size * 1e9, report["p99_ms"], report["mb_s"])
-    processes.loadgen(address, f"wait --topic {TOPIC} --records {written + report['records']}")
+    loadgen(processes, address, f"wait --topic {TOPIC} --records {written + report['records']}")
     if store:
         figures.puts_per_gib = {folder: n / size * 2**30 for (method, folder), n in made.items() if method == "PUT"}
         ended = time.monotonic()
@@ -90,7 +91,7 @@ def run(processes: Processes, arguments: argparse.Namespace) -> None:
                 if has_bucket:
                     store = servers.minio(processes, niceness=10)
                     tiered.append(measure(processes, partitions, store, arguments))
-                    kill(store.process)
+                    end(store.process)
                     shutil.rmtree(processes.directory / "minio")
                 else:
                     plain.append(measure(processes, partitions, None, arguments))

@@ -14,8 +14,10 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 import servers
 from clients import TIERED, Clients
+from harness.ports import LOCALHOST, free_address
+from harness.processes import Processes
 from nodes import Cluster
-from processes import PATIENCE, Processes, free_port, kill, until
+from programs import PATIENCE, until
 from wire import EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP, Connection
 
 FIRST_TIME = 1_700_000_000_000
@@ -62,7 +64,8 @@ def options(parser: argparse.ArgumentParser) -> None:
 
 
 def start_kafka(processes: Processes) -> str:
-    address, controller = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
+    address = free_address(LOCALHOST)
+    controller = free_address(LOCALHOST)
     server = {
         "process.roles": "broker,controller",
         "node.id": 1,
@@ -195,11 +198,11 @@ def run(processes: Processes, arguments: argparse.Namespace) -> None:
     sides = []
     if arguments.only != "millrace":
         sides.append(Interview(start_kafka(processes), arguments.records).answers)
-        kill(*processes.running)
+        processes.end()
     if arguments.only != "kafka":
         cluster = Cluster(processes, "node", 1, servers.minio(processes).table("kafka"))
         cluster.found()
-        sides.append(Interview(cluster.kafka[1], arguments.records).answers)
+        sides.append(Interview(cluster.node(1).kafka, arguments.records).answers)
     if arguments.only:
         print("\n".join(f"{question}: {answer}" for question, answer in sides[0].items()))
         return

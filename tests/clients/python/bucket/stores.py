@@ -11,8 +11,9 @@ from confluent_kafka import Producer
 
 import servers
 from clients import TIERED
+from harness.processes import Processes, end
 from nodes import Cluster
-from processes import PATIENCE, Processes, kill, until
+from programs import PATIENCE, until
 from wire import EARLIEST, EARLIEST_LOCAL
 
 STORES = {"minio": servers.minio, "azurite": servers.azurite}
@@ -87,7 +88,7 @@ def tier(processes: Processes, name: str, arguments: argparse.Namespace) -> None
     print(f"{name}: all {count * PARTITIONS} records are right after {arguments.kills} kills, and after a kill of all")
     print(f"{name}: {remote} of them were only in the bucket; {store.proxy.requests().total()} requests")
     cluster.erase()
-    kill(store.process)
+    end(store.process)
 
 
 def run(processes: Processes, arguments: argparse.Namespace) -> None:

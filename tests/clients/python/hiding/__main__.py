@@ -7,12 +7,18 @@ import functools
 import itertools
 import os
 import random
-import signal
 import sys
 import time
+from pathlib import Path
+
+# Python puts only this folder on the path, and the package `harness` is beside it.
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 from avro_format import Java
-from broker import Broker, Refused, of_setup
+from broker import PATIENCE, Broker, of_setup
+from harness.cluster import Cluster
+from harness.processes import workspace
+from harness.web import Refused
 from judge import Judge, general
 from setups import CASES, ROUTES, Setup
 
@@ -56,7 +62,7 @@ class Batch:
             try:
                 register(self.broker, setup, setup.early_versions if is_early else None)
             except Refused as refused:
-                reason = refused.body["message"]
+                reason = refused.answer["message"]
                 self.end(setup, Judge(setup).broken(f"a version is refused: {general(reason)}", reason))
 
     def apply(self):
@@ -99,7 +105,6 @@ class Batch:
                 self.end(setup, Judge(setup).records(records[setup.visible], why))
 
     def run(self):
-        self.broker.start()
         self.register(is_early=True)
         self.apply()
         self.register(is_early=False)
@@ -164,12 +169,17 @@ def main():
     )
     parser.add_argument("--cases", type=int, default=600, help=f"the number of records; a setup has {CASES}")
     options, report, began = parser.parse_args(), Report(), time.monotonic()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     print(f"hiding: --seed {options.seed}", flush=True)
     seeds = iter(range(options.seed, options.seed + -(-options.cases // CASES)))
-    with contextlib.closing(Java(options.jars)) as java, contextlib.closing(Broker(options.binary)) as broker:
+    with (
+        contextlib.closing(Java(options.jars)) as java,
+        workspace("millrace-hiding-", keep_after_failure=False, patience=PATIENCE) as processes,
+    ):
         while setups := [Setup(seed, java) for seed in itertools.islice(seeds, BATCH)]:
-            for setup, outcome in Batch(broker, setups).run():
+            with Cluster(processes, options.binary, 1, {"plugins": {"memory": "2GiB"}}) as cluster:
+                cluster.start()
+                outcomes = Batch(Broker(cluster), setups).run()
+            for setup, outcome in outcomes:
                 report.add(setup, outcome)
             print(f"{report.cases['all']} cases, {len(report.seeds)} kinds of failure", file=sys.stderr)
     report.print()

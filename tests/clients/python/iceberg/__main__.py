@@ -2,12 +2,10 @@
 
 import argparse
 import os
-import shutil
-import signal
-import sys
-import tempfile
 from contextlib import ExitStack
 from pathlib import Path
+
+from harness.processes import workspace
 
 from . import columns, generated, order, pgbench
 from .programs import Run
@@ -22,12 +20,11 @@ def main() -> None:
     parser.add_argument("--kills", type=int, default=3, help="of order and pgbench (default: %(default)s)")
     parser.add_argument("--spark", metavar="JAR", type=Path, help="Iceberg's runtime for the installed pyspark")
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    home = Path(tempfile.mkdtemp(prefix="iceberg-")).resolve()
-    print(f"seed {options.seed}; after a failure, the tables and logs stay in {home}", flush=True)
-    with ExitStack() as stack:
+    with workspace("iceberg-") as processes, ExitStack() as stack:
+        home = processes.directory
+        print(f"seed {options.seed}; after a failure, the tables and logs stay in {home}", flush=True)
         spark = stack.enter_context(Spark(options.spark, home)) if options.spark else None
-        run = Run(os.path.abspath(os.environ["MILLRACE_BIN"]), home, options.seed, spark)
+        run = Run(os.path.abspath(os.environ["MILLRACE_BIN"]), processes, options.seed, spark)
         if options.driver == "generated":
             generated.main(run, options.cases)
         elif options.driver == "columns":
@@ -36,7 +33,6 @@ def main() -> None:
             order.main(run, options.kills)
         else:
             pgbench.main(run, options.kills)
-    shutil.rmtree(home)
 
 
 main()

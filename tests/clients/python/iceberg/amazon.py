@@ -1,26 +1,19 @@
 """Amazon's signatures as botocore computes them. It only signs: it has no session, and looks for no credentials."""
 
-import contextlib
 import hashlib
 import json
 import re
-import threading
-from http.client import HTTPConnection
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http import HTTPStatus
 from urllib.parse import urlencode
 
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from harness.proxy import Exchange, Proxy
+from harness.web import send
+
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
-
-
-def send(address: str, method: str, path: str, body: bytes, headers: dict[str, str]) -> tuple[int, bytes]:
-    with contextlib.closing(HTTPConnection(address, timeout=60)) as connection:
-        connection.request(method, path, body, headers)
-        response = connection.getresponse()
-        return response.status, response.read()
 
 
 def temporary_key(minio: str, user: str, secret: str, prefix: str) -> dict[str, str]:
@@ -38,8 +31,7 @@ def temporary_key(minio: str, user: str, secret: str, prefix: str) -> dict[str, 
     body = urlencode({"Action": "AssumeRole", "Version": "2011-06-15", "Policy": policy}).encode()
     request = AWSRequest("POST", f"http://{minio}/", FORM, body)
     SigV4Auth(Credentials(user, secret), "sts", "us-east-1").add_auth(request)
-    status, answer = send(minio, "POST", "/", body, dict(request.headers))
-    assert status == 200, answer
+    answer = send(minio, "POST", "/", body, dict(request.headers), accepted=[200]).body
     found = dict(re.findall(r"<(\w+)>([^<]+)", answer.decode()))
     return {
         "s3.access-key-id": found["AccessKeyId"],
@@ -48,32 +40,31 @@ def temporary_key(minio: str, user: str, secret: str, prefix: str) -> dict[str, 
     }
 
 
+class Gateway(Proxy):
+    """Passes only requests with the right signature on to a catalog."""
+
+    def __init__(self, catalog: str, signer: SigV4Auth) -> None:
+        self.signer = signer
+        super().__init__(catalog)
+
+    def is_signed(self, exchange: Exchange, body: bytes) -> bool:
+        fields = dict(re.findall(r"(\w+)=([^,]+)", exchange.headers["authorization"]))
+        headers = {name: exchange.headers[name] for name in fields["SignedHeaders"].split(";")}
+        request = AWSRequest(exchange.method, f"http://{headers['host']}{exchange.target}", headers, body)
+        request.context["timestamp"] = headers["x-amz-date"]
+        signed_text = self.signer.string_to_sign(request, self.signer.canonical_request(request))
+        expected = (self.signer.signature(signed_text, request), hashlib.sha256(body).hexdigest())
+        return (fields["Signature"], headers["x-amz-content-sha256"]) == expected
+
+    def handle(self, exchange: Exchange) -> None:
+        body = exchange.read_body()
+        if self.is_signed(exchange, body):
+            login = exchange.headers.get("original-authorization", "")
+            exchange.forward_with({"Host": self.upstream, "Authorization": login}, body)
+        else:
+            exchange.answer(HTTPStatus.FORBIDDEN, b'{"message": "The signature does not match"}')
+
+
 def gateway(catalog: str, secret: str, service: str, region: str) -> int:
-    """Starts a server that passes only requests with the right signature on to a catalog. Returns its port."""
-    signer = SigV4Auth(Credentials("unused", secret), service, region)
-
-    class Handler(BaseHTTPRequestHandler):
-        def is_signed(self, body: bytes) -> bool:
-            fields = dict(re.findall(r"(\w+)=([^,]+)", self.headers["Authorization"]))
-            headers = {name: self.headers[name] for name in fields["SignedHeaders"].split(";")}
-            request = AWSRequest(self.command, f"http://{headers['host']}{self.path}", headers, body)
-            request.context["timestamp"] = headers["x-amz-date"]
-            signature = signer.signature(signer.string_to_sign(request, signer.canonical_request(request)), request)
-            expected = (signature, hashlib.sha256(body).hexdigest())
-            return (fields["Signature"], headers["x-amz-content-sha256"]) == expected
-
-        def do_GET(self) -> None:
-            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            status, answer = 403, b'{"message": "The signature does not match"}'
-            if self.is_signed(body):
-                login = {"Authorization": self.headers.get("Original-Authorization", "")}
-                status, answer = send(catalog, self.command, self.path, body, login)
-            self.send_response_only(status)
-            self.end_headers()
-            self.wfile.write(answer)
-
-        do_POST = do_GET
-
-    server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return server.server_port
+    """Starts a gateway in front of a catalog, and returns its port."""
+    return Gateway(catalog, SigV4Auth(Credentials("unused", secret), service, region)).port

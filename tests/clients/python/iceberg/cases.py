@@ -3,7 +3,7 @@
 import random
 from typing import Any
 
-from pipelines.cluster import request
+from harness.web import request
 
 from .formats import KINDS, Encoding, encoding
 from .schemas import EPOCH, MICROSECOND, Generator, Type

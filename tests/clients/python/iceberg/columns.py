@@ -1,12 +1,13 @@
 """The types of PostgreSQL, through postgres-cdc in each format, as DuckDB reads them from the table."""
 
-from contextlib import closing
-
 from pyiceberg.exceptions import NoSuchTableError
 
-from pipelines.cluster import HOST, Cluster, Refused
+from harness.cluster import Cluster
+from harness.ports import HOST
+from harness.waiting import until
+from harness.web import Refused
 
-from .programs import Run, postgres, until
+from .programs import Run, postgres
 from .readers import Table, literal
 
 UUID = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
@@ -99,7 +100,7 @@ def expect(cluster: Cluster, name: str, rows: list[tuple[int, int]]) -> None:
 
 
 def main(run: Run) -> None:
-    with postgres(run.home) as database, closing(Cluster(run.binary, run.home, 1)) as cluster:
+    with postgres(run.processes) as database, run.cluster(1) as cluster:
         database.sql(setup())
         cluster.start()
         deploy(run, cluster, database.port)

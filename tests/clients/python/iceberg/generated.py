@@ -10,12 +10,13 @@ from typing import Any
 
 from confluent_kafka import Producer
 
-from pipelines.cluster import Refused, request
+from harness.waiting import until
+from harness.web import Refused, request
 
 from . import audit
 from .cases import PARTITIONS, PHASES, Case
 from .flaws import known_flaw, loses_null
-from .programs import Run, first_line, running, until
+from .programs import Run
 from .queries import Filter, new_filter, select
 from .readers import Table
 from .schemas import canonical
@@ -127,8 +128,8 @@ class Trial:
 
 def run_cases(run: Run, seeds: range, counts: Counter[str]) -> set[int]:
     """Returns the seeds that have failed."""
-    with running([run.binary, "sandbox", "--config", "log.retention.ms=-1"], run.home / "sandbox.log") as sandbox:
-        ready = json.loads(first_line(sandbox))
+    with run.start("sandbox", [run.binary, "sandbox", "--config", "log.retention.ms=-1"]) as sandbox:
+        ready = json.loads(sandbox.read_line())
         trial = Trial(run, ready["http"].removeprefix("http://"), [Case(seed) for seed in seeds], counts)
         producer = Producer({"bootstrap.servers": ready["bootstrap"], "enable.idempotence": True, "log_level": 2})
         # The table must also take a new field without a default.

@@ -3,15 +3,16 @@
 import json
 import random
 import time
-from contextlib import closing
 from dataclasses import dataclass, field
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
-from pipelines.cluster import PATIENCE, Cluster, Refused
+from harness.cluster import Cluster
+from harness.waiting import PATIENCE, until
+from harness.web import Refused
 
-from .programs import Run, until
+from .programs import Run
 from .readers import Table
 
 TOPIC = "accounts"
@@ -84,7 +85,7 @@ class Trial:
 
 
 def main(run: Run, kills: int) -> None:
-    with closing(Cluster(run.binary, run.home, 3)) as cluster:
+    with run.cluster(3) as cluster:
         cluster.start()
         trial = Trial(run, cluster, random.Random(run.seed))
         trial.add_partition()

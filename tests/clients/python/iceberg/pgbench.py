@@ -1,7 +1,6 @@
 """PostgreSQL under pgbench, through postgres-cdc on three nodes, into tables of Iceberg's REST catalog."""
 
 import random
-import subprocess
 import time
 from collections import Counter
 from contextlib import closing
@@ -12,9 +11,12 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from pyiceberg.exceptions import NoSuchTableError
 
-from pipelines.cluster import HOST, PATIENCE, Cluster, Node, Refused
+from harness.cluster import Cluster, Node
+from harness.ports import HOST
+from harness.waiting import PATIENCE, until
+from harness.web import Refused
 
-from .programs import Catalog, Postgres, Run, postgres, rest_catalog, running, until
+from .programs import Catalog, Postgres, Run, postgres, rest_catalog
 from .readers import Table, literal, session
 
 TABLES = ["pgbench_branches", "pgbench_tellers", "pgbench_history", "pgbench_accounts", "documents", "drafts"]
@@ -148,7 +150,7 @@ class Trial:
         script = self.run.home / "script.sql"
         script.write_text(SCRIPT)
         options = ["-n", "-c", "2", "-T", "86400", "-R", "100", "-b", "tpcb-like@4", "-f", str(script)]
-        with running(self.database.client("pgbench", *options), self.run.home / "pgbench.log"):
+        with self.run.start("pgbench", self.database.client("pgbench", *options)):
             for number in kills:
                 self.kill(number)
                 if number == kills[0]:
@@ -227,11 +229,11 @@ def differences(rows: Any, file: Path) -> str:
 def main(run: Run, kills: int) -> None:
     (run.home / "lake").mkdir()
     with (
-        postgres(run.home) as database,
-        rest_catalog(run.home, run.home / "lake") as catalog,
-        closing(Cluster(run.binary, run.home, 3)) as cluster,
+        postgres(run.processes) as database,
+        rest_catalog(run, run.home / "lake") as catalog,
+        run.cluster(3) as cluster,
     ):
-        subprocess.run(database.client("pgbench", "-i", "-q"), check=True, capture_output=True)
+        run.processes.run("pgbench", database.client("pgbench", "-i", "-q"))
         database.sql(SETUP + ("DELETE FROM pgbench_accounts WHERE aid % 10 > 0" if kills < KILLS_IN_ROUND else ""))
         cluster.start()
         trial = Trial(run, database, catalog, cluster, random.Random(run.seed))

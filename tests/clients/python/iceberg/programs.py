@@ -1,18 +1,22 @@
-"""Starts the servers of a driver, all of which end with it, and waits for conditions."""
+"""Starts the servers of a driver."""
 
 import os
 import pwd
+import signal
 import subprocess
 import tempfile
-import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from pipelines.cluster import HOST, PATIENCE, Refused, free_addresses, request
+from harness.cluster import PIPELINE_TABLES, Cluster
+from harness.ports import HOST, free_port
+from harness.processes import Process, Processes
+from harness.waiting import until
+from harness.web import request
 
 from .readers import Table
 from .spark import Spark
@@ -21,41 +25,20 @@ from .spark import Spark
 @dataclass(frozen=True)
 class Run:
     binary: str
-    home: Path
+    processes: Processes
     seed: int
     spark: Spark | None
 
+    @property
+    def home(self) -> Path:
+        return self.processes.directory
 
-def until(what: str, is_reached: Callable[[], object], pause: float = 0.1) -> None:
-    """Waits for a condition. A server that cannot answer yet counts as false."""
-    deadline, last = time.monotonic() + PATIENCE, ""
-    while True:
-        try:
-            if is_reached():
-                return
-        except (ConnectionError, Refused) as error:
-            last = f"; the last error was: {error}"
-        assert time.monotonic() < deadline, f"waited in vain for {what}{last}"
-        time.sleep(pause)
+    def cluster(self, size: int) -> Cluster:
+        return Cluster(self.processes, self.binary, size, PIPELINE_TABLES)
 
-
-@contextmanager
-def running(command: list[str], log: Path, signal: str = "TERM", **options: Any) -> Iterator[subprocess.Popen[str]]:
-    """Runs a program during the block."""
-    pipe = subprocess.PIPE
-    with (
-        log.open("a") as errors,
-        subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=errors, text=True, **options) as process,
-        # The pipe closes when the block or this process ends, and the shell then sends the signal.
-        subprocess.Popen(["sh", "-c", f"read -r _; kill -s {signal} {process.pid}"], stdin=pipe),
-    ):
-        yield process
-
-
-def first_line(process: subprocess.Popen[str]) -> str:
-    line = process.stdout.readline() if process.stdout else ""
-    assert line, f"{process.args!r} has ended"
-    return line.strip()
+    def start(self, name: str, command: list[str]) -> Process:
+        """Starts a program whose output the driver can read, and which may clean up at its end."""
+        return self.processes.start(name, command, end_signal=signal.SIGTERM, stdout=subprocess.PIPE)
 
 
 @dataclass(frozen=True)
@@ -75,11 +58,11 @@ class Catalog:
 
 
 @contextmanager
-def rest_catalog(home: Path, warehouse: Path) -> Iterator[Catalog]:
-    command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Djava.io.tmpdir={home}"]
+def rest_catalog(run: Run, warehouse: Path) -> Iterator[Catalog]:
+    command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Djava.io.tmpdir={run.home}"]
     command += ["-cp", os.environ["ICEBERG_CLASS_PATH"], "org.apache.iceberg.rest.Server", str(warehouse)]
-    with running(command, home / "catalog.log") as process:
-        yield Catalog(f"127.0.0.1:{first_line(process)}")
+    with run.start("catalog", command) as process:
+        yield Catalog(f"127.0.0.1:{process.read_line()}")
 
 
 @dataclass(frozen=True)
@@ -97,10 +80,10 @@ class Postgres:
 
 
 @contextmanager
-def postgres(home: Path) -> Iterator[Postgres]:
+def postgres(processes: Processes) -> Iterator[Postgres]:
     """Runs Debian's PostgreSQL. It refuses to run as root, and its own account may be unable to enter TMPDIR."""
     programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
-    server = Postgres(programs, free_addresses(1)[0].split(":")[1])
+    server = Postgres(programs, str(free_port()))
     with tempfile.TemporaryDirectory(dir="/tmp") as data:
         options: dict[str, Any] = {"cwd": data, "env": {"PGDATA": data}}
         if os.geteuid() == 0:
@@ -108,8 +91,8 @@ def postgres(home: Path) -> Iterator[Postgres]:
             os.chown(data, account.pw_uid, account.pw_gid)
             options |= {"user": account.pw_uid, "group": account.pw_gid}
         initdb = [str(programs / "initdb"), "-U", "postgres", "-E", "UTF8", "-A", "trust", "--locale=C", "--no-sync"]
-        subprocess.check_output(initdb, **options)
+        processes.run("initdb", initdb, **options)
         command = [str(programs / "postgres"), "-h", HOST, "-p", server.port, "-k", "", "-F", "--wal_level=logical"]
-        with running(command, home / "postgres.log", "QUIT", **options):
+        with processes.start("postgres", command, end_signal=signal.SIGQUIT, **options):
             until("PostgreSQL", lambda: subprocess.call(server.client("pg_isready", "-q")) == 0)
             yield server

@@ -9,9 +9,7 @@ import json
 import os
 import shlex
 import shutil
-import signal
 import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -20,12 +18,16 @@ from pathlib import Path
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
+# Python puts only this folder on the path, and the package `harness` is beside it.
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 import checks
 import clusters
 from applications import GROUPS, PARTITIONS, TOPICS, Account, Applications
-from clusters import Cluster
+from clusters import PAUSE, Cluster
+from harness.processes import Processes, workspace
+from harness.waiting import PATIENCE, until
 from page import Page
-from processes import PATIENCE, Processes, until
 
 SECONDS = int(os.environ.get("MOVE_SECONDS", "30"))
 ACLS = [
@@ -47,7 +49,7 @@ def create_topics(kafka: Cluster) -> None:
         except KafkaException:
             return False
 
-    until("Kafka's brokers", has_all_brokers)
+    until("Kafka's brokers", has_all_brokers, PAUSE)
     compacted = {"cleanup.policy": "compact", "segment.ms": "3000", "min.cleanable.dirty.ratio": "0.01"}
     topics = [NewTopic(name, PARTITIONS, 3, config=compacted if name == "stock" else {}) for name in TOPICS]
     for created in admin.create_topics(topics, request_timeout=PATIENCE).values():
@@ -57,7 +59,7 @@ def create_topics(kafka: Cluster) -> None:
 class Campaign:
     def __init__(self, processes: Processes) -> None:
         directory = self.directory = processes.directory
-        processes.install("millrace", shlex.quote(str(Path(os.environ["MILLRACE_BIN"]).resolve())))
+        clusters.install(processes, "millrace", shlex.quote(str(Path(os.environ["MILLRACE_BIN"]).resolve())))
         self.kafka = clusters.start_kafka(processes, os.environ["KAFKA_CLASS_PATH"])
         create_topics(self.kafka)
         self.millrace = clusters.start_millrace(processes)
@@ -107,7 +109,7 @@ class Campaign:
                 self.applications.check()
             return is_reached()
 
-        until(what, is_over)
+        until(what, is_over, PAUSE)
 
     def exported(self) -> Counter[str]:
         path = self.files / "orders"
@@ -192,17 +194,15 @@ class Campaign:
 
 
 def main() -> None:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    processes = Processes(Path(tempfile.mkdtemp(prefix="move-")).resolve())
-    print(f"the logs are in {processes.directory}")
-    try:
+    with workspace("move-") as processes:
+        print(f"the logs are in {processes.directory}")
+        # Variables of the caller must not change what the commands of the page do.
+        processes.environment = {key: value for key, value in os.environ.items() if not key.startswith("MILLRACE_")}
+        processes.environment["PATH"] = f"{processes.directory}/bin:{os.environ['PATH']}"
         campaign = Campaign(processes)
         campaign.move()
         campaign.go_back()
         campaign.finish()
-    finally:
-        processes.end()
-    shutil.rmtree(processes.directory)
 
 
 main()

@@ -14,7 +14,7 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
 
 from clusters import Cluster
-from processes import PATIENCE
+from harness.waiting import PATIENCE
 
 TOPICS = ["orders", "payments", "invoices", "stock", "app-log"]
 PARTITIONS = 3

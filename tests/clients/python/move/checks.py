@@ -14,7 +14,7 @@ from confluent_kafka.admin import (
 
 from applications import PARTITIONS, Account, text
 from clusters import Cluster
-from processes import PATIENCE
+from harness.waiting import PATIENCE
 
 
 def expect_once(what: str, found: Counter[str], expected: Counter[str]) -> None:

@@ -2,13 +2,18 @@
 
 import re
 import shlex
-import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from processes import Processes, free_ports, until
+import harness.cluster
+from harness.ports import LOCALHOST, free_address, free_port
+from harness.processes import Processes
+from harness.waiting import until
+from harness.web import send
 
+# The seconds between two checks of a condition. Some checks start a program or count all records.
+PAUSE = 0.5
 USERS = ["kafka", "shop", "billing", "intern"]
 STORE_PASSWORD = "store-secret"
 JVM = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xmx384m"
@@ -42,6 +47,14 @@ class Cluster:
         }
 
 
+def install(processes: Processes, name: str, command: str) -> None:
+    """Puts a command on the path."""
+    script = processes.directory / "bin" / name
+    script.parent.mkdir(exist_ok=True)
+    script.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+    script.chmod(0o755)
+
+
 def write_properties(path: Path, properties: dict[str, object]) -> None:
     path.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
 
@@ -70,10 +83,11 @@ def make_stores(processes: Processes) -> None:
 
 
 def start_kafka(processes: Processes, class_path: str) -> Cluster:
-    directory, ports = processes.directory, free_ports(6)
+    directory = processes.directory
+    ports = [free_port(LOCALHOST) for _ in range(6)]
     log = shlex.quote(f"-Dlog4j2.configurationFile={Path(__file__).parents[2]}/java/log4j2.yaml")
     for name, main in PROGRAMS.items():
-        processes.install(name, f"java {JVM} {log} -cp {shlex.quote(class_path)} {main}")
+        install(processes, name, f"java {JVM} {log} -cp {shlex.quote(class_path)} {main}")
     make_stores(processes)
     client = login(directory)
     plain = "org.apache.kafka.common.security.plain.PlainLoginModule"
@@ -124,17 +138,11 @@ def start_kafka(processes: Processes, class_path: str) -> Cluster:
     return Cluster("Kafka", bootstrap, directory / "kafka.pem")
 
 
-def answers(url: str) -> bool:
-    try:
-        with urllib.request.urlopen(url, timeout=30):
-            return True
-    except OSError:
-        return False
-
-
 def start_connect(processes: Processes, kafka: Cluster) -> str:
     """Starts a worker of Kafka Connect, and returns its URL."""
-    url, client = f"http://127.0.0.1:{free_ports(1)[0]}", login(processes.directory)
+    address = free_address(LOCALHOST)
+    url = f"http://{address}"
+    client = login(processes.directory)
     converter = "org.apache.kafka.connect.storage.StringConverter"
     worker = {
         "bootstrap.servers": kafka.bootstrap,
@@ -153,17 +161,16 @@ def start_connect(processes: Processes, kafka: Cluster) -> str:
     }
     write_properties(processes.directory / "connect.properties", worker)
     processes.start("connect", ["connect-distributed.sh", "connect.properties"])
-    until("Kafka Connect", lambda: answers(f"{url}/health"))
+    until("Kafka Connect", lambda: send(address, "GET", "/health"), PAUSE)
     return url
 
 
 def start_registry(processes: Processes) -> str:
     """Starts a Millrace that stands in for Confluent's registry, and returns its URL."""
-    kafka, http = free_ports(2)
-    addresses = ["--listen", f"127.0.0.1:{kafka}", "--http", f"127.0.0.1:{http}"]
-    processes.start("registry", ["millrace", "serve", "--data-dir", "registry", *addresses])
-    until("the registry", lambda: answers(f"http://127.0.0.1:{http}/subjects"))
-    return f"http://127.0.0.1:{http}"
+    registry = harness.cluster.Cluster(processes, "millrace", 1, name="registry")
+    registry.start()
+    until("the registry", lambda: send(registry.node(1).http, "GET", "/subjects"), PAUSE)
+    return f"http://{registry.node(1).http}"
 
 
 def start_millrace(processes: Processes) -> Cluster:
@@ -171,11 +178,11 @@ def start_millrace(processes: Processes) -> Cluster:
     processes.run("init", ["millrace", "security", "init", "localhost", "localhost", "localhost"])
     secure = processes.directory / "secure"
     defaults = [str(first + node) for first in (9092, 8092, 9192) for node in range(3)]
-    ports = dict(zip(defaults, free_ports(9), strict=True))
+    ports = {default: free_port(LOCALHOST) for default in defaults}
     for path in [*secure.glob("node-*/node.toml"), secure / "admin.properties", secure / "admin.librdkafka.conf"]:
         path.write_text(re.sub(r"(?<=:)\d{4}\b", lambda found: str(ports[found[0]]), path.read_text()))
     for node in (1, 2, 3):
         processes.start(f"millrace-{node}", ["millrace", "serve", "--config", f"secure/node-{node}/node.toml"])
     status = ["millrace", "cluster", "status", "--json", "--command-config", "secure/admin.properties"]
-    until("the administrator", lambda: processes.start("status", status).wait() == 0)
+    until("the administrator", lambda: processes.exit_code("status", status) == 0, PAUSE)
     return Cluster("Millrace", ",".join(f"localhost:{ports[it]}" for it in defaults[:3]), secure / "ca.pem")

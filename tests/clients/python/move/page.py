@@ -5,7 +5,7 @@ import shlex
 import time
 from pathlib import Path
 
-from processes import Processes
+from harness.processes import Processes
 
 PAGE = Path(__file__).parents[4] / "broker/docs/start/move-a-cluster.md"
 

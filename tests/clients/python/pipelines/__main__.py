@@ -5,19 +5,21 @@ import collections
 import contextlib
 import itertools
 import os
-import pathlib
 import random
-import signal
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import NamedTuple
+
+# Python puts only this folder on the path, and the package `harness` is beside it.
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import query_cases
 from batch import Batch
 from cases import generate
-from cluster import Cluster
+from harness.cluster import PIPELINE_TABLES, Cluster
+from harness.processes import workspace
 
 # The most failures that are described in full.
 DESCRIBED = 3
@@ -64,17 +66,16 @@ def parse() -> argparse.Namespace:
 
 def main() -> int:
     options, began, failed = parse(), time.monotonic(), list[int]()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     print(f"pipelines: --seed {options.seed}", flush=True)
     totals, kinds = collections.Counter[str](), collections.Counter[str]()
-    with tempfile.TemporaryDirectory(prefix="millrace-pipelines-") as home:
+    with workspace("millrace-pipelines-", keep_after_failure=False) as processes:
         for setting, seeds in batches(range(options.seed, options.seed + options.cases), options.at_once):
             cases = [
                 query_cases.generate(seed) if options.sql else generate(seed, repartitions=options.repartition)
                 for seed in seeds
             ]
             print(f"{time.monotonic() - began:.0f} s: {setting}, seeds {' '.join(map(str, seeds))}", flush=True)
-            with contextlib.closing(Cluster(options.binary, pathlib.Path(home), setting.nodes)) as cluster:
+            with Cluster(processes, options.binary, setting.nodes, PIPELINE_TABLES) as cluster:
                 cluster.start()
                 with contextlib.closing(Batch(cluster, cases, options.patience)) as batch:
                     batch.run(kills=setting.kills)

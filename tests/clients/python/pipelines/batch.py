@@ -11,7 +11,9 @@ from collections.abc import Callable
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 
 from cases import Case, Results
-from cluster import PATIENCE, Cluster, Refused
+from harness.cluster import Cluster
+from harness.waiting import PATIENCE
+from harness.web import Refused
 from inputs import Record
 
 ROUNDS = 4
@@ -121,7 +123,7 @@ class Batch:
         """Waits for each case. Those that are left fail when nothing has moved for the time of `patience`."""
         moved = time.monotonic()
         while cases := [case for case in cases if case.seed not in self.failures]:
-            before, self.lags = self.lags, self.cluster.lags()
+            before, self.lags = self.lags, lags_of(self.cluster)
             if self.read(0) or self.lags != before:
                 moved = time.monotonic()
             if not (cases := [case for case in cases if not is_done(case)]):
@@ -171,15 +173,23 @@ class Batch:
         lines += [f"{it.name}: {it.partitions} partitions" for it in [*case.inputs[1:], case.output]]
         lines.append(next(iter(case.files(with_plugins=True).values())).rstrip())
         lines += [f"lag of {group}: {lag}" for group, lag in sorted(self.lags.items()) if is_about(case, group)]
-        with contextlib.suppress(OSError, Refused):
+        with contextlib.suppress(OSError):
             for problem in self.cluster.problems():
                 if is_about(case, problem["subject"]) or not re.search(r"case\d+-", problem["subject"]):
                     lines.append(f"problem: {json.dumps(problem)}")
         for node in self.cluster.nodes:
-            log = (node.home / "log").read_text(errors="replace").splitlines()
+            log = node.log.read_text(errors="replace").splitlines()
             warnings = [it for it in log if "panicked" in it or (is_about(case, it) and re.search("WARN|ERROR", it))]
-            lines += [f"{node.home.name}: {it}" for it in warnings[-SHOWN:]]
+            lines += [f"{node.name}: {it}" for it in warnings[-SHOWN:]]
         return "\n".join(lines)
+
+
+def lags_of(cluster: Cluster) -> dict[str, int | None]:
+    """Returns the lag of each step by the name of its group, or nothing while the coordinators cannot tell."""
+    try:
+        return {it["name"]: it.get("lag") for it in cluster.request("GET", "/v1/groups")}
+    except Refused:
+        return {}
 
 
 def is_about(case: Case, text: str) -> bool:
