@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use millrace_model::ContentHash;
+use millrace_tests::application::Application;
 use millrace_tests::broker::{Broker, millrace};
-use millrace_tests::leash::Leashed;
+use millrace_tests::mock::{Reply, Server, reply, response};
 use millrace_tests::{patience, ports, tools};
 use millrace_tls::{Authority, Validity};
 use serde_json::{Value, json};
@@ -98,7 +97,7 @@ fn topic_file(reference: &str) -> String {
 }
 
 /// Starts a registry that needs a password, and has HTTPS if it gets a key with a certificate. Returns it with its address.
-fn docker_registry(author: &Author, keystore: Option<&str>) -> (Leashed, String) {
+fn docker_registry(author: &Author, keystore: Option<&str>) -> (Application, String) {
     let (port, dir) = (ports::free(), author.dir.path().display());
     let (host, file) = (format!("127.0.0.1:{port}"), format!("{port}.yml"));
     let tls = keystore.map(|keystore| {
@@ -115,10 +114,8 @@ fn docker_registry(author: &Author, keystore: Option<&str>) -> (Leashed, String)
         ),
     );
     let mut command = Command::new(tools::program("docker_registry", "docker-registry"));
-    command.arg("serve").arg(author.dir.path().join(file)).stdout(Stdio::null()).stderr(Stdio::null());
-    let registry = Leashed::spawn(&mut command);
-    patience::until(|| TcpStream::connect(&host).is_ok(), |listens| *listens);
-    (registry, host)
+    command.arg("serve").arg(author.dir.path().join(file));
+    (Application::listening("the registry", command, port), host)
 }
 
 #[needs(docker_registry)]
@@ -178,86 +175,53 @@ fn a_pushed_plugin_is_pinned_at_apply_and_a_moved_tag_is_a_change() {
     assert_eq!(author.json("plan copy")["differences"], json!([]));
 }
 
-/// A request that a mock has got.
-struct Asked {
-    method: String,
-    target: String,
-    authorization: String,
-    body: Vec<u8>,
-}
-
-/// The status, further lines of the header, and the body.
-type Answer = (u16, String, Vec<u8>);
-
-/// Serves HTTP on loopback until the tests end. Returns the address.
-fn mock(mut answer: impl FnMut(Asked) -> Answer + Send + 'static) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().map(Result::unwrap) {
-            let (status, lines, body) = answer(read_request(&stream));
-            let head =
-                format!("HTTP/1.1 {status} Mock\r\n{lines}Connection: close\r\nContent-Length: {}\r\n\r\n", body.len());
-            // The command closes the connection if the body is too large.
-            drop(stream.write_all(&[head.into_bytes(), body].concat()));
-        }
-    });
-    address
-}
-
-fn read_request(mut stream: &TcpStream) -> Asked {
-    let mut reader = BufReader::new(stream);
-    let head: Vec<String> = reader.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
-    let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name)).unwrap_or_default().to_owned();
-    if !header("expect: ").is_empty() {
-        stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap();
-    }
-    let mut body = vec![0; header("content-length: ").parse().unwrap_or(0)];
-    reader.read_exact(&mut body).unwrap();
-    let words: Vec<&str> = head[0].split(' ').collect();
-    Asked { method: words[0].to_owned(), target: words[1].to_owned(), authorization: header("authorization: "), body }
-}
-
 /// Blobs by their digest, and one manifest under the key `manifest`.
 type Stored = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
 /// Starts a registry that needs a token, its token service, and a server for blobs that refuses all credentials.
 fn registry_with_tokens(stored: &Stored) -> String {
-    let tokens = mock(|asked| {
-        let parameters = format!("{}{}", asked.target, String::from_utf8_lossy(&asked.body));
-        let is_known = asked.authorization == format!("Basic {AUTH}") || parameters.contains("refresh_token=fresh");
+    let tokens = Server::start(|request, _| {
+        let parameters = format!("{}{}", request.target, request.text());
+        let is_known =
+            request.header("authorization") == format!("Basic {AUTH}") || parameters.contains("refresh_token=fresh");
         let is_complete = parameters.contains("service=mock") && parameters.contains("scope=repository%3Aa%3Apull");
         let token = if is_known && parameters.contains("pull%2Cpush") { "write" } else { "read" };
-        let field = if asked.method == "POST" { "access_token" } else { "token" };
-        (if is_complete { 200 } else { 400 }, String::new(), json!({field: token}).to_string().into_bytes())
+        let field = if request.method == "POST" { "access_token" } else { "token" };
+        reply(if is_complete { 200 } else { 400 }, json!({field: token}).to_string())
     });
     let blobs = Arc::clone(stored);
-    let storage = mock(move |asked| {
+    let storage = Server::start(move |request, _| {
         let mut blobs = blobs.lock().unwrap();
-        match (asked.method.as_str(), asked.authorization.as_str()) {
+        match (request.method.as_str(), request.header("authorization")) {
             ("PUT", "") => {
-                blobs.insert(asked.target.replace("/upload?state=1&digest=sha256%3A", "sha256:"), asked.body);
-                (201, String::new(), Vec::new())
+                let digest = request.target.replace("/upload?state=1&digest=sha256%3A", "sha256:");
+                blobs.insert(digest, request.body.clone());
+                reply(201, "")
             }
-            ("GET", "") => (200, String::new(), blobs[&asked.target[1..]].clone()),
-            _ => (400, String::new(), Vec::new()),
+            ("GET", "") => reply(200, &blobs[&request.target[1..]]),
+            _ => reply(400, ""),
         }
     });
     let stored = Arc::clone(stored);
-    mock(move |asked| {
-        let empty = |status: u16, line: String| (status, line + "\r\n", Vec::new());
-        match (asked.authorization.as_str(), asked.method.as_str(), asked.target.strip_prefix("/v2/a/blobs/")) {
-            ("Bearer write", "POST", _) => empty(202, format!("Location: http://{storage}/upload?state=1")),
+    let challenge = format!("Bearer realm=\"{}\",service=\"mock\"", tokens.url("/token"));
+    let registry = Server::start(move |request, _| {
+        match (request.header("authorization"), request.method.as_str(), request.target.strip_prefix("/v2/a/blobs/")) {
+            ("Bearer write", "POST", _) => location(202, &storage.url("/upload?state=1")),
             ("Bearer write", "PUT", _) => {
-                stored.lock().unwrap().insert("manifest".to_owned(), asked.body);
-                (201, String::new(), Vec::new())
+                stored.lock().unwrap().insert("manifest".to_owned(), request.body.clone());
+                reply(201, "")
             }
-            ("Bearer write" | "Bearer read", "HEAD", _) => (404, String::new(), Vec::new()),
-            ("Bearer read", "GET", Some(digest)) => empty(307, format!("Location: http://{storage}/{digest}")),
-            ("Bearer read", "GET", None) => (200, String::new(), stored.lock().unwrap()["manifest"].clone()),
-            _ => empty(401, format!("WWW-Authenticate: Bearer realm=\"http://{tokens}/token\",service=\"mock\"")),
+            ("Bearer write" | "Bearer read", "HEAD", _) => reply(404, ""),
+            ("Bearer read", "GET", Some(digest)) => location(307, &storage.url(&format!("/{digest}"))),
+            ("Bearer read", "GET", None) => reply(200, &stored.lock().unwrap()["manifest"]),
+            _ => Reply::Send(response(401, &[("WWW-Authenticate", &challenge)], "")),
         }
-    })
+    });
+    registry.address
+}
+
+fn location(status: u16, url: &str) -> Reply {
+    Reply::Send(response(status, &[("Location", url)], ""))
 }
 
 #[test]
@@ -340,11 +304,11 @@ fn what_differs_from_its_digest_or_is_too_large_is_refused() {
         stored.lock().unwrap().insert(key.to_owned(), content);
         author.fails("apply in.toml out.toml", expected);
     }
-    let looping = mock(|asked| match asked.target.as_str() {
-        "/v2/" => (200, String::new(), Vec::new()),
-        _ => (307, "Location: /again\r\n".to_owned(), Vec::new()),
+    let looping = Server::start(|request, _| match request.target.as_str() {
+        "/v2/" => reply(200, ""),
+        _ => location(307, "/again"),
     });
-    author.topic_files(&format!("oci://{looping}/a:1"));
+    author.topic_files(&format!("oci://{}/a:1", looping.address));
     author.fails("apply in.toml out.toml", "more than 5 times");
 
     // A node refuses the reference in a request, and in its directory.

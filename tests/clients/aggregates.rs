@@ -5,7 +5,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::commands::{done, run};
-use crate::guests::guest;
 use crate::probe::topics::name;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::CreatePartitionsRequest;
@@ -13,6 +12,7 @@ use millrace_protocol::messages::create_partitions_request::CreatePartitionsTopi
 use millrace_tests::broker::{Broker, Options, millrace, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::delay;
+use millrace_tests::guests::guest;
 use millrace_tests::librdkafka::config;
 use millrace_tests::network::Network;
 use millrace_tests::patience::{Closing, PATIENCE, until};

@@ -3,9 +3,9 @@
 use crate::aggregates::{files, read};
 use crate::commands::{self, done};
 use crate::first_party::{awkward, run, text_or_hex};
-use crate::guests::plugin;
 use crate::new_plugin::results;
 use millrace_tests::broker::{Broker, skipped_on_kafka};
+use millrace_tests::guests::plugin;
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use crate::aggregates::{TALLY, apply, expect_values, files, read};
 use crate::commands::{done, run};
-use crate::guests::guest;
 use millrace_tests::broker::{Broker, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::guests::guest;
 use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::rest;

@@ -2,7 +2,6 @@
 //! commands and Kafka's tools.
 
 use crate::cluster::{create_with, metadata};
-use crate::guests::guest;
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
 use millrace_protocol::messages::{MetadataRequest, TopicName, UnregisterControllerRequest};
@@ -10,6 +9,7 @@ use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_tests::broker::{millrace, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::guests::guest;
 use millrace_tests::patience::{PATIENCE, until};
 use millrace_tests::record::Record;
 use millrace_tests::wire::ask;

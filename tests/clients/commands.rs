@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use millrace_tests::application::Application;
 use millrace_tests::broker::{Broker, has_several_nodes, millrace, skipped_on_kafka};
 use millrace_tests::client::{Commands as _, Library};
-use millrace_tests::leash::Leashed;
 use millrace_tests::patience::{PATIENCE, until};
 use millrace_tests::{paths, session};
 use serde_json::{Value, json};
@@ -234,7 +234,7 @@ fn a_broker_starts_with_the_node_file_of_the_manual() {
     std::fs::write(&node, file.split("```").next().unwrap()).unwrap();
     let mut command = Command::new(millrace());
     command.args(["serve", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--config"]).arg(&node);
-    drop(serving(&mut command, dir.path()));
+    drop(serving(command));
     assert!(dir.path().join("data").is_dir());
 }
 
@@ -243,19 +243,18 @@ fn a_broker_raises_its_limit_of_open_files_to_the_hard_limit() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -Sn 256 && ulimit -Hn 2048 && exec \"$0\" \"$@\""]).arg(millrace());
-    command.args(["serve", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir"]);
-    let mut broker = serving(command.arg(dir.path().join("data")), dir.path());
-    let limits = std::fs::read_to_string(format!("/proc/{}/limits", broker.child().id())).unwrap();
+    command
+        .args(["serve", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir"])
+        .arg(dir.path().join("data"));
+    let mut broker = serving(command);
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", broker.pid().unwrap())).unwrap();
     let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
     assert_eq!(files.split_whitespace().collect::<Vec<_>>(), ["2048", "2048", "files"]);
 }
 
-/// Starts a broker, which logs to a file in this directory, and waits until it serves clients.
-fn serving(command: &mut Command, dir: &Path) -> Leashed {
-    let log = dir.join("log");
-    let mut broker = Leashed::spawn(command.stderr(std::fs::File::create(&log).unwrap()));
-    let state = || (broker.is_running(), std::fs::read_to_string(&log).unwrap());
-    let (_, said) = until(state, |(is_running, said)| !is_running || said.contains(" serving "));
-    assert!(said.contains(" serving "), "{said}");
+/// Starts a broker, and waits until it serves clients.
+fn serving(command: Command) -> Application {
+    let mut broker = Application::spawn("the broker", command);
+    broker.wait_for_output(" serving ");
     broker
 }

@@ -5,8 +5,8 @@ pub mod awkward;
 
 use crate::agreement::{BEYOND_JSON_SCHEMA, check_json_plugin, with_awkward_values};
 use crate::connect_transforms::compare_with_connect;
-use crate::guests::plugin;
 use crate::new_plugin::{Author, results};
+use millrace_tests::guests::plugin;
 use millrace_tests::{paths, tools};
 use serde_json::{Value, json};
 

@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use crate::guests::guest;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::delay;
+use millrace_tests::guests::guest;
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, PATIENCE, within};
 use millrace_tests::record::Record;

@@ -16,6 +16,7 @@ use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_sever
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::cluster::Usage;
 use millrace_tests::delay;
+use millrace_tests::guests::{guest, plugin};
 use millrace_tests::patience::until;
 use millrace_tests::session;
 use millrace_tests::wire::Wire;
@@ -23,7 +24,6 @@ use tempfile::TempDir;
 
 use super::aggregates::files;
 use super::commands::{done, run};
-use super::guests::{guest, plugin};
 use super::probe::batch::Raw;
 use super::probe::topics::name;
 use super::probe::{frame, read};

@@ -1,11 +1,11 @@
 //! Brokers on machines with little address space, and with IPv6.
 
 use crate::aggregates::files;
+use millrace_tests::application::Application;
 use millrace_tests::broker::{millrace, skipped_on_kafka};
-use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::{ports, tools};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
@@ -13,10 +13,10 @@ use tempfile::TempDir;
 
 /// A broker that a shell has started.
 struct Node {
-    process: Leashed,
+    process: Application,
     kafka: String,
     http: String,
-    dir: TempDir,
+    _dir: TempDir,
 }
 
 impl Node {
@@ -27,11 +27,9 @@ impl Node {
         let mut command = Command::new("sh");
         command.args(["-c", &format!("{before} && exec \"$0\" \"$@\"")]).arg(millrace());
         command.args(["serve", "--listen", &kafka, "--http", &http, "--data-dir"]).arg(dir.path().join("data"));
-        let log = File::create(dir.path().join("log")).unwrap();
-        let process = Leashed::spawn(command.stdout(log.try_clone().unwrap()).stderr(log));
-        let mut node = Self { process, kafka, http, dir };
+        let mut node = Self { process: Application::spawn("the broker", command), kafka, http, _dir: dir };
         let is_ready = || {
-            assert!(node.process.is_running(), "{}", node.log());
+            node.process.check();
             node.command(&["topic", "list"]).output().unwrap().status.success()
         };
         until(is_ready, |is_ready| *is_ready);
@@ -49,7 +47,7 @@ impl Node {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.dir.path().join("log")).unwrap()
+        self.process.log()
     }
 }
 

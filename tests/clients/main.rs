@@ -52,8 +52,6 @@ mod frozen;
 mod group_crash;
 mod groups;
 mod growth;
-#[path = "../harness/guests.rs"]
-mod guests;
 mod hostile;
 mod jobs;
 mod kcat;

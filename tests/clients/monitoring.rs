@@ -1,9 +1,9 @@
 //! The alerts and the dashboard of `examples/deploy`, with a real Prometheus.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use millrace_tests::application::Application;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_several_nodes};
-use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::{paths, ports, rest, tools};
 use serde_json::Value;
@@ -14,7 +14,7 @@ use super::metrics::produce_and_commit;
 /// A Prometheus server that scrapes one broker.
 struct Prometheus {
     port: u16,
-    _process: Leashed,
+    _process: Application,
     _dir: tempfile::TempDir,
 }
 
@@ -35,8 +35,8 @@ impl Prometheus {
         let port = ports::free();
         let mut command = Command::new(program);
         command.current_dir(&dir).arg("--config.file=prometheus.yml").arg("--storage.tsdb.path=data");
-        command.arg(format!("--web.listen-address=127.0.0.1:{port}")).arg("--log.level=error").stdin(Stdio::null());
-        let prometheus = Self { port, _process: Leashed::spawn(&mut command), _dir: dir };
+        command.arg(format!("--web.listen-address=127.0.0.1:{port}")).arg("--log.level=error");
+        let prometheus = Self { port, _process: Application::spawn("Prometheus", command), _dir: dir };
         until(
             || prometheus.get("query?query=up"),
             |up| up.as_ref().is_some_and(|up| up["result"][0]["value"][1] == "1"),

@@ -14,9 +14,9 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_model::{BatchBuilder, Timestamp};
 use millrace_tests::broker::{Broker, millrace};
 use millrace_tests::delay;
+use millrace_tests::guests::guest;
 
 use crate::aggregates;
-use crate::guests::guest;
 use crate::hostile::{FAULTS, OUTPUT_BOMB, at_stage};
 use millrace_tests::librdkafka::{config, next_message};
 use millrace_tests::patience::Closing;

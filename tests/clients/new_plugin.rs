@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use crate::guests::{guest, plugin};
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
+use millrace_tests::guests::{guest, plugin};
 use millrace_tests::shared::at_once;
 use millrace_tests::{paths, tools};
 use serde_json::{Value, json};

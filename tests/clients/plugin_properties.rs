@@ -1,8 +1,8 @@
 //! `millrace plugin test --topic` and `--cost`.
 
-use crate::guests::{guest, plugin};
 use crate::new_plugin::{Author, project_of, run};
 use crate::plugin_cost::costs;
+use millrace_tests::guests::{guest, plugin};
 
 #[test]
 fn the_exit_code_tells_whether_a_plugin_has_the_same_results_and_no_faults_on_stored_records() {

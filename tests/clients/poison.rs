@@ -3,7 +3,6 @@
 use crate::aggregates::{TALLY, apply, expect_values, files, read};
 use crate::cluster_admin;
 use crate::commands::{done, run};
-use crate::guests::guest;
 use crate::hostile::produce_batch;
 use crate::probe::batch::Raw;
 use crate::probe::topics::name;
@@ -15,6 +14,7 @@ use millrace_protocol::messages::AlterConfigsRequest;
 use millrace_protocol::messages::alter_configs_request::AlterConfigsResource;
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::guests::guest;
 use millrace_tests::patience::until;
 use millrace_tests::tools;
 use millrace_tests::wire::ask;

@@ -2,25 +2,25 @@
 
 use crate::aggregates::{apply, files};
 use crate::commands::{done, run};
-use crate::guests::guest;
 use crate::new_plugin::{Author, MYPY};
 use crate::problems::{await_problem, list};
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::client::{Commands as _, Library};
+use millrace_tests::guests::guest;
+use millrace_tests::mock::{Reply, Request, Server, response};
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::{delay, paths, session};
 use millrace_tls::rustls::pki_types::pem::PemObject as _;
 use millrace_tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use millrace_tls::rustls::{ServerConfig, ServerConnection, StreamOwned, crypto};
+use millrace_tls::rustls::{ServerConfig, crypto};
 use millrace_tls::{Authority, Validity};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
-use std::{fs, thread};
 
 const TOKEN: &str = "do-not-show";
 
@@ -30,7 +30,6 @@ struct Requests {
     is_down: bool,
     /// True if it keeps each connection open without a response.
     is_silent: bool,
-    connections: usize,
     active: usize,
     peak: usize,
     /// The times at which the requests for each record have arrived.
@@ -40,75 +39,31 @@ struct Requests {
     early: Vec<usize>,
 }
 
-/// A service on loopback.
-struct Service {
-    port: u16,
+/// Decides the responses of a service.
+struct Behaviour {
     latency: Duration,
     /// The key of a record is its number modulo this.
     keys: usize,
-    seen: Mutex<Requests>,
-    /// A listener that no plugin is granted.
-    other: TcpListener,
-    /// The TLS of new connections.
-    tls: Mutex<Option<Arc<ServerConfig>>>,
+    seen: Arc<Mutex<Requests>>,
+    /// The port of a listener that no plugin is granted.
+    other_port: u16,
 }
 
-impl Service {
-    fn start(latency: Duration, keys: usize) -> Arc<Self> {
-        let [listener, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        other.set_nonblocking(true).unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let service = Arc::new(Self { port, latency, keys, seen: Mutex::default(), other, tls: Mutex::default() });
-        let shared = Arc::clone(&service);
-        thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let service = Arc::clone(&shared);
-                service.seen.lock().unwrap().connections += 1;
-                let tls = service.tls.lock().unwrap().clone();
-                thread::spawn(move || match tls {
-                    Some(tls) => service.serve(StreamOwned::new(ServerConnection::new(tls).unwrap(), stream)),
-                    None => service.serve(stream),
-                });
-            }
-        });
-        service
-    }
-
-    /// Gives new connections TLS, with a certificate for a host.
-    fn certify(&self, authority: &Authority, host: &str) {
-        let issued = authority.issue("service", &[host], Validity::days(1)).unwrap();
-        let chain = vec![CertificateDer::from_pem_slice(issued.certificate.as_bytes()).unwrap()];
-        let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();
-        #[expect(deprecated, reason = "the broker has only this provider")]
-        let config = ServerConfig::builder_with_provider(crypto::ring::default_provider().into());
-        let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-        *self.tls.lock().unwrap() = Some(Arc::new(config.with_single_cert(chain, key).unwrap()));
-    }
-
-    fn serve(&self, stream: impl Read + Write) -> io::Result<()> {
-        let mut reader = BufReader::new(stream);
-        loop {
-            let head: Vec<String> =
-                (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-            let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name));
-            let Some(length) = header("content-length: ") else { return Ok(()) };
-            let mut body = vec![0; length.parse().unwrap()];
-            reader.read_exact(&mut body)?;
-            let body = String::from_utf8(body).unwrap();
-            if self.seen.lock().unwrap().is_silent {
-                return io::copy(&mut reader, &mut io::sink()).map(drop);
-            }
-            let Some((status, lines)) = self.answer(&body) else { return Ok(()) };
-            let status = if header("x-token: ") == Some(TOKEN) { status } else { 401 };
-            let body = if body.ends_with("large") { "x".repeat(2000) } else { body };
-            let response = format!("HTTP/1.1 {status} X\r\n{lines}content-length: {}\r\n\r\n{body}", body.len());
-            reader.get_mut().write_all(response.as_bytes())?;
-            reader.get_mut().flush()?;
+impl Behaviour {
+    fn reply(&self, request: &Request, own_port: u16) -> Reply {
+        if self.seen.lock().unwrap().is_silent {
+            return Reply::Ignore;
         }
+        let body = request.text();
+        let Some((status, header)) = self.answer(body, own_port) else { return Reply::Close(Vec::new()) };
+        let status = if request.header("x-token") == TOKEN { status } else { 401 };
+        let header = header.as_ref().map(|(name, value)| (*name, value.as_str()));
+        let body = if body.ends_with("large") { &"x".repeat(2000) } else { body };
+        Reply::Send(response(status, header.as_slice(), body))
     }
 
-    /// Returns the status and the further headers of a response, or `None` to close the connection.
-    fn answer(&self, body: &str) -> Option<(u16, String)> {
+    /// Returns the status and a further header of a response, or `None` to close the connection.
+    fn answer(&self, body: &str, own_port: u16) -> Option<(u16, Option<(&'static str, String)>)> {
         let (number, act) = body.split_once(' ').unwrap();
         let number: usize = number.parse().unwrap();
         let mut seen = self.seen.lock().unwrap();
@@ -122,19 +77,52 @@ impl Service {
         delay::pace(self.latency);
         let mut seen = self.seen.lock().unwrap();
         seen.active -= 1;
-        let redirect = |port: u16| (307, format!("location: http://127.0.0.1:{port}/{TOKEN}\r\n"));
+        let redirect = |port: u16| (307, Some(("location", format!("http://127.0.0.1:{port}/{TOKEN}"))));
         let last = match (act, seen.arrivals[&number].len()) {
             _ if seen.is_down => return None,
             ("reset", 1) => return None,
-            ("failing", 1 | 2) => return Some((503, String::new())),
-            ("busy", 1) => return Some((429, "retry-after: 1\r\n".to_owned())),
-            ("moved", 1) => return Some(redirect(self.port)),
-            ("away", _) => redirect(self.other.local_addr().unwrap().port()),
-            ("missing", _) => (404, String::new()),
-            _ => (200, String::new()),
+            ("failing", 1 | 2) => return Some((503, None)),
+            ("busy", 1) => return Some((429, Some(("retry-after", "1".to_owned())))),
+            ("moved", 1) => return Some(redirect(own_port)),
+            ("away", _) => redirect(self.other_port),
+            ("missing", _) => (404, None),
+            _ => (200, None),
         };
         seen.answered.insert(number);
         Some(last)
+    }
+}
+
+/// A service on loopback.
+struct Service {
+    server: Server,
+    seen: Arc<Mutex<Requests>>,
+    /// A listener that no plugin is granted.
+    other: TcpListener,
+}
+
+impl Service {
+    fn start(latency: Duration, keys: usize) -> Self {
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        other.set_nonblocking(true).unwrap();
+        let seen = Arc::default();
+        let behaviour =
+            Behaviour { latency, keys, seen: Arc::clone(&seen), other_port: other.local_addr().unwrap().port() };
+        let server = Server::concurrent(move |request, connection| {
+            behaviour.reply(&request, connection.local_addr().unwrap().port())
+        });
+        Self { server, seen, other }
+    }
+
+    /// Gives new connections TLS, with a certificate for a host.
+    fn certify(&self, authority: &Authority, host: &str) {
+        let issued = authority.issue("service", &[host], Validity::days(1)).unwrap();
+        let chain = vec![CertificateDer::from_pem_slice(issued.certificate.as_bytes()).unwrap()];
+        let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();
+        #[expect(deprecated, reason = "the broker has only this provider")]
+        let config = ServerConfig::builder_with_provider(crypto::ring::default_provider().into());
+        let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        self.server.set_tls(Arc::new(config.with_single_cert(chain, key).unwrap()));
     }
 
     /// Returns the body of a topic file whose plugin calls the service, with this table `http`. Its policy would lose records.
@@ -143,7 +131,7 @@ impl Service {
             "partitions = 1\n[[plugin]]\nuse = 'ask'\nstage = 'follow'\noutputs = ['out']\non-fault = 'drop'\n\
              limits = {{ memory = '64MiB', time = '10s' }}\nnetwork = ['127.0.0.1:{0}']\n\
              config = {{ url = 'http://127.0.0.1:{0}/private', token = '{TOKEN}', http = {{ {http} }} }}\n",
-            self.port
+            self.server.port
         )
     }
 
@@ -203,7 +191,8 @@ fn check_requests(broker: &Broker) {
     assert_eq!(results(broker, expected.len()), expected);
     let seen = service.seen.lock().unwrap();
     assert!((2..=8).contains(&seen.peak) && seen.early.is_empty(), "peak {}, early {:?}", seen.peak, seen.early);
-    assert!(seen.connections < 60, "{} connections", seen.connections);
+    let connections = service.server.connections();
+    assert!(connections < 60, "{connections} connections");
     assert_eq!(Vec::from_iter((40..47).map(|number| seen.arrivals[&number].len())), [2, 3, 2, 2, 1, 1, 1]);
     assert!(seen.arrivals[&42][1] - seen.arrivals[&42][0] >= Duration::from_secs(1), "Retry-After was ignored");
     assert!(service.other.accept().is_err(), "a redirect has led to an address without a grant");
@@ -231,7 +220,7 @@ fn an_outage_stops_the_plugin_with_a_problem_and_loses_no_record_under_the_polic
     service.produce(broker, (20..40).map(|number| (number, "plain")));
 
     let problem = await_problem(broker.http(), "plugin-halted", "topic in, plugin ask").to_string();
-    let cause = format!("waits for a service: 127.0.0.1:{} has ended the connection", service.port);
+    let cause = format!("waits for a service: 127.0.0.1:{} has ended the connection", service.server.port);
     assert!(problem.contains("offset 20") && problem.contains(&cause), "{problem}");
     service.seen.lock().unwrap().is_down = false;
     assert_eq!(results(broker, 40), Vec::from_iter((0..40).map(|number| format!("200 {number} plain"))));
@@ -251,7 +240,7 @@ fn https_needs_a_trusted_certificate_for_its_host_and_a_silent_service_times_out
     let env = vec![("SSL_CERT_FILE", file.path().display().to_string())];
     let (broker, service) = (Broker::with(Options { env, ..Options::default() }), Service::start(Duration::ZERO, 1));
     let await_cause = |cause: &str| {
-        let cause = format!("127.0.0.1:{} {cause}", service.port);
+        let cause = format!("127.0.0.1:{} {cause}", service.server.port);
         until(|| list(broker.http(), ""), |all| all.iter().any(|problem| problem.to_string().contains(&cause)));
     };
     service.certify(&unknown, "127.0.0.1");
@@ -261,7 +250,7 @@ fn https_needs_a_trusted_certificate_for_its_host_and_a_silent_service_times_out
     for (authority, host) in [(&unknown, "127.0.0.1"), (&trusted, "another.example")] {
         service.certify(authority, host);
         // The plugin sends one request at a time, so it has given up the first of two further connections.
-        let connections = || service.seen.lock().unwrap().connections;
+        let connections = || service.server.connections();
         let before = connections();
         until(connections, |now| *now >= before + 2);
         assert!(service.seen.lock().unwrap().arrivals.is_empty(), "the certificate for {host} was accepted");
@@ -280,7 +269,7 @@ fn a_missing_grant_and_a_wrong_limit_are_refused_with_the_way_out() {
     let Some(author) = Author::new() else { return };
     let (broker, service) = (&author.broker, Service::start(Duration::ZERO, 1));
     push(broker, &guest("ask-service"));
-    let (valid, grant) = (service.attachment(""), format!("network = ['127.0.0.1:{}']", service.port));
+    let (valid, grant) = (service.attachment(""), format!("network = ['127.0.0.1:{}']", service.server.port));
     for (attachment, reason) in [
         (valid.replace(&grant, ""), "it imports millrace:plugin/http, which needs"),
         (valid.replace(&grant, "env = { A = 'a' }"), "it imports millrace:plugin/http, which needs"),

@@ -5,7 +5,6 @@
 
 use crate::aggregates::files;
 use crate::cluster_admin::run;
-use crate::guests::guest;
 use millrace_model::ContentHash;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::OffsetFetchRequest;
@@ -14,6 +13,7 @@ use millrace_tests::broker::{millrace, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::delay;
+use millrace_tests::guests::guest;
 use millrace_tests::librdkafka::{config, next_message};
 use millrace_tests::load::{Account, Ledger};
 use millrace_tests::patience::{Closing, until};

@@ -2,9 +2,9 @@
 
 use crate::aggregates::{apply, expect_values, files};
 use crate::commands::{done, run};
-use crate::guests::{guest, plugin};
 use crate::new_plugin::{project_of, run as run_in};
 use millrace_tests::broker::{Broker, skipped_on_kafka, skipped_on_several_nodes};
+use millrace_tests::guests::{guest, plugin};
 use serde_json::{Value, json};
 
 const DYNAMIC: &str = "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'\nlimits = { time = '5s' }\n";

@@ -2,10 +2,10 @@
 
 use crate::aggregates::{apply, expect_values, files, read};
 use crate::commands::{done, run};
-use crate::guests::guest;
 use crate::problems::await_problem;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::guests::guest;
 use millrace_tests::librdkafka::config;
 use millrace_tests::network::Network;
 use millrace_tests::patience::{Closing, until};

@@ -1,6 +1,5 @@
 //! The windows of the host, through the SDK of each language, against those of the Rust SDK in count-by-window.
 
-use crate::guests::plugin;
 use crate::new_plugin::{Author, MYPY};
 use millrace_model::record::Records as Views;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
@@ -10,6 +9,7 @@ use millrace_plugin_host::{
     Stores,
 };
 use millrace_plugin_types::{AttachmentOptions, Limits};
+use millrace_tests::guests::plugin;
 use millrace_tests::paths;
 use millrace_tests::seed::Seed;
 use serde_json::{Value, json};

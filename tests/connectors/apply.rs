@@ -1,9 +1,9 @@
 //! Connector files under `millrace plan` and `millrace apply`.
 
-use crate::guests::guest;
 use crate::runtime::{numbers, stored};
 use crate::support::{command, rest};
 use millrace_tests::broker::Broker;
+use millrace_tests::guests::guest;
 use std::fs;
 
 const TOPIC: &str = "[topic]\nname = \"numbers\"\npartitions = 2\n";

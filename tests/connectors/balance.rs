@@ -1,9 +1,9 @@
 //! What becomes of the records of a task does not depend on their batches, and its counters add up.
 
-use crate::guests::guest;
 use crate::runtime::{Target, broker, source, stored, with, write};
 use crate::support::{command, deploy, metric, push, task_in_state};
 use millrace_tests::broker::Broker;
+use millrace_tests::guests::guest;
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
 

@@ -1,9 +1,9 @@
 //! Plugins at the follow stage with the grants that connectors have.
 
-use crate::guests::guest;
 use crate::runtime::stored;
 use crate::support::{command, produce, rest};
 use millrace_tests::broker::Broker;
+use millrace_tests::guests::guest;
 use millrace_tests::record::{Record, Seen};
 use std::fs;
 

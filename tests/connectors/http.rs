@@ -1,17 +1,16 @@
 //! `http-source` and `http-sink` against servers on loopback.
 
-pub mod server;
-
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use millrace_tests::application::Application;
 use millrace_tests::broker::{self, Broker};
 use millrace_tests::delay;
-use millrace_tests::leash::Leashed;
+use millrace_tests::mock::{Reply, Request, Server, reply, response};
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
@@ -19,7 +18,6 @@ use millrace_tests::{ports, tools};
 use serde_json::{Value, json};
 
 use crate::support::{committed, deploy, produce, refusal, rest, task_in_state};
-use server::{Reply, Request, Server, response};
 
 fn merged(mut config: Value, more: &Value) -> Value {
     config.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
@@ -40,10 +38,6 @@ fn sink(server: &Server, more: &Value) -> Value {
         "grants.network": server.address, "errors.retry.delay.max.ms": "50",
     });
     merged(config, more)
-}
-
-fn reply(status: u16, body: &str) -> Reply {
-    Reply::Send(response(status, &[], body))
 }
 
 fn values(bootstrap: &str, topic: &str) -> Vec<String> {
@@ -70,11 +64,11 @@ fn item(id: u64) -> Value {
 }
 
 /// Returns a page of seven of the first `count` items whose time is at least `since`.
-fn page_of_items(request: &Request, count: u64) -> String {
+fn page_of_items(request: &Request, count: u64) -> Vec<u8> {
     let first = request.number("from").unwrap_or_else(|| request.number("since").unwrap_or(0) * 3);
     let end = count.min(first + 7);
     let body = json!({"items": (first..end).map(item).collect::<Vec<_>>(), "next": (end < count).then_some(end)});
-    response(200, &[], &body.to_string())
+    response(200, &[], body.to_string())
 }
 
 #[test]
@@ -87,7 +81,7 @@ fn the_source_writes_each_record_once_although_the_broker_is_killed_and_the_serv
         delay::pace(Duration::from_millis(10));
         match seed.between(0, 20) {
             0 => reply(503, "busy"),
-            1 => Reply::Close(page[..page.len() - 5].to_owned()),
+            1 => Reply::Close(page[..page.len() - 5].to_vec()),
             _ => Reply::Send(page),
         }
     });
@@ -194,7 +188,7 @@ fn a_server_that_honours_idempotency_keys_gets_each_record_once_and_in_order() {
         delay::pace(Duration::from_millis(5));
         match seed.between(0, 30) {
             0 => reply(500, ""),
-            1 => Reply::Close(String::new()),
+            1 => Reply::Close(Vec::new()),
             _ => reply(204, ""),
         }
     });
@@ -202,7 +196,7 @@ fn a_server_that_honours_idempotency_keys_gets_each_record_once_and_in_order() {
     produce_numbers(&broker, 0..100);
     deploy(broker.http(), "hook", sink(&server, &json!({})));
     let wait_for = |number: u64| {
-        until(|| server.requests().iter().any(|request| request.body == number.to_string()), |has| *has);
+        until(|| server.requests().iter().any(|request| request.text() == number.to_string()), |has| *has);
     };
     for end in [100, 200] {
         wait_for(end - 70);
@@ -215,12 +209,12 @@ fn a_server_that_honours_idempotency_keys_gets_each_record_once_and_in_order() {
     let firsts =
         server.requests().into_iter().filter(|request| keys.insert(request.headers["idempotency-key"].clone()));
     let expected: Vec<_> = (0..300).map(|number| number.to_string()).collect();
-    assert_eq!(firsts.map(|request| request.body).collect::<Vec<_>>(), expected);
+    assert_eq!(firsts.map(|request| request.text().to_owned()).collect::<Vec<_>>(), expected);
 }
 
 #[test]
 fn the_sink_repeats_a_batch_with_its_key_and_rejects_only_the_culprits() {
-    let numbers = |request: &Request| serde_json::from_str::<Vec<u64>>(&request.body).expect("an array");
+    let numbers = |request: &Request| serde_json::from_slice::<Vec<u64>>(&request.body).expect("an array");
     let is_refused = move |request: &Request| numbers(request).iter().any(|number| [13, 27].contains(number));
     let server = Server::start(move |request, number| match number {
         0 => Reply::Ignore,
@@ -253,9 +247,10 @@ fn openssl_computes_the_same_signature_as_the_sink() {
     produce_numbers(&broker, 7..8);
     let settings = json!({"signing.secret": format!("whsec_{}", BASE64_STANDARD.encode(KEY))});
     deploy(broker.http(), "signed", sink(&server, &settings));
-    let Request { headers, body, .. } = wait_for_requests(&server, 1).remove(0);
+    let request = wait_for_requests(&server, 1).remove(0);
+    let headers = &request.headers;
     let signed = tempfile::NamedTempFile::new().expect("a file");
-    let content = format!("{}.{}.{body}", headers["webhook-id"], headers["webhook-timestamp"]);
+    let content = format!("{}.{}.{}", headers["webhook-id"], headers["webhook-timestamp"], request.text());
     std::fs::write(&signed, content).expect("it is writable");
     let digest = Command::new(tools::program("openssl", "openssl"))
         .args(["dgst", "-sha256", "-binary", "-hmac", KEY])
@@ -267,8 +262,9 @@ fn openssl_computes_the_same_signature_as_the_sink() {
 }
 
 /// Starts a server with the new certificate `NAME.pem`. It responds with the file that the path names.
-fn https_server(dir: &Path, name: &str) -> (Leashed, String) {
-    let address = format!("127.0.0.1:{}", ports::free());
+fn https_server(dir: &Path, name: &str) -> (Application, String) {
+    let port = ports::free();
+    let address = format!("127.0.0.1:{port}");
     let openssl = |arguments: String| {
         let mut command = Command::new(tools::program("openssl", "openssl"));
         command.current_dir(dir).args(arguments.split(' '));
@@ -278,10 +274,8 @@ fn https_server(dir: &Path, name: &str) -> (Leashed, String) {
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key -out {name}.pem -subj /CN={name} \
          -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
     )));
-    let mut serve = openssl(format!("s_server -quiet -HTTP -accept {address} -cert {name}.pem -key {name}.key"));
-    let process = Leashed::spawn(serve.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()));
-    until(|| std::net::TcpStream::connect(&address), Result::is_ok).expect("it listens");
-    (process, address)
+    let serve = openssl(format!("s_server -quiet -HTTP -accept {address} -cert {name}.pem -key {name}.key"));
+    (Application::listening("the HTTPS server", serve, port), address)
 }
 
 #[needs(openssl)]
@@ -294,8 +288,7 @@ fn https_needs_a_certificate_that_the_broker_trusts() {
     let mut serve = Command::new(broker::millrace());
     serve.args(["serve", "--listen", &bootstrap, "--http", &format!("127.0.0.1:{http}"), "--data-dir", "data"]);
     serve.current_dir(&dir).env("SSL_CERT_FILE", dir.path().join("trusted.pem"));
-    let _broker = Leashed::spawn(serve.stdout(Stdio::null()).stderr(Stdio::null()));
-    until(|| std::net::TcpStream::connect(("127.0.0.1", http)), Result::is_ok).expect("it listens");
+    let _broker = Application::listening("the broker", serve, http);
     until(|| rest(http, "GET", "/connectors", None).0, |status| *status == 200);
     for (name, (_, address)) in &servers {
         let config = json!({

@@ -11,8 +11,6 @@
 #[macro_use]
 extern crate millrace_needs;
 
-#[path = "../harness/guests.rs"]
-mod guests;
 mod support;
 
 mod apply;

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::net::TcpStream;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use millrace_tests::application::Application;
 use millrace_tests::broker::Broker;
 use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
@@ -23,8 +22,7 @@ const PASSWORD: &str = "wheat and rye";
 
 /// A server that demands a password, keeps sessions on disk, and logs each packet.
 struct Mosquitto {
-    process: Option<Leashed>,
-    program: PathBuf,
+    process: Application,
     port: u16,
     dir: tempfile::TempDir,
 }
@@ -32,52 +30,44 @@ struct Mosquitto {
 impl Mosquitto {
     fn start() -> Self {
         let program = tools::program("mosquitto", "mosquitto");
-        let mut server =
-            Self { process: None, program, port: ports::free(), dir: tempfile::tempdir().expect("a directory") };
+        let port = ports::free();
+        let dir = tempfile::tempdir().expect("a directory");
         // Without `user root`, a server that root has started changes to a user that cannot read the directory.
         let config = format!(
-            "listener {} 127.0.0.1\nuser root\npassword_file passwords\npersistence true\nmax_queued_messages 0\n\
-             max_inflight_messages 100\nlog_type all\n",
-            server.port
+            "listener {port} 127.0.0.1\nuser root\npassword_file passwords\npersistence true\nmax_queued_messages 0\n\
+             max_inflight_messages 100\nlog_type all\n"
         );
-        fs::write(server.dir.path().join("mosquitto.conf"), config).expect("a file");
-        tools::stdout(Command::new("mosquitto_passwd").current_dir(&server.dir).args([
+        fs::write(dir.path().join("mosquitto.conf"), config).expect("a file");
+        tools::stdout(Command::new("mosquitto_passwd").current_dir(&dir).args([
             "-c",
             "-b",
             "passwords",
             USER,
             PASSWORD,
         ]));
-        server.restart();
-        server
+        let mut command = Command::new(program);
+        command.current_dir(&dir).args(["-c", "mosquitto.conf"]);
+        Self { process: Application::listening("Mosquitto", command, port), port, dir }
     }
 
+    /// Kills the server and starts it again.
     fn restart(&mut self) {
-        let log = File::options().create(true).append(true).open(self.dir.path().join("log")).expect("a file");
-        let mut command = Command::new(&self.program);
-        self.process = Some(Leashed::spawn(command.current_dir(&self.dir).args(["-c", "mosquitto.conf"]).stderr(log)));
-        until(|| TcpStream::connect(("127.0.0.1", self.port)), Result::is_ok).expect("it listens");
-    }
-
-    fn signal(&mut self, signal: Signal) {
-        self.process.as_mut().expect("it runs").signal(signal);
+        self.process.kill();
+        self.process.restart();
+        self.process.wait_for_port(self.port);
     }
 
     /// Makes the server write its sessions to disk. It logs the beginning, and handles the next client after the end.
     fn save(&mut self) {
         let before = self.logged("Saving in-memory database");
-        self.signal(Signal::USR1);
+        self.process.signal(Signal::USR1);
         self.wait_for("Saving in-memory database", before + 1);
         self.publish(&["-t", "saved"], "yes\n");
     }
 
-    fn kill(&mut self) {
-        self.process = None;
-    }
-
     /// Returns how often the log has a text.
     fn logged(&self, text: &str) -> usize {
-        fs::read_to_string(self.dir.path().join("log")).expect("a log").matches(text).count()
+        self.process.log().matches(text).count()
     }
 
     fn wait_for(&self, text: &str, count: usize) {
@@ -180,7 +170,6 @@ fn the_source_loses_nothing_when_the_broker_or_mosquitto_is_killed() {
         server.wait_for("Received PUBACK from millrace-s", acknowledged + 1);
     }
     server.save();
-    server.kill();
     server.restart();
     server.publish_numbers(6000..6100);
     assert_at_least_once(6100, || values(&broker, "messages"));
@@ -244,10 +233,9 @@ fn the_sink_loses_nothing_when_the_broker_or_mosquitto_is_killed() {
     assert_at_least_once(3100, || server.received());
     // A stopped server acknowledges nothing. So its kill loses only the messages that the sink must send again.
     server.save();
-    server.signal(Signal::STOP);
+    server.process.signal(Signal::STOP);
     produce_numbers(&broker, 3100..4000);
     until(|| has_unread_bytes(server.port), |has_bytes| *has_bytes);
-    server.kill();
     server.restart();
     assert_at_least_once(4000, || server.received());
 }

@@ -8,6 +8,7 @@ mod seaweed;
 
 use crate::support::{command, committed, deploy, produce, push, refusal, rest, status_when, task_in_state};
 use millrace_tests::broker::Broker;
+use millrace_tests::mock::{Server, reply};
 use millrace_tests::patience::until;
 use millrace_tests::record::{Record, Seen};
 use millrace_tests::tools::{self, stdout};
@@ -68,7 +69,6 @@ fn at_least(broker: &Broker, topic: &str, count: usize) -> Vec<Seen> {
 #[test]
 #[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
 fn an_archived_object_is_rejected_and_does_not_block_later_ones() {
-    use crate::http::server::{Reply, Server, response};
     let entry = |key, second| {
         format!(
             "<Contents><Key>{key}</Key><LastModified>2026-01-01T00:00:0{second}Z</LastModified><ETag>e</ETag><Size>2</Size></Contents>"
@@ -79,12 +79,10 @@ fn an_archived_object_is_rejected_and_does_not_block_later_ones() {
         entry("old", 1),
         entry("new", 2)
     );
-    let server = Server::start(move |request, _| {
-        Reply::Send(match request.target.split('?').next().unwrap() {
-            "/lake/old" => response(403, &[], "<Error><Code>InvalidObjectState</Code></Error>"),
-            "/lake/new" => response(206, &[], "7\n"),
-            _ => response(200, &[], &listing),
-        })
+    let server = Server::start(move |request, _| match request.path() {
+        "/lake/old" => reply(403, "<Error><Code>InvalidObjectState</Code></Error>"),
+        "/lake/new" => reply(206, "7\n"),
+        _ => reply(200, &listing),
     });
     let broker = start();
     let storage = json!({"store.url": server.url(""), "s3.bucket.name": "lake", "grants.network": server.address});

@@ -3,10 +3,10 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use millrace_tests::application::Application;
 use millrace_tests::broker::Broker;
-use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::{ports, tools};
@@ -18,9 +18,9 @@ const PASSWORD: &str = "open-sesame";
 
 /// A server with a password, which syncs each write.
 struct Redis {
-    process: Option<Leashed>,
+    process: Application,
     port: u16,
-    directory: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 fn reply(input: &mut BufReader<TcpStream>) -> Option<Value> {
@@ -41,18 +41,24 @@ fn reply(input: &mut BufReader<TcpStream>) -> Option<Value> {
 
 impl Redis {
     fn start() -> Self {
-        let mut redis = Self { process: None, port: ports::free(), directory: tempfile::tempdir().unwrap() };
-        redis.restart();
+        let port = ports::free();
+        let directory = tempfile::tempdir().unwrap();
+        let mut command = Command::new(tools::program("redis", "redis-server"));
+        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--requirepass", PASSWORD]);
+        command.args(["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--dir"]).arg(directory.path());
+        let redis = Self { process: Application::spawn("Redis", command), port, _directory: directory };
+        redis.wait();
         redis
     }
 
-    /// Sends SIGKILL if the server is running, and starts it.
+    /// Kills the server and starts it again.
     fn restart(&mut self) {
-        self.process = None;
-        let mut command = Command::new(tools::program("redis", "redis-server"));
-        command.args(["--bind", "127.0.0.1", "--port", &self.port.to_string(), "--requirepass", PASSWORD]);
-        command.args(["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--dir"]);
-        self.process = Some(Leashed::spawn(command.arg(self.directory.path()).stdout(Stdio::null())));
+        self.process.kill();
+        self.process.restart();
+        self.wait();
+    }
+
+    fn wait(&self) {
         until(|| self.call("DBSIZE"), Value::is_number);
     }
 

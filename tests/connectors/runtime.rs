@@ -1,6 +1,5 @@
 //! What the broker does for every connector, with the two connectors in `tests/guests` that obey their configs and records.
 
-use crate::guests::guest;
 use crate::support::{command, committed, deploy, produce, push, rest, status_when, task_in_state};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::{BatchBuilder, Section};
@@ -15,6 +14,7 @@ use millrace_protocol::messages::{
     TopicName,
 };
 use millrace_tests::broker::Broker;
+use millrace_tests::guests::guest;
 use millrace_tests::patience::until;
 use millrace_tests::record::{Record, Seen};
 use millrace_tests::wire::ask;

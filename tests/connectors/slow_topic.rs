@@ -1,9 +1,9 @@
 //! What a node writes to a slow topic must not hold up what it writes to others.
 
-use crate::guests::guest;
 use crate::support::{command, committed, metric, push};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::delay;
+use millrace_tests::guests::guest;
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, until};
 use millrace_tests::rest;

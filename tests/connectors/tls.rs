@@ -8,8 +8,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
+use millrace_tests::application::Application;
 use millrace_tests::broker::Broker;
-use millrace_tests::leash::Leashed;
 use millrace_tests::needs;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
@@ -32,12 +32,6 @@ pub fn assert_stops(http: u16, config: Value, state: &str, cause: &str) {
         "not {state} with {cause}: {task}"
     );
     rest(http, "DELETE", &format!("/connectors/{name}"), None);
-}
-
-fn serve(command: &mut Command, port: u16) -> Leashed {
-    let process = Leashed::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()));
-    until(|| TcpStream::connect(("127.0.0.1", port)), Result::is_ok).unwrap();
-    process
 }
 
 /// Writes values to the topic `t`, some of which are larger than a record of TLS and than a read.
@@ -70,7 +64,7 @@ fn messages_pass_through_mosquitto_with_certificates_on_both_sides() {
         format!("user root\nallow_anonymous true\nlog_dest file log\nlog_type all\n{listeners}"),
     )
     .unwrap();
-    let _server = serve(&mut files.command(&format!("{} -c conf", program.display())), plain);
+    let _server = Application::listening("Mosquitto", files.command(&format!("{} -c conf", program.display())), plain);
     let config = |port: u16, more: Value| {
         let config = json!({
             "connector.class": "mqtt-source", "mqtt.topics": "t", "topic": "back", "mqtt.server.uri": format!("ssl://localhost:{port}"),
@@ -112,7 +106,7 @@ fn messages_pass_through_mosquitto_with_certificates_on_both_sides() {
     assert_stops(http, config(plain, json!({})), "RESTARTING", "check that this port has TLS");
     let picky = ports::free();
     let server = format!("openssl s_server -www -alpn h2 -accept 127.0.0.1:{picky} -cert server.pem -key server.key");
-    let _picky = serve(&mut files.command(&server), picky);
+    let _picky = Application::listening("openssl", files.command(&server), picky);
     assert_stops(http, config(picky, json!({"mqtt.ssl.alpn": "mqtt"})), "FAILED", "offered with ALPN");
     assert!(refusal(http, "x", config(port, json!({"mqtt.server.uri": "tcp://localhost"}))).contains("write ssl://"));
 }
@@ -127,7 +121,7 @@ fn records_reach_redis_over_tls_1_2() {
         "redis-server --bind 127.0.0.1 --port {plain} --tls-port {port} --tls-protocols TLSv1.2 --requirepass p@ss \
          --tls-cert-file server.pem --tls-key-file server.key --tls-ca-cert-file ca.pem"
     );
-    let _server = serve(&mut files.command(&server), port);
+    let _server = Application::listening("Redis", files.command(&server), port);
     files.openssl("pkcs12 -export -in client.pem -inkey client.key -out client.p12 -passout pass:barley");
     let config = |more: Value| {
         let config = json!({
@@ -150,9 +144,9 @@ fn records_reach_redis_over_tls_1_2() {
     assert_stops(http, config(json!({"redis.key.file": ""})), "FAILED", "requires a certificate in redis.key.cert");
     assert_stops(http, config(json!({"redis.key.password": "millet"})), "FAILED", "check redis.key.password");
     let without_auth = ports::free();
-    let mut server =
+    let server =
         files.command(&format!("redis-server --bind 127.0.0.1 --port {without_auth} --rename-command AUTH other"));
-    let _without_auth = serve(&mut server, without_auth);
+    let _without_auth = Application::listening("Redis without AUTH", server, without_auth);
     let address = format!("127.0.0.1:{without_auth}");
     let more = json!({
         "redis.uri": format!("redis://:barley@{address}"), "grants.network": address,
@@ -218,7 +212,7 @@ fn a_connector_has_its_own_trust_for_https_and_a_limit_on_its_sessions() {
     let (http, address) = (broker.http(), format!("localhost:{port}"));
     fs::write(files.path("page"), "HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").unwrap();
     let server = format!("openssl s_server -quiet -HTTP -accept 127.0.0.1:{port} -cert server.pem -key server.key");
-    let _server = serve(&mut files.command(&server), port);
+    let _server = Application::listening("openssl", files.command(&server), port);
     let get = |trusted| {
         source(
             json!({"act": format!("get-trusting https://{address}/page"), "password": files.text(trusted), "grants.network": address}),

@@ -317,6 +317,8 @@ fn copy(executable: &Path) -> PathBuf {
     std::fs::create_dir_all(&copies).expect("a directory for the copy");
     let built = std::fs::metadata(executable).expect("cargo has built the binary");
     let copy = copies.join(format!("millrace-{}-{}", built.mtime(), built.mtime_nsec()));
+    // Another test program must not replace a copy that is running, because a broker starts its own file again.
+    let _lock = paths::lock("bin");
     if !copy.exists() {
         remove_old(&copies);
         let part = copies.join(format!("part-{}", std::process::id()));

@@ -34,6 +34,8 @@ fn reuse_or_compile(command: &ffi::OsStr, layout: &ffi::OsStr) -> io::Result<Exi
     io::stdin().read_to_end(&mut component)?;
     let results = env::current_exe()?.with_extension("compiled");
     let result = results.join(format!("{}-{}", ContentHash::of(&component), layout.display()));
+    // If the lock fails, the component is at worst compiled twice.
+    let _lock = lock(&result);
     if let Ok(mut code) = File::open(&result) {
         return io::copy(&mut code, &mut io::stdout()).map(|_| ExitCode::SUCCESS);
     }
@@ -44,10 +46,18 @@ fn reuse_or_compile(command: &ffi::OsStr, layout: &ffi::OsStr) -> io::Result<Exi
     Err(Command::new("/proc/self/exe").args([command, layout]).env(RESULT, result).stdin(stdin).exec())
 }
 
+/// Waits while another child compiles the same component. The lock outlasts `exec`, and ends with the process.
+fn lock(result: &Path) -> io::Result<File> {
+    result.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let file = File::create(result.with_extension("lock"))?;
+    file.lock()?;
+    rustix::io::fcntl_setfd(&file, rustix::io::FdFlags::empty())?;
+    Ok(file)
+}
+
 /// Copies the file that is the standard output.
 fn keep(result: &Path) -> io::Result<()> {
     let part = result.with_extension(process::id().to_string());
-    result.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::copy("/proc/self/fd/1", &part)?;
     fs::rename(part, result)
 }

@@ -1,5 +1,6 @@
 //! Directories of the repository and the test cache.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// Returns the root of the repository.
@@ -13,6 +14,13 @@ pub fn cache() -> PathBuf {
     let cache = target.join("clients");
     std::fs::create_dir_all(&cache).unwrap_or_else(|error| panic!("cannot create {}: {error}", cache.display()));
     cache
+}
+
+/// Waits for the lock with this name, which all test programs share. Dropping the file releases it.
+pub fn lock(name: &str) -> File {
+    let file = File::create(cache().join(format!("{name}.lock"))).expect("a lock file");
+    file.lock().expect("the file can be locked");
+    file
 }
 
 /// Returns a hash of the contents of some files. Files that are built from them have it in their name, so that a change

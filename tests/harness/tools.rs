@@ -2,7 +2,7 @@
 //! language or program in `#[needs]`, and is ignored on a machine without it.
 //!
 //! The results of builds are in the cache directory, with a hash of the sources in their name. A lock protects them,
-//! because test binaries of several checkouts may start at the same time.
+//! because several test programs run at the same time.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -219,6 +219,8 @@ fn jars_of(folder: &str, release: Option<&str>, below: &str) -> Result<PathBuf, 
     found("mvn")?;
     let pom = paths::root().join("tests/clients").join(folder).join("pom.xml");
     built(&format!("{folder}{}-libs", release.unwrap_or_default()), std::slice::from_ref(&pom), |dir| {
+        // All projects share the local repository, which Maven does not lock.
+        let _lock = paths::lock("maven");
         let mut mvn = Command::new("mvn");
         mvn.args(["-q", "-B", "-f"]).arg(&pom).arg("dependency:copy-dependencies");
         mvn.args(release.map(|release| format!("-Drelease={release}")));
@@ -308,10 +310,13 @@ fn prepare_minio() -> Result<PathBuf, String> {
 }
 
 /// Returns the directory that `build` creates from `sources`. Builds it if it does not exist.
-fn built(name: &str, sources: &[PathBuf], build: impl FnOnce(&Path) -> Result<(), String>) -> Result<PathBuf, String> {
+pub fn built(
+    name: &str,
+    sources: &[PathBuf],
+    build: impl FnOnce(&Path) -> Result<(), String>,
+) -> Result<PathBuf, String> {
     let dir = paths::cache().join(format!("{name}-{}", paths::fingerprint(sources)));
-    let lock = File::create(paths::cache().join(format!("{name}.lock"))).map_err(|error| error.to_string())?;
-    lock.lock().map_err(|error| error.to_string())?;
+    let _lock = paths::lock(name);
     let complete = dir.join(".complete");
     if !complete.exists() {
         drop(fs::remove_dir_all(&dir));

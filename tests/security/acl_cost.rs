@@ -15,10 +15,9 @@ use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
 use millrace_metadata::security::{Operation, Permission, ResourceType};
 use millrace_tests::batch::Raw;
 use millrace_tests::cluster::Usage;
+use millrace_tests::node::Node;
 use millrace_tests::patience;
 use millrace_tests::rights::{ADMIN, Guarded, acl};
-
-use crate::node::Node;
 
 const TOPIC: &str = "team-1234-orders";
 const SLICES: usize = 100;

@@ -7,10 +7,9 @@ use kafka_protocol::protocol::Request;
 use millrace_metadata::security::{Operation, Permission};
 use millrace_protocol::ApiKey;
 use millrace_server::api::{Api, TABLE};
+use millrace_tests::node::Node;
 use millrace_tests::rights::{ADMIN, Ask, CONFIG, Guarded, NAMES, TYPES, acl, each_request, is_refusal};
 use millrace_tests::{paths, tools};
-
-use crate::node::Node;
 
 fn node() -> Node {
     node_with("")

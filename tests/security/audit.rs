@@ -8,9 +8,8 @@ use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition
 use millrace_protocol::messages::{
     CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, MetadataRequest, TopicName,
 };
+use millrace_tests::node::Node;
 use millrace_tests::{broker, patience, wire};
-
-use crate::node::Node;
 
 const TOPIC: &str = "__millrace_audit";
 const PLAIN: &str = "listen = \"127.0.0.1:<kafka>\"\n[config]\n";

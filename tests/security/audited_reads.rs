@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use millrace_protocol::ErrorCode::{InvalidConfig, InvalidRequest};
+use millrace_tests::node::Node;
 use millrace_tests::patience::until;
 use millrace_tests::queue::Worker;
 use serde_json::{Value, json};
 
 use crate::frozen;
 use crate::internal_topics::{BROKER, set_config};
-use crate::node::Node;
 use crate::site::{Site, node_file};
 
 const KEY: &str = "audit.read.topics";

@@ -5,6 +5,7 @@ use std::sync::Barrier;
 
 use millrace_protocol::messages::CreateAclsRequest;
 use millrace_protocol::messages::create_acls_request::AclCreation;
+use millrace_tests::node::Node;
 use millrace_tests::patience::PATIENCE;
 use millrace_tests::{paths, patience, ports, rest, wire};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -13,8 +14,6 @@ use rdkafka::message::{Header, Headers as _, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 use serde_json::{Value, json};
-
-use crate::node::Node;
 
 const READ: i8 = 3;
 const WRITE: i8 = 4;

@@ -9,11 +9,11 @@ use millrace_protocol::messages::alter_user_scram_credentials_request::ScramCred
 use millrace_protocol::messages::{
     AlterUserScramCredentialsRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
 };
+use millrace_tests::node::Node;
 use millrace_tests::patience;
 use serde_json::{Value, json};
 
 use crate::delegation::creation;
-use crate::node::Node;
 use crate::nodes::Cluster;
 use crate::sasl_client::{FAILED, SaslClient, text, upsertion};
 use crate::site::{basic, files, send};

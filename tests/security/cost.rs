@@ -4,18 +4,16 @@
 //! The rounds alternate which broker is first, and one before them warms the JVM. Both brokers have the same certificate,
 //! and free the files of a round equally soon: a virtual machine pays for the first use of each page of memory.
 
-use std::fs::File;
 use std::net::TcpStream;
-use std::process::Stdio;
 
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, TopicName, delete_topics_request};
+use millrace_tests::application::Application;
 use millrace_tests::cluster::Usage;
-use millrace_tests::leash::Leashed;
+use millrace_tests::node::Node;
 use millrace_tests::{kafka, patience, ports, tools, wire};
 
 use crate::certificates::Certificates;
-use crate::node::Node;
 
 /// Each load has a gigabyte.
 const RECORDS: &str = "1000000";
@@ -62,7 +60,7 @@ impl Measured {
     }
 }
 
-fn start_kafka(dir: &std::path::Path, keystore: &str) -> (Leashed, Measured) {
+fn start_kafka(dir: &std::path::Path, keystore: &str) -> (Application, Measured) {
     let [plain, tls, controller] = [(); 3].map(|()| format!("127.0.0.1:{}", ports::free()));
     let config = [
         ("listeners", &*format!("PLAINTEXT://{plain},SSL://{tls},CONTROLLER://{controller}")),
@@ -74,11 +72,9 @@ fn start_kafka(dir: &std::path::Path, keystore: &str) -> (Leashed, Measured) {
         DELETE_DELAY,
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let log = File::create(dir.join("kafka.log")).unwrap();
-    let mut command = kafka::run(&kafka::format(dir, 0, &config));
-    let mut process = Leashed::spawn(command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log));
-    patience::until(|| wire::answers_metadata(&plain) && TcpStream::connect(&tls).is_ok(), |answers| *answers);
-    let pid = process.child().id();
+    let mut process = Application::spawn("Kafka", kafka::run(&kafka::format(dir, 0, &config)));
+    process.wait_until("it answers", || wire::answers_metadata(&plain) && TcpStream::connect(&tls).is_ok());
+    let pid = process.pid().unwrap();
     (process, Measured { pid, plain, tls, seconds: Vec::new() })
 }
 

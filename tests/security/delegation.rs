@@ -11,9 +11,9 @@ use millrace_protocol::messages::{
     DescribeUserScramCredentialsRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest,
     SaslAuthenticateResponse,
 };
+use millrace_tests::node::Node;
 use millrace_tests::{patience, tools};
 
-use crate::node::Node;
 use crate::sasl::{SASL, admin};
 use crate::sasl_client::{FAILED, SaslClient, text};
 

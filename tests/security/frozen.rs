@@ -4,8 +4,6 @@
 mod queue;
 mod typed;
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
 use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 
@@ -14,12 +12,13 @@ use millrace_metadata::MetadataVersion;
 use millrace_metadata::security::ScramMechanism::{self, Sha256};
 use millrace_protocol::messages::update_features_request::FeatureUpdateKey;
 use millrace_protocol::messages::{DescribeDelegationTokenRequest, MetadataRequest, UpdateFeaturesRequest};
+use millrace_tests::mock::{Server, reply};
+use millrace_tests::node::Node;
 use millrace_tests::patience::until;
 use millrace_tests::{paths, tools, wire};
 use serde_json::{Value, json};
 
 use crate::delegation::creation;
-use crate::node::Node;
 use crate::sasl_client::{FAILED, SaslClient};
 use crate::site::Site;
 
@@ -90,20 +89,16 @@ fn log_in(site: &Site, mechanism: ScramMechanism, login: (&str, &str), extension
 
 /// Starts a web server. Returns the settings with which a sink reaches it, and the bodies of its requests.
 fn web_server() -> (Value, Receiver<String>) {
-    let (listener, (bodies, received)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
-    let address = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten().map(BufReader::new) {
-            let head: Vec<_> = stream.by_ref().lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
-            let length = head.iter().find_map(|it| it.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
-            let mut body = String::new();
-            drop(stream.by_ref().take(length.unwrap_or(0)).read_to_string(&mut body));
-            drop(stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"));
-            drop(bodies.send(body));
-        }
+    let (bodies, received) = mpsc::channel();
+    let server = Server::start(move |request, _| {
+        drop(bodies.send(request.text().to_owned()));
+        reply(200, "")
     });
-    let url = format!("http://{address}/");
-    (json!({"http.api.url": url, "grants.network": address, "http.header.Authorization": "Bearer of-alice"}), received)
+    let url = server.url("/");
+    (
+        json!({"http.api.url": url, "grants.network": server.address, "http.header.Authorization": "Bearer of-alice"}),
+        received,
+    )
 }
 
 fn fill(site: &Site) {

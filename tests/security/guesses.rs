@@ -5,9 +5,9 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use millrace_metadata::security::ScramMechanism::Sha256;
+use millrace_tests::node::Node;
 use millrace_tests::patience;
 
-use crate::node::Node;
 use crate::sasl::{SASL, admin};
 use crate::sasl_client::{FAILED, SaslClient};
 use crate::site::{basic, send};

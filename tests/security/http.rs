@@ -5,12 +5,12 @@ use std::fs;
 use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
 use millrace_tests::broker::Options;
 use millrace_tests::cluster::{Cluster, Layout};
+use millrace_tests::node::Node;
 use millrace_tests::{paths, patience, ports, rest};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::certificates::Certificates;
-use crate::node::Node;
 use crate::site::{Site, basic, files, node_file, send, send_bytes};
 use crate::tls::{block_on, client, connect};
 

@@ -1,5 +1,6 @@
 //! `millrace security` and `millrace quickstart --secure`, used as the manual says.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,6 +8,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use millrace_tests::application::Application;
 use millrace_tests::leash::Leashed;
 use millrace_tests::{broker, paths, patience, ports, postmortem, tools};
 use rustix::process::Signal;
@@ -15,7 +17,7 @@ const ADMIN: &str = "--command-config secure/admin.properties";
 
 /// A working directory, and the processes that were started in it.
 struct Terminal {
-    processes: Vec<Option<Leashed>>,
+    processes: BTreeMap<usize, Application>,
     /// The default ports, each with the free one that replaces it.
     ports: Vec<(u16, u16)>,
     dir: tempfile::TempDir,
@@ -25,7 +27,7 @@ impl Terminal {
     fn new() -> Self {
         let ports = [8092, 9092, 9192].into_iter().flat_map(|first| first..first + 4);
         let ports = ports.map(|port| (port, ports::free())).collect();
-        Self { processes: (0..=4).map(|_| None).collect(), ports, dir: tempfile::tempdir().unwrap() }
+        Self { processes: BTreeMap::new(), ports, dir: tempfile::tempdir().unwrap() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -72,21 +74,15 @@ impl Terminal {
     }
 
     fn spawn(&mut self, id: usize, line: &str) {
-        let log = File::create(self.path(&format!("{id}.log"))).unwrap();
-        let mut command = self.command(line);
-        self.processes[id] = Some(Leashed::spawn(command.stdout(log.try_clone().unwrap()).stderr(log)));
+        self.processes.insert(id, Application::spawn("a node", self.command(line)));
     }
 
     fn wait_for(&mut self, id: usize, text: &str) -> String {
-        let log = || {
-            assert!(self.processes[id].as_mut().unwrap().is_running(), "process {id} has ended");
-            self.read(&format!("{id}.log"))
-        };
-        patience::until(log, |log| log.contains(text))
+        self.processes.get_mut(&id).unwrap().wait_for_output(text)
     }
 
     fn stop(&mut self, id: usize) {
-        assert!(self.processes[id].take().unwrap().end(Signal::TERM, "the node").success());
+        assert!(self.processes.get_mut(&id).unwrap().end(Signal::TERM).success());
     }
 
     fn serve(&mut self, ids: &[usize]) {
@@ -122,7 +118,7 @@ impl Terminal {
             "enable.idempotence=true",
             "-E",
         ]);
-        let log = File::create(self.path("0.log")).unwrap();
+        let log = File::create(self.path("kcat.log")).unwrap();
         let mut kcat = Leashed::spawn(kcat.current_dir(self.dir.path()).stdin(Stdio::piped()).stderr(log));
         let (mut input, (running, stopped)) = (kcat.child().stdin.take().unwrap(), std::sync::mpsc::channel::<()>());
         // kcat reads its input in blocks, so short lines would wait for the end.
@@ -135,15 +131,14 @@ impl Terminal {
         drop(running);
         let count = writing.join().unwrap();
         patience::until(|| kcat.is_running(), |is_running| !is_running);
-        assert!(kcat.child().wait().unwrap().success() && !self.read("0.log").contains("Delivery failed"));
+        assert!(kcat.child().wait().unwrap().success() && !self.read("kcat.log").contains("Delivery failed"));
         count
     }
 }
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        self.processes.clear();
-        postmortem::show("the processes", || (0..=4).map(|id| self.read(&format!("{id}.log"))).collect());
+        postmortem::show("kcat", || self.read("kcat.log"));
     }
 }
 

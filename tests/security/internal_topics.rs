@@ -11,12 +11,12 @@ use millrace_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
     IncrementalAlterConfigsRequest, TopicName,
 };
+use millrace_tests::node::Node;
 use millrace_tests::patience::until;
 use millrace_tests::queue::{ACCEPT, Worker};
 use millrace_tests::wire;
 use serde_json::{Value, json};
 
-use crate::node::Node;
 use crate::sasl_client::text;
 use crate::site::{Site, node_file};
 

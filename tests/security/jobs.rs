@@ -1,9 +1,9 @@
 //! The rights, the quota and the audit of workers that use the HTTP port.
 
+use millrace_tests::node::Node;
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
 
-use crate::node::Node;
 use crate::site::{Site, files, node_file};
 
 const RIGHTS: [&str; 2] = ["read topic jobs", "read group workers"];

@@ -1,16 +1,15 @@
 //! A node starts with Kafka's `server.properties`, and opens no port without the login that its settings ask for.
 
-use std::fs::{self, File};
+use std::fs;
 
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::{CreateTopicsRequest, MetadataRequest, TopicName};
-use millrace_tests::leash::Leashed;
+use millrace_tests::application::Application;
+use millrace_tests::node::Node;
 use millrace_tests::{kafka, patience, ports, wire};
 use millrace_tls::Client;
-use rustix::process::Signal;
 
 use crate::key_stores::Files;
-use crate::node::Node;
 use crate::sasl_client::{SaslClient, text};
 use crate::tls::{certificate_at, problems, settings};
 use crate::users::{has, write};
@@ -90,20 +89,17 @@ fn a_secured_kafka_is_replaced_with_its_own_file() {
         ("metadata.log.dir", &format!("{dir}/metadata")),
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let log = File::create(node.dir().join("kafka.log")).unwrap();
-    let mut command = kafka::run(&kafka::format(node.dir(), 0, &config));
-    let process = Leashed::spawn(command.stdout(log.try_clone().unwrap()).stderr(log));
-    let kafkas_log = || fs::read_to_string(node.dir().join("kafka.log")).unwrap();
+    let mut process = Application::spawn("Kafka", kafka::run(&kafka::format(node.dir(), 0, &config)));
     let client = Client::new(&settings(&[("ssl.truststore.location", &stores.path("own.der"))])).unwrap();
     let subject = || certificate_at(&client, &format!("127.0.0.1:{tls}")).map(|certificate| certificate.subject);
-    patience::until(|| (subject(), kafkas_log()), |(subject, _)| subject.is_some());
+    process.wait_until("it shows its certificate", || subject().is_some());
     let topic = CreatableTopic::default().with_name(TopicName(text("orders")));
     let topics = vec![topic.with_num_partitions(2).with_replication_factor(1)];
     let created = SaslClient::of_user(sasl, "admin", "secret").ask(&CreateTopicsRequest::default().with_topics(topics));
     assert_eq!(created.topics[0].error_code, 0);
     let has_partition = |disk: &str| (0..2).any(|index| node.dir().join(format!("{disk}/orders-{index}")).exists());
     patience::until(|| has_partition("first") && has_partition("second"), |has_both| *has_both);
-    process.end(Signal::TERM, "Kafka");
+    process.stop();
 
     node.spawn_as_kafka(&["--take-over"]);
     node.wait();

@@ -1,9 +1,8 @@
 //! Several listeners, each with its own advertised address.
 
 use millrace_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest};
+use millrace_tests::node::Node;
 use millrace_tests::{patience, wire};
-
-use crate::node::Node;
 
 /// The keys of Kafka's Docker examples.
 const INSIDE_AND_OUTSIDE: &str = r#"[config]

@@ -12,11 +12,7 @@
 extern crate millrace_needs;
 
 mod certificates;
-#[path = "../harness/guests.rs"]
-mod guests;
 mod issuer;
-mod node;
-mod provider;
 mod sasl_client;
 mod site;
 

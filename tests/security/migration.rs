@@ -13,9 +13,9 @@ use millrace_protocol::messages::{
     CreateTopicsRequest, DeleteAclsRequest, ExpireDelegationTokenRequest, TopicName,
 };
 use millrace_tests::broker::{Broker, Kind, Options};
+use millrace_tests::node::Node;
 use millrace_tests::{patience, ports, tools};
 
-use crate::node::Node;
 use crate::sasl_client::{SaslClient, text, upsertion};
 use crate::users::{about, acl, has, millrace, millrace_with, refused, write};
 

@@ -11,6 +11,7 @@ use millrace_peer::{Introduction, Peers, TcpDial, TlsDial};
 use millrace_protocol::messages::MetadataRequest;
 use millrace_protocol::node::encode_request;
 use millrace_tests::delay;
+use millrace_tests::node::Node;
 use millrace_tests::{patience, ports, tools, wire};
 use millrace_tls::Client;
 use rdkafka::ClientConfig;
@@ -18,7 +19,6 @@ use rdkafka::producer::{FutureProducer, FutureRecord};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::certificates::Certificates;
-use crate::node::Node;
 use crate::tls::{block_on, certificate_at, client, connect, problems};
 
 pub const SSL: &str = "\"listener.security.protocol.map\" = \"CLUSTER:SSL\"\n";

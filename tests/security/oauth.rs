@@ -9,13 +9,13 @@ use millrace_protocol::messages::{CreateTopicsRequest, TopicName};
 use millrace_tests::client::{Commands, Library};
 use millrace_tests::delay;
 use millrace_tests::leash::Leashed;
+use millrace_tests::node::Node;
+use millrace_tests::provider::{Provider, oauth_keys};
 use millrace_tests::{paths, patience, rest, session, tools};
 use serde_json::{Value, json};
 
 use crate::certificates::Certificates;
 use crate::delegation::{creation, holder};
-use crate::node::Node;
-use crate::provider::{Provider, oauth_keys};
 use crate::sasl_client::{FAILED, SaslClient};
 use crate::sasl_libraries::java_oauth;
 use crate::site::send;

@@ -3,10 +3,10 @@
 use std::fs;
 use std::process::Command;
 
+use millrace_tests::node::Node;
 use millrace_tests::{broker, patience, tools};
 use serde_json::{Value, json};
 
-use crate::node::Node;
 use crate::site::{Site, files, node_file, numbers_in};
 
 const MASK: &str = "[[plugin]]\nuse = 'mask-fields'\nconfig = { fields = ['email'] }\n";
@@ -18,7 +18,7 @@ fn owner(site: &Site, topic: &str) -> Value {
 
 #[test]
 fn a_plugin_that_is_added_anonymously_while_refusals_are_only_logged_gets_no_owner() {
-    let node = crate::node::Node::with("listen = '127.0.0.1:<kafka>'\n[security]\nacls = 'log'");
+    let node = Node::with("listen = '127.0.0.1:<kafka>'\n[security]\nacls = 'log'");
     let topic = "[topic]\nname = 'a'\n[[plugin]]\nuse = 'add-headers'\nstage = 'produce'\nconfig.texts.x = 'y'";
     let (status, _, body) = crate::site::send(&node, "POST /v1/apply", "", &files(&[topic]).to_string());
     assert!(status == 200 && body.contains("add-headers") && !body.contains("owner"), "{body}");

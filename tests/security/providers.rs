@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
+use millrace_tests::node::Node;
 use millrace_tests::{patience, rest};
 use serde_json::{Value, json};
 
 use crate::certificates::Certificates;
 use crate::issuer::{Signer, proxy, serve};
-use crate::node::Node;
 use crate::sasl_client::{FAILED, SaslClient};
 use crate::site::send;
 use crate::users::{has, write};
@@ -54,9 +54,9 @@ fn the_console_takes_the_id_token_if_the_access_token_is_opaque() {
     let signer = Signer::new();
     let (files, keys, tokens) = (Certificates::new(), signer.keys(), Arc::<Mutex<Value>>::default());
     let issued = Arc::clone(&tokens);
-    let port = serve(&files.server("provider"), move |head| {
-        let url = format!("https://{}", head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap());
-        match head.split(' ').nth(1).unwrap() {
+    let port = serve(&files.server("provider"), move |request| {
+        let url = format!("https://{}", request.headers["host"]);
+        match request.target.as_str() {
             "/keys" => (200, keys.clone()),
             "/token" => (200, issued.lock().unwrap().clone()),
             _ => (200, json!({"issuer": url, "authorization_endpoint": url, "token_endpoint": format!("{url}/token")})),
@@ -156,16 +156,24 @@ fn a_nested_claim_may_have_dots_in_its_names_and_google_has_two_issuers() {
 fn the_keys_of_kubernetes_need_its_media_type_its_authority_and_a_token_and_come_through_a_proxy() {
     let signer = Signer::new();
     let (files, keys, issuer) = (Certificates::new(), signer.keys(), "https://kubernetes.default.svc.cluster.local");
-    let port =
-        serve(&files.server("apiserver"), move |head| match head.lines().find(|line| line.starts_with("accept: ")) {
-            _ if !head.contains("authorization: Bearer second\r\n") || head.contains("proxy-") => (401, Value::Null),
-            Some(line) if line.contains("application/jwk-set+json") => (200, keys.clone()),
-            _ => (406, Value::Null),
-        });
+    let port = serve(&files.server("apiserver"), move |request| {
+        let has_proxy_header = request.headers.keys().any(|name| name.starts_with("proxy-"));
+        if request.header("authorization") != "Bearer second" || has_proxy_header {
+            (401, Value::Null)
+        } else if request.header("accept").contains("application/jwk-set+json") {
+            (200, keys.clone())
+        } else {
+            (406, Value::Null)
+        }
+    });
     let keys = format!("keys = 'https://127.0.0.1:{port}/openid/v1/jwks'\n");
     await_problem(&start(issuer, &keys), &["sasl.oauthbearer.truststore.location (in [security.oidc]: authority)"]);
 
-    let (proxy, requests) = proxy(port);
+    let server = proxy(port);
+    let proxy = server.port;
+    let requests = || -> Vec<String> {
+        server.requests().iter().map(|it| format!("{} {} {}", it.method, it.target, it.version)).collect()
+    };
     let keys = format!("{keys}authority = '{}'\ntoken-file = '{}'\n", files.ca(), files.write("token", "first"));
     await_problem(&start(issuer, &format!("{keys}proxy = 'http://127.0.0.1:{proxy}'")), &["the proxy answers 407"]);
     let node = start(issuer, &format!("{keys}proxy = 'http://node:p%40ss@127.0.0.1:{proxy}'"));
@@ -175,12 +183,12 @@ fn the_keys_of_kubernetes_need_its_media_type_its_authority_and_a_token_and_come
     let token =
         signer.sign(json!({"iss": issuer, "aud": ["millrace"], "sub": name, "kubernetes.io": {"namespace": "shop"}}));
     patience::until(|| caller(&node, &bearer(&token)), |caller| *caller == format!("User:{name}"));
-    assert!(requests.lock().unwrap().iter().all(|line| *line == format!("CONNECT 127.0.0.1:{port} HTTP/1.1")));
+    assert!(requests().iter().all(|line| *line == format!("CONNECT 127.0.0.1:{port} HTTP/1.1")));
     assert!(!node.log().contains("p%40ss") && !node.log().contains("Bearer second"));
 
     let plain = format!("keys = 'http://127.0.0.1:{port}/keys'\nproxy = 'http://127.0.0.1:{proxy}'");
     await_problem(&start(issuer, &plain), &["the proxy answers 407"]);
-    assert!(requests.lock().unwrap().contains(&format!("GET http://127.0.0.1:{port}/keys HTTP/1.1")));
+    assert!(requests().contains(&format!("GET http://127.0.0.1:{port}/keys HTTP/1.1")));
     let mut node = Node::new();
     write(&node, "token", "a-token-of-some-length");
     let error = node.refusal(&file(issuer, &format!("{keys}proxy = 'socks5://node:hidden@127.0.0.1:{proxy}'")));

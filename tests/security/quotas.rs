@@ -11,11 +11,10 @@ use millrace_protocol::messages::*;
 use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_tests::broker::{Broker, Kind};
 use millrace_tests::delay;
+use millrace_tests::node::Node;
 use millrace_tests::{librdkafka, patience, rest, tools, wire};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-
-use crate::node::Node;
 
 const PLAIN: &str = "listen = \"127.0.0.1:<kafka>\"\n[config]\n";
 

@@ -10,11 +10,11 @@ use millrace_protocol::messages::{
     SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use millrace_tests::delay;
+use millrace_tests::node::Node;
 use millrace_tests::patience::PATIENCE;
 use millrace_tests::wire::Wire;
 use millrace_tests::{patience, rest};
 
-use crate::node::Node;
 use crate::sasl_client::{FAILED, SaslClient, text, upsertion};
 
 /// A listener with SASL and the user `admin`, and one without.

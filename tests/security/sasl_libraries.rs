@@ -3,13 +3,13 @@
 use std::process::{Command, Stdio};
 
 use millrace_tests::client::{Client, Commands, Library};
+use millrace_tests::node::Node;
+use millrace_tests::provider::{Provider, SECRET};
 use millrace_tests::record::Record;
 use millrace_tests::{patience, session, tools};
 use serde_json::{Value, json};
 
 use crate::certificates::Certificates;
-use crate::node::Node;
-use crate::provider::{Provider, SECRET};
 use crate::sasl::{SASL, admin};
 
 const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];

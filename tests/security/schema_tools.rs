@@ -1,8 +1,8 @@
 //! The rights that schema files and imports need, and the credentials and certificates for an outside registry.
 
 use crate::certificates::Certificates;
-use crate::node::Node;
 use crate::site::{Site, files, node_file, send};
+use millrace_tests::node::Node;
 use millrace_tests::{broker, patience, tools};
 use serde_json::{Value, json};
 use std::process::Command;

@@ -4,10 +4,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use millrace_tests::node::Node;
 use millrace_tests::{broker, ports, tools};
 use serde_json::json;
 
-use crate::node::Node;
 use crate::site::{Site, files};
 
 #[test]

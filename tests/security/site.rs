@@ -6,11 +6,11 @@ use std::net::TcpStream;
 use base64::Engine as _;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::{FetchRequest, MetadataRequest};
+use millrace_tests::node::Node;
 use millrace_tests::{patience, wire};
 use serde_json::{Value, json};
 
 use crate::guests;
-use crate::node::Node;
 
 pub struct Site(pub Node);
 

@@ -11,13 +11,13 @@ use millrace_config::kafka_keys::TlsSettings;
 use millrace_peer::Peer;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::{FetchRequest, MetadataRequest, TopicName};
+use millrace_tests::node::Node;
 use millrace_tests::{patience, rest, tools, wire};
 use millrace_tls::{Certificate, Client, ClientStream, Validity};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::certificates::Certificates;
-use crate::node::Node;
 
 const LISTENER: &str = "[config]\n\"listeners\" = \"SSL://127.0.0.1:<ssl>\"\n";
 

@@ -9,10 +9,10 @@ use millrace_protocol::StrBytes;
 use millrace_protocol::messages::create_acls_request::AclCreation;
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::{CreateAclsRequest, MetadataRequest, TopicName};
+use millrace_tests::node::Node;
 use millrace_tests::{broker, tools, wire};
 
 use crate::certificates::Certificates;
-use crate::node::Node;
 
 /// Anonymous clients have only the rights of their ACLs.
 const ENFORCING: &str = r#"listen = "127.0.0.1:<kafka>"

@@ -3,12 +3,12 @@
 use std::fs;
 
 use millrace_protocol::messages::MetadataRequest;
+use millrace_tests::node::Node;
 use millrace_tests::patience;
 use millrace_tls::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::key_stores::Files;
-use crate::node::Node;
 use crate::nodes::{Cluster, SSL};
 use crate::tls::{block_on, connect, problems, settings};
 use crate::users::has;

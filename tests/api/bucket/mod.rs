@@ -19,13 +19,13 @@ use millrace_model::{Clock as _, SystemClock};
 use millrace_tests::broker::millrace;
 use millrace_tests::client::Commands as _;
 use millrace_tests::librdkafka::Librdkafka;
+use millrace_tests::node::Node;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::tools;
 use serde_json::{Value, json};
 
 use crate::admin::{bundle, column, get, ok};
-use crate::port::node::Node;
 
 /// The timestamp of the record with the number 0.
 const FIRST_TIME: i64 = 1_700_000_000_000;

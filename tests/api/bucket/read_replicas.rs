@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use millrace_tests::client::Commands as _;
+use millrace_tests::node::Node;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use serde_json::json;
@@ -12,7 +13,6 @@ use super::backup::restore;
 use super::{FIRST_TIME, PLAIN, apply, tier, wait_for_point};
 use super::{NODE, Store, TIERED, client, expect_problems, expect_records, http, partition, produce, records, status};
 use crate::admin::{done, done_json, get, ok, run};
-use crate::port::node::Node;
 
 /// Returns the table that replicates `orders`.
 fn table(store: &Store) -> String {

@@ -1,10 +1,10 @@
 //! The OpenAPI description, and the pages of the lists in it.
 
-use super::node::Node;
 use super::{ADMIN, TOKEN, get, send, start};
 use millrace_protocol::messages::OffsetCommitRequest;
 use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use millrace_protocol::messages::{FindCoordinatorRequest, GroupId, MetadataRequest, TopicName};
+use millrace_tests::node::Node;
 use millrace_tests::seed::Seed;
 use millrace_tests::{paths, patience, tools, wire};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! The files of the console, and the pages that may use a port without authentication.
 
-use super::node::Node;
 use super::{ADMIN, CONSOLE, get, send, start};
+use millrace_tests::node::Node;
 use millrace_tests::paths;
 use serde_json::{Value, json};
 

@@ -1,12 +1,5 @@
 //! What the HTTP port has for browsers and tools: the console's files, sessions, pages of lists, and its description.
 
-#[path = "../../security/node.rs"]
-#[allow(dead_code, clippy::duplicate_mod, reason = "the tests of security use the rest")]
-pub mod node;
-#[path = "../../security/provider.rs"]
-#[allow(dead_code, clippy::duplicate_mod, reason = "the tests of security use the rest")]
-mod provider;
-
 mod description;
 mod files;
 mod oidc;
@@ -14,6 +7,7 @@ mod relay;
 mod rights;
 mod sessions;
 
+use millrace_tests::node::Node;
 use serde_json::Value;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -23,8 +17,8 @@ const ADMIN: &str = "Authorization: Bearer a-token-of-some-length";
 const CONSOLE: &str = "X-Millrace-Console: 1";
 
 /// Starts a node that has a token file. `rest` follows the keys of the top level.
-fn start(rest: &str) -> node::Node {
-    let mut node = node::Node::new();
+fn start(rest: &str) -> Node {
+    let mut node = Node::new();
     std::fs::write(node.dir().join("token"), TOKEN).unwrap();
     node.start(&format!("listen = '127.0.0.1:<kafka>'\nhttp-token-file = 'token'\n{rest}"));
     node

@@ -1,7 +1,7 @@
 //! The login at an identity provider. The test plays the browser.
 
-use super::provider::{Provider, SECRET};
 use super::{CONSOLE, Response, get, send, start};
+use millrace_tests::provider::{Provider, SECRET};
 use serde_json::json;
 
 /// Returns the path of a URL of this machine.

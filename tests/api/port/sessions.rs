@@ -1,9 +1,9 @@
 //! Sessions by passwords and tokens.
 
-use super::node::Node;
 use super::{ADMIN, CONSOLE, Response, TOKEN, get, send, start};
 use crate::records_site::{Events, Site, values};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use millrace_tests::node::Node;
 use millrace_tests::patience;
 use serde_json::{Value, json};
 use std::io::Read as _;

@@ -199,7 +199,7 @@ fn a_mask_by_tags_is_refused_after_a_plugin_that_may_take_a_tagged_field_elsewhe
         .rand_bytes(0)
         .tempfile_in(broker.data_dir().parent().unwrap())
         .unwrap();
-    std::fs::write(&own, crate::guests::guest("dynamic")).unwrap();
+    std::fs::write(&own, millrace_tests::guests::guest("dynamic")).unwrap();
     let view = |first: String| format!("{VIEW}{AS_JSON}{first}{}", by_tag("fetch", ""));
     let first = |name, config: &str| view(plugin(name, "fetch", &format!("config = {{ {config} }}")));
     let steps =

@@ -1,12 +1,8 @@
 //! Logins at a REST catalog, its vended credentials, and who can read a table.
 
-#[path = "../../security/node.rs"]
-#[allow(dead_code, clippy::duplicate_mod, reason = "the tests of security use the rest")]
-mod node;
-
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use millrace_tests::node::Node;
 use millrace_tests::patience::until;
-use node::Node;
 use serde_json::{Value, json};
 
 use super::support::{Minio, RestCatalog, Table, duckdb, merged, python};

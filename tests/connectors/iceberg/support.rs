@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
+use millrace_tests::application::Application;
 use millrace_tests::leash::Leashed;
 use millrace_tests::patience::{during, until};
 use millrace_tests::{paths, ports, tools};
@@ -150,7 +151,7 @@ impl RestCatalog {
 /// An S3 server that checks signatures, with the empty bucket `s3://lake`. Needs `micromamba`.
 pub struct Minio {
     port: u16,
-    _process: Leashed,
+    _process: Application,
     _dir: TempDir,
 }
 
@@ -162,11 +163,11 @@ impl Minio {
         let (mut command, dir, port) = (Command::new(tools::minio()), TempDir::new().unwrap(), ports::free());
         std::fs::create_dir_all(dir.path().join("data/lake")).unwrap();
         command.args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}"), "data"]).current_dir(&dir);
-        command.env_clear().env("HOME", dir.path()).stdout(Stdio::null());
+        command.env_clear().env("HOME", dir.path());
         command.envs(["MINIO_UPDATE", "MINIO_CALLHOME_ENABLE", "MINIO_BROWSER"].map(|name| (name, "off")));
         command.env("MINIO_ROOT_USER", Self::USER).env("MINIO_ROOT_PASSWORD", Self::SECRET);
-        let process = Leashed::spawn(&mut command);
-        until(|| rest(port, "GET", "/minio/health/cluster", None).0, |status| *status == 200);
+        let mut process = Application::spawn("MinIO", command);
+        process.wait_until("it is healthy", || rest(port, "GET", "/minio/health/cluster", None).0 == 200);
         Self { port, _process: process, _dir: dir }
     }
 

@@ -1,6 +1,6 @@
 //! SeaweedFS as an S3 server on loopback that checks signatures. The tests use `curl` as an independent client.
 
-use millrace_tests::leash::Leashed;
+use millrace_tests::application::Application;
 use millrace_tests::patience::until;
 use millrace_tests::ports;
 use serde_json::{Value, json};
@@ -11,8 +11,7 @@ const KEY: &str = "test-key";
 const SECRET: &str = "test/secret+1";
 
 pub struct Seaweed {
-    process: Leashed,
-    command: Command,
+    process: Application,
     port: u16,
     _directory: TempDir,
     /// The server creates these files in /tmp, and leaves them there when it is killed.
@@ -28,7 +27,7 @@ impl Seaweed {
             json!({"name": "test", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"]});
         std::fs::write(directory.path().join("s3.json"), json!({"identities": [identity]}).to_string()).unwrap();
         let mut command = Command::new("weed");
-        command.current_dir(directory.path()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.current_dir(directory.path());
         command.args(["server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"]);
         command.arg(format!("-dir={}", directory.path().display()));
         command.args(["-master.volumeSizeLimitMB=64", "-volume.max=100", "-volume.minFreeSpace=0"]);
@@ -40,14 +39,14 @@ impl Seaweed {
         let sockets = grpc
             .map(|(name, port)| TempPath::try_from_path(format!("/tmp/seaweedfs-{name}-grpc-{port}.sock")).unwrap());
         let server =
-            Self { process: Leashed::spawn(&mut command), command, port, _directory: directory, _sockets: sockets };
+            Self { process: Application::spawn("SeaweedFS", command), port, _directory: directory, _sockets: sockets };
         server.curl("", &["-X", "PUT"]);
         server
     }
 
     pub fn kill_and_restart(&mut self) {
         self.process.kill();
-        self.process = Leashed::spawn(&mut self.command);
+        self.process.restart();
     }
 
     /// Returns the settings with which a connector uses the bucket.

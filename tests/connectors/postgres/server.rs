@@ -4,13 +4,12 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use millrace_tests::leash::Leashed;
-use millrace_tests::needs;
 use millrace_tests::patience::until;
-use millrace_tests::ports;
+use millrace_tests::{needs, ports, tools};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -111,11 +110,12 @@ impl Postgres {
         // The temporary directory of the environment may be closed to other users.
         let dir = tempfile::tempdir_in("/tmp").unwrap();
         let mut server = Self { programs, account: account(), port: ports::free(), process: None, dir };
-        if let Some((user, group)) = server.account {
-            std::os::unix::fs::chown(server.dir.path(), Some(user), Some(group)).unwrap();
+        server.give_files_to_account();
+        if options.initdb.is_empty() {
+            server.copy_template();
+        } else {
+            server.initdb(options.initdb);
         }
-        let arguments = ["-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"];
-        run(server.server_command("initdb").args(arguments).args(options.initdb));
         server.write("postgresql.conf", format!("{SETTINGS}port = {}\n{}\n", server.port, options.settings));
         server.write("pg_hba.conf", format!("{}{ACCESS}", options.access));
         for (name, content) in options.files {
@@ -125,6 +125,31 @@ impl Postgres {
         let owner = format!("CREATE ROLE owner LOGIN SUPERUSER PASSWORD $${PASSWORD}$$");
         run(server.psql("postgres").args(["-c", &owner, "-c", "CREATE DATABASE a", "-c", "CREATE DATABASE b"]));
         server
+    }
+
+    fn initdb(&self, further: &[&str]) {
+        let arguments = ["-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"];
+        run(self.server_command("initdb").args(arguments).args(further));
+    }
+
+    /// Copies a new data directory from the cache, which is cheaper than `initdb`. All copies have the same system
+    /// identifier.
+    fn copy_template(&self) {
+        let copy = |from: &Path, to: &Path| run(Command::new("cp").arg("-a").arg(from.join("data")).arg(to));
+        let template = tools::built("postgres-template", &[self.programs.join("initdb")], |template| {
+            // The account of the server may be unable to enter the cache.
+            self.initdb(&[]);
+            copy(self.dir.path(), template);
+            fs::remove_dir_all(self.dir.path().join("data")).map_err(|error| error.to_string())
+        });
+        copy(&template.unwrap(), self.dir.path());
+        self.give_files_to_account();
+    }
+
+    fn give_files_to_account(&self) {
+        if let Some((user, group)) = self.account {
+            run(Command::new("chown").args(["-R", &format!("{user}:{group}")]).arg(self.dir.path()));
+        }
     }
 
     pub const fn port(&self) -> u16 {

@@ -4,6 +4,7 @@ use std::fs;
 use std::sync::Arc;
 
 use millrace_tests::broker::Broker;
+use millrace_tests::mock::{Server, reply};
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tls::rustls::crypto::CryptoProvider;
@@ -14,7 +15,6 @@ use millrace_tls::rustls::{RootCertStore, ServerConfig, crypto};
 use serde_json::{Value, json};
 
 use super::{Certificates, assert_stops, values};
-use crate::http::server::{Reply, Server, response};
 use crate::runtime::with;
 use crate::support::{deploy, produce, refusal, rest, status_when};
 
@@ -29,7 +29,9 @@ fn server(files: &Certificates) -> Server {
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = PrivateKeyDer::from_pem_file(files.path("server.key")).unwrap();
     let config = config.with_client_cert_verifier(clients).with_single_cert(vec![certificate("server.pem")], key);
-    Server::start_with(Some(config.unwrap().into()), |_, _| Reply::Send(response(200, &[], "[7]")))
+    let server = Server::start(|_, _| reply(200, "[7]"));
+    server.set_tls(config.unwrap().into());
+    server
 }
 
 #[needs(openssl)]
@@ -68,5 +70,5 @@ fn the_http_connectors_use_their_certificates_and_read_them_again_after_a_refusa
         assert!(!rest(http, "GET", &format!("/connectors/{name}/config"), None).1.to_string().contains("/own"));
     }
     assert_eq!(until(|| values(&broker, "back"), |values| !values.is_empty())[0], b"7");
-    assert!(server.requests().iter().any(|request| request.body == "8"));
+    assert!(server.requests().iter().any(|request| request.text() == "8"));
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use millrace_model::{Batch, rewrite};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::{FetchRequest, MetadataRequest};
+use millrace_tests::node::Node;
 use millrace_tests::queue::Worker;
 use millrace_tests::seed::Seed;
 use millrace_tests::wire;
@@ -15,7 +16,6 @@ use uuid::Uuid;
 
 use super::files::TopicFile;
 use super::oracle::{Marker, Oracle, Release};
-use crate::node::Node;
 use crate::sasl_client::SaslClient;
 use crate::site::{Site, node_file};
 

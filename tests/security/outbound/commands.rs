@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millrace_protocol::messages::CreateDelegationTokenRequest;
+use millrace_tests::node::Node;
 use millrace_tests::patience;
 
 use super::secured::{READ, Secured, TOPIC, WRITE, fill, millrace};
 use crate::certificates::Certificates;
-use crate::node::Node;
 use crate::sasl_client::SaslClient;
 
 const SCRAM: &str = "sasl.mechanism=SCRAM-SHA-512\nsasl.username=alice\nsasl.password=alice-secret\n";

@@ -1,12 +1,12 @@
 //! The mirror as a client of a secured cluster, with the rights that the manual lists.
 
+use millrace_tests::node::Node;
 use millrace_tests::patience;
 
 use super::secured::{
     ALTER, ALTER_CONFIGS, CREATE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, READ, SMALL, Secured, TOPIC, WRITE, fill,
     millrace, shown,
 };
-use crate::node::Node;
 
 /// Applies a mirror that is named like its topic. `side` is the role of the other cluster, and the keys of `settings` get its prefix.
 fn deploy(node: &Node, other: &Secured, (side, topic): (&str, &str), protocol: &str, settings: &[(&str, &str)]) {

@@ -1,6 +1,5 @@
 //! A Millrace or a Kafka with one listener of each protocol, to which the command line and the mirror connect.
 
-use std::fs::File;
 use std::process::{Command, Output};
 
 use millrace_metadata::security::ScramMechanism;
@@ -9,12 +8,12 @@ use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::{
     AlterUserScramCredentialsRequest, CreateAclsRequest, CreateTopicsRequest, TopicName,
 };
-use millrace_tests::leash::Leashed;
-use millrace_tests::{broker, kafka, patience, ports, postmortem, tools, wire};
+use millrace_tests::application::Application;
+use millrace_tests::node::Node;
+use millrace_tests::{broker, kafka, ports, tools, wire};
 use millrace_tls::Validity;
 
 use crate::certificates::Certificates;
-use crate::node::Node;
 use crate::sasl_client::{text, upsertion};
 
 pub const SMALL: &str = "\"offsets.topic.num.partitions\" = 1\n\"transaction.state.log.num.partitions\" = 1\n";
@@ -34,7 +33,7 @@ pub const ALTER_CONFIGS: i8 = 11;
 pub struct Secured {
     /// It runs only if the cluster is a Millrace.
     pub node: Node,
-    kafka: Option<Leashed>,
+    kafka: Option<Application>,
     pub certificates: Certificates,
     ports: [u16; 4],
 }
@@ -131,13 +130,8 @@ impl Secured {
             ("listener.security.protocol.map", &format!("{protocols},CONTROLLER:PLAINTEXT")),
         ];
         let properties = kafka::format(this.node.dir(), 0, &this.config(&[&own, more].concat()));
-        let log = File::create(this.node.dir().join("kafka.log")).unwrap();
-        let mut process = Leashed::spawn(kafka::run(&properties).stdout(log.try_clone().unwrap()).stderr(log));
-        let answers = || {
-            assert!(process.is_running(), "Kafka has ended");
-            wire::answers_metadata(&this.address("PLAINTEXT"))
-        };
-        patience::until(answers, |answers| *answers);
+        let mut process = Application::spawn("Kafka", kafka::run(&properties));
+        process.wait_until("it answers", || wire::answers_metadata(&this.address("PLAINTEXT")));
         this.kafka = Some(process);
         this.set_password("alice-secret");
         this
@@ -175,13 +169,5 @@ impl Secured {
     pub fn client_file(&self, listener: &str, lines: &str) -> String {
         let head = format!("bootstrap.servers={}\nsecurity.protocol={listener}", self.address(listener));
         self.certificates.write("client.properties", &format!("{head}\nssl.truststore.location=ca.pem\n{lines}"))
-    }
-}
-
-impl Drop for Secured {
-    fn drop(&mut self) {
-        if let Ok(log) = std::fs::read_to_string(self.node.dir().join("kafka.log")) {
-            postmortem::show("Kafka", || log);
-        }
     }
 }

@@ -1,21 +1,29 @@
 //! A broker process that is started from the whole text of a node file.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use millrace_tests::leash::Leashed;
-use millrace_tests::{broker, patience, ports, postmortem};
 use rustix::process::Signal;
 
+use crate::application::Application;
+use crate::{broker, patience, ports};
+
 /// A node with its own directory, to which the paths in its file are relative.
+#[derive(Debug)]
 pub struct Node {
     /// `RUST_LOG` for the next start.
     pub log_filter: Option<&'static str>,
-    process: Option<Leashed>,
+    process: Option<Application>,
     ports: BTreeMap<String, u16>,
     dir: tempfile::TempDir,
+}
+
+impl Default for Node {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl Node {
@@ -31,10 +39,12 @@ impl Node {
         node
     }
 
+    /// Returns the id of the process.
     pub fn pid(&mut self) -> u32 {
-        self.process.as_mut().unwrap().child().id()
+        self.process().pid().expect("the node runs")
     }
 
+    /// Returns the directory.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -44,6 +54,7 @@ impl Node {
         self.ports[name]
     }
 
+    /// Returns the address on loopback with that port.
     pub fn address(&self, name: &str) -> String {
         format!("127.0.0.1:{}", self.port(name))
     }
@@ -66,21 +77,21 @@ impl Node {
         let http = format!("127.0.0.1:{}", self.ports.entry("http".to_owned()).or_insert_with(ports::free));
         let mut command = Command::new(broker::millrace());
         command.args(["serve", "--config", "server.properties", "--http", &http]).args(arguments);
-        command.current_dir(self.dir()).stdin(Stdio::null());
+        command.current_dir(self.dir());
         self.run(command);
     }
 
-    fn run(&mut self, mut command: Command) {
-        let log = File::create(self.dir().join("node.log")).unwrap();
-        self.process = Some(Leashed::spawn(command.stdout(log.try_clone().unwrap()).stderr(log)));
+    fn run(&mut self, command: Command) {
+        self.process = Some(Application::spawn("the node", command));
     }
 
+    fn process(&mut self) -> &mut Application {
+        self.process.as_mut().expect("the node was started")
+    }
+
+    /// Waits until the node is ready.
     pub fn wait(&mut self) {
-        let is_ready = || {
-            assert!(self.process.as_mut().unwrap().is_running(), "the node has ended");
-            self.log().contains(" serving ")
-        };
-        patience::until(is_ready, |is_ready| *is_ready);
+        self.process().wait_for_output(" serving ");
     }
 
     /// Returns the error of a node that must not start.
@@ -91,19 +102,19 @@ impl Node {
 
     /// Waits until the node ends by itself, and returns its log.
     pub fn ended(&mut self) -> String {
-        patience::until(|| self.process.as_mut().unwrap().is_running(), |is_running| !is_running);
-        self.process = None;
+        patience::until(|| self.process().is_running(), |is_running| !is_running);
+        self.process().kill();
         self.log()
     }
 
     /// Ends the node in order.
     pub fn stop(&mut self) {
-        assert!(self.process.take().unwrap().end(Signal::TERM, "the node").success());
+        assert!(self.process().end(Signal::TERM).success());
     }
 
     /// Returns the log since the last start.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.dir().join("node.log")).unwrap_or_default()
+        self.process.as_ref().map(Application::log).unwrap_or_default()
     }
 
     fn command(&mut self, file: &str) -> Command {
@@ -116,15 +127,8 @@ impl Node {
         let path = self.dir().join("node.toml");
         fs::write(&path, text).unwrap();
         let mut command = Command::new(broker::millrace());
-        command.args(["serve", "--config"]).arg(path).stdin(Stdio::null());
+        command.args(["serve", "--config"]).arg(path);
         command.envs(self.log_filter.map(|filter| ("RUST_LOG", filter)));
         command
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.process = None;
-        postmortem::show("the node", || self.log());
     }
 }

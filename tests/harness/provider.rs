@@ -1,22 +1,26 @@
 //! Real identity providers on loopback.
 
-use std::fs::{self, File};
-use std::process::{Command, Stdio};
+use std::fs;
+use std::process::Command;
 
-use millrace_tests::leash::Leashed;
-use millrace_tests::{patience, ports, postmortem, rest, tools};
 use serde_json::{Value, json};
+
+use crate::application::Application;
+use crate::patience::PATIENCE;
+use crate::{ports, rest, tools};
 
 /// The secret of all clients of a provider.
 pub const SECRET: &str = "client-secret";
 
 /// A provider with the client `app`, whose tokens are for the audience `millrace` and have the group `sales`.
+#[derive(Debug)]
 pub struct Provider {
+    /// Its HTTP port.
     pub port: u16,
     /// Its discovery document.
     urls: Value,
-    _process: Leashed,
-    dir: tempfile::TempDir,
+    _process: Application,
+    _dir: tempfile::TempDir,
 }
 
 impl Provider {
@@ -32,7 +36,8 @@ impl Provider {
         let mut command = tools::mock_oauth().application("no.nav.security.mock.oauth2.StandaloneMockOAuth2ServerKt");
         let port = ports::free();
         command.env("SERVER_HOSTNAME", "127.0.0.1").env("SERVER_PORT", port.to_string());
-        Self::start(command.env("JSON_CONFIG", config.to_string()), port, "/shop", tempfile::tempdir().unwrap())
+        command.env("JSON_CONFIG", config.to_string());
+        Self::start(command, port, "/shop", tempfile::tempdir().unwrap())
     }
 
     /// Starts Keycloak with the realm `shop`. `app` also has the role `reader`, and may manage the realm.
@@ -62,17 +67,16 @@ impl Provider {
         fs::write(dir.path().join("data/import/shop-realm.json"), realm.to_string()).unwrap();
         let mut command = Command::new(dir.path().join("bin/kc.sh"));
         command.args(["start-dev", "--import-realm", "--http-host=127.0.0.1", &format!("--http-port={port}")]);
-        Self::start(command.env("JAVA_OPTS_APPEND", "-Xmx1g -XX:TieredStopAtLevel=1"), port, "/realms/shop", dir)
+        command.env("JAVA_OPTS_APPEND", "-Xmx1g -XX:TieredStopAtLevel=1");
+        Self::start(command, port, "/realms/shop", dir)
     }
 
-    fn start(command: &mut Command, port: u16, realm: &str, dir: tempfile::TempDir) -> Self {
-        let log = File::create(dir.path().join("log")).unwrap();
-        let _process = Leashed::spawn(command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log));
-        let mut provider = Self { port, urls: Value::Null, _process, dir };
+    fn start(command: Command, port: u16, realm: &str, dir: tempfile::TempDir) -> Self {
+        let mut process = Application::spawn("the identity provider", command);
         let path = format!("{realm}/.well-known/openid-configuration");
-        let found = patience::until(|| rest::call(port, "GET", &path, None), |it| matches!(it, Some((200, _))));
-        provider.urls = serde_json::from_str(&found.unwrap().1).unwrap();
-        provider
+        let discover = || rest::call(port, "GET", &path, None).filter(|(status, _)| *status == 200);
+        let (_, document) = process.wait("it serves its discovery document", PATIENCE, discover);
+        Self { port, urls: serde_json::from_str(&document).unwrap(), _process: process, _dir: dir }
     }
 
     /// Returns a URL of the discovery document, such as `token_endpoint`.
@@ -98,12 +102,6 @@ impl Provider {
     /// Returns the lines for `[config]` with which a node accepts its tokens.
     pub fn node_keys(&self) -> String {
         oauth_keys(self.url("jwks_uri"), self.url("issuer"))
-    }
-}
-
-impl Drop for Provider {
-    fn drop(&mut self) {
-        postmortem::show("the identity provider", || fs::read_to_string(self.dir.path().join("log")).unwrap());
     }
 }
 
