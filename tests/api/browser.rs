@@ -92,24 +92,28 @@ fn run(script: &str, cluster: &mut Cluster) {
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_frame_serves_keyboards_and_phones_and_outlives_its_node() {
     run("frame.js", &mut start(3, &[]));
 }
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_connector_is_deployed_operated_and_edited() {
     run("connectors.js", &mut start(1, &[]));
 }
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn iceberg_tables_are_shown_with_their_lag_and_the_lines_that_query_them() {
     run("iceberg.js", &mut start(1, &[]));
 }
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn schemas_are_registered_and_compared() {
     run("schemas.js", &mut start(1, &[]));
 }
@@ -122,6 +126,7 @@ fn rights_are_given_and_explained_and_a_user_sees_only_its_own() {
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn users_log_in_at_an_identity_provider_or_with_its_token() {
     run("login.js", &mut start(1, &[]));
 }
@@ -140,24 +145,28 @@ fn topics_are_created_changed_and_deleted() {
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn groups_and_queues_are_shown_reset_and_deleted() {
     run("groups.js", &mut start(1, &[]));
 }
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_user_without_rights_sees_and_changes_no_topic_and_no_group() {
     run("topic-rights.js", &mut start_secured());
 }
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_overview_and_the_flow_show_a_halted_plugin_to_those_who_may_see_it() {
     run("flow.js", &mut start_secured());
 }
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_node_is_drained_with_progress_and_the_overview_shows_its_death() {
     run("cluster.js", &mut start(3, &[("reassignment.throttled.rate", "50000")]));
 }
@@ -176,12 +185,14 @@ fn a_halted_plugin_is_found_and_fixed_and_its_dead_letters_are_redriven() {
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn plugins_are_inspected_and_operated_by_those_who_may() {
     run("plugins.js", &mut start_secured());
 }
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn queries_are_run_followed_and_downloaded() {
     run("sql.js", &mut start(1, &[]));
 }

@@ -41,6 +41,7 @@ fn a_pipe_copies_records_exactly() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_record_of_30_mb_passes() {
     let (_broker, shell) = start();
     shell.done("topic create large --config max.message.bytes=40000000");

@@ -174,6 +174,7 @@ fn an_empty_tmpdir_does_not_put_the_data_into_the_working_directory() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn fifty_at_once_do_not_collide() {
     let dir = tempfile::tempdir().unwrap();
     let start = |number: usize| {

@@ -142,6 +142,7 @@ const CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_config_tool_alters_topics_brokers_and_groups() {
     let _ = said(TOPICS, &["--create", "--topic", "admin-altered", "--partitions", "1"]);
     for (entity, change, of, set, shown) in [
@@ -187,6 +188,7 @@ fn the_config_tool_alters_topics_brokers_and_groups() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_acl_tool_reports_that_there_is_no_authorizer() {
     let rule = ["--allow-principal", "User:me", "--operation", "Read", "--topic", "admin-acls", "--force"];
     for how in [&["--list"][..], &[&["--add"], &rule[..]].concat(), &[&["--remove"], &rule[..]].concat()] {
@@ -252,6 +254,7 @@ fn the_log_dirs_tool_reports_the_size_of_a_topic() {
 
 #[needs(go, java, node, python)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_group_tool_lists_describes_resets_and_deletes() {
     let _ = said(TOPICS, &["--create", "--topic", "admin-read", "--partitions", "1"]);
     let mut clients = shared::clients();

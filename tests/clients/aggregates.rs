@@ -18,7 +18,7 @@ use millrace_tests::network::Network;
 use millrace_tests::patience::{Closing, PATIENCE, until};
 use millrace_tests::seed::Seed;
 use millrace_tests::wire::ask;
-use millrace_tests::{flights, paths, tools};
+use millrace_tests::{extent, flights, paths, tools};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
@@ -167,8 +167,8 @@ fn operate(http: u16, turn: i64) {
 
 /// Routes flights by origin, enriches them, and counts them by destination. Some arrive out of order, and some too late. `crash` kills a node and starts it again.
 fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
-    let variable = |name, default: i64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (kills, each) = (variable("MILLRACE_FOLLOW_KILLS", 4), variable("MILLRACE_FOLLOW_RECORDS", 5000));
+    let kills: i64 = extent::variable("MILLRACE_FOLLOW_KILLS", 3, 4);
+    let each: i64 = std::env::var("MILLRACE_FOLLOW_RECORDS").map_or(5000, |text| text.parse().unwrap());
     let mut routed = BTreeMap::<_, Vec<_>>::new();
     let (mut seed, lines) = (Seed::from_environment("aggregates"), flights::lines());
     let producer: Closing<BaseProducer> =
@@ -256,6 +256,7 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn enriched_counts_equal_the_batch_computation_though_the_broker_is_killed() {
     if skipped_on_kafka("it has no plugins") {
         return;

@@ -91,6 +91,7 @@ fn leaders(cluster: &Cluster, node: usize) -> Vec<Value> {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn administrators_use_any_node_and_kafkas_tools_show_all_of_them() {
     if skipped_on_kafka("a cluster of three Kafka brokers is started otherwise") {
         return;

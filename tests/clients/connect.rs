@@ -249,6 +249,7 @@ fn extent(client: &mut dyn Client, topic: &str) -> (usize, usize) {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_connect_cluster_keeps_its_state_in_compacted_topics_though_worker_and_broker_are_killed() {
     let rounds = std::env::var("MILLRACE_CONNECT_ROUNDS").map_or(1, |text| text.parse().expect("a number of rounds"));
     let mut seed = Seed::from_environment("connect");

@@ -76,6 +76,7 @@ fn the_topic_tool_lists_describes_and_deletes() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_config_tool_describes_a_topic() {
     let mut configs = tool("org.apache.kafka.tools.ConfigCommand");
     shared::client(Library::Librdkafka).create("console-configs", 1, json!({"retention.ms": "77"}));
@@ -95,6 +96,7 @@ fn the_config_tool_describes_a_topic() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_offset_tool_finds_ends_and_times() {
     let mut offsets = tool("org.apache.kafka.tools.GetOffsetShell");
     let mut client = shared::client(Library::Librdkafka);
@@ -110,6 +112,7 @@ fn the_offset_tool_finds_ends_and_times() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_performance_tools_run() {
     let java = tools::java();
     let bootstrap = shared::broker().bootstrap();
@@ -127,6 +130,7 @@ fn the_performance_tools_run() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_api_version_tool_understands_the_broker() {
     let mut versions = tool("org.apache.kafka.tools.BrokerApiVersionsCommand");
     let text = tools::stdout(&mut versions);

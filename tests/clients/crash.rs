@@ -10,7 +10,7 @@ use millrace_tests::client::{Client, Commands as _, Library};
 use millrace_tests::delay;
 use millrace_tests::load::{Account, Ledger};
 use millrace_tests::seed::Seed;
-use millrace_tests::{segments, session};
+use millrace_tests::{extent, segments, session};
 use serde_json::json;
 
 const PARTITIONS: i32 = 4;
@@ -64,7 +64,7 @@ fn kill_again_and_again(broker: &mut Broker, seed: &mut Seed, until: Instant) ->
 #[needs(go, java, python)]
 #[test]
 fn a_killed_broker_keeps_every_acked_record_once_and_in_order() {
-    let seconds = std::env::var("MILLRACE_CRASH_SECONDS").map_or(15, |text| text.parse().expect("a number of seconds"));
+    let seconds = extent::variable("MILLRACE_CRASH_SECONDS", 6, 15);
     let mut seed = Seed::from_environment("crash");
     let mut broker = Broker::with(Options::default());
     let topic = "crash";

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::delay;
+use millrace_tests::extent;
 use millrace_tests::guests::guest;
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, PATIENCE, within};
@@ -93,6 +94,7 @@ fn a_filter_copies_every_record_once_and_in_order_though_the_broker_is_killed() 
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_router_writes_every_record_once_to_each_of_its_topics_though_the_broker_is_killed() {
     copy_while_killed(ROUTER, &[("evens", |number| number % 2 == 0), ("thirds", |number| number % 3 == 0)]);
 }
@@ -101,7 +103,7 @@ fn copy_while_killed(plugin: &str, outputs: &[Output]) {
     if skipped_on_kafka("it has no plugins") {
         return;
     }
-    let kills = std::env::var("MILLRACE_FOLLOW_KILLS").map_or(5, |text| text.parse().expect("a number of kills"));
+    let kills = extent::variable("MILLRACE_FOLLOW_KILLS", 2, 5);
     let mut seed = Seed::from_environment("follow");
     let topics = tempfile::tempdir().expect("a temporary directory");
     let write = |file: &str, text: &[u8]| std::fs::write(topics.path().join(file), text).expect("a file");

@@ -13,7 +13,7 @@ use millrace_tests::delay;
 use millrace_tests::patience::PATIENCE;
 use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
-use millrace_tests::{segments, session};
+use millrace_tests::{extent, segments, session};
 use serde_json::{Value, json};
 
 const PARTITIONS: i32 = 4;
@@ -117,7 +117,7 @@ fn on_disk(broker: &Broker, group: &str, protocol: &str, committed: [i64; 4]) {
 }
 
 fn a_killed_broker_keeps_a_group(protocol: &str) {
-    let kills: u32 = std::env::var("MILLRACE_GROUP_KILLS").map_or(3, |text| text.parse().expect("a number"));
+    let kills: u32 = extent::variable("MILLRACE_GROUP_KILLS", 1, 3);
     let mut seed = Seed::from_environment("group");
     let mut broker = Broker::with(Options::default());
     let mut writer = session::open(Library::Librdkafka, &broker.bootstrap());

@@ -1,17 +1,24 @@
 //! Records with sizes near the limits and above them.
 
-use millrace_tests::client::Commands as _;
+use millrace_tests::client::{Commands as _, Library};
+use millrace_tests::extent;
 use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
-use millrace_tests::shared;
+use millrace_tests::shared::{self, Shared};
 use serde_json::json;
 
 const AT: i64 = 1_700_000_000_000;
 
+/// Returns the libraries that write and read large records.
+fn clients() -> Vec<(Library, Shared)> {
+    let libraries = extent::pick(&[Library::Librdkafka, Library::Java][..], &Library::ALL);
+    libraries.iter().map(|library| (*library, shared::client(*library))).collect()
+}
+
 #[needs(go, java, node, python)]
 #[test]
 fn records_of_900_kb_pass_with_every_codec() {
-    for (writer, mut client) in shared::clients() {
+    for (writer, mut client) in clients() {
         let topic = format!("large-{}", writer.name());
         client.create(&topic, 1, json!({}));
         let mut noise = Seed::new(11);
@@ -22,7 +29,7 @@ fn records_of_900_kb_pass_with_every_codec() {
             assert!(acks.iter().all(Result::is_ok), "{topic}, {codec}: {acks:?}");
             written.push(record);
         }
-        for (reader, mut client) in shared::clients() {
+        for (reader, mut client) in clients() {
             if !reader.reads_all_of(writer) {
                 continue;
             }
@@ -36,7 +43,7 @@ fn records_of_900_kb_pass_with_every_codec() {
 #[needs(go, java, node, python)]
 #[test]
 fn a_topic_can_allow_records_of_eight_megabytes() {
-    for (writer, mut client) in shared::clients() {
+    for (writer, mut client) in clients() {
         let topic = format!("huge-{}", writer.name());
         client.create(&topic, 1, json!({"max.message.bytes": "8500000"}));
         let records = [Record::new(None, Some(&Seed::new(13).noise(8_000_000)), AT)];

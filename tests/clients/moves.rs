@@ -50,6 +50,7 @@ fn produce(client: &mut dyn Client, round: usize) {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn kafkas_tool_moves_partitions_without_an_error_for_their_producer() {
     if skipped_on_kafka("a cluster of three Kafka brokers is started otherwise") {
         return;

@@ -8,7 +8,7 @@ use std::time::Instant;
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::guests::{guest, plugin};
 use millrace_tests::shared::at_once;
-use millrace_tests::{paths, tools};
+use millrace_tests::{extent, paths, tools};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -129,7 +129,7 @@ fn a_new_plugin_processes_records_after_the_commands_of_its_readme_in_every_lang
             }
         },
     );
-    at_once(&["c", "go", "js"], |language| check_sdk(language));
+    at_once(extent::pick(&["c"][..], &["c", "go", "js"]), |language| check_sdk(language));
 }
 
 #[test]

@@ -119,6 +119,7 @@ fn replace(cluster: &mut Cluster) {
 
 #[needs(go, java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn clients_see_no_error_while_the_cluster_is_restarted_grown_shrunk_and_repaired() {
     if skipped_on_kafka("Kafka does not have the millrace commands") {
         return;

@@ -2,7 +2,7 @@
 //! same input. `python/pipelines/README.md` describes the cases. `MILLRACE_CASES` sets their number.
 
 use millrace_tests::broker::{millrace, skipped_on_kafka};
-use millrace_tests::{paths, tools};
+use millrace_tests::{extent, paths, tools};
 use std::process::Command;
 
 /// Runs a fraction of the cases, which is one in `divisor`.
@@ -10,8 +10,8 @@ fn compare(divisor: u32, options: &[&str]) {
     if skipped_on_kafka("Kafka has no plugins") {
         return;
     }
-    let cases = std::env::var("MILLRACE_CASES").map_or(40, |it| it.parse::<u32>().unwrap()).div_ceil(divisor);
-    // The 40 cases from this seed on have every kind of step.
+    // Five cases in a row have each kind of cluster, and the 40 cases from the first seed on have every kind of step.
+    let cases = extent::variable("MILLRACE_CASES", 10_u32, 40).div_ceil(divisor);
     let seed = std::env::var("MILLRACE_SEED").unwrap_or_else(|_| "1".to_owned());
     let mut command = Command::new(tools::duckdb());
     command.arg("-B").arg(paths::root().join("tests/clients/python/pipelines")).arg(millrace());

@@ -81,6 +81,7 @@ fn the_first_build_in_python_runs_no_file_of_the_project() {
 
 #[needs(go)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_test_shows_the_text_and_the_stack_of_a_panic_in_go_and_the_fault_has_only_its_place() {
     let Some(author) = Author::new() else { return };
     let project = author.creates("panics", "go", "filter");
@@ -102,6 +103,7 @@ fn is_a_change(author: &Author, project: &Path) -> bool {
 
 #[needs(node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_build_in_javascript_is_a_change_only_if_its_inputs_have_changed() {
     let Some(author) = Author::new() else { return };
     let project = author.creates("same", "js", "transform");

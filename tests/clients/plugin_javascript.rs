@@ -123,6 +123,7 @@ fn compare_with_node(author: &Author, project: &Path) -> (bool, String) {
 
 #[needs(node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn typescript_has_packages_and_web_globals_and_only_its_author_sees_exceptions() {
     let Some(author) = Author::new() else { return };
     let project = project(&author, "web", (LIBRARIES[1].0, LIBRARIES[1].1), &WEB);
@@ -156,6 +157,7 @@ fn typescript_has_packages_and_web_globals_and_only_its_author_sees_exceptions()
 
 #[needs(node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_build_names_the_place_of_a_mistake_in_javascript_and_the_next_step() {
     let Some(author) = Author::new() else { return };
     let project = author.creates("mistakes", "js", "filter");

@@ -129,6 +129,7 @@ fn refused(author: &Author, project: &Path) -> String {
 
 #[needs(python)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_running_plugin_imports_the_standard_library_and_the_libraries_of_its_project() {
     let Some(author) = Author::new() else { return };
     let project = author.creates("late", "python", "transform");

@@ -143,6 +143,7 @@ fn a_node_with_a_full_disk_serves_consumers_and_can_be_freed_in_every_way() {
 
 #[needs(mounts)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_cluster_whose_disks_are_all_full_serves_consumers_and_can_be_freed_in_every_way() {
     can_be_read_and_freed(3);
 }

@@ -50,6 +50,7 @@ fn topics_records_groups_and_configs_survive(how: fn(&mut Broker)) {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_stopped_broker_keeps_topics_records_groups_and_configs() {
     topics_records_groups_and_configs_survive(Broker::stop);
 }

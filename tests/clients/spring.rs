@@ -84,6 +84,7 @@ fn written(broker: &Broker, topic: &str) -> BTreeMap<String, usize> {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_spring_boot_application_retries_by_topics_and_commits_what_it_read_and_wrote_together() {
     let broker = Broker::start();
     let dir = tempfile::tempdir().expect("a temporary directory");

@@ -147,6 +147,7 @@ fn lose_a_node(session: &mut Session) {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn kafkas_tools_print_what_they_print_for_three_kafka_nodes() {
     let kind = Kind::from_environment();
     let mut cluster = Cluster::launch(&options(), Layout { kind, ..Layout::default() });

@@ -279,6 +279,7 @@ fn a_streams_group_counts_every_flight_once_through_kills_and_moves_its_tasks_to
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_streams_application_counts_every_flight_once_though_it_and_its_broker_are_killed() {
     let kills = kills();
     let mut seed = Seed::from_environment("streams");

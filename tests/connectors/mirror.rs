@@ -100,6 +100,7 @@ fn config_of(bootstrap: &str, topic: &str, key: &str) -> Value {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn topics_configs_and_groups_are_copied_from_and_to_kafka_without_loops() {
     let _ = tools::java();
     let config = vec![("log.segment.delete.delay.ms".to_owned(), "12345".to_owned())];

@@ -3,7 +3,7 @@
 //! A test that loops over libraries, languages or seeds, or that has a size, states both extents with [`pick`] or
 //! [`variable`]. Its assertions are the same in both.
 //!
-//! An expensive test that is as a whole a further case of another one has this attribute directly above its `fn`.
+//! An expensive test that is as a whole a further case of another one has the following attribute.
 //! `.ci/campaign full` finds it by that text.
 //!
 //! ```text

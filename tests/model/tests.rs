@@ -1,6 +1,6 @@
 //! Checks the protocol, and that each error in it is found.
 //!
-//! The tests check 1.4 million states of the protocol, and find each error. That takes 14 seconds on two cores.
+//! With the further cases of `.ci/campaign full`, the tests check 1.4 million states of the protocol, and find each error.
 //! `.ci/campaign model` checks 9.3 million states, and 180,000 random histories with many failures, which have 13 million steps. That takes
 //! six minutes of CPU time, which two cores share. (Debug build, 2026-12-26.)
 
@@ -57,6 +57,7 @@ fn assert_holds(protocol: Protocol) {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn three_replicas_lose_no_committed_record() {
     for limits in [
         CRASH,
@@ -141,6 +142,7 @@ fn assert_found(flaw: Flaw, property: &'static str, protocol: Protocol) {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn every_error_in_the_replication_is_found() {
     let (crash, fence) = (Limits { appends: 1, ..CRASH }, Limits { appends: 1, ..FENCE });
     let power_loss = Limits { appends: 1, power_losses: 1, ..CALM };
@@ -165,6 +167,7 @@ fn every_error_in_the_replication_is_found() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn every_error_of_producers_and_coordinators_is_found() {
     let (retry, transaction) = (Limits { connections: 2, ..FENCE }, Limits { appends: 1, overdue: 1, ..FENCE });
     for (flaw, property, workload, replicas, limits) in [

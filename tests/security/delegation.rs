@@ -151,6 +151,7 @@ fn tokens_need_a_secret_and_are_removed_after_their_expiry() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn kafkas_tools_manage_credentials_and_tokens() {
     let java = tools::java();
     let node = Node::with(&format!("{SASL}{TOKENS}"));

@@ -63,6 +63,7 @@ keytool -exportcert -file own.der
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_secured_kafka_is_replaced_with_its_own_file() {
     let (mut node, stores) = (Node::new(), Files::made_by("java", KEYTOOL));
     let [sasl, tls, controller] = [(); 3].map(|()| ports::free());

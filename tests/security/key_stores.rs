@@ -155,6 +155,7 @@ java $fast Name.java < own.der > name.txt
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_stores_of_keytool_are_read_and_a_user_has_the_name_that_java_prints() {
     let files = Files::made_by("java", KEYTOOL);
     let meet = |own, trusted| {

@@ -200,6 +200,7 @@ fn only_nodes_with_the_same_password_form_a_cluster() {
 
 #[needs(kcat)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_running_cluster_gets_a_password_without_errors_for_a_producer() {
     let keys = sasl("SASL_PLAINTEXT", "secret");
     Cluster::start(3, "").under_load(|cluster| {

@@ -148,6 +148,7 @@ fn quotas_are_validated_and_described_as_in_kafka() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn kafka_configs_sets_and_describes_quotas() {
     let java = tools::java();
     let node = Node::with(PLAIN);

@@ -6,7 +6,7 @@ use millrace_tests::client::{Client, Commands, Library};
 use millrace_tests::node::Node;
 use millrace_tests::provider::{Provider, SECRET};
 use millrace_tests::record::Record;
-use millrace_tests::{patience, session, tools};
+use millrace_tests::{extent, patience, session, tools};
 use serde_json::{Value, json};
 
 use crate::certificates::Certificates;
@@ -74,9 +74,9 @@ impl Rig {
         session::open_with(library, &self.node.address(listener), &security)
     }
 
-    fn logs_in_with_each_mechanism(&self, library: Library) {
+    fn logs_in(&self, library: Library, mechanisms: &[&str]) {
         let topic = library.name();
-        for (offset, mechanism) in (0..).zip(MECHANISMS) {
+        for (offset, mechanism) in (0..).zip(mechanisms) {
             let mut client = self.open(library, "tls", mechanism, "secret");
             if offset == 0 {
                 client
@@ -133,8 +133,8 @@ impl Rig {
 fn each_library_logs_in_with_each_mechanism_is_told_of_a_wrong_password_and_renews_its_session() {
     let rig = Rig::start();
     rig.admits_kcat();
-    for library in LIBRARIES {
-        rig.logs_in_with_each_mechanism(library);
+    for (library, mechanism) in LIBRARIES.into_iter().zip(MECHANISMS) {
+        rig.logs_in(library, extent::pick(&[mechanism][..], &MECHANISMS));
         rig.renews_its_session(library);
     }
 }

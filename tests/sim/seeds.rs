@@ -1,12 +1,14 @@
 //! Runs the simulation with many seeds. Each run checks that every acknowledged record is stored exactly once, whatever
 //! faults occur. Some seeds run twice, and both runs must have the same history, byte for byte.
 //!
+//! By default each scenario runs one of its seeds, and with `MILLRACE_FULL=1` all of them.
 //! `MILLRACE_SEED` selects one seed, `MILLRACE_SEEDS` sets the number of seeds for each scenario. `MILLRACE_REPLAY=1` runs every seed twice.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod variants;
 
+use millrace_tests::extent;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::process::Command;
@@ -14,8 +16,10 @@ use std::sync::{Mutex, Once, PoisonError};
 use std::time::Instant;
 use variants::{VARIABLE, VARIANTS, Variant};
 
-/// Every seed that is a multiple of this number runs twice. `MILLRACE_REPLAY` sets another number.
+/// If all seeds run, each multiple of this number runs twice. `MILLRACE_REPLAY` sets another number.
 const REPLAYED: u64 = 10;
+/// The scenarios whose seed runs twice if each runs only one.
+const REPLAYED_SCENARIOS: [&str; 3] = ["calm-cluster", "cluster", "copies-crash"];
 /// The number of failures after which a test ends.
 const MOST_FAILURES: u64 = 10;
 /// The most seeds that are tried until a broken variant is noticed.
@@ -35,7 +39,11 @@ fn run(program: &Path, variant: &str, scenario: &str, seed: u64) -> Result<Strin
 fn check(scenario: &str, seed: u64) -> Result<(), String> {
     let run = || run(Path::new(SIMULATION), "", scenario, seed);
     let first = run()?;
-    if !seed.is_multiple_of(variable("MILLRACE_REPLAY").unwrap_or(REPLAYED)) {
+    let is_replayed = match variable("MILLRACE_REPLAY") {
+        Some(interval) => seed.is_multiple_of(interval),
+        None => extent::pick(REPLAYED_SCENARIOS.contains(&scenario), seed.is_multiple_of(REPLAYED)),
+    };
+    if !is_replayed {
         return Ok(());
     }
     let second = run()?;
@@ -51,9 +59,9 @@ fn check(scenario: &str, seed: u64) -> Result<(), String> {
 
 /// Calls `act` with these seeds on all processors, until it returns false.
 fn on_all_processors(seeds: RangeInclusive<u64>, act: impl Fn(u64) -> bool + Sync) {
-    // Only one scenario runs at a time, and uses all processors.
+    // Only one scenario with several seeds runs at a time, and uses all processors.
     static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = (seeds.start() < seeds.end()).then(|| TURN.lock().unwrap_or_else(PoisonError::into_inner));
     let seeds = Mutex::new(seeds);
     let next = || seeds.lock().unwrap().next();
     std::thread::scope(|scope| {
@@ -67,12 +75,15 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
-/// Returns the seeds to run: `count` seeds, unless the environment selects others.
-fn seeds(count: u64) -> RangeInclusive<u64> {
-    let (first, many) = (variable("MILLRACE_SEED"), variable("MILLRACE_SEEDS"));
-    let count = many.unwrap_or(if first.is_some() { 1 } else { count });
-    let first = first.unwrap_or(1);
-    first..=first + count - 1
+/// Returns the seeds that the environment selects, or else `usual`.
+fn seeds(usual: RangeInclusive<u64>) -> RangeInclusive<u64> {
+    match (variable("MILLRACE_SEED"), variable("MILLRACE_SEEDS")) {
+        (None, None) => usual,
+        (first, count) => {
+            let first = first.unwrap_or(1);
+            first..=first + count.unwrap_or(1) - 1
+        }
+    }
 }
 
 /// All runs share the compiled plugins. The run that compiles them has a different history from later ones.
@@ -85,10 +96,14 @@ fn compile_plugins() {
     });
 }
 
-/// Runs `count` seeds. Each run checks its own records.
+/// Runs the seeds from 1 to `count`, or one of them. Each run checks its own records.
 fn every_seed_passes(scenario: &str, count: u64) {
     compile_plugins();
-    let (seeds, started, failed) = (seeds(count), Instant::now(), Mutex::new(0));
+    // The seed also decides the layout, such as the number of disks, so the scenarios take different ones.
+    let one = 1 + scenario.bytes().map(u64::from).sum::<u64>() % count;
+    let seeds = seeds(extent::pick(one..=one, 1..=count));
+    let started = Instant::now();
+    let failed = Mutex::new(0);
     on_all_processors(seeds.clone(), |seed| {
         let outcome = check(scenario, seed);
         let mut failed = failed.lock().unwrap();
@@ -164,6 +179,7 @@ fn crossed_queues_account_for_every_job_and_standstill_whatever_happens_to_their
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn crossed_queues_meet_every_feature_in_one_run() {
     compile_plugins();
     let mut lines = Vec::new();
@@ -179,6 +195,7 @@ fn crossed_queues_meet_every_feature_in_one_run() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn every_kind_of_fault_does_harm() {
     do_harm("cluster", vec!["CutLink", "Reset", "Pause", "FullDisk", "FailedDisk", "SlowDisk", "WrongClock"]);
     do_harm("live-one-way", vec!["CutFromClients"]);
@@ -249,6 +266,7 @@ fn pipelines_have_the_results_of_their_model_whatever_happens_to_the_nodes_and_l
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn every_part_of_the_pipelines_comes_into_play_and_such_a_run_is_the_same_every_time() {
     compile_plugins();
     let history = |seed| run(Path::new(SIMULATION), "", "pipelines-cluster", seed).unwrap();
@@ -271,6 +289,7 @@ fn a_slow_topic_delays_no_other_and_what_was_read_from_it_survives_a_power_loss(
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_run_with_suspended_syncs_and_removals_is_the_same_every_time() {
     compile_plugins();
     let [first, second] = [(); 2].map(|()| run(Path::new(SIMULATION), "", "slow-topics", 2).unwrap());
@@ -363,7 +382,7 @@ fn every_broken_variant_is_noticed() {
     println!("| broken rule | seeds | what the simulation noticed |\n|---|---|---|");
     for Variant { name, scenario, .. } in VARIANTS {
         let noticed = Mutex::new(None);
-        on_all_processors(seeds(MOST_SEEDS_OF_VARIANT), |seed| {
+        on_all_processors(seeds(1..=MOST_SEEDS_OF_VARIANT), |seed| {
             let outcome = run(&program, name, scenario, seed);
             let mut noticed = noticed.lock().unwrap();
             // Another thread may find a smaller seed.

@@ -6,7 +6,7 @@ use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPart
 use millrace_protocol::messages::{FindCoordinatorRequest, GroupId, MetadataRequest, TopicName};
 use millrace_tests::node::Node;
 use millrace_tests::seed::Seed;
-use millrace_tests::{paths, patience, tools, wire};
+use millrace_tests::{extent, paths, patience, tools, wire};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -134,7 +134,7 @@ fn schemathesis(arguments: &[&str]) {
 #[needs(python)]
 #[test]
 fn schemathesis_finds_no_contradiction() {
-    schemathesis(&["--seed", "1", "--phases", "fuzzing", "--max-examples", "5", "--no-shrink"]);
+    schemathesis(&["--seed", "1", "--phases", "fuzzing", "--max-examples", extent::pick("1", "5"), "--no-shrink"]);
 }
 
 #[test]

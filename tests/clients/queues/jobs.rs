@@ -17,7 +17,7 @@ use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, PATIENCE, until};
 use millrace_tests::queue::{ACCEPT, NOT_HELD, REJECT, RELEASE, ask_coordinator};
 use millrace_tests::seed::Seed;
-use millrace_tests::{paths, tools};
+use millrace_tests::{extent, paths, tools};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -197,7 +197,7 @@ fn every_record_ends_accepted_or_as_a_letter_while_consumers_and_nodes_fail() {
     if skipped_on_kafka("it has no delays, and loses letters") {
         return;
     }
-    let seconds = std::env::var("MILLRACE_CLUSTER_SECONDS").map_or(15, |text| text.parse().unwrap());
+    let seconds = extent::variable("MILLRACE_CLUSTER_SECONDS", 5, 15);
     let (mut seed, dir) = (Seed::from_environment("queues"), tempfile::tempdir().unwrap());
     let mut cluster = Cluster::launch(&options(), Layout::default());
     let file = "partitions = 2\nreplication-factor = 3\n[[queue]]\ngroup = 'workers'\nlock = '2s'\ndeliveries = 4\n\

@@ -17,6 +17,7 @@ fn tool(broker: &Broker, class: &str, line: &str) -> String {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn kafkas_tools_read_describe_reset_and_delete_a_share_group() {
     if skipped_on_several_nodes("one node must lead the partition") {
         return;
@@ -59,6 +60,7 @@ fn kafkas_tools_read_describe_reset_and_delete_a_share_group() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_share_group_of_kafka_continues_after_a_takeover() {
     if skipped_on_several_nodes("one node takes over a directory of Kafka") {
         return;

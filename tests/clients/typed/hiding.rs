@@ -2,7 +2,7 @@
 //! and Google's protobuf library resolve. `python/hiding/README.md` describes the cases. `MILLRACE_CASES` sets their number.
 
 use millrace_tests::broker::{millrace, skipped_on_kafka};
-use millrace_tests::{paths, tools};
+use millrace_tests::{extent, paths, tools};
 use std::process::Command;
 
 #[needs(java, python)]
@@ -12,10 +12,11 @@ fn no_hidden_marker_reaches_a_reader_and_all_other_fields_are_what_the_formats_r
         return;
     }
     let (python, java) = (tools::serializers(), tools::avro_streams());
-    let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
+    let seed = std::env::var("MILLRACE_SEED").unwrap_or_else(|_| "1".to_owned());
+    let cases = extent::variable("MILLRACE_CASES", 150, 2000).to_string();
     let mut command = Command::new(python);
     command.arg("-B").arg(paths::root().join("tests/clients/python/hiding")).arg(millrace());
     command.arg("--jars").arg(java.jar("avro").parent().unwrap());
-    command.args(["--seed", &variable("MILLRACE_SEED", "1"), "--cases", &variable("MILLRACE_CASES", "2000")]);
+    command.args(["--seed", &seed, "--cases", &cases]);
     eprintln!("{}", tools::stdout(&mut command));
 }

@@ -3,7 +3,7 @@
 
 use super::*;
 use millrace_tests::seed::Seed;
-use millrace_tests::{paths, tools};
+use millrace_tests::{extent, paths, tools};
 use std::process::Command;
 
 #[needs(python)]
@@ -15,7 +15,7 @@ fn random_values_survive_a_plugin_that_rewrites_them_and_masked_ones_are_read_by
     // It changes only a field that the script adds, so that all others are encoded again.
     let mark = plugin("mask-fields", "produce", "config = { fields = ['mark'] }");
     apply(&broker, &[("masked", &format!("{TYPED}{mask}")), ("same", &format!("{TYPED}{mark}"))]);
-    let count = std::env::var("MILLRACE_SCHEMAS").unwrap_or_else(|_| "15".to_owned());
+    let count = extent::variable("MILLRACE_SCHEMAS", 3, 15).to_string();
     let seed = Seed::from_environment("typed records").between(0, u32::MAX.into()).to_string();
     let mut command = Command::new(python);
     command.arg(paths::root().join("tests/clients/python/typed_records.py"));

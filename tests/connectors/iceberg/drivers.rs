@@ -1,10 +1,10 @@
-//! Runs the drivers that `tests/clients/python/iceberg/README.md` describes, at their default sizes. They are larger,
-//! and include Spark, in `.ci/campaign iceberg`.
+//! Runs the drivers that `tests/clients/python/iceberg/README.md` describes. They run more cases, and include
+//! Spark, in `.ci/campaign iceberg`.
 
 use std::process::Command;
 
 use millrace_tests::broker::millrace;
-use millrace_tests::tools;
+use millrace_tests::{extent, tools};
 
 use super::support::python_module;
 
@@ -17,11 +17,12 @@ fn driver(name: &str) -> Command {
 #[needs(python)]
 #[test]
 fn pyiceberg_and_duckdb_read_the_values_of_generated_schemas_also_with_filters() {
-    eprintln!("{}", tools::stdout(&mut driver("generated")));
+    eprintln!("{}", tools::stdout(driver("generated").args(["--cases", extent::pick("3", "12")])));
 }
 
 #[needs(python, postgres)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_types_and_placeholders_of_postgres_reach_a_table_in_every_format() {
     tools::stdout(&mut driver("columns"));
 }

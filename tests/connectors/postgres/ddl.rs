@@ -149,6 +149,7 @@ fn a_table_is_read_again_if_and_only_if_ddl_may_have_changed_its_rows() {
 
 #[needs(postgres, postgres_18)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_table_of_postgres_18_is_read_again_after_the_same_ddl() {
     check_cases(Version::V18);
 }

@@ -17,13 +17,14 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
+use millrace_tests::extent;
 use millrace_tests::seed::Seed;
 
 use author::Kind;
 use plan::Script;
 use trial::{Halt, Stage, TWINS, Trial};
 
-/// The seeds of the gate.
+/// The seeds that do not change. Even ones use Debian's PostgreSQL, and odd ones version 18.
 const FIXED: [u64; 8] = [0, 1, 2, 3, 4, 5, 6, 7];
 /// The number of the seeds that run at the same time. They mostly wait.
 const AT_ONCE: usize = 12;
@@ -99,7 +100,7 @@ fn seeds() -> Vec<u64> {
 #[test]
 fn a_few_generated_schemas_are_copied_or_a_task_names_the_cause() {
     let stage = Stage::start();
-    try_seeds(&stage, FIXED.to_vec(), Kind::Ours, |trial| trial.run()).judge(TWINS);
+    try_seeds(&stage, extent::pick(&FIXED[..2], &FIXED).to_vec(), Kind::Ours, |trial| trial.run()).judge(TWINS);
 }
 
 #[test]

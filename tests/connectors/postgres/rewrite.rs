@@ -49,6 +49,7 @@ fn maintenance_of_partitions_does_not_stop_a_compacted_topic() {
 
 #[needs(postgres, postgres_18)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn maintenance_of_the_partitions_of_postgres_18_does_not_stop_a_compacted_topic() {
     check_maintenance(Version::V18);
 }

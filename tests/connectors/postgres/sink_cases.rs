@@ -211,6 +211,7 @@ fn a_value_is_stored_as_it_is_meant_or_is_rejected() {
 
 #[needs(postgres, postgres_18)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn all_cases_have_the_same_results_with_postgresql_18() {
     run(Version::V18, &["rows", "keys", "overlaps", "types", "debezium"], Pace::Together);
 }

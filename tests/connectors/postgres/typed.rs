@@ -117,6 +117,7 @@ fn a_table_is_copied_in_avro() {
 
 #[needs(postgres, python)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_table_is_copied_in_protobuf() {
     let expected = json!({"id": "1", "raw": "AP8=", "day": 20455, "at": "1767323045678901", "ints": [1, 2], "gr__e_1": true,
         "total": {"value": "+zI=", "precision": 4, "scale": 2}});
@@ -125,6 +126,7 @@ fn a_table_is_copied_in_protobuf() {
 
 #[needs(postgres, python)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_table_is_copied_in_json_schema() {
     let expected = json!({"id": 1, "total": "+zI=", "raw": "AP8=", "day": 20455, "ints": [1, 2], "größe-1": true});
     a_table_is_copied_while_it_changes(JSON_SCHEMA, "JSON", &expected);
