@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use millrace_model::ContentHash;
 use millrace_tests::application::Application;
 use millrace_tests::broker::{Broker, millrace};
 use millrace_tests::mock::{Reply, Server, reply, response};
-use millrace_tests::{patience, ports, tools};
+use millrace_tests::{ports, tools};
 use millrace_tls::{Authority, Validity};
 use serde_json::{Value, json};
 use tempfile::TempDir;

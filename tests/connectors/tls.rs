@@ -6,7 +6,6 @@ mod https;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
 
 use millrace_tests::application::Application;
 use millrace_tests::broker::Broker;

@@ -11,7 +11,7 @@ use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, Topi
 use millrace_tests::application::Application;
 use millrace_tests::cluster::Usage;
 use millrace_tests::node::Node;
-use millrace_tests::{kafka, patience, ports, tools, wire};
+use millrace_tests::{kafka, ports, tools, wire};
 
 use crate::certificates::Certificates;
 

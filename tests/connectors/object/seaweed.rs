@@ -4,7 +4,7 @@ use millrace_tests::application::Application;
 use millrace_tests::patience::until;
 use millrace_tests::ports;
 use serde_json::{Value, json};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use tempfile::{TempDir, TempPath};
 
 const KEY: &str = "test-key";
