@@ -56,6 +56,8 @@ def parse() -> argparse.Namespace:
     o = p.parse_args()
     o.workloads = [name for word in o.workloads.split(",") for name in (workloads.GOALS if word == "goals" else [word])]
     o.binary = None if o.ours or o.twin else Path(os.environ.get("MILLRACE_BIN", programs.TARGET / "release/millrace"))
+    # `.ci/campaign measure` names the binary that it has just built with the unchanged release profile.
+    o.is_release = o.binary == Path(os.environ.get("MILLRACE_RELEASE", ""))
     if unknown := [name for name in o.workloads if name not in workloads.ANY_BROKER + workloads.FURTHER]:
         p.error(f"unknown workloads: {', '.join(unknown)}; --help lists them")
     if not o.binary and (special := [name for name in o.workloads if name in workloads.FURTHER]):
@@ -132,4 +134,6 @@ def main() -> None:
         shutil.rmtree(scratch, ignore_errors=True)
     tables.print_all(run.results, "before" if o.before else "kafka")
     print(f"{rounds} at scale {o.scale:g} in {time.monotonic() - programs.BEGAN:.0f} s; details in {o.out}")
+    if o.binary and not o.is_release:
+        print(f"{o.binary} may be any build; take figures for the manual from `.ci/campaign measure`")
     sys.exit(status)
