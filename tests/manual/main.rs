@@ -10,6 +10,7 @@ mod keys;
 mod links;
 mod markdown;
 mod ports;
+mod readme;
 mod sql;
 
 use std::collections::BTreeSet;

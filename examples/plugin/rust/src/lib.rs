@@ -10,8 +10,8 @@ mod transform;
 mod validate;
 
 #[test]
-fn the_readme_of_the_repository_shows_the_transform() {
+fn the_manual_shows_the_transform() {
     let shown = include_str!("transform.rs").split("\n#[cfg(test)]").next().unwrap_or_default();
     let shown = shown.split_once("\n\n").map_or(shown, |(_, code)| code);
-    assert!(include_str!("../../../../README.md").contains(shown), "{shown}");
+    assert!(include_str!("../../../../broker/docs/plugins/write.md").contains(shown), "{shown}");
 }
