@@ -1,7 +1,5 @@
 //! Tests of the cluster's bucket and of the archives in it, through the commands of the state machine.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "tests and their helpers fail by panicking")]
-
 use millrace_metadata::*;
 use millrace_model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicPartition};
 use proptest::prelude::*;

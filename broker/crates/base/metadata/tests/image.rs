@@ -1,15 +1,6 @@
 //! Tests of the state machine through its public API: the effects of commands, snapshots and deltas.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
-#[path = "replication/delta.rs"]
-mod delta;
-
+use crate::delta;
 use millrace_metadata::*;
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use proptest::prelude::*;

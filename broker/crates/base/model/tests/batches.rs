@@ -1,14 +1,6 @@
 //! Tests of the batch builder and of rewritten batches. The `kafka-protocol` crate, an independent
 //! implementation of the format, is the oracle.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::records as oracle;
 use millrace_model::builder::Section;

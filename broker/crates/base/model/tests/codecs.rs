@@ -1,14 +1,6 @@
 //! Tests of the codecs with their own data, with the frames of other implementations and with
 //! random bytes.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
 use millrace_model::Compression;
 use millrace_model::codec::{CodecError, check_frame, compress, decompress};
 use proptest::collection::vec;

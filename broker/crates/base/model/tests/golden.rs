@@ -1,14 +1,6 @@
 //! Reads batches that Kafka's Java client and librdkafka wrote, and compares the builder's batches
 //! with those of the Java client.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
 use bytes::Bytes;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{RecordView, Records};

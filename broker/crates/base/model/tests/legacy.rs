@@ -1,12 +1,5 @@
 //! Converts messages of the formats v0 and v1, written by Kafka 0.10.2, to record batches.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
 use millrace_model::legacy::{Converter, LegacyError, LegacyMessage};
 use millrace_model::record::Records;
 use millrace_model::{Batch, Compression, Offset, rewrite};

@@ -1,13 +1,5 @@
 //! Tests of record views with encoded records and with random bytes.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{Headers, RecordError, Records, position_in};
 use proptest::collection::vec;

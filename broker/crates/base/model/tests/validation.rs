@@ -1,13 +1,5 @@
 //! Tests of the rules for produced batches.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
 use millrace_model::batch::{Attributes, BatchError};
 use millrace_model::builder::Section;
 use millrace_model::codec::CodecError;

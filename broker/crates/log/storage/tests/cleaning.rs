@@ -2,16 +2,7 @@
 //!
 //! `MILLRACE_SEED=n` replays one seed, `MILLRACE_SEEDS=n` sets the number of seeds.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
-mod common;
-
-use common::{Bench, HandClock, Rng, open, retain, seeds};
+use crate::common::{self, Bench, HandClock, Rng, open, retain, seeds};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::record::Records;

@@ -3,16 +3,7 @@
 //!
 //! `MILLRACE_SEED=n` replays one seed, `MILLRACE_SEEDS=n` sets the number of seeds.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
-mod common;
-
-use common::{HandClock, Rng, batch};
+use crate::common::{HandClock, Rng, batch};
 use millrace_model::control::Marker;
 use millrace_model::{Batch, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use millrace_storage::io::sim::{Crash, SimDisk};

@@ -1,10 +1,6 @@
 //! A sync that fails, on a disk that forgets the bytes of it, as Linux does.
 
-#![allow(clippy::unwrap_used, reason = "tests and their helpers fail by panicking")]
-
-mod common;
-
-use common::{HandClock, batch, offsets, read_all};
+use crate::common::{self, HandClock, batch, offsets, read_all};
 use millrace_model::{LeaderEpoch, Offset};
 use millrace_storage::io::Disk;
 use millrace_storage::io::sim::{Crash, Operation, SimDisk, Verdict};

@@ -1,10 +1,6 @@
 //! Generations of plugins in the log: they survive crashes, replication, truncation and retention.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests and their helpers fail by panicking")]
-
-mod common;
-
-use common::{Bench, HandClock, batch, read_all};
+use crate::common::{Bench, HandClock, batch, read_all};
 use millrace_model::{Batch, LeaderEpoch, Offset};
 use millrace_storage::io::Disk;
 use millrace_storage::io::sim::{Crash, SimDisk};

@@ -1,15 +1,6 @@
 //! Opens logs of Kafka before 0.11, whose segments contain messages of the formats v0 and v1.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
-mod common;
-
-use common::{HandClock, batch, read_all};
+use crate::common::{HandClock, batch, read_all};
 use millrace_model::record::Records;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, BatchBuilder, LeaderEpoch, Offset, Timestamp, rewrite};

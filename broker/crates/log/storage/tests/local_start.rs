@@ -1,10 +1,6 @@
 //! Logs whose older records are only in the bucket: local retention, and the state that survives it.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests and their helpers fail by panicking")]
-
-mod common;
-
-use common::{HandClock, batch, read_all};
+use crate::common::{self, HandClock, batch, read_all};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::control::Marker;
 use millrace_model::record::encode::HeaderSource;

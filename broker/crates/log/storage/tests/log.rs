@@ -1,15 +1,6 @@
 //! Tests of a single log on a real disk: appends, reads, segments and restarts.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
-mod common;
-
-use common::{Bench, batch, offsets, read_all, retain};
+use crate::common::{self, Bench, batch, offsets, read_all, retain};
 use millrace_model::{Batch, Clock as _, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use millrace_storage::io::sim::{Crash, Operation, SimDisk, Verdict};
 use millrace_storage::io::{Disk, OsDisk};

@@ -1,15 +1,6 @@
 //! A follower's log: batches that keep their offsets and leader epochs, and truncation where the logs differ.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
-mod common;
-
-use common::{Bench, batch, read_all};
+use crate::common::{self, Bench, batch, read_all};
 use millrace_model::{Batch, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use millrace_storage::io::Disk;
 use millrace_storage::io::sim::{Crash, SimDisk, Verdict};

@@ -1,16 +1,7 @@
 //! Compares the last stable offset and the aborted transactions of a log with a model, through rolls, restarts, crashes and
 //! truncations.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
-mod common;
-
-use common::{Bench, Rng};
+use crate::common::{Bench, Rng};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::control::Marker;
 use millrace_model::record::encode::HeaderSource;

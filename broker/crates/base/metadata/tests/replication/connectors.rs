@@ -1,6 +1,6 @@
 //! Where connectors and their tasks run while brokers come and go, and which runs may report.
 
-use crate::cluster::Cluster;
+use super::cluster::Cluster;
 use millrace_metadata::*;
 use millrace_model::NodeId;
 use proptest::prelude::*;

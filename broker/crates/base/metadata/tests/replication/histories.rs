@@ -1,6 +1,6 @@
 //! Random histories of commands, and what must hold for every partition after each of them.
 
-use crate::cluster::{Cluster, TOPIC, at, config, nodes, registration};
+use super::cluster::{Cluster, TOPIC, at, config, nodes, registration};
 use millrace_metadata::*;
 use millrace_model::NodeId;
 use proptest::prelude::*;

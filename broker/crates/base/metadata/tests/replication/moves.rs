@@ -1,6 +1,6 @@
 //! Partitions that move to other brokers.
 
-use crate::cluster::{Cluster, config, nodes};
+use super::cluster::{Cluster, config, nodes};
 use millrace_metadata::*;
 use std::collections::BTreeMap;
 

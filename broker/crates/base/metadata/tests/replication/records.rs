@@ -1,6 +1,6 @@
 //! A model of one partition's logs: whatever happens to brokers, a leader that was elected cleanly has every committed record.
 
-use crate::cluster::{Cluster, at, config, nodes, registration};
+use super::cluster::{Cluster, at, config, nodes, registration};
 use millrace_metadata::*;
 use millrace_model::NodeId;
 use proptest::prelude::*;

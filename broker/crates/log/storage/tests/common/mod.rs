@@ -1,5 +1,5 @@
 //! Helpers of the storage tests.
-#![allow(dead_code, reason = "each test uses only some of the helpers")]
+#![allow(dead_code, reason = "each test program uses only some of the helpers")]
 
 use bytes::Bytes;
 use millrace_model::builder::BatchBuilder;

@@ -3,14 +3,6 @@
 //! `MILLRACE_SEED=n` replays a run, `MILLRACE_ROUNDS=n` sets the number of rounds. A
 //! failure prints the seed, the round and the bytes.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
 mod targets;
 
 use millrace_model::record::encode::HeaderSource;

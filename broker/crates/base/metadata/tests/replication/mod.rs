@@ -1,15 +1,7 @@
 //! Tests of leaders and in-sync sets: what happens to partitions when brokers fail, return, and fall behind.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests and their helpers fail by panicking"
-)]
-
 mod cluster;
 mod connectors;
-mod delta;
 mod goals;
 mod histories;
 mod moves;
