@@ -3,7 +3,8 @@
 use crate::client::HttpUrl;
 use crate::kafka_keys::TlsSettings;
 use millrace_metadata::security::Hidden;
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_model::IntoOrdered as _;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -72,7 +73,7 @@ pub struct ReadReplicaOptions {
 /// # Errors
 /// Fails with the reason and [`KEY_ADVICE`].
 pub fn check_key(key: &Hidden) -> Result<(), String> {
-    if key.0.len() >= 32 && BTreeSet::from_iter(&key.0).len() >= 8 {
+    if key.0.len() >= 32 && key.0.iter().into_set().len() >= 8 {
         return Ok(());
     }
     Err(format!("the key is too weak: it needs at least 32 random characters; {KEY_ADVICE}"))

@@ -2,6 +2,7 @@
 
 use super::suggest::nearest;
 use millrace_metadata::{Image, Plugin};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 
 /// The plugins in `plugins/optional/`. This crate does not depend on `millrace-builtins`, which changes with every plugin.
@@ -27,7 +28,7 @@ pub fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
                  not; add it with this command in Millrace's repository: plugins/optional/add {name}"
             ),
             (true, _) => {
-                let names: BTreeSet<&str> = image.plugins().map(|plugin| plugin.name.as_str()).collect();
+                let names: BTreeSet<&str> = image.plugins().map(|plugin| plugin.name.as_str()).into_set();
                 let hint = match nearest(name, names.iter().copied()) {
                     Some(near) => format!("did you mean {near}?"),
                     None => format!("push it with: millrace plugin push FILE.wasm --name {name}"),

@@ -5,7 +5,7 @@ use crate::replicas::{MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
 use crate::{
     ApplyError, Attachment, Command, ConfigOf, Image, MetadataVersion, Plugin, PluginReference, Response, Topic,
 };
-use millrace_model::{ProducerId, TopicId};
+use millrace_model::{IntoOrdered as _, ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -136,13 +136,13 @@ impl Image {
 
     /// Returns the topics that have a view. Views that are `deleted` do not count.
     fn viewed(&self, deleted: &[TopicId]) -> BTreeMap<TopicId, ApplyError> {
-        let deleted: BTreeSet<_> = deleted.iter().collect();
+        let deleted = deleted.iter().into_set();
         let views = self.topics().filter(|topic| topic.view_of.is_some() && !deleted.contains(&topic.id));
         let refusal = |view: &Arc<Topic>| {
             let source = self.topic_by_id(view.view_of?)?;
             Some((source.id, ApplyError::HasView { topic: source.name.clone(), view: view.name.clone() }))
         };
-        views.filter_map(refusal).collect()
+        views.filter_map(refusal).into_map()
     }
 
     fn delete_topics(&mut self, topics: &[TopicId]) -> Response {

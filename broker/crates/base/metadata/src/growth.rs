@@ -8,7 +8,7 @@ use crate::names::{
 use crate::replicas::MIN_INSYNC_REPLICAS;
 use crate::spread::{Layout, Placed};
 use crate::{Command, Image, MetadataVersion, Move, Topic, query_of_internal, topic_of_file};
-use std::collections::BTreeMap;
+use millrace_model::IntoOrdered as _;
 
 /// The replicas of the internal topics that have no config for it.
 const DEFAULT_FACTOR: usize = 3;
@@ -68,7 +68,7 @@ impl Image {
         // Until it has all its replicas, one of them may stop. Else a second broker would make all transactions depend on both.
         let replicas = grows.after.len();
         let wanted = in_sync.min(replicas - usize::from(replicas < factor));
-        let set = BTreeMap::from([(MIN_INSYNC_REPLICAS.to_owned(), Some(wanted.to_string()))]);
+        let set = [(MIN_INSYNC_REPLICAS.to_owned(), Some(wanted.to_string()))].into_map();
         (grows.before.len().saturating_sub(1)..wanted).contains(&current).then_some(Command::SetTopicConfig {
             topic: topic.id,
             set,

@@ -14,9 +14,9 @@ use crate::names::compare_loosely;
 use crate::{
     Attachment, FaultPolicy, Follow, Grants, Image, Predecessor, REPARTITION_PREFIX, StartAt, Topic, topic_of_file,
 };
+use millrace_model::IntoOrdered as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What precedes the name of an aggregate in that of its merged topic. The name of an attachment has no underscore.
@@ -110,7 +110,7 @@ impl Attachment {
 impl Image {
     /// Gives each topic the feeds that the aggregates ask for. `also` names the topics that may have lost theirs.
     pub(crate) fn derive_feeds(&mut self, also: impl IntoIterator<Item = String>) {
-        let mut wanted: BTreeMap<_, _> = also.into_iter().map(|name| (name, Vec::new())).collect();
+        let mut wanted = also.into_iter().map(|name| (name, Vec::new())).into_map();
         let place = |it: &Arc<Topic>| {
             compare_loosely(it.name.get(..REPARTITION_PREFIX.len()).unwrap_or(&it.name), REPARTITION_PREFIX)
         };

@@ -10,8 +10,8 @@ use crate::names::{
 };
 use crate::{ApplyError, ConnectorKind, ContentHash, Image, Settings, TargetState, Topic};
 use ConfigLimit::{AtLeast, Exactly};
-use millrace_model::TopicId;
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_model::{IntoOrdered as _, TopicId};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// What the brokers keep in a topic of their own.
@@ -230,13 +230,13 @@ impl Image {
             return BTreeMap::new();
         }
         let kept = self.in_use(deleted);
-        let gone: BTreeSet<_> = deleted.iter().filter(|id| !kept.contains_key(id)).collect();
+        let gone = deleted.iter().filter(|id| !kept.contains_key(id)).into_set();
         let remaining = Vec::from_iter(self.topics().map(|topic| &**topic).filter(|topic| !gone.contains(&topic.id)));
         let refusals = internal.into_iter().filter_map(|(topic, kind)| {
             let reason = format!("it cannot be deleted{}", self.use_of(kind, &topic.name, &remaining)?);
             Some((topic.id, ApplyError::Request { reason: kind.refusal(&topic.name, &reason) }))
         });
-        refusals.collect()
+        refusals.into_map()
     }
 
     /// Returns the end of the sentence that refuses the deletion, if the topic is in use.

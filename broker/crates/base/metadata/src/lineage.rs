@@ -9,6 +9,7 @@
 
 use crate::names::compare_loosely;
 use crate::{Attachment, Connector, Image, MetadataVersion, Order, Query, REPARTITION_PREFIX, Stage, Topic};
+use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -135,7 +136,7 @@ impl Connector {
         let owner = self.spec.owner.as_ref().map(|it| it.principal.clone());
         used.chain(dead_letters)
             .chain(owner.map(|owner| (Relation::OwnerOfConnector(self.name.clone()), owner)))
-            .collect()
+            .into_set()
     }
 }
 
@@ -163,7 +164,7 @@ impl Image {
             Relation::GivenUpByQueue(_) => BTreeSet::new(),
         };
         let kept = self.lineage.run(|link| link.0.cmp(relation)).map(|link| link.1.clone());
-        present.into_iter().filter(|(other, _)| other == relation).map(|(_, topic)| topic).chain(kept).collect()
+        present.into_iter().filter(|(other, _)| other == relation).map(|(_, topic)| topic).chain(kept).into_set()
     }
 
     /// Returns the topic of a file and its repartition topics.
@@ -185,12 +186,12 @@ impl Image {
         let attachments = topic.attachments.iter().chain(&topic.previous_attachments);
         let of_chains = [&topic.attachments, &topic.previous_attachments].map(|it| links_of_chains(&topic.name, it));
         let links = attachments.flat_map(|attachment| attachment.links(&topic.name));
-        links.chain(of_chains.into_iter().flatten()).chain(source).chain(links_of_queries(topic)).collect()
+        links.chain(of_chains.into_iter().flatten()).chain(source).chain(links_of_queries(topic)).into_set()
     }
 
     pub(crate) fn links_of_group(&self, group: &str) -> BTreeSet<Link> {
         let dead_letters = self.group_config(group).and_then(|configs| configs.get(DEAD_LETTER_TOPIC));
-        dead_letters.map(|it| (Relation::LettersOfQueue(group.to_owned()), it.trim().to_owned())).into_iter().collect()
+        dead_letters.map(|it| (Relation::LettersOfQueue(group.to_owned()), it.trim().to_owned())).into_iter().into_set()
     }
 
     /// Keeps the links that a command has ended.

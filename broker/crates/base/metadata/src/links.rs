@@ -4,7 +4,7 @@
 //! can change the metadata in between.
 
 use crate::{ApplyError, Attachment, Follow, Image, LookupTable, Query, Response, Stage, Topic};
-use millrace_model::TopicId;
+use millrace_model::{IntoOrdered as _, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,7 +166,7 @@ impl Image {
         for topic in self.topics() {
             for table in topic.attachments.iter().filter_map(|attachment| attachment.table.as_ref()) {
                 let replicas = self.source(topic).partitions.iter().flat_map(|partition| partition.replicas.iter());
-                for broker in BTreeSet::from_iter(replicas) {
+                for broker in replicas.into_set() {
                     let sum = brokers.entry(broker).or_default();
                     *sum = sum.saturating_add(table.memory_bytes);
                 }
@@ -178,7 +178,7 @@ impl Image {
     /// Returns those of these topics that cannot be deleted, because a topic that remains has them as its source or has a plugin that uses them.
     /// The state machine applies this from metadata version 9 on.
     pub fn in_use(&self, deleted: &[TopicId]) -> BTreeMap<TopicId, ApplyError> {
-        let deleted: BTreeSet<_> = deleted.iter().collect();
+        let deleted = deleted.iter().into_set();
         let mut remaining: Vec<_> = self.topics().filter(|topic| !deleted.contains(&topic.id)).collect();
         let mut used = BTreeMap::new();
         while let Some(user) = remaining.pop() {
@@ -228,7 +228,7 @@ impl Image {
 
     /// Returns true if plugins copy records of the topic `from` to `to`, directly or through other topics.
     pub(crate) fn leads_to(&self, from: &str, to: &str) -> bool {
-        let (mut reached, mut next) = (BTreeSet::from([from]), vec![from]);
+        let (mut reached, mut next) = ([from].into_set(), vec![from]);
         while let Some(name) = next.pop() {
             if name == to {
                 return true;

@@ -19,7 +19,7 @@ mod derive;
 
 use crate::security::Owner;
 use crate::{Attachment, Follow, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, topic_of_file};
-use millrace_model::PartitionId;
+use millrace_model::{IntoOrdered as _, PartitionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -208,7 +208,7 @@ impl QueryTask {
 impl Query {
     /// Returns the topics that it names.
     pub fn sources(&self) -> BTreeSet<&str> {
-        self.tasks.iter().filter_map(QueryTask::source).collect()
+        self.tasks.iter().filter_map(QueryTask::source).into_set()
     }
 
     /// Returns the task that has the step with this name.

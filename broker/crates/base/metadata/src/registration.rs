@@ -2,7 +2,7 @@
 
 use crate::election::Restart;
 use crate::{ApplyError, Broker, BrokerEpoch, BrokerRegistration, Image, MetadataVersion, Response};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -106,7 +106,7 @@ impl Image {
 
     pub(crate) fn fence_brokers(&mut self, brokers: &[BrokerEpoch]) -> Response {
         let running = |broker: &&BrokerEpoch| self.registered(**broker).is_ok_and(|known| !known.fenced);
-        let fenced: BTreeSet<NodeId> = brokers.iter().filter(running).map(|broker| broker.id).collect();
+        let fenced: BTreeSet<NodeId> = brokers.iter().filter(running).map(|broker| broker.id).into_set();
         if !fenced.is_empty() {
             fenced.iter().for_each(|id| self.set_fenced(*id, true));
             self.update_partitions(|partition| partition.isr.iter().any(|id| fenced.contains(id)), None);

@@ -2,8 +2,8 @@
 
 use crate::election::{ElectionRules, Restart};
 use crate::{AlterPartition, ApplyError, BrokerEpoch, ElectionKind, Image, NO_LEADER, Partition, Response, Topic};
-use millrace_model::{NodeId, TopicId, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_model::{IntoOrdered as _, NodeId, TopicId, TopicPartition};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The config with the smallest number of in-sync replicas with which records are committed.
@@ -186,7 +186,7 @@ impl Image {
             let current = partition.partition_epoch;
             return Err(ApplyError::StalePartitionEpoch { epoch: *partition_epoch, current });
         }
-        let distinct: BTreeSet<_> = isr.iter().collect();
+        let distinct = isr.iter().into_set();
         let is_subset = distinct.len() == isr.len() && isr.iter().all(|id| partition.replicas.contains(id));
         if !is_subset || !isr.contains(&broker) {
             return Err(ApplyError::InSyncReplicas { isr: isr.clone(), replicas: partition.replicas.clone() });

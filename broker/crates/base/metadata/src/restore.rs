@@ -8,7 +8,7 @@ use crate::{
     ApplyError, Archive, Broker, BrokerEpoch, BrokerRegistration, ClusterBucket, Connector, Image, InternalTopic,
     NO_LEADER, Partition, Response, RunState, Sorted, TargetState, Topic,
 };
-use millrace_model::{LeaderEpoch, NodeId, ProducerId, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, ProducerId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -142,12 +142,12 @@ impl Image {
         let mut image = Self {
             index,
             cluster_id: Some(cluster_id.into()),
-            brokers: Arc::new(BTreeMap::from([(id, Arc::new(broker))])),
+            brokers: Arc::new([(id, Arc::new(broker))].into_map()),
             bucket: Some(Arc::new(bucket)),
             archives: Sorted::default(),
             restores: Arc::new(Restores { first_producer_id, factors, awaits_voters: true, ..Restores::default() }),
             next_producer_id: first_producer_id,
-            directories: Arc::new(BTreeSet::from([directory])),
+            directories: Arc::new([directory].into_set()),
             retired: Arc::default(),
             spreading_since: None,
             ..self.clone()
@@ -211,7 +211,7 @@ impl Image {
     }
 
     pub(crate) fn change_restores(&mut self, change: &RestoreChange) -> Result<Response, ApplyError> {
-        let current: BTreeSet<_> = self.topics_being_restored().map(|(id, _)| id).collect();
+        let current = self.topics_being_restored().map(|(id, _)| id).into_set();
         Arc::make_mut(&mut self.restores).copies.retain(|id, _| current.contains(id));
         match change {
             RestoreChange::BeginCopy { topic, name, broker } => self.begin_copy(*topic, name, *broker)?,

@@ -4,9 +4,9 @@
 //! adds a rack or makes the brokers more even, so that planning again after some of the moves comes to an end.
 
 use crate::{Image, Move, NO_LEADER, Partition, Topic};
-use millrace_model::{NodeId, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, NodeId, SharedSort as _, TopicId, TopicPartition};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A partition of the image.
 #[derive(Clone, Copy)]
@@ -123,7 +123,7 @@ impl<'a> Layout<'a> {
     /// Returns the number of racks of some replicas without one broker and with another.
     fn racks(&self, replicas: &[NodeId], without: Option<NodeId>, with: Option<NodeId>) -> usize {
         let ids = replicas.iter().copied().filter(|id| Some(*id) != without).chain(with);
-        ids.filter_map(|id| self.image.broker(id)).map(|broker| broker.rack()).collect::<BTreeSet<_>>().len()
+        ids.filter_map(|id| self.image.broker(id)).map(|broker| broker.rack()).into_set().len()
     }
 
     /// Returns the best broker for a further replica, or for one in place of that on `from`.
@@ -138,7 +138,7 @@ impl<'a> Layout<'a> {
         let Some(to) = self.destination(&now, Some(from)) else { return false };
         let mut after = replaced(&now, from, to);
         if now.first() == Some(&from) && !one.is_pinned() {
-            after.sort_by_key(|broker| (!self.open.contains(broker), self.leaders.total(*broker)));
+            after.shared_sort_by_key(|broker| (!self.open.contains(broker), self.leaders.total(*broker)));
         }
         self.set(one, after);
         true
@@ -217,7 +217,7 @@ impl<'a> Layout<'a> {
         let Some(from) = after.first().copied().filter(|from| self.open.contains(from)) else { return false };
         let evens = |to: &NodeId| self.open.contains(to) && self.leaders.evens(one.at.topic, from, *to, lead);
         let best = after.iter().copied().filter(evens).min_by_key(|to| self.leaders.total(*to));
-        after.sort_by_key(|broker| Some(*broker) != best);
+        after.shared_sort_by_key(|broker| Some(*broker) != best);
         self.set(one, after)
     }
 }

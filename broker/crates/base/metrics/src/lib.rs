@@ -53,7 +53,7 @@ use std::sync::{Arc, Mutex};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// All metrics of a node. Clones share them.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Metrics {
     registry: Arc<Mutex<Registry>>,
     /// Connections and bytes.
@@ -70,6 +70,12 @@ pub struct Metrics {
     plugins: Arc<PluginFamilies>,
     /// The metrics of connectors.
     pub connectors: Arc<ConnectorFamilies>,
+}
+
+impl fmt::Debug for Metrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Metrics").finish_non_exhaustive()
+    }
 }
 
 /// Connections and bytes, for all listeners.

@@ -4,6 +4,7 @@
 //! Offsets and lag have the names of `kafka_exporter`, and log sizes and replication those of Kafka's JMX exporter, so
 //! existing dashboards and alerts work.
 
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeLabelSet, EncodeLabelValue, EncodeMetric, LabelValueEncoder,
@@ -292,7 +293,7 @@ impl Snapshot {
 
     fn encode_clients(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut sorted: Vec<_> = self.clients.iter().collect();
-        sorted.sort_by_key(|((name, _), _)| name);
+        sorted.shared_sort_by_key(|((name, _), _)| name);
         for series in sorted.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
             let Some(((name, _), _)) = series.first() else { continue };
             let each = series.iter().map(|((_, labels), value)| {
@@ -314,7 +315,7 @@ impl Snapshot {
 
     fn encode_groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let ends: BTreeMap<(&str, i32), i64> =
-            self.partitions.iter().map(|it| ((&*it.topic, it.partition), it.high_watermark)).collect();
+            self.partitions.iter().map(|it| ((&*it.topic, it.partition), it.high_watermark)).into_map();
         let numbers: Vec<String> = self.committed.iter().map(|it| it.partition.to_string()).collect();
         let each = || {
             self.committed.iter().zip(&numbers).take(MOST_SERIES).map(|(it, number)| {

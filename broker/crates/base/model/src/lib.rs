@@ -1,6 +1,9 @@
 //! The broker's basic types: ids, offsets, epochs, timestamps, and views of
 //! Kafka's record batches (message format v2).
 //!
+//! It also has the sorts and the `join_all` that other crates share off the path of a record (`model/ordering.rs`,
+//! `model/join.rs`).
+//!
 //! This crate does not depend on requests, files, sockets or plugins. A view checks its
 //! bytes when it is created, so that reading its parts cannot fail.
 //!
@@ -26,9 +29,11 @@ mod content_hash;
 pub mod control;
 pub mod delivery;
 mod ids;
+mod join;
 pub mod legacy;
 mod log_limiter;
 mod mutex;
+mod ordering;
 mod partitioner;
 pub mod record;
 pub mod rewrite;
@@ -43,7 +48,9 @@ pub use content_hash::{ContentHash, ContentHashError};
 pub use ids::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicPartition,
 };
+pub use join::join_all;
 pub use log_limiter::LogLimiter;
 pub use mutex::lock;
+pub use ordering::{IntoOrdered, SharedSort};
 pub use partitioner::partition_of_key;
 pub use seams::{Clock, Offload, Random, SystemClock, SystemRandom};

@@ -16,10 +16,11 @@ pub use code::Code;
 pub use losses::{UnstoredLoss, cause_of_loss};
 pub use trend::LagTrend;
 
-use millrace_model::{NodeId, Timestamp};
+use millrace_model::{NodeId, SharedSort as _, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -43,10 +44,16 @@ pub struct Problem {
 }
 
 /// The problems of a node. Cheap to clone.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Problems {
     board: Arc<Mutex<Board>>,
     losses: Arc<losses::Losses>,
+}
+
+impl fmt::Debug for Problems {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Problems").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -106,7 +113,7 @@ impl Problems {
     pub fn list(&self, now: Timestamp) -> Vec<Problem> {
         let board = self.board();
         let mut reports: Vec<&Report> = board.reports.values().filter(|report| report.is_current()).collect();
-        reports.sort_by_key(|report| (report.code, &report.subject, report.since));
+        reports.shared_sort_by_key(|report| (report.code, &report.subject, report.since));
         let problem = |same: &[&Report]| {
             let (report, others) = same.split_first()?;
             let more = if others.is_empty() { String::new() } else { format!(" (and {} more like it)", others.len()) };

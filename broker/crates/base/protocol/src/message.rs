@@ -7,8 +7,9 @@ use crate::served::Served;
 use crate::shapes::shape_of;
 use crate::{ApiKey, Versions};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kafka_protocol::protocol::{Decodable, Encodable, Message, Request};
+use kafka_protocol::protocol::{Decodable, Encodable, Message, Request, VersionRange};
 use millrace_model::wire::WireError;
+use std::any::type_name;
 
 /// Decodes the body of a request from the network.
 ///
@@ -16,11 +17,16 @@ use millrace_model::wire::WireError;
 /// Fails with [`DecodeError::Version`] if the version is not served, and with [`DecodeError::Malformed`] or
 /// [`DecodeError::Decoder`] if the body is malformed.
 pub fn decode<T: Served>(body: Bytes, version: i16) -> Result<T, DecodeError> {
-    let Some(shape) = shape_of(T::API).filter(|_| T::API.understood().contains(version)) else {
-        return Err(DecodeError::Version { key: T::KEY, version });
-    };
-    shape.check(version, &body)?;
+    check_request(T::API, &body, version)?;
     T::read(body, version)
+}
+
+fn check_request(key: ApiKey, body: &Bytes, version: i16) -> Result<(), DecodeError> {
+    let Some(shape) = shape_of(key).filter(|_| key.understood().contains(version)) else {
+        return Err(DecodeError::Version { key: key.code(), version });
+    };
+    shape.check(version, body)?;
+    Ok(())
 }
 
 /// Appends a response with size and header.
@@ -35,9 +41,22 @@ pub(crate) fn encode_response<T: Encodable>(
     response: &T,
 ) -> Result<(), EncodeError> {
     let start = begin_response(out, key, version, correlation_id);
-    if let Err(error) = response.encode(out, version) {
+    let encoded = response.encode(out, version);
+    end_message(out, start, encoded, type_name::<T>(), version)
+}
+
+/// Writes the size of the message that begins at `start`, or removes the message if its body could not be encoded.
+#[inline(never)]
+fn end_message(
+    out: &mut BytesMut,
+    start: usize,
+    encoded: anyhow::Result<()>,
+    message: &'static str,
+    version: i16,
+) -> Result<(), EncodeError> {
+    if let Err(error) = encoded {
         out.truncate(start);
-        return Err(encode_error::<T>(version, &error));
+        return Err(EncodeError { message, version, reason: error.to_string() });
     }
     end_response(out, start, 0);
     Ok(())
@@ -55,13 +74,24 @@ pub fn encode_request<T: Request>(
     request: &T,
 ) -> Result<(), EncodeError> {
     let start = out.len();
-    let fail = |out: &mut BytesMut, reason: String| {
-        out.truncate(start);
-        Err(encode_error::<T>(version, &reason))
+    let encoded = match begin_request(out, T::KEY, version, correlation_id, client_id) {
+        Ok(()) => request.encode(out, version),
+        Err(error) => Err(error),
     };
-    let Some(key) = ApiKey::from_code(T::KEY) else { return fail(out, format!("api key {} is unknown", T::KEY)) };
+    end_message(out, start, encoded, type_name::<T>(), version)
+}
+
+/// Appends the header of a request, after a place for its size.
+fn begin_request(
+    out: &mut BytesMut,
+    code: i16,
+    version: i16,
+    correlation_id: i32,
+    client_id: &str,
+) -> anyhow::Result<()> {
+    let Some(key) = ApiKey::from_code(code) else { anyhow::bail!("api key {code} is unknown") };
     out.put_i32(0);
-    out.put_i16(T::KEY);
+    out.put_i16(code);
     out.put_i16(version);
     out.put_i32(correlation_id);
     out.put_i16(i16::try_from(client_id.len()).unwrap_or(0));
@@ -69,15 +99,7 @@ pub fn encode_request<T: Request>(
     if key.is_flexible(version) {
         out.put_u8(0); // no tags
     }
-    if let Err(e) = request.encode(out, version) {
-        return fail(out, e.to_string());
-    }
-    end_response(out, start, 0);
     Ok(())
-}
-
-fn encode_error<T>(version: i16, error: &impl ToString) -> EncodeError {
-    EncodeError { message: std::any::type_name::<T>(), version, reason: error.to_string() }
 }
 
 /// Decodes a response without its size field on an outbound connection. In the responses that a broker reads, the
@@ -91,7 +113,18 @@ pub fn decode_response<T: Request>(
     version: i16,
     correlation_id: i32,
 ) -> Result<T::Response, DecodeError> {
-    let Some(key) = ApiKey::from_code(T::KEY) else { return Err(DecodeError::Version { key: T::KEY, version }) };
+    check_response(T::KEY, &mut frame, version, correlation_id)?;
+    T::Response::decode(&mut frame, version).map_err(decoder_error)
+}
+
+#[cold]
+pub(crate) fn decoder_error(error: anyhow::Error) -> DecodeError {
+    DecodeError::Decoder(error.to_string())
+}
+
+/// Removes the header of a response, and checks its body.
+fn check_response(code: i16, frame: &mut Bytes, version: i16, correlation_id: i32) -> Result<(), DecodeError> {
+    let Some(key) = ApiKey::from_code(code) else { return Err(DecodeError::Version { key: code, version }) };
     let header = if key.response_header_version(version) >= 1 { 5 } else { 4 };
     if frame.len() < header {
         return Err(WireError::Short { at: 0, need: header, have: frame.len() }.into());
@@ -103,15 +136,19 @@ pub fn decode_response<T: Request>(
     // Response headers have no tags.
     frame.advance(header - SIZE_LEN);
     if let Some(shape) = response_shape_of(key) {
-        shape.check(version, &frame)?;
+        shape.check(version, frame)?;
     }
-    T::Response::decode(&mut frame, version).map_err(|e| DecodeError::Decoder(e.to_string()))
+    Ok(())
 }
 
 /// Returns the versions in which nodes and commands send a request.
 pub fn common_versions<T: Request>() -> Option<Versions> {
-    let key = ApiKey::from_code(T::KEY)?;
-    let (served, known) = (key.understood(), <T as Message>::VERSIONS);
+    sent_versions(T::KEY, <T as Message>::VERSIONS)
+}
+
+fn sent_versions(code: i16, known: VersionRange) -> Option<Versions> {
+    let key = ApiKey::from_code(code)?;
+    let served = key.understood();
     // Later versions have the ids of topics instead of their names.
     let newest = match key {
         ApiKey::OffsetCommit | ApiKey::OffsetFetch => 9,

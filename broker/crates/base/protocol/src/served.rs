@@ -2,7 +2,7 @@
 
 use crate::ApiKey;
 use crate::error::{DecodeError, EncodeError};
-use crate::message::encode_response;
+use crate::message::{decoder_error, encode_response};
 use crate::messages::metadata_request::MetadataRequestTopic;
 use crate::messages::*;
 use bytes::{Bytes, BytesMut};
@@ -37,7 +37,7 @@ pub trait Served: Request {
 }
 
 fn decoded<T: Decodable>(mut body: Bytes, version: i16) -> Result<T, DecodeError> {
-    T::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()))
+    T::decode(&mut body, version).map_err(decoder_error)
 }
 
 macro_rules! respond {

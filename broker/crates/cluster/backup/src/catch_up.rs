@@ -8,9 +8,8 @@ use crate::archiver::{Job, JobError};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use millrace_bucket::{Chunk, Manifest, Part, PartIndex, keys};
-use millrace_model::{BatchHeader, LeaderEpoch, Offset};
+use millrace_model::{BatchHeader, IntoOrdered as _, LeaderEpoch, Offset};
 use millrace_storage::LogState;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The number of chunks that a job downloads at the same time.
@@ -57,7 +56,7 @@ async fn continue_at(job: &Job, offset: Offset, state: LogState) -> Result<(), J
 async fn end_transactions(job: &Job) -> Result<(), JobError> {
     let (bucket, at, archive) = (&job.context().bucket, job.at(), job.archive);
     let (manifest, state) = job.load_end(PATIENCE).await?;
-    let mut outcomes = BTreeMap::from_iter(state.open_transactions().map(|(producer, _)| (producer, true)));
+    let mut outcomes = state.open_transactions().map(|(producer, _)| (producer, true)).into_map();
     if let Some(last) = manifest.parts.last() {
         let index = job.persist(PATIENCE, || PartIndex::load(bucket, at, last)).await?;
         outcomes.extend(index.aborted(archive.end, archive.end).map(|aborted| (aborted.producer_id, false)));

@@ -8,6 +8,7 @@
 //! records, until the head is back or the cluster has another bucket.
 
 use crate::Context;
+use futures::future::BoxFuture;
 use millrace_bucket::{Bucket, BucketError, Head, ProbeError, Seal, Version, probe};
 use millrace_metadata::{BucketAccess, ClusterBucket, Image};
 use millrace_model::Random;
@@ -100,13 +101,18 @@ pub(crate) fn has_used(bucket: &Bucket, image: &Image) -> bool {
 ///
 /// # Errors
 /// Fails if the head is damaged, or if the store fails.
-pub async fn load_head(bucket: &Bucket, image: &Image) -> Result<Option<(Head, Version)>, BucketError> {
-    let found = Head::load(bucket).await?;
-    let is_lost = found.is_none() && has_used(bucket, image);
-    if !bucket.set_lost(is_lost) && is_lost {
-        tracing::error!(url = bucket.url(), "the bucket of this cluster has no head; nothing is written to it");
-    }
-    Ok(found)
+pub fn load_head<'a>(
+    bucket: &'a Bucket,
+    image: &'a Image,
+) -> BoxFuture<'a, Result<Option<(Head, Version)>, BucketError>> {
+    Box::pin(async move {
+        let found = Head::load(bucket).await?;
+        let is_lost = found.is_none() && has_used(bucket, image);
+        if !bucket.set_lost(is_lost) && is_lost {
+            tracing::error!(url = bucket.url(), "the bucket of this cluster has no head; nothing is written to it");
+        }
+        Ok(found)
+    })
 }
 
 pub(crate) fn check_key(bucket: &Bucket, seal: &Seal, head: &Head) -> Result<(), OwnerError> {
@@ -118,24 +124,32 @@ pub(crate) fn check_key(bucket: &Bucket, seal: &Seal, head: &Head) -> Result<(),
 ///
 /// # Errors
 /// Fails if the bucket is that of another cluster, if the key is wrong, or if the store fails the probe.
-pub async fn check_owner(bucket: &Bucket, seal: &Seal, image: &Image, random: &dyn Random) -> Result<(), OwnerError> {
-    if is_source_of_copy(bucket, image) {
-        return Ok(());
-    }
-    let found = load_head(bucket, image).await?;
-    if found.is_none() && has_used(bucket, image) {
-        return Ok(());
-    }
-    if let Some((head, _)) = found {
-        if Ownership::of(&head, image) == Ownership::Foreign {
-            if image.bucket().is_some_and(|known| known.access != BucketAccess::Owner || is_same_url(known, bucket)) {
-                return Ok(());
-            }
-            return Err(OwnerError::OtherCluster { url: bucket.url().to_owned(), owner: head.cluster_id });
+pub fn check_owner<'a>(
+    bucket: &'a Bucket,
+    seal: &'a Seal,
+    image: &'a Image,
+    random: &'a dyn Random,
+) -> BoxFuture<'a, Result<(), OwnerError>> {
+    Box::pin(async move {
+        if is_source_of_copy(bucket, image) {
+            return Ok(());
         }
-        check_key(bucket, seal, &head)?;
-    }
-    Ok(probe(bucket, random).await?)
+        let found = load_head(bucket, image).await?;
+        if found.is_none() && has_used(bucket, image) {
+            return Ok(());
+        }
+        if let Some((head, _)) = found {
+            if Ownership::of(&head, image) == Ownership::Foreign {
+                if image.bucket().is_some_and(|known| known.access != BucketAccess::Owner || is_same_url(known, bucket))
+                {
+                    return Ok(());
+                }
+                return Err(OwnerError::OtherCluster { url: bucket.url().to_owned(), owner: head.cluster_id });
+            }
+            check_key(bucket, seal, &head)?;
+        }
+        Ok(probe(bucket, random).await?)
+    })
 }
 
 /// Returns the incarnation under which this node may write, or the reason why it may not. Reads the head once for each

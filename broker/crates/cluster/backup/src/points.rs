@@ -39,7 +39,7 @@ use messages::{ANSWER_TIME, Answer, Request, Response};
 use millrace_bucket::{BucketError, Head};
 use millrace_cluster::{Channel, Reporter};
 use millrace_metadata::{BucketAccess, MetadataVersion};
-use millrace_model::{ContentHash, NodeId, lock};
+use millrace_model::{ContentHash, IntoOrdered as _, NodeId, lock};
 use participant::Recording;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -148,22 +148,27 @@ impl Points {
     }
 
     /// Claims the bucket, makes restore points and sweeps while this node is the controller. Never returns.
-    pub async fn run(self: Arc<Self>) {
-        let (points, sweeps) = (self.keep_making_points(), self.keep_sweeping());
-        join5(points, self.keep_announcing(), sweeps, self.keep_confirming(), self.keep_reporting_failures()).await;
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (points, sweeps) = (self.keep_making_points(), self.keep_sweeping());
+            join5(points, self.keep_announcing(), sweeps, self.keep_confirming(), self.keep_reporting_failures()).await;
+        })
     }
 
     /// Tries for a few seconds to get a restore point with all that is committed now. A node calls it when it shuts down,
     /// before it hands over its partitions.
-    pub async fn finish(&self) {
-        let cluster = &self.context.cluster;
-        let is_down = self.context.bucket.failures().iter().any(|failure| failure.last - failure.since >= FINISH_TIME);
-        let is_usable = cluster.image().owned_incarnation().is_some() && !is_down;
-        if let Some(controller) = cluster.live_controller().filter(|_| is_usable)
-            && let Err(reason) = self.ask(controller, &Request::Finish, FINISH_TIME).await
-        {
-            tracing::warn!(%reason, "no restore point was made before the shutdown");
-        }
+    pub fn finish(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let cluster = &self.context.cluster;
+            let is_down =
+                self.context.bucket.failures().iter().any(|failure| failure.last - failure.since >= FINISH_TIME);
+            let is_usable = cluster.image().owned_incarnation().is_some() && !is_down;
+            if let Some(controller) = cluster.live_controller().filter(|_| is_usable)
+                && let Err(reason) = self.ask(controller, &Request::Finish, FINISH_TIME).await
+            {
+                tracing::warn!(%reason, "no restore point was made before the shutdown");
+            }
+        })
     }
 
     fn is_controller(&self) -> bool {
@@ -287,7 +292,7 @@ impl Points {
                 continue;
             }
             *lock(&self.announced) = Instant::now();
-            let all: BTreeSet<NodeId> = cluster.image().brokers().map(|it| it.id()).chain(cluster.voters()).collect();
+            let all: BTreeSet<NodeId> = cluster.image().brokers().map(|it| it.id()).chain(cluster.voters()).into_set();
             let others: Vec<NodeId> = all.into_iter().filter(|node| *node != cluster.node_id()).collect();
             let request = Request::Announce { last: status.last_point(), obstacle: status.point_obstacle() };
             // A node that misses it gets the next one.

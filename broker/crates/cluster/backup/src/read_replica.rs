@@ -21,14 +21,14 @@ pub use newest::NewestPoints;
 pub use routed::RoutedHistory;
 
 use crate::BucketHistory;
-use futures::future::{BoxFuture, join, join_all};
+use futures::future::{BoxFuture, join};
 use millrace_bucket::{Bucket, Seal, TopicPoint};
 use millrace_cluster::ClusterHandle;
 use millrace_config::bucket::ReadReplicaOptions;
 use millrace_metadata::schemas::Schemas;
 use millrace_metadata::{BucketChange, Command, MetadataVersion, MirrorSource, NewTopic, Placement, Settings, Topic};
 use millrace_metrics::{ConnectorFamilies, MirrorLag};
-use millrace_model::{Offload, Offset, PartitionId, Random, TopicId};
+use millrace_model::{Offload, Offset, PartitionId, Random, TopicId, join_all};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::{Code, Slot};
 use newest::NewestPoint;
@@ -140,9 +140,11 @@ struct Replica<'a> {
 
 impl ReadReplicas {
     /// Follows the buckets. Never returns.
-    pub async fn run(self) {
-        let polls = Vec::from_iter(self.sources.iter().map(|source| self.poll(source)));
-        join(join_all(polls), self.list_orphans()).await;
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let polls = Vec::from_iter(self.sources.iter().map(|source| self.poll(source)));
+            join(join_all(polls), self.list_orphans()).await;
+        })
     }
 
     fn slot(&self, name: &str) -> Slot {

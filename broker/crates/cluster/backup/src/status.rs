@@ -2,7 +2,7 @@
 //! and the HTTP API read it.
 
 use millrace_metadata::ClusterBucket;
-use millrace_model::{Timestamp, TopicPartition, lock};
+use millrace_model::{IntoOrdered as _, Timestamp, TopicPartition, lock};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -119,7 +119,7 @@ impl Status {
 
     /// Returns the partitions for which this process may still name a part that it has written.
     pub(crate) fn uploads(&self) -> BTreeSet<TopicPartition> {
-        lock(&self.0).uploads.keys().copied().collect()
+        lock(&self.0).uploads.keys().copied().into_set()
     }
 
     /// Tells the archiver that restore points wait for a partition, because `must_rewrite` is true at the packer's

@@ -3,6 +3,7 @@
 use crate::routing::{PartitionResults, only};
 use crate::{Client, ClientError, Destination, PartitionRef, Retry, check, check_with, text, topic_name};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_model::control::Marker;
 use millrace_model::{Batch, Offset, ProducerId, TopicId};
 use millrace_protocol::fetch_response::REASON_TAG;
@@ -125,21 +126,23 @@ fn request(positions: &[FetchPosition], options: FetchOptions, version: i16) -> 
 
 impl Client {
     /// Fetches partitions of one leader, without a session. Only the first one is sure to get records.
-    pub async fn fetch(
-        &self,
+    pub fn fetch<'a>(
+        &'a self,
         leader: Destination,
-        positions: &[FetchPosition],
+        positions: &'a [FetchPosition],
         options: FetchOptions,
-    ) -> Result<Vec<Result<FetchedPartition, ClientError>>, ClientError> {
-        let mut backoff = Retry::<()>::within(BUCKET_PATIENCE).backoff();
-        loop {
-            let results = self.fetch_once(leader, positions, options).await?;
-            let is_late =
-                options.max_wait_ms == 0 && matches!(results.first(), Some(Err(error)) if error.is_of_bucket());
-            if !is_late || backoff.after(()).await.is_err() {
-                return Ok(results);
+    ) -> BoxFuture<'a, Result<Vec<Result<FetchedPartition, ClientError>>, ClientError>> {
+        Box::pin(async move {
+            let mut backoff = Retry::<()>::within(BUCKET_PATIENCE).backoff();
+            loop {
+                let results = self.fetch_once(leader, positions, options).await?;
+                let is_late =
+                    options.max_wait_ms == 0 && matches!(results.first(), Some(Err(error)) if error.is_of_bucket());
+                if !is_late || backoff.after(()).await.is_err() {
+                    return Ok(results);
+                }
             }
-        }
+        })
     }
 
     async fn fetch_once(
@@ -170,14 +173,16 @@ impl Client {
     }
 
     /// Returns the first stable batches of a partition from the one with an offset on, and the filter for them.
-    pub async fn stable_batches(
+    pub fn stable_batches(
         &self,
         partition: PartitionRef,
         offset: Offset,
-    ) -> Result<(Vec<Batch>, AbortedProducers), ClientError> {
-        let (leader, position) =
-            (self.leader(&partition).await?, FetchPosition { partition, offset, last_epoch: None });
-        only(self.fetch(leader, &[position], FetchOptions::COMMITTED).await?).map(FetchedPartition::into_batches)
+    ) -> BoxFuture<'_, Result<(Vec<Batch>, AbortedProducers), ClientError>> {
+        Box::pin(async move {
+            let (leader, position) =
+                (self.leader(&partition).await?, FetchPosition { partition, offset, last_epoch: None });
+            only(self.fetch(leader, &[position], FetchOptions::COMMITTED).await?).map(FetchedPartition::into_batches)
+        })
     }
 }
 

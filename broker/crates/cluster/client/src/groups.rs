@@ -1,6 +1,7 @@
 //! The committed offsets of consumer groups.
 
 use crate::{Client, ClientError, CoordinatorKind, Destination, check, group_id, text, topic_name};
+use futures::future::BoxFuture;
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use millrace_protocol::messages::offset_fetch_request::{
@@ -49,40 +50,47 @@ pub enum PendingOffsets {
 
 impl Client {
     /// Returns the offsets that a group has committed in these partitions, or in all.
-    pub async fn group_offsets(
-        &self,
-        group: &str,
-        wanted: Option<&[(Arc<str>, i32)]>,
+    pub fn group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        wanted: Option<&'a [(Arc<str>, i32)]>,
         pending: PendingOffsets,
-    ) -> Result<Vec<GroupOffset>, ClientError> {
-        let coordinator = self.coordinator(CoordinatorKind::Group, group).await?;
-        let found = self.fetch_group_offsets(coordinator, &[group], wanted, pending).await?.pop();
-        found.ok_or_else(|| ClientError::Incomplete { request: "OffsetFetch", missing: group.to_owned() })?.1
+    ) -> BoxFuture<'a, Result<Vec<GroupOffset>, ClientError>> {
+        Box::pin(async move {
+            let coordinator = self.coordinator(CoordinatorKind::Group, group).await?;
+            let found = self.fetch_group_offsets(coordinator, &[group], wanted, pending).await?.pop();
+            found.ok_or_else(|| ClientError::Incomplete { request: "OffsetFetch", missing: group.to_owned() })?.1
+        })
     }
 
     /// Like [`Self::group_offsets`], for several groups of one coordinator. Returns each result with its group.
-    pub async fn fetch_group_offsets(
-        &self,
+    pub fn fetch_group_offsets<'a>(
+        &'a self,
         coordinator: Destination,
-        groups: &[&str],
-        wanted: Option<&[(Arc<str>, i32)]>,
+        groups: &'a [&'a str],
+        wanted: Option<&'a [(Arc<str>, i32)]>,
         pending: PendingOffsets,
-    ) -> Result<Vec<(String, Result<Vec<GroupOffset>, ClientError>)>, ClientError> {
-        let mut all = Vec::new();
-        for group in groups {
-            let request = |version| {
-                let request =
-                    if version >= WITH_SEVERAL_GROUPS { of_groups(groups, wanted) } else { of_group(group, wanted) };
-                request.with_require_stable(pending == PendingOffsets::Fail)
-            };
-            let (answer, version) = self.ask_by_version(coordinator, i16::MAX, request).await?;
-            if version >= WITH_SEVERAL_GROUPS {
-                all = answer.groups;
-                break;
+    ) -> BoxFuture<'a, Result<Vec<(String, Result<Vec<GroupOffset>, ClientError>)>, ClientError>> {
+        Box::pin(async move {
+            let mut all = Vec::new();
+            for group in groups {
+                let request = |version| {
+                    let request = if version >= WITH_SEVERAL_GROUPS {
+                        of_groups(groups, wanted)
+                    } else {
+                        of_group(group, wanted)
+                    };
+                    request.with_require_stable(pending == PendingOffsets::Fail)
+                };
+                let (answer, version) = self.ask_by_version(coordinator, i16::MAX, request).await?;
+                if version >= WITH_SEVERAL_GROUPS {
+                    all = answer.groups;
+                    break;
+                }
+                all.push(as_one_of_several(group, answer));
             }
-            all.push(as_one_of_several(group, answer));
-        }
-        Ok(all.iter().map(|group| (group.group_id.to_string(), self.committed(group))).collect())
+            Ok(all.iter().map(|group| (group.group_id.to_string(), self.committed(group))).collect())
+        })
     }
 
     fn committed(&self, group: &OffsetFetchResponseGroup) -> Result<Vec<GroupOffset>, ClientError> {
@@ -105,29 +113,31 @@ impl Client {
     }
 
     /// Commits offsets for a group without members. Fails with the first error of a partition.
-    pub async fn commit_offsets(
-        &self,
+    pub fn commit_offsets<'a>(
+        &'a self,
         coordinator: Destination,
-        group: &str,
-        offsets: &[GroupOffset],
-    ) -> Result<(), ClientError> {
-        let partition = |it: &GroupOffset| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(it.partition)
-                .with_committed_offset(it.offset)
-                .with_committed_leader_epoch(it.leader_epoch.get())
-                .with_committed_metadata(Some(text(&it.metadata)))
-        };
-        let topics = offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(|same| {
-            let topic = OffsetCommitRequestTopic::default().with_name(topic_name(&same.first()?.topic));
-            Some(topic.with_partitions(same.iter().map(partition).collect()))
-        });
-        let request = OffsetCommitRequest::default()
-            .with_group_id(group_id(group))
-            .with_generation_id_or_member_epoch(-1)
-            .with_topics(topics.collect());
-        let answer = self.ask(coordinator, &request).await?;
-        answer.topics.iter().flat_map(|it| &it.partitions).try_for_each(|it| check("OffsetCommit", it.error_code))
+        group: &'a str,
+        offsets: &'a [GroupOffset],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let partition = |it: &GroupOffset| {
+                OffsetCommitRequestPartition::default()
+                    .with_partition_index(it.partition)
+                    .with_committed_offset(it.offset)
+                    .with_committed_leader_epoch(it.leader_epoch.get())
+                    .with_committed_metadata(Some(text(&it.metadata)))
+            };
+            let topics = offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(|same| {
+                let topic = OffsetCommitRequestTopic::default().with_name(topic_name(&same.first()?.topic));
+                Some(topic.with_partitions(same.iter().map(partition).collect()))
+            });
+            let request = OffsetCommitRequest::default()
+                .with_group_id(group_id(group))
+                .with_generation_id_or_member_epoch(-1)
+                .with_topics(topics.collect());
+            let answer = self.ask(coordinator, &request).await?;
+            answer.topics.iter().flat_map(|it| &it.partitions).try_for_each(|it| check("OffsetCommit", it.error_code))
+        })
     }
 }
 

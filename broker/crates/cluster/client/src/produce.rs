@@ -3,6 +3,7 @@
 use crate::routing::{PartitionResults, only};
 use crate::{Client, ClientError, Destination, ErrorResponse, PartitionRef, text, topic_name};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_model::{Batch, Offset, TopicId};
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -47,41 +48,50 @@ impl PartitionRecords {
 
 impl Client {
     /// Appends records to partitions of one leader. Returns the first offset in each.
-    pub async fn produce(
-        &self,
+    pub fn produce<'a>(
+        &'a self,
         leader: Destination,
-        records: &[PartitionRecords],
+        records: &'a [PartitionRecords],
         acks: Acks,
-        transactional_id: Option<&str>,
-    ) -> Result<Vec<Result<Offset, ClientError>>, ClientError> {
-        let mut topics = BTreeMap::new();
-        for PartitionRecords { partition, records, mirror_end } in records {
-            let mut data = PartitionProduceData::default().with_index(partition.index.get());
-            let end = mirror_end.map(|end| (MIRROR_END_TAG, Bytes::copy_from_slice(&end.get().to_be_bytes())));
-            data.unknown_tagged_fields.extend(end);
-            let topic = topics.entry((&partition.topic, partition.topic_id)).or_insert_with_key(|(name, id)| {
-                TopicProduceData::default().with_name(topic_name(name)).with_topic_id(id.get())
-            });
-            topic.partition_data.push(data.with_records(Some(records.clone())));
-        }
-        let request = match acks {
-            Acks::Leader => ProduceRequest::default().with_acks(1),
-            Acks::All { timeout_ms } => ProduceRequest::default().with_acks(-1).with_timeout_ms(timeout_ms),
-        };
-        let request = request
-            .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
-            .with_topic_data(topics.into_values().collect());
-        let mut results = PartitionResults::new("Produce");
-        for topic in self.ask(leader, &request).await?.responses {
-            results.add(&topic.name, TopicId::new(topic.topic_id), topic.partition_responses, |it| it.index);
-        }
-        Ok(records.iter().map(|it| results.take(&it.partition).and_then(base_offset)).collect())
+        transactional_id: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<Result<Offset, ClientError>>, ClientError>> {
+        Box::pin(async move {
+            let mut topics = BTreeMap::new();
+            for PartitionRecords { partition, records, mirror_end } in records {
+                let mut data = PartitionProduceData::default().with_index(partition.index.get());
+                let end = mirror_end.map(|end| (MIRROR_END_TAG, Bytes::copy_from_slice(&end.get().to_be_bytes())));
+                data.unknown_tagged_fields.extend(end);
+                let topic = topics.entry((&partition.topic, partition.topic_id)).or_insert_with_key(|(name, id)| {
+                    TopicProduceData::default().with_name(topic_name(name)).with_topic_id(id.get())
+                });
+                topic.partition_data.push(data.with_records(Some(records.clone())));
+            }
+            let request = match acks {
+                Acks::Leader => ProduceRequest::default().with_acks(1),
+                Acks::All { timeout_ms } => ProduceRequest::default().with_acks(-1).with_timeout_ms(timeout_ms),
+            };
+            let request = request
+                .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
+                .with_topic_data(topics.into_values().collect());
+            let mut results = PartitionResults::new("Produce");
+            for topic in self.ask(leader, &request).await?.responses {
+                results.add(&topic.name, TopicId::new(topic.topic_id), topic.partition_responses, |it| it.index);
+            }
+            Ok(records.iter().map(|it| results.take(&it.partition).and_then(base_offset)).collect())
+        })
     }
 
     /// Appends one batch at the leader of its partition, and returns its first offset.
-    pub async fn append(&self, partition: &PartitionRef, batch: &Batch, acks: Acks) -> Result<Offset, ClientError> {
-        let leader = self.leader(partition).await?;
-        only(self.produce(leader, &[PartitionRecords::of(partition, batch)], acks, None).await?)
+    pub fn append<'a>(
+        &'a self,
+        partition: &'a PartitionRef,
+        batch: &'a Batch,
+        acks: Acks,
+    ) -> BoxFuture<'a, Result<Offset, ClientError>> {
+        Box::pin(async move {
+            let leader = self.leader(partition).await?;
+            only(self.produce(leader, &[PartitionRecords::of(partition, batch)], acks, None).await?)
+        })
     }
 }
 

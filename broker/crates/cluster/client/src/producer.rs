@@ -5,9 +5,9 @@ use crate::{
     Acks, Client, ClientError, CoordinatorKind, Destination, ErrorResponse, GroupOffset, PartitionRecords,
     PartitionRef, Retry, check, group_id, text, topic_name,
 };
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use millrace_model::batch::add_sequence;
-use millrace_model::{Batch, Offset, ProducerEpoch, ProducerId, rewrite};
+use millrace_model::{Batch, IntoOrdered as _, Offset, ProducerEpoch, ProducerId, rewrite};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -52,15 +52,17 @@ impl Producer {
     pub const DURING_FAILOVER: Retry<ClientError> = Retry::within(Duration::from_secs(2));
 
     /// Returns a producer without transactions.
-    pub async fn idempotent(client: &Client, acks: Acks) -> Result<Self, ClientError> {
-        Self::init(client, Destination::Any, None, acks).await
+    pub fn idempotent(client: &Client, acks: Acks) -> BoxFuture<'_, Result<Self, ClientError>> {
+        Box::pin(async move { Self::init(client, Destination::Any, None, acks).await })
     }
 
     /// Gets a new epoch for a transactional id. Transactions of earlier producers with this id are then committed or
     /// aborted, and their later requests fail.
-    pub async fn transactional(client: &Client, id: &str) -> Result<Self, ClientError> {
-        let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
-        WHILE_CONCURRENT.run(|| Self::init(client, coordinator, Some(id), Acks::ALL)).await
+    pub fn transactional<'a>(client: &'a Client, id: &'a str) -> BoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
+            WHILE_CONCURRENT.run(|| Self::init(client, coordinator, Some(id), Acks::ALL)).await
+        })
     }
 
     async fn init(client: &Client, to: Destination, id: Option<&str>, acks: Acks) -> Result<Self, ClientError> {
@@ -89,31 +91,33 @@ impl Producer {
 
     /// Appends batches, at most one for each partition, and returns the first offset of each. A partition gets its next
     /// batch only after this has returned, so its batches stay in order on whichever connections they travel.
-    pub async fn send(
+    pub fn send(
         &mut self,
         batches: Vec<(PartitionRef, Batch)>,
-    ) -> Result<Vec<Result<Offset, RefusedBatch>>, ClientError> {
-        let stamp = |(partition, batch): (PartitionRef, Batch)| {
-            let sequence = *self.sequences.entry(partition.clone()).or_default();
-            (partition, rewrite::stamp_producer(batch, self.id, self.epoch, sequence))
-        };
-        let (batches, mut attempts): (Vec<_>, u32) = (batches.into_iter().map(stamp).collect(), 0);
-        let attempt = || {
-            attempts += 1;
-            self.produce(&batches)
-        };
-        let outcomes = self.client.retry(&self.retry, attempt).await?;
-        let each = batches.into_iter().zip(outcomes).map(|((partition, batch), outcome)| match outcome {
-            Ok(offset) => {
-                self.sequences
-                    .insert(partition, add_sequence(batch.header().base_sequence, batch.header().records_count));
-                Ok(Ok(offset))
-            }
-            // A leader checks a batch before it looks for duplicates, so an earlier attempt may have stored this one.
-            Err(response) if attempts > 1 => Err(ClientError::Refused { request: "Produce", response }),
-            Err(response) => Ok(Err(RefusedBatch { batch, response })),
-        });
-        each.collect()
+    ) -> BoxFuture<'_, Result<Vec<Result<Offset, RefusedBatch>>, ClientError>> {
+        Box::pin(async move {
+            let stamp = |(partition, batch): (PartitionRef, Batch)| {
+                let sequence = *self.sequences.entry(partition.clone()).or_default();
+                (partition, rewrite::stamp_producer(batch, self.id, self.epoch, sequence))
+            };
+            let (batches, mut attempts): (Vec<_>, u32) = (batches.into_iter().map(stamp).collect(), 0);
+            let attempt = || {
+                attempts += 1;
+                self.produce(&batches)
+            };
+            let outcomes = self.client.retry(&self.retry, attempt).await?;
+            let each = batches.into_iter().zip(outcomes).map(|((partition, batch), outcome)| match outcome {
+                Ok(offset) => {
+                    self.sequences
+                        .insert(partition, add_sequence(batch.header().base_sequence, batch.header().records_count));
+                    Ok(Ok(offset))
+                }
+                // A leader checks a batch before it looks for duplicates, so an earlier attempt may have stored this one.
+                Err(response) if attempts > 1 => Err(ClientError::Refused { request: "Produce", response }),
+                Err(response) => Ok(Err(RefusedBatch { batch, response })),
+            });
+            each.collect()
+        })
     }
 
     /// Sends the batches to all their leaders at once. Fails unless each is stored or refused for good.
@@ -132,50 +136,62 @@ impl Producer {
             });
             each.collect::<Result<Vec<_>, ClientError>>()
         });
-        let outcomes: BTreeMap<_, _> = try_join_all(requests).await?.into_iter().flatten().collect();
+        let outcomes = try_join_all(requests).await?.into_iter().flatten().into_map();
         Ok(outcomes.into_values().collect())
     }
 
     /// Adds offsets of a group to the transaction.
-    pub async fn add_offsets(&self, group: &str, offsets: &[GroupOffset]) -> Result<(), ClientError> {
-        let partition = |it: &GroupOffset| {
-            TxnOffsetCommitRequestPartition::default()
-                .with_partition_index(it.partition)
-                .with_committed_offset(it.offset)
-                .with_committed_leader_epoch(it.leader_epoch.get())
-                .with_committed_metadata(Some(text(&it.metadata)))
-        };
-        let topics = offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(|same| {
-            let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name(&same.first()?.topic));
-            Some(topic.with_partitions(same.iter().map(partition).collect()))
-        });
-        let request = TxnOffsetCommitRequest::default()
-            .with_transactional_id(TransactionalId(text(self.transactional_id())))
-            .with_group_id(group_id(group))
-            .with_producer_id(self.id.get().into())
-            .with_producer_epoch(self.epoch.get())
-            .with_topics(topics.collect());
-        let attempt = || async {
-            let coordinator = self.client.coordinator(CoordinatorKind::Group, group).await?;
-            let answer = self.client.ask(coordinator, &request).await?;
-            let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions.try_for_each(|partition| check("TxnOffsetCommit", partition.error_code))
-        };
-        self.retry.run(attempt).await
+    pub fn add_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a [GroupOffset],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let partition = |it: &GroupOffset| {
+                TxnOffsetCommitRequestPartition::default()
+                    .with_partition_index(it.partition)
+                    .with_committed_offset(it.offset)
+                    .with_committed_leader_epoch(it.leader_epoch.get())
+                    .with_committed_metadata(Some(text(&it.metadata)))
+            };
+            let topics = offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(|same| {
+                let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name(&same.first()?.topic));
+                Some(topic.with_partitions(same.iter().map(partition).collect()))
+            });
+            let request = TxnOffsetCommitRequest::default()
+                .with_transactional_id(TransactionalId(text(self.transactional_id())))
+                .with_group_id(group_id(group))
+                .with_producer_id(self.id.get().into())
+                .with_producer_epoch(self.epoch.get())
+                .with_topics(topics.collect());
+            let attempt = || async {
+                let coordinator = self.client.coordinator(CoordinatorKind::Group, group).await?;
+                let answer = self.client.ask(coordinator, &request).await?;
+                let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+                partitions.try_for_each(|partition| check("TxnOffsetCommit", partition.error_code))
+            };
+            self.retry.run(attempt).await
+        })
     }
 
     /// Commits the transaction with offsets of a group.
-    pub async fn commit_with(&mut self, group: &str, offsets: &[GroupOffset]) -> Result<(), ClientError> {
-        if offsets.is_empty() {
-            return self.commit_records().await;
-        }
-        self.add_offsets(group, offsets).await?;
-        self.end().await
+    pub fn commit_with<'a>(
+        &'a mut self,
+        group: &'a str,
+        offsets: &'a [GroupOffset],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            if offsets.is_empty() {
+                return self.commit_records().await;
+            }
+            self.add_offsets(group, offsets).await?;
+            self.end().await
+        })
     }
 
     /// Commits the transaction without offsets. Without records, there is none to commit.
-    pub async fn commit_records(&mut self) -> Result<(), ClientError> {
-        if self.sequences.is_empty() { Ok(()) } else { self.end().await }
+    pub fn commit_records(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move { if self.sequences.is_empty() { Ok(()) } else { self.end().await } })
     }
 
     async fn end(&mut self) -> Result<(), ClientError> {

@@ -7,6 +7,7 @@
 use crate::node::NodeTransport;
 use crate::{Client, ClientError, Destination, Transport, TransportError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use millrace_access::Identity;
 use millrace_model::NodeId;
 use millrace_peer::{AnyRequest, PeerError};
@@ -180,20 +181,23 @@ impl AnyRequest for Relayed {
 impl Client {
     /// Passes the request of the caller of [`Client::acting_for`] to a broker, or to any. Returns the response in two
     /// parts: the correlation id and the rest. Neither the request nor the response has a size field.
-    pub async fn relay(&self, to: Option<NodeId>, frame: Bytes) -> Result<[Bytes; 2], RelayError> {
-        let not_for_client = || RelayError::Unsent("only a node that acts for a client passes requests on".to_owned());
-        let Transport::Node(node) = &self.0 else { return Err(not_for_client()) };
-        let request = Relayed::new(frame.clone(), node.caller.client().ok_or_else(not_for_client)?)
-            .map_err(RelayError::Invalid)?;
-        let mut outcome = Err(RelayError::Unsent("no broker of the cluster is running".to_owned()));
-        for broker in node.candidates(to)? {
-            outcome = node.relay(broker, &request, frame.clone()).await;
-            if !matches!(outcome, Err(RelayError::Unsent(_))) {
-                break;
+    pub fn relay(&self, to: Option<NodeId>, frame: Bytes) -> BoxFuture<'_, Result<[Bytes; 2], RelayError>> {
+        Box::pin(async move {
+            let not_for_client =
+                || RelayError::Unsent("only a node that acts for a client passes requests on".to_owned());
+            let Transport::Node(node) = &self.0 else { return Err(not_for_client()) };
+            let request = Relayed::new(frame.clone(), node.caller.client().ok_or_else(not_for_client)?)
+                .map_err(RelayError::Invalid)?;
+            let mut outcome = Err(RelayError::Unsent("no broker of the cluster is running".to_owned()));
+            for broker in node.candidates(to)? {
+                outcome = node.relay(broker, &request, frame.clone()).await;
+                if !matches!(outcome, Err(RelayError::Unsent(_))) {
+                    break;
+                }
             }
-        }
-        let (correlation, mut response) = (request.header.correlation_id.to_be_bytes(), outcome?);
-        Ok([Bytes::copy_from_slice(&correlation), response.split_off(correlation.len().min(response.len()))])
+            let (correlation, mut response) = (request.header.correlation_id.to_be_bytes(), outcome?);
+            Ok([Bytes::copy_from_slice(&correlation), response.split_off(correlation.len().min(response.len()))])
+        })
     }
 
     /// Like [`Self::ask`], but the broker treats the request as one that the caller has sent with this client id.

@@ -1,6 +1,7 @@
 //! Finds the broker for a request, and the result for each partition in its response.
 
 use crate::{Client, ClientError, Retry, Transport, check, check_with, text, topic_name};
+use futures::future::BoxFuture;
 use millrace_metadata::{NO_LEADER, Topic};
 use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_protocol::ErrorCode;
@@ -108,38 +109,52 @@ impl TopicMetadata {
 
 impl Client {
     /// Asks for the brokers and these topics, or all topics. None is created. Later requests are routed by the result.
-    pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
-        let named = |topic: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
-        let request = MetadataRequest::default().with_topics(topics.map(|topics| topics.iter().map(named).collect()));
-        let metadata = self.ask(Destination::Any, &request.with_allow_auto_topic_creation(false)).await?;
-        check("Metadata", metadata.error_code)?;
-        if let Transport::Bootstrap(cluster) = &self.0 {
-            cluster.known().update(&metadata, topics.is_none());
-        }
-        Ok(metadata)
+    pub fn metadata<'a>(
+        &'a self,
+        topics: Option<&'a [&'a str]>,
+    ) -> BoxFuture<'a, Result<MetadataResponse, ClientError>> {
+        Box::pin(async move {
+            let named = |topic: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+            let request =
+                MetadataRequest::default().with_topics(topics.map(|topics| topics.iter().map(named).collect()));
+            let metadata = self.ask(Destination::Any, &request.with_allow_auto_topic_creation(false)).await?;
+            check("Metadata", metadata.error_code)?;
+            if let Transport::Bootstrap(cluster) = &self.0 {
+                cluster.known().update(&metadata, topics.is_none());
+            }
+            Ok(metadata)
+        })
     }
 
     /// Returns the brokers and all topics.
-    pub async fn cluster_metadata(&self) -> Result<ClusterMetadata, ClientError> {
-        let metadata = self.metadata(None).await?;
-        let topics = metadata.topics.iter().filter_map(TopicMetadata::new);
-        Ok(ClusterMetadata {
-            cluster_id: format!("{:.100}", metadata.cluster_id.as_deref().unwrap_or_default()),
-            brokers: metadata.brokers.iter().map(|broker| NodeId::new(broker.node_id.0)).collect(),
-            topics: topics.map(|topic| (Arc::clone(&topic.name), Arc::new(topic))).collect(),
+    pub fn cluster_metadata(&self) -> BoxFuture<'_, Result<ClusterMetadata, ClientError>> {
+        Box::pin(async move {
+            let metadata = self.metadata(None).await?;
+            let topics = metadata.topics.iter().filter_map(TopicMetadata::new);
+            Ok(ClusterMetadata {
+                cluster_id: format!("{:.100}", metadata.cluster_id.as_deref().unwrap_or_default()),
+                brokers: metadata.brokers.iter().map(|broker| NodeId::new(broker.node_id.0)).collect(),
+                topics: topics.map(|topic| (Arc::clone(&topic.name), Arc::new(topic))).collect(),
+            })
         })
     }
 
     /// Returns the partitions of a topic. Fails with UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
-    pub async fn partitions(&self, topic: &str) -> Result<Vec<MetadataResponsePartition>, ClientError> {
-        let found = self.metadata(Some(&[topic])).await?.topics.into_iter().next();
-        let found = found.ok_or_else(|| ClientError::Incomplete { request: "Metadata", missing: topic.to_owned() })?;
-        let message = match ErrorCode::from_code(found.error_code) {
-            Some(ErrorCode::TopicAuthorizationFailed) => format!("no right on the topic {topic}"),
-            _ => format!("there is no topic {topic}"),
-        };
-        check_with("Metadata", found.error_code, Some(&text(&message)))?;
-        Ok(found.partitions)
+    pub fn partitions<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<MetadataResponsePartition>, ClientError>> {
+        Box::pin(async move {
+            let found = self.metadata(Some(&[topic])).await?.topics.into_iter().next();
+            let found =
+                found.ok_or_else(|| ClientError::Incomplete { request: "Metadata", missing: topic.to_owned() })?;
+            let message = match ErrorCode::from_code(found.error_code) {
+                Some(ErrorCode::TopicAuthorizationFailed) => format!("no right on the topic {topic}"),
+                _ => format!("there is no topic {topic}"),
+            };
+            check_with("Metadata", found.error_code, Some(&text(&message)))?;
+            Ok(found.partitions)
+        })
     }
 
     /// Returns the running brokers as of the last metadata.
@@ -186,28 +201,31 @@ impl Client {
     }
 
     /// Returns the leader of a partition.
-    pub async fn leader(&self, partition: &PartitionRef) -> Result<Destination, ClientError> {
-        let cluster = match &self.0 {
-            Transport::Node(node) => {
-                let image = node.local.image();
-                let found = image.topic_by_id(partition.topic_id).and_then(|topic| topic.partition(partition.index));
-                let leader = found.map(|found| found.leader).filter(|leader| leader.get() >= 0);
-                return leader.map(Destination::Broker).ok_or_else(|| partition.no_leader());
+    pub fn leader<'a>(&'a self, partition: &'a PartitionRef) -> BoxFuture<'a, Result<Destination, ClientError>> {
+        Box::pin(async move {
+            let cluster = match &self.0 {
+                Transport::Node(node) => {
+                    let image = node.local.image();
+                    let found =
+                        image.topic_by_id(partition.topic_id).and_then(|topic| topic.partition(partition.index));
+                    let leader = found.map(|found| found.leader).filter(|leader| leader.get() >= 0);
+                    return leader.map(Destination::Broker).ok_or_else(|| partition.no_leader());
+                }
+                _ if self.is_direct() => return Ok(Destination::Bootstrap),
+                Transport::Bootstrap(cluster) => cluster,
+            };
+            if !cluster.known().topics.contains_key(&partition.topic) {
+                self.partitions(&partition.topic).await?;
             }
-            _ if self.is_direct() => return Ok(Destination::Bootstrap),
-            Transport::Bootstrap(cluster) => cluster,
-        };
-        if !cluster.known().topics.contains_key(&partition.topic) {
-            self.partitions(&partition.topic).await?;
-        }
-        let known = cluster.known();
-        let leaders = known.topics.get(&partition.topic).map_or(&[][..], |topic| &topic.leaders);
-        let error = match usize::try_from(partition.index.get()).ok().and_then(|at| leaders.get(at)) {
-            Some(leader) if known.brokers.contains_key(leader) => return Ok(Destination::Broker(*leader)),
-            Some(_) => ErrorCode::LeaderNotAvailable,
-            None => ErrorCode::UnknownTopicOrPartition,
-        };
-        check("Metadata", error.code()).and(Err(partition.no_leader()))
+            let known = cluster.known();
+            let leaders = known.topics.get(&partition.topic).map_or(&[][..], |topic| &topic.leaders);
+            let error = match usize::try_from(partition.index.get()).ok().and_then(|at| leaders.get(at)) {
+                Some(leader) if known.brokers.contains_key(leader) => return Ok(Destination::Broker(*leader)),
+                Some(_) => ErrorCode::LeaderNotAvailable,
+                None => ErrorCode::UnknownTopicOrPartition,
+            };
+            check("Metadata", error.code()).and(Err(partition.no_leader()))
+        })
     }
 
     /// Groups items by the leaders of their partitions. Fails if one has no leader.
@@ -225,48 +243,58 @@ impl Client {
     }
 
     /// Returns the coordinator of a group or a transactional id.
-    pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<Destination, ClientError> {
-        if let Transport::Node(node) = &self.0 {
-            let found = node.local.coordinator(kind, key).await;
-            return found.map(Destination::Broker).map_err(ClientError::NoCoordinator);
-        }
-        let found = self.find_coordinators(kind, &[key]).await?.pop();
-        found.ok_or_else(|| ClientError::Incomplete { request: "FindCoordinator", missing: key.to_owned() })?.1
+    pub fn coordinator<'a>(
+        &'a self,
+        kind: CoordinatorKind,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<Destination, ClientError>> {
+        Box::pin(async move {
+            if let Transport::Node(node) = &self.0 {
+                let found = node.local.coordinator(kind, key).await;
+                return found.map(Destination::Broker).map_err(ClientError::NoCoordinator);
+            }
+            let found = self.find_coordinators(kind, &[key]).await?.pop();
+            found.ok_or_else(|| ClientError::Incomplete { request: "FindCoordinator", missing: key.to_owned() })?.1
+        })
     }
 
     /// Asks for the coordinators of several keys at once, and returns each with its key.
-    pub async fn find_coordinators(
-        &self,
+    pub fn find_coordinators<'a>(
+        &'a self,
         kind: CoordinatorKind,
-        keys: &[&str],
-    ) -> Result<Vec<(String, Result<Destination, ClientError>)>, ClientError> {
-        let mut all = Vec::new();
-        for key in keys {
-            let request = |version| {
-                let request = FindCoordinatorRequest::default().with_key_type(kind as i8);
-                match version {
-                    WITH_SEVERAL_KEYS.. => request.with_coordinator_keys(keys.iter().map(|key| text(key)).collect()),
-                    _ => request.with_key(text(key)),
+        keys: &'a [&'a str],
+    ) -> BoxFuture<'a, Result<Vec<(String, Result<Destination, ClientError>)>, ClientError>> {
+        Box::pin(async move {
+            let mut all = Vec::new();
+            for key in keys {
+                let request = |version| {
+                    let request = FindCoordinatorRequest::default().with_key_type(kind as i8);
+                    match version {
+                        WITH_SEVERAL_KEYS.. => {
+                            request.with_coordinator_keys(keys.iter().map(|key| text(key)).collect())
+                        }
+                        _ => request.with_key(text(key)),
+                    }
+                };
+                let (answer, version) = self.ask_by_version(Destination::Any, i16::MAX, request).await?;
+                if version >= WITH_SEVERAL_KEYS {
+                    all = answer.coordinators;
+                    break;
                 }
-            };
-            let (answer, version) = self.ask_by_version(Destination::Any, i16::MAX, request).await?;
-            if version >= WITH_SEVERAL_KEYS {
-                all = answer.coordinators;
-                break;
+                let found = Coordinator::default().with_key(text(key)).with_node_id(answer.node_id);
+                let found = found.with_host(answer.host).with_port(answer.port);
+                all.push(found.with_error_code(answer.error_code).with_error_message(answer.error_message));
             }
-            let found = Coordinator::default().with_key(text(key)).with_node_id(answer.node_id);
-            let found = found.with_host(answer.host).with_port(answer.port);
-            all.push(found.with_error_code(answer.error_code).with_error_message(answer.error_message));
-        }
-        let each = all.into_iter().map(|found| {
-            let id = NodeId::new(found.node_id.0);
-            let checked = check_with("FindCoordinator", found.error_code, found.error_message.as_ref());
-            if let (Ok(()), Transport::Bootstrap(cluster)) = (&checked, &self.0) {
-                cluster.known().add_broker(id, &found.host, found.port);
-            }
-            (found.key.to_string(), checked.map(|()| Destination::Broker(id)))
-        });
-        Ok(each.collect())
+            let each = all.into_iter().map(|found| {
+                let id = NodeId::new(found.node_id.0);
+                let checked = check_with("FindCoordinator", found.error_code, found.error_message.as_ref());
+                if let (Ok(()), Transport::Bootstrap(cluster)) = (&checked, &self.0) {
+                    cluster.known().add_broker(id, &found.host, found.port);
+                }
+                (found.key.to_string(), checked.map(|()| Destination::Broker(id)))
+            });
+            Ok(each.collect())
+        })
     }
 
     /// Returns the name of a topic in a response that has either its name or its id.

@@ -4,6 +4,7 @@
 //! would evade the quota. So the next request of the same kind waits, and other kinds take another connection.
 
 use crate::{Client, Destination, Transport};
+use futures::future::BoxFuture;
 use millrace_model::lock;
 use millrace_peer::RawResponse;
 use millrace_protocol::ApiKey;
@@ -52,9 +53,11 @@ impl Client {
 
     /// Waits until the quota of a broker allows a kind of request. Each request does this itself, but only this wait can
     /// be cancelled without an unknown outcome.
-    pub async fn await_quota(&self, broker: Destination, key: ApiKey) {
-        let Transport::Bootstrap(cluster) = &self.0 else { return };
-        let address = cluster.known().addresses(broker).ok().and_then(|all| all.into_iter().next());
-        cluster.throttles.wait(&address.unwrap_or_default(), key.code()).await;
+    pub fn await_quota(&self, broker: Destination, key: ApiKey) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Transport::Bootstrap(cluster) = &self.0 else { return };
+            let address = cluster.known().addresses(broker).ok().and_then(|all| all.into_iter().next());
+            cluster.throttles.wait(&address.unwrap_or_default(), key.code()).await;
+        })
     }
 }

@@ -8,10 +8,10 @@ use super::messages::{NodeRequest, PluginError, PluginRequest, RequestError};
 use super::network::{CallError, ask_over};
 use super::node_plugins::PART;
 use bytes::{Bytes, BytesMut};
-use futures::future::{join_all, try_join_all};
+use futures::future::{BoxFuture, try_join_all};
 use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::{NodeId, TopicId};
+use millrace_model::{NodeId, TopicId, join_all};
 use millrace_plugin_types::{MAX_COMPONENT, RefusalInfo, ShadowReport};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -61,20 +61,24 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// Returns the reason if the node does not send the whole component.
-    pub async fn component_of(&self, node: NodeId, hash: ContentHash) -> Result<Option<Bytes>, String> {
-        let mut component = BytesMut::new();
-        loop {
-            let Some((size, part)) = self.part_of(node, hash, component.len() as u64).await? else { return Ok(None) };
-            let size = usize::try_from(size).unwrap_or(usize::MAX);
-            let end = component.len() + part.len();
-            if size > MAX_COMPONENT || end > size || (part.len() < PART && end < size) {
-                return Err(format!("node {node} sent {} of {size} bytes from {} on", part.len(), component.len()));
+    pub fn component_of(&self, node: NodeId, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+        Box::pin(async move {
+            let mut component = BytesMut::new();
+            loop {
+                let Some((size, part)) = self.part_of(node, hash, component.len() as u64).await? else {
+                    return Ok(None);
+                };
+                let size = usize::try_from(size).unwrap_or(usize::MAX);
+                let end = component.len() + part.len();
+                if size > MAX_COMPONENT || end > size || (part.len() < PART && end < size) {
+                    return Err(format!("node {node} sent {} of {size} bytes from {} on", part.len(), component.len()));
+                }
+                component.extend_from_slice(&part);
+                if end == size {
+                    return Ok(Some(component.freeze()));
+                }
             }
-            component.extend_from_slice(&part);
-            if end == size {
-                return Ok(Some(component.freeze()));
-            }
-        }
+        })
     }
 
     async fn part_of(&self, node: NodeId, hash: ContentHash, offset: u64) -> Result<Option<(u64, Bytes)>, String> {
@@ -90,19 +94,21 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// Fails if one of them cannot.
-    pub async fn share_component(&self, hash: ContentHash) -> Result<(), PluginError> {
-        self.ask_all(&PluginRequest::Keep { hash }).await
+    pub fn share_component(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>> {
+        Box::pin(async move { self.ask_all(&PluginRequest::Keep { hash }).await })
     }
 
     /// Returns when every other running broker has started a plugin once. Before metadata version 6, they may not know the request.
     ///
     /// # Errors
     /// Fails if one of them cannot, for example because it does not allow the grants.
-    pub async fn check_attachment(&self, topic: String, attachment: Attachment) -> Result<(), PluginError> {
-        if self.image().version() < MetadataVersion::V6 {
-            return Ok(());
-        }
-        self.ask_all(&PluginRequest::Check { topic, attachment: Box::new(attachment) }).await
+    pub fn check_attachment(&self, topic: String, attachment: Attachment) -> BoxFuture<'_, Result<(), PluginError>> {
+        Box::pin(async move {
+            if self.image().version() < MetadataVersion::V6 {
+                return Ok(());
+            }
+            self.ask_all(&PluginRequest::Check { topic, attachment: Box::new(attachment) }).await
+        })
     }
 
     async fn ask_all(&self, request: &PluginRequest) -> Result<(), PluginError> {
@@ -113,23 +119,27 @@ impl ClusterHandle {
 
     /// Waits until the metadata that this node knows is in force for these topics on every other running broker that has replicas of them. Returns the
     /// topics for which it is not: their plugins do not start, or a broker has not confirmed it within [`CONFIRMATION_TIMEOUT`].
-    pub async fn in_force(&self, topics: &[TopicId]) -> Vec<(TopicId, PluginError)> {
-        let image = self.image();
-        let has_replica = |node: NodeId, topic: TopicId| {
-            let partitions = image.topic_by_id(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
-            partitions.iter().any(|partition| partition.replicas.contains(&node))
-        };
-        let asked = self.other_brokers().into_iter().filter_map(|node| {
-            let there: Vec<_> = topics.iter().copied().filter(|topic| has_replica(node, *topic)).collect();
-            (!there.is_empty()).then(|| self.in_force_on(node, there, image.index()))
-        });
-        join_all(asked).await.concat()
+    pub fn in_force<'a>(&'a self, topics: &'a [TopicId]) -> BoxFuture<'a, Vec<(TopicId, PluginError)>> {
+        Box::pin(async move {
+            let image = self.image();
+            let has_replica = |node: NodeId, topic: TopicId| {
+                let partitions = image.topic_by_id(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
+                partitions.iter().any(|partition| partition.replicas.contains(&node))
+            };
+            let asked = self.other_brokers().into_iter().filter_map(|node| {
+                let there: Vec<_> = topics.iter().copied().filter(|topic| has_replica(node, *topic)).collect();
+                (!there.is_empty()).then(|| self.in_force_on(node, there, image.index()))
+            });
+            join_all(asked).await.concat()
+        })
     }
 
     /// Waits until the other running brokers have the metadata that this node has, for at most [`CONFIRMATION_TIMEOUT`].
-    pub async fn metadata_propagated(&self) {
-        let index = self.image().index();
-        join_all(self.other_brokers().into_iter().map(|node| self.in_force_on(node, Vec::new(), index))).await;
+    pub fn metadata_propagated(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let index = self.image().index();
+            join_all(self.other_brokers().into_iter().map(|node| self.in_force_on(node, Vec::new(), index))).await;
+        })
     }
 
     async fn in_force_on(&self, node: NodeId, topics: Vec<TopicId>, index: u64) -> Vec<(TopicId, PluginError)> {
@@ -151,42 +161,51 @@ impl ClusterHandle {
 
     /// Asks the other brokers with replicas of a topic for the last records that its plugins refused there. Each of them may have led partitions of the
     /// topic. Returns the response of each broker, or the reason why there is none.
-    pub async fn refusals(&self, topic: &str) -> Vec<(NodeId, Result<Vec<RefusalInfo>, String>)> {
-        let image = self.image();
-        let partitions = image.topic(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
-        // The steps of a query run where the topics are that they read.
-        let steps = image.topic(topic).map(|topic| image.query_steps(topic)).unwrap_or_default();
-        let mut brokers = BTreeSet::new();
-        for partition in partitions.iter().chain(steps.iter().flat_map(|(input, ..)| &input.partitions)) {
-            brokers.extend(partition.replicas.iter().copied());
-        }
-        self.reports(brokers, &NodeRequest::Plugins(PluginRequest::Refusals { topic: topic.to_owned() })).await
+    pub fn refusals<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Vec<(NodeId, Result<Vec<RefusalInfo>, String>)>> {
+        Box::pin(async move {
+            let image = self.image();
+            let partitions = image.topic(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
+            // The steps of a query run where the topics are that they read.
+            let steps = image.topic(topic).map(|topic| image.query_steps(topic)).unwrap_or_default();
+            let mut brokers = BTreeSet::new();
+            for partition in partitions.iter().chain(steps.iter().flat_map(|(input, ..)| &input.partitions)) {
+                brokers.extend(partition.replicas.iter().copied());
+            }
+            self.reports(brokers, &NodeRequest::Plugins(PluginRequest::Refusals { topic: topic.to_owned() })).await
+        })
     }
 
     /// Asks all other brokers what their plugins have done. Returns the response of each, or the reason why there is none.
-    pub async fn plugin_usage(&self) -> Vec<(NodeId, Result<Vec<PluginUsage>, String>)> {
-        let brokers = self.image().brokers().map(|broker| broker.id()).collect();
-        self.reports(brokers, &NodeRequest::PluginUsage).await
+    pub fn plugin_usage(&self) -> BoxFuture<'_, Vec<(NodeId, Result<Vec<PluginUsage>, String>)>> {
+        Box::pin(async move {
+            let brokers = self.image().brokers().map(|broker| broker.id()).collect();
+            self.reports(brokers, &NodeRequest::PluginUsage).await
+        })
     }
 
     /// Runs a shadow on the other running brokers with replicas of a topic, and returns their reports. One that fails meanwhile has an empty report.
     ///
     /// # Errors
     /// Fails if one of them cannot run it.
-    pub async fn shadow(
-        &self,
-        topic: &Topic,
+    pub fn shadow<'a>(
+        &'a self,
+        topic: &'a Topic,
         attachments: Vec<Attachment>,
         time: Duration,
-    ) -> Result<Vec<ShadowReport>, PluginError> {
-        let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let request = PluginRequest::Shadow { topic: topic.id, attachments, time_ms };
-        let has_replica = |node: &NodeId| topic.partitions.iter().any(|partition| partition.replicas.contains(node));
-        try_join_all(self.other_brokers().into_iter().filter(has_replica).map(|node| self.ask_broker(node, &request)))
+    ) -> BoxFuture<'a, Result<Vec<ShadowReport>, PluginError>> {
+        Box::pin(async move {
+            let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+            let request = PluginRequest::Shadow { topic: topic.id, attachments, time_ms };
+            let has_replica =
+                |node: &NodeId| topic.partitions.iter().any(|partition| partition.replicas.contains(node));
+            try_join_all(
+                self.other_brokers().into_iter().filter(has_replica).map(|node| self.ask_broker(node, &request)),
+            )
             .await
+        })
     }
 
-    async fn reports<T: DeserializeOwned>(
+    async fn reports<T: DeserializeOwned + Send>(
         &self,
         brokers: BTreeSet<NodeId>,
         request: &NodeRequest,

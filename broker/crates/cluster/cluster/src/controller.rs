@@ -7,9 +7,8 @@ use super::error::ProposeError;
 use super::heartbeats::INTERVAL;
 use super::proposal::PendingProposal;
 use super::quorum::Quorum;
-use futures::future::join_all;
 use millrace_metadata::{Broker, BrokerEpoch, Command, Response};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId, join_all};
 use millrace_peer::PeerError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +40,7 @@ impl Quorum {
     async fn lead(self: &Arc<Self>) {
         self.sessions.begin(self.session_timeout);
         self.links.urgent.send_replace(());
-        let mut probed = BTreeSet::from([self.me]);
+        let mut probed = [self.me].into_set();
         let mut last_heartbeat = Instant::now();
         let mut balanced = Instant::now();
         while self.is_controller() {
@@ -114,7 +113,7 @@ impl Quorum {
             };
             tokio::time::timeout(PROBE_TIMEOUT, refused).await.ok()?
         });
-        join_all(probes).await.into_iter().flatten().collect()
+        join_all(probes).await.into_iter().flatten().into_set()
     }
 
     /// Returns what the cluster needs now, if anything.

@@ -13,10 +13,10 @@ use super::snapshot::{SnapshotFile, SnapshotRecord};
 use super::types::{LogId, Member, SnapshotMeta, StoredMembership, Vote};
 use futures::future::try_join_all;
 use millrace_metadata::{Command, Image, MetadataVersion, RestoreChange};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_storage::io::Disk;
 use openraft::{CommittedLeaderId, Membership};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub fn found(disk: &Arc<dyn Disk>, dir: &Path, founder: &Founder, image: Image) 
         max_version: max_version.map(MetadataVersion::level),
     };
     let id = LogId::new(CommittedLeaderId::new(TERM, node), image.index());
-    let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]));
+    let membership = Membership::new(vec![[node].into_set()], [(node, member)].into_map());
     let meta = SnapshotMeta {
         last_log_id: Some(id),
         last_membership: StoredMembership::new(Some(id), membership),

@@ -10,6 +10,7 @@ use super::proposal::{Applied, PendingProposal};
 use super::quorum::{Group, Quorum};
 use super::requests::NodeRequests;
 use super::types::Member;
+use futures::future::BoxFuture;
 use millrace_metadata::{BrokerEpoch, Command, Image, Response};
 use millrace_model::NodeId;
 use millrace_peer::Peers;
@@ -113,46 +114,50 @@ impl ClusterHandle {
 
     /// Proposes a change. A node that is not the controller forwards it. When this returns, the change is durable and contained in
     /// [`Self::image`]. The same holds for an error of the metadata, which depends on the changes before.
-    pub async fn propose(&self, command: Command) -> Result<Response, ProposeError> {
-        let stopped = || ProposeError::Stopped { reason: "the node shuts down".to_owned() };
-        let bytes = self.inner.group.published.snapshot_bytes.load(Ordering::Relaxed);
-        if bytes > FULL && command.adds() {
-            return Err(ProposeError::MetadataFull { bytes, limit: FULL });
-        }
-        if let Some(reason) = self.image().too_early_for(&command) {
-            return Err(ProposeError::Refused(millrace_metadata::ApplyError::Request { reason }));
-        }
-        let permits = u32::from(!command.is_urgent());
-        let (proposal, answered) = PendingProposal::new(command, false)?;
-        let asked = async {
-            let _admitted = self.inner.admission.acquire_many(permits).await;
-            self.inner.queue.send(proposal).await.map_err(|_| stopped())?;
-            let Applied { index, result } = answered.await.unwrap_or_else(|_| Err(stopped()))?;
-            // The controller may be ahead of this node.
-            if self.image().index() < index {
-                self.watch().wait_for(|image| image.index() >= index).await.map_err(|_| stopped())?;
+    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Response, ProposeError>> {
+        Box::pin(async move {
+            let stopped = || ProposeError::Stopped { reason: "the node shuts down".to_owned() };
+            let bytes = self.inner.group.published.snapshot_bytes.load(Ordering::Relaxed);
+            if bytes > FULL && command.adds() {
+                return Err(ProposeError::MetadataFull { bytes, limit: FULL });
             }
-            result.map_err(ProposeError::Refused)
-        };
-        match tokio::time::timeout(self.inner.timeout, asked).await {
-            Ok(result) => result,
-            Err(_) => Err(ProposeError::TimedOut { ms: self.inner.timeout.as_millis() }),
-        }
+            if let Some(reason) = self.image().too_early_for(&command) {
+                return Err(ProposeError::Refused(millrace_metadata::ApplyError::Request { reason }));
+            }
+            let permits = u32::from(!command.is_urgent());
+            let (proposal, answered) = PendingProposal::new(command, false)?;
+            let asked = async {
+                let _admitted = self.inner.admission.acquire_many(permits).await;
+                self.inner.queue.send(proposal).await.map_err(|_| stopped())?;
+                let Applied { index, result } = answered.await.unwrap_or_else(|_| Err(stopped()))?;
+                // The controller may be ahead of this node.
+                if self.image().index() < index {
+                    self.watch().wait_for(|image| image.index() >= index).await.map_err(|_| stopped())?;
+                }
+                result.map_err(ProposeError::Refused)
+            };
+            match tokio::time::timeout(self.inner.timeout, asked).await {
+                Ok(result) => result,
+                Err(_) => Err(ProposeError::TimedOut { ms: self.inner.timeout.as_millis() }),
+            }
+        })
     }
 
     /// Proposes a command of a node that starts. If the controller fails meanwhile, the command is repeated. So it must not matter whether it is applied
     /// twice.
-    pub async fn propose_at_start(&self, command: Command) -> Result<Response, ProposeError> {
-        loop {
-            match self.propose(command.clone()).await {
-                Err(error @ (ProposeError::Unknown { .. } | ProposeError::TimedOut { .. }))
-                    if self.inner.quorum.is_some() =>
-                {
-                    tracing::warn!(%error, "a command of this node may not have taken effect; trying again");
+    pub fn propose_at_start(&self, command: Command) -> BoxFuture<'_, Result<Response, ProposeError>> {
+        Box::pin(async move {
+            loop {
+                match self.propose(command.clone()).await {
+                    Err(error @ (ProposeError::Unknown { .. } | ProposeError::TimedOut { .. }))
+                        if self.inner.quorum.is_some() =>
+                    {
+                        tracing::warn!(%error, "a command of this node may not have taken effect; trying again");
+                    }
+                    outcome => return outcome,
                 }
-                outcome => return outcome,
             }
-        }
+        })
     }
 
     /// Returns the id of this node.
@@ -258,19 +263,21 @@ impl ClusterHandle {
 
     /// Tells the cluster that this node is about to shut down. When this returns, other replicas lead its partitions, as far as there are any. On a node
     /// without others it does nothing.
-    pub async fn leave(&self) {
-        let Some(quorum) = &self.inner.quorum else { return };
-        quorum.leaving.store(true, Ordering::Relaxed);
-        let Some(broker) = self.inner.broker.get() else { return };
-        if !self.image().brokers().any(|other| other.id() != broker.id && !other.fenced) {
-            return;
-        }
-        let fenced = self.propose(Command::FenceBrokers { brokers: vec![self.broker_epoch()] });
-        match tokio::time::timeout(LEAVE_TIMEOUT, fenced).await {
-            Ok(Ok(_)) => tracing::info!("the other brokers have taken over"),
-            Ok(Err(error)) => tracing::warn!(%error, "the other brokers do not know that this one shuts down"),
-            Err(_) => tracing::warn!("the other brokers did not take over in time"),
-        }
+    pub fn leave(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(quorum) = &self.inner.quorum else { return };
+            quorum.leaving.store(true, Ordering::Relaxed);
+            let Some(broker) = self.inner.broker.get() else { return };
+            if !self.image().brokers().any(|other| other.id() != broker.id && !other.fenced) {
+                return;
+            }
+            let fenced = self.propose(Command::FenceBrokers { brokers: vec![self.broker_epoch()] });
+            match tokio::time::timeout(LEAVE_TIMEOUT, fenced).await {
+                Ok(Ok(_)) => tracing::info!("the other brokers have taken over"),
+                Ok(Err(error)) => tracing::warn!(%error, "the other brokers do not know that this one shuts down"),
+                Err(_) => tracing::warn!("the other brokers did not take over in time"),
+            }
+        })
     }
 
     /// Tells the controller whether this node can lead partitions. If not, its broker is fenced until it can, so that other replicas lead.
@@ -305,18 +312,20 @@ impl ClusterHandle {
     }
 
     /// Returns when this node cannot take part in the cluster any more. Its process must then end, so that other nodes take over.
-    pub async fn failure(&self) -> ClusterError {
-        let (mut metrics, mut images, id) = (self.inner.group.raft.server_metrics(), self.watch(), self.node_id());
-        let is_removed = |image: &Arc<Image>| self.inner.broker.get().is_some() && image.broker(id).is_none();
-        tokio::select! {
-            biased;
-            _ = metrics.wait_for(|_| false) => {
-                let state = self.inner.group.raft.metrics().borrow().running_state.clone();
-                ClusterError::Raft { reason: state.map_or_else(|error| error.to_string(), |()| "its task has ended".to_owned()) }
+    pub fn failure(&self) -> BoxFuture<'_, ClusterError> {
+        Box::pin(async move {
+            let (mut metrics, mut images, id) = (self.inner.group.raft.server_metrics(), self.watch(), self.node_id());
+            let is_removed = |image: &Arc<Image>| self.inner.broker.get().is_some() && image.broker(id).is_none();
+            tokio::select! {
+                biased;
+                _ = metrics.wait_for(|_| false) => {
+                    let state = self.inner.group.raft.metrics().borrow().running_state.clone();
+                    ClusterError::Raft { reason: state.map_or_else(|error| error.to_string(), |()| "its task has ended".to_owned()) }
+                }
+                _ = images.wait_for(is_removed) => ClusterError::Unregistered { id },
+                error = self.duplicate() => error,
             }
-            _ = images.wait_for(is_removed) => ClusterError::Unregistered { id },
-            error = self.duplicate() => error,
-        }
+        })
     }
 
     /// Returns when this process learns that another one is this node.
@@ -331,14 +340,16 @@ impl ClusterHandle {
     }
 
     /// Stops the group on this node. Later proposals fail.
-    pub async fn shutdown(&self) {
-        self.inner.closing.store(true, Ordering::Relaxed);
-        self.inner.tasks.stop();
-        if let Err(error) = self.inner.group.raft.shutdown().await {
-            tracing::warn!(%error, "the metadata log did not stop cleanly");
-        }
-        // Waits for a snapshot that is being written, because the directory may be opened again immediately.
-        drop(self.inner.newest_snapshot.lock().await);
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.inner.closing.store(true, Ordering::Relaxed);
+            self.inner.tasks.stop();
+            if let Err(error) = self.inner.group.raft.shutdown().await {
+                tracing::warn!(%error, "the metadata log did not stop cleanly");
+            }
+            // Waits for a snapshot that is being written, because the directory may be opened again immediately.
+            drop(self.inner.newest_snapshot.lock().await);
+        })
     }
 
     pub(super) fn group(&self) -> &Group {
@@ -356,25 +367,27 @@ impl ClusterHandle {
 
     /// Tells the controller that this broker can serve requests. Returns when it is not fenced any more and can lead partitions. On a node without
     /// others it does nothing, because that one is never fenced.
-    pub async fn unfence(&self) {
-        let (Some(quorum), Some(broker)) = (&self.inner.quorum, self.inner.broker.get()) else { return };
-        self.inner.age.iter().for_each(Age::forget);
-        quorum.known().broker = Some(*broker);
-        let mut reported = None;
-        let is_unfenced = |image: &Arc<Image>| {
-            let Some(known) = image.broker(broker.id).filter(|known| known.fenced) else { return true };
-            let conflict = image.address_conflict(&known.registration);
-            if let Some(conflict) = conflict.filter(|conflict| reported.as_ref() != Some(conflict)) {
-                tracing::error!(conflict, "this broker cannot serve clients");
-                quorum.progress.set(&conflict);
-                reported = Some(conflict);
+    pub fn unfence(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (Some(quorum), Some(broker)) = (&self.inner.quorum, self.inner.broker.get()) else { return };
+            self.inner.age.iter().for_each(Age::forget);
+            quorum.known().broker = Some(*broker);
+            let mut reported = None;
+            let is_unfenced = |image: &Arc<Image>| {
+                let Some(known) = image.broker(broker.id).filter(|known| known.fenced) else { return true };
+                let conflict = image.address_conflict(&known.registration);
+                if let Some(conflict) = conflict.filter(|conflict| reported.as_ref() != Some(conflict)) {
+                    tracing::error!(conflict, "this broker cannot serve clients");
+                    quorum.progress.set(&conflict);
+                    reported = Some(conflict);
+                }
+                false
+            };
+            // It fails only if the node shuts down.
+            if self.watch().wait_for(is_unfenced).await.is_ok() {
+                self.await_lease().await;
             }
-            false
-        };
-        // It fails only if the node shuts down.
-        if self.watch().wait_for(is_unfenced).await.is_ok() {
-            self.await_lease().await;
-        }
+        })
     }
 
     /// Returns the broker whose process has ended together with the controller, until the next controller fences it. Nobody can elect other leaders
@@ -398,15 +411,17 @@ impl ClusterHandle {
     ///
     /// Clients ask for new leaders and coordinators as soon as they lose a connection. If the answer names the dead broker, librdkafka asks again
     /// only after a second.
-    pub async fn await_failover(&self) {
-        let Some((broker, since)) = self.inner.quorum.as_ref().and_then(|quorum| quorum.known().suspect) else {
-            return;
-        };
-        if since.elapsed() < FAILOVER_TIMEOUT {
-            let mut images = self.watch();
-            let fenced = images.wait_for(|image| !is_unfenced(image, broker));
-            drop(tokio::time::timeout_at(since + FAILOVER_TIMEOUT, fenced).await);
-        }
+    pub fn await_failover(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some((broker, since)) = self.inner.quorum.as_ref().and_then(|quorum| quorum.known().suspect) else {
+                return;
+            };
+            if since.elapsed() < FAILOVER_TIMEOUT {
+                let mut images = self.watch();
+                let fenced = images.wait_for(|image| !is_unfenced(image, broker));
+                drop(tokio::time::timeout_at(since + FAILOVER_TIMEOUT, fenced).await);
+            }
+        })
     }
 
     /// Returns the number of appends to the journal.

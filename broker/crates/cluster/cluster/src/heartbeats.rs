@@ -6,6 +6,7 @@ use super::links::Sender;
 use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest, max_level};
 use super::network::{CallError, ask_over};
 use super::quorum::Quorum;
+use futures::FutureExt as _;
 use millrace_metadata::BrokerEpoch;
 use millrace_model::NodeId;
 use millrace_peer::{PeerError, SharedConnection};
@@ -285,12 +286,13 @@ impl Quorum {
     fn add_learner(self: &Arc<Self>, node: NodeId, member: super::types::Member) {
         let Ok(id) = u64::try_from(node.get()) else { return };
         let quorum = Arc::clone(self);
-        tokio::spawn(async move {
+        let task = async move {
             let Ok(_turn) = quorum.membership.try_lock() else { return };
             tracing::info!(%node, address = member.addr, "a new node joins the cluster");
             if let Err(error) = quorum.group.raft.add_learner(id, member, false).await {
                 tracing::warn!(%node, %error, "the node could not be added to the metadata group; trying again");
             }
-        });
+        };
+        tokio::spawn(task.boxed());
     }
 }

@@ -13,10 +13,9 @@ use super::network::decode;
 use super::progress::StartProgress;
 use super::requests::NodeRequests;
 use super::types::Member;
-use futures::future::join_all;
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId, join_all};
 use millrace_peer::Peers;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -183,8 +182,8 @@ fn form(me: &NodeStatus, address: &str, known: &[(&String, &NodeStatus)]) -> Res
     if let Some((first, (seed, _))) = by_id.first_key_value().filter(|(first, _)| **first != me.node) {
         return Ok(Decision::Wait { reason: format!("node {first} at {seed} forms the cluster") });
     }
-    let former: BTreeSet<_> =
-        known.iter().filter_map(|(seed, status)| Some((status.former_cluster.as_deref()?, seed.as_str()))).collect();
+    let former =
+        known.iter().filter_map(|(seed, status)| Some((status.former_cluster.as_deref()?, seed.as_str()))).into_set();
     if let (Some((one, first)), Some((other, second))) = (former.first(), former.last())
         && one != other
     {

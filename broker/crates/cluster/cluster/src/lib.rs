@@ -93,6 +93,7 @@ mod heartbeats;
 #[cfg(any(test, fuzzing))]
 pub mod hostile;
 mod id;
+mod image_json;
 mod joining;
 mod journal;
 mod lease;
@@ -133,6 +134,7 @@ pub use error::{ClusterError, JoinError, ProposeError};
 pub use founding::{Founder, found};
 pub use handle::ClusterHandle;
 pub use id::new_cluster_id;
+pub use image_json::{decode_image, encode_image};
 pub use links::ClockOffset;
 pub use messages::{PluginError, PluginErrorKind, VoterChange};
 pub use node_plugins::NodePlugins;

@@ -4,25 +4,30 @@
 //! [`ClusterHandle::confirm_controller`] returns the same term before and after it.
 
 use super::handle::ClusterHandle;
+use futures::future::BoxFuture;
 use millrace_metadata::Image;
 use std::sync::Arc;
 
 impl ClusterHandle {
     /// Asks a majority of the voters whether this node is the controller, and returns its term if it is. The image then has
     /// all commands that were committed before the call.
-    pub async fn confirm_controller(&self) -> Option<u64> {
-        let confirmed = async {
-            let committed = self.group().raft.get_read_log_id().await.ok()?.0?;
-            self.image_with(committed.index).await.map(|_| committed.leader_id.term)
-        };
-        tokio::time::timeout(self.timeout(), confirmed).await.ok()?
+    pub fn confirm_controller(&self) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async move {
+            let confirmed = async {
+                let committed = self.group().raft.get_read_log_id().await.ok()?.0?;
+                self.image_with(committed.index).await.map(|_| committed.leader_id.term)
+            };
+            tokio::time::timeout(self.timeout(), confirmed).await.ok()?
+        })
     }
 
     /// Returns an image with all commands that this node knows to be committed, or `None` if it shuts down. It asks no other
     /// node, but can wait for the disk.
-    pub async fn committed_image(&self) -> Option<Arc<Image>> {
-        let committed = self.group().raft.with_raft_state(|state| state.committed.map_or(0, |entry| entry.index));
-        self.image_with(committed.await.ok()?).await
+    pub fn committed_image(&self) -> BoxFuture<'_, Option<Arc<Image>>> {
+        Box::pin(async move {
+            let committed = self.group().raft.with_raft_state(|state| state.committed.map_or(0, |entry| entry.index));
+            self.image_with(committed.await.ok()?).await
+        })
     }
 
     async fn image_with(&self, index: u64) -> Option<Arc<Image>> {

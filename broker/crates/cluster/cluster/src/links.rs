@@ -5,7 +5,7 @@
 //! So a cluster finds together at new addresses, and the copy of a node cannot take the traffic of the original.
 
 use super::messages::ProbeResponse;
-use millrace_model::{NodeId, lock};
+use millrace_model::{IntoOrdered as _, NodeId, lock};
 use millrace_problems::{Code, Problems, Slot};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -139,7 +139,7 @@ impl Links {
         let links = lock(&self.links);
         let answers = links.iter().filter_map(|(node, link)| Some((*node, link.answer()?)));
         let moved = answers.filter(|(_, answer)| answer.stored.as_ref() != Some(&answer.address));
-        moved.map(|(node, answer)| (node, answer.address.clone())).collect()
+        moved.map(|(node, answer)| (node, answer.address.clone())).into_map()
     }
 
     /// Records the result of a probe.

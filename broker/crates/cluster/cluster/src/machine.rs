@@ -1,5 +1,6 @@
 //! The Raft state machine: applies committed entries to the image and publishes it.
 
+use super::image_json::{decode_image, encode_image};
 use super::log_store::RETRY;
 use super::snapshot::{SnapshotFile, SnapshotRecord};
 use super::types::{Entry, LogId, Outcome, SnapshotMeta, StorageError, StoredMembership, Types};
@@ -119,7 +120,7 @@ impl Machine {
 
 /// Returns the snapshot in the format for other nodes: the image as JSON.
 fn snapshot(record: &SnapshotRecord) -> io::Result<Snapshot<Types>> {
-    let image = serde_json::to_vec(&record.image)?;
+    let image = encode_image(&record.image)?;
     Ok(Snapshot { meta: record.meta.clone(), snapshot: Box::new(Cursor::new(image)) })
 }
 
@@ -185,7 +186,7 @@ impl RaftStateMachine<Types> for Machine {
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
         let failed = |error: io::Error| StorageIOError::write_snapshot(Some(meta.signature()), AnyError::new(&error));
-        let image: Image = serde_json::from_slice(snapshot.get_ref()).map_err(|error| failed(error.into()))?;
+        let image = decode_image(snapshot.get_ref()).map_err(|error| failed(error.into()))?;
         let record = SnapshotRecord::new(meta.clone(), image.clone());
         self.persist(record).await.map_err(failed)?;
         self.applied = meta.last_log_id;

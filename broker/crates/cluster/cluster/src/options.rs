@@ -3,7 +3,7 @@
 use super::progress::StartProgress;
 use super::requests::NodeRequests;
 use millrace_metadata::{BrokerRegistration, MetadataVersion};
-use millrace_model::{Clock, NodeId, Offload, Random};
+use millrace_model::{Clock, NodeId, Offload, Random, SharedSort as _};
 use millrace_peer::Peers;
 use millrace_storage::io::Disk;
 use std::path::PathBuf;
@@ -81,7 +81,7 @@ impl OtherNodes {
     /// Returns the seeds in an order that does not depend on the file.
     pub(super) fn sorted_seeds(&self) -> Vec<String> {
         let mut seeds = self.seeds.clone();
-        seeds.sort();
+        seeds.shared_sort();
         seeds.dedup();
         seeds
     }

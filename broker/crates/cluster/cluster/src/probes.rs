@@ -9,10 +9,11 @@ use super::messages::{NodeRequest, ProbeResponse, RequestError};
 use super::network::{CallError, ask_over, node_id};
 use super::quorum::Quorum;
 use super::types::Member;
-use millrace_model::NodeId;
+use futures::FutureExt as _;
+use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_peer::{PeerError, SharedConnection};
 use millrace_problems::{Code, Slot};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -40,13 +41,13 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
     let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<NodeId, AbortHandle>::new());
     loop {
         let members = quorum.members().into_iter().filter(|(_, member)| *member != Member::lost());
-        let others: BTreeSet<_> = members.filter_map(|(id, _)| node_id(id)).filter(|it| *it != quorum.me).collect();
+        let others = members.filter_map(|(id, _)| node_id(id)).filter(|it| *it != quorum.me).into_set();
         for (node, task) in running.extract_if(.., |node, _| !others.contains(node)) {
             task.abort();
             quorum.links.forget(node);
         }
         for node in others {
-            running.entry(node).or_insert_with(|| tasks.spawn(Prober::new(&quorum, node).run()));
+            running.entry(node).or_insert_with(|| tasks.spawn(Prober::new(&quorum, node).run().boxed()));
         }
         while tasks.try_join_next().is_some() {}
         if metrics.changed().await.is_err() {

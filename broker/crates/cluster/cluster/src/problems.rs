@@ -3,10 +3,9 @@
 use super::handle::ClusterHandle;
 use super::messages::{NodeRequest, RequestError};
 use super::network::CallError;
-use futures::future::join_all;
-use millrace_model::{NodeId, Offset, TopicPartition};
+use futures::future::BoxFuture;
+use millrace_model::{IntoOrdered as _, NodeId, Offset, TopicPartition, join_all};
 use millrace_problems::Problem;
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -27,10 +26,12 @@ impl ClusterHandle {
     }
 
     /// Asks the other voters and brokers for their problems. Returns the response of each, or the reason why there is none.
-    pub async fn problems_elsewhere(&self) -> Vec<(NodeId, Result<Vec<Problem>, String>)> {
-        let nodes: BTreeSet<_> = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).collect();
-        let others = nodes.into_iter().filter(|node| *node != self.node_id());
-        join_all(others.map(|node| async move { (node, self.problems_of(node).await) })).await
+    pub fn problems_elsewhere(&self) -> BoxFuture<'_, Vec<(NodeId, Result<Vec<Problem>, String>)>> {
+        Box::pin(async move {
+            let nodes = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).into_set();
+            let others = nodes.into_iter().filter(|node| *node != self.node_id());
+            join_all(others.map(|node| async move { (node, self.problems_of(node).await) })).await
+        })
     }
 
     async fn problems_of(&self, node: NodeId) -> Result<Vec<Problem>, String> {

@@ -2,7 +2,6 @@
 
 use super::error::ProposeError;
 use millrace_metadata::{ApplyError, Command, Response};
-use std::io;
 use tokio::sync::oneshot;
 
 /// The largest command, as JSON. Topic files may have half of it.
@@ -25,10 +24,8 @@ pub(super) struct PendingProposal {
 impl PendingProposal {
     /// Returns a proposal and the receiver of its result.
     pub(super) fn new(command: Command, is_forwarded: bool) -> Result<(Self, AnswerReceiver), ProposeError> {
-        let mut size = Size(0);
-        // The sink does not fail.
-        drop(serde_json::to_writer(&mut size, &command));
-        let Size(bytes) = size;
+        // A writer that only counts would need a second copy of the code that serializes commands.
+        let bytes = serde_json::to_vec(&command).map_or(0, |json| json.len());
         if bytes > LARGEST_COMMAND {
             return Err(ProposeError::TooLarge { bytes, limit: LARGEST_COMMAND });
         }
@@ -42,18 +39,4 @@ impl PendingProposal {
 pub(super) struct Applied {
     pub(super) index: u64,
     pub(super) result: Result<Response, ApplyError>,
-}
-
-/// Counts the bytes that are written to it.
-struct Size(usize);
-
-impl io::Write for Size {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len();
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

@@ -11,7 +11,7 @@ use super::proposal::PendingProposal;
 use super::sessions::Sessions;
 use super::types::{Member, Raft, ServerMetrics};
 use millrace_metadata::{BrokerEpoch, Image};
-use millrace_model::{Clock, LogLimiter, NodeId, Random, lock};
+use millrace_model::{Clock, IntoOrdered as _, LogLimiter, NodeId, Random, lock};
 use millrace_problems::Problems;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -214,7 +214,7 @@ impl Quorum {
     /// Returns the members of the Raft group.
     pub(super) fn members(&self) -> BTreeMap<u64, Member> {
         let metrics = self.metrics.borrow();
-        metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
+        metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).into_map()
     }
 
     /// Returns all nodes whose ids are in use: the members, and those that have left the Raft group.
@@ -223,7 +223,7 @@ impl Quorum {
             Some((u64::try_from(node.get()).ok()?, Member { directory: Some(*directory), ..Member::default() }))
         };
         let members = self.members();
-        self.image().retired().iter().filter_map(retired).chain(members).collect()
+        self.image().retired().iter().filter_map(retired).chain(members).into_map()
     }
 
     /// Returns the Raft id and the entry of a node, if it is a member.

@@ -9,11 +9,11 @@ use super::network::node_id;
 use super::snapshot::{SnapshotFile, SnapshotRecord};
 use super::types::{LogId, Member, SnapshotMeta, StoredMembership, Vote};
 use millrace_metadata::{Image, RecoveryCost};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_storage::io::Disk;
 use openraft::{CommittedLeaderId, EntryPayload, Membership};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use thiserror::Error;
@@ -122,7 +122,7 @@ fn only_voter(
     me: u64,
     lost: &BTreeSet<NodeId>,
 ) -> Result<Membership<u64, Member>, RecoveryError> {
-    let mut members: BTreeMap<_, _> = before.nodes().map(|(id, member)| (*id, member.clone())).collect();
+    let mut members = before.nodes().map(|(id, member)| (*id, member.clone())).into_map();
     if !members.contains_key(&me) {
         return Err(RecoveryError::NoMetadata);
     }
@@ -137,5 +137,5 @@ fn only_voter(
     if before.get_joint_config().iter().all(|voters| voters.iter().filter(survives).count() > voters.len() / 2) {
         return Err(RecoveryError::HasMajority(before.voter_ids().collect()));
     }
-    Ok(Membership::new(vec![BTreeSet::from([me])], members))
+    Ok(Membership::new(vec![[me].into_set()], members))
 }

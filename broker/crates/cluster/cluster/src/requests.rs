@@ -3,6 +3,7 @@
 //! openraft trusts the requests that it gets, and ends its task if they contradict each other. Therefore their form is checked here.
 
 use super::frame;
+use super::image_json::decode_image;
 use super::messages::{NodeRequest, NodeStatus, RELEASE, RequestError, SnapshotPart, encode};
 use super::network::has_plausible_term;
 use super::node_plugins::{self, NodePlugins};
@@ -10,20 +11,27 @@ use super::quorum::Quorum;
 use super::reports::{Channel, JsonReporter};
 use super::types::{SnapshotMeta, Types, Vote};
 use bytes::Bytes;
-use millrace_metadata::Image;
+use futures::future::BoxFuture;
 use millrace_model::{NodeId, lock};
 use millrace_peer::{Introduction, Welcome};
 use openraft::RaftLogId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::Cursor;
 use std::sync::{Arc, Mutex, Weak};
 
 /// Answers the requests of other nodes. It exists before this node belongs to a cluster. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct NodeRequests {
     inner: Arc<RequestState>,
+}
+
+impl fmt::Debug for NodeRequests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeRequests").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -81,11 +89,13 @@ impl NodeConnection {
     }
 
     /// Answers a request. `text` is the request and `data` what belongs to it.
-    pub async fn answer(&self, text: &[u8], data: Bytes) -> Vec<u8> {
-        match serde_json::from_slice(text) {
-            Ok(request) => self.requests.answer(&self.introduction, request, data).await,
-            Err(error) => encode::<()>(Err(RequestError::invalid(error))),
-        }
+    pub fn answer<'a>(&'a self, text: &'a [u8], data: Bytes) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            match serde_json::from_slice(text) {
+                Ok(request) => self.requests.answer(&self.introduction, request, data).await,
+                Err(error) => encode::<()>(Err(RequestError::invalid(error))),
+            }
+        })
     }
 }
 
@@ -218,8 +228,7 @@ impl NodeRequests {
         quorum.contact.hear();
         let Some(whole) = self.assemble(&part, data)? else { return Ok(part.vote) };
         // Raft ends if a snapshot cannot be decoded.
-        serde_json::from_slice::<Image>(&whole)
-            .map_err(|error| RequestError::invalid(format!("the snapshot: {error}")))?;
+        decode_image(&whole).map_err(|error| RequestError::invalid(format!("the snapshot: {error}")))?;
         let snapshot = Snapshot { meta: part.meta, snapshot: Box::new(Cursor::new(whole)) };
         let installed = quorum.group.raft.install_full_snapshot(part.vote, snapshot).await.map_err(stopped)?;
         quorum.contact.accept();

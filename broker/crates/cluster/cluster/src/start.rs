@@ -23,13 +23,14 @@ use super::sessions::Sessions;
 use super::snapshot::SnapshotFile;
 use super::types::{Entry, LogId, Member, Proposal, Raft, Vote};
 use super::{controller, founding, heartbeats, lease, probes};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_metadata::{ApplyError, BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
-use millrace_model::{LogLimiter, NodeId, Random};
+use millrace_model::{IntoOrdered as _, LogLimiter, NodeId, Random};
 use millrace_peer::{Introduction, NoDial, PeerError, Peers};
 use millrace_problems::Problems;
 use openraft::{CommittedLeaderId, Config, EntryPayload, Membership, SnapshotPolicy};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -225,7 +226,7 @@ impl Tasks {
         waiting: mpsc::Receiver<PendingProposal>,
     ) -> Self {
         let proposer = Proposer { group: group.clone(), quorum: quorum.cloned() };
-        let proposer = tokio::spawn(proposer.run(waiting)).abort_handle();
+        let proposer = tokio::spawn(proposer.run(waiting).boxed()).abort_handle();
         let (Some(quorum), Some(others)) = (quorum, others) else {
             // The proposer ends when the last handle is dropped.
             return Self { tasks: Vec::new(), requests: None };
@@ -233,12 +234,12 @@ impl Tasks {
         others.requests.serve(Arc::clone(quorum));
         let tasks = vec![
             proposer,
-            tokio::spawn(elections::run(Arc::clone(quorum))).abort_handle(),
-            tokio::spawn(heartbeats::run(Arc::clone(quorum))).abort_handle(),
-            tokio::spawn(probes::run(Arc::clone(quorum))).abort_handle(),
-            tokio::spawn(lease::run(Arc::clone(quorum))).abort_handle(),
-            tokio::spawn(controller::run(Arc::clone(quorum))).abort_handle(),
-            tokio::spawn(founding::await_voters(Arc::clone(quorum))).abort_handle(),
+            tokio::spawn(elections::run(Arc::clone(quorum)).boxed()).abort_handle(),
+            tokio::spawn(heartbeats::run(Arc::clone(quorum)).boxed()).abort_handle(),
+            tokio::spawn(probes::run(Arc::clone(quorum)).boxed()).abort_handle(),
+            tokio::spawn(lease::run(Arc::clone(quorum)).boxed()).abort_handle(),
+            tokio::spawn(controller::run(Arc::clone(quorum)).boxed()).abort_handle(),
+            tokio::spawn(founding::await_voters(Arc::clone(quorum)).boxed()).abort_handle(),
         ];
         Self { tasks, requests: Some(others.requests.clone()) }
     }
@@ -395,8 +396,8 @@ fn founded(options: &ClusterOptions, seams: &Seams, node: u64) -> State {
     let register = options.broker.clone().map(Command::RegisterBroker);
     let form = [Command::FormCluster { cluster_id }, Command::Upgrade(MetadataVersion::NEWEST)];
     let commands = form.into_iter().chain(register).collect();
-    let members = BTreeMap::from([(node, Member::default())]);
-    let membership = Membership::new(vec![BTreeSet::from([node])], members);
+    let members = [(node, Member::default())].into_map();
+    let membership = Membership::new(vec![[node].into_set()], members);
     let entry = |index, payload| Entry { log_id: LogId::new(CommittedLeaderId::new(1, node), index), payload };
     let entries = VecDeque::from([
         entry(0, EntryPayload::Membership(membership)),

@@ -7,12 +7,12 @@ use super::error::ClusterError;
 use super::handle::ClusterHandle;
 use super::messages::{NodeRequest, NodeStatus, RELEASE, max_level};
 use super::quorum::Quorum;
-use futures::future::join_all;
+use futures::future::BoxFuture;
 use millrace_metadata::{Command, MetadataVersion};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId, join_all};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -50,21 +50,25 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// Fails with the first node that does not, or that does not answer.
-    pub async fn check_upgrade(&self, version: MetadataVersion) -> Result<(), UpgradeError> {
-        for (node, found) in self.versions().await {
-            let level = found.ok_or(UpgradeError::NoAnswer(node))?.max_metadata_version;
-            if level < version.level() {
-                return Err(UpgradeError::TooOld(node, level));
+    pub fn check_upgrade(&self, version: MetadataVersion) -> BoxFuture<'_, Result<(), UpgradeError>> {
+        Box::pin(async move {
+            for (node, found) in self.versions().await {
+                let level = found.ok_or(UpgradeError::NoAnswer(node))?.max_metadata_version;
+                if level < version.level() {
+                    return Err(UpgradeError::TooOld(node, level));
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Asks all voters and brokers for their versions. `None` stands for a node that does not answer.
-    pub async fn versions(&self) -> BTreeMap<NodeId, Option<VersionInfo>> {
-        let nodes: BTreeSet<_> = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).collect();
-        let asked: Vec<_> = nodes.iter().map(|node| self.version_of(*node)).collect();
-        nodes.into_iter().zip(join_all(asked).await).collect()
+    pub fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<VersionInfo>>> {
+        Box::pin(async move {
+            let nodes = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).into_set();
+            let asked: Vec<_> = nodes.iter().map(|node| self.version_of(*node)).collect();
+            nodes.into_iter().zip(join_all(asked).await).collect()
+        })
     }
 
     async fn version_of(&self, node: NodeId) -> Option<VersionInfo> {

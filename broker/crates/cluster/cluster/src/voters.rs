@@ -14,8 +14,10 @@ use super::messages::{NodeRequest, VoterChange};
 use super::network::node_id;
 use super::quorum::Quorum;
 use super::types::Member;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use millrace_metadata::{Command, MetadataVersion};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use openraft::ChangeMembers;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -88,35 +90,44 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// Fails if the cluster does not know the node, or if no majority of the voters would run.
-    pub async fn change_voter(&self, change: VoterChange) -> Result<(), VoterError> {
-        let quorum = self.quorum().ok_or(VoterError::SingleNode)?;
-        let began = Instant::now();
-        loop {
-            let answer = quorum.ask_for_change(&change).await;
-            if answer != Err(VoterError::failed(NO_CONTROLLER)) || began.elapsed() > 2 * HANDOVER {
-                return answer;
+    pub fn change_voter(&self, change: VoterChange) -> BoxFuture<'_, Result<(), VoterError>> {
+        Box::pin(async move {
+            let quorum = self.quorum().ok_or(VoterError::SingleNode)?;
+            let began = Instant::now();
+            loop {
+                let answer = quorum.ask_for_change(&change).await;
+                if answer != Err(VoterError::failed(NO_CONTROLLER)) || began.elapsed() > 2 * HANDOVER {
+                    return answer;
+                }
+                sleep(INTERVAL).await;
             }
-            sleep(INTERVAL).await;
-        }
+        })
     }
 
     /// Records the new address of a voter, as its heartbeat does. This node must be the controller.
     ///
     /// # Errors
     /// Fails if the node with this data directory is no voter, if another change of the voters is under way, or if the change is not committed.
-    pub async fn update_voter(&self, node: NodeId, directory: Uuid, address: &str) -> Result<(), VoterError> {
-        let quorum = self.quorum().ok_or(VoterError::SingleNode)?;
-        let _turn = quorum.membership.try_lock().map_err(|_| VoterError::failed("another change is under way"))?;
-        if !quorum.has_authority() {
-            return Err(VoterError::failed(NO_CONTROLLER));
-        }
-        quorum.raft_id(node, directory)?;
-        if !quorum.voters().contains(&node) {
-            return Err(VoterError::NotAVoter(node));
-        }
-        quorum.links.claim(node, address);
-        let Some(change) = quorum.with_address(node, address) else { return Ok(()) };
-        tokio::time::timeout(LIMIT, quorum.store_address(node, change)).await.map_err(VoterError::failed)?
+    pub fn update_voter<'a>(
+        &'a self,
+        node: NodeId,
+        directory: Uuid,
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<(), VoterError>> {
+        Box::pin(async move {
+            let quorum = self.quorum().ok_or(VoterError::SingleNode)?;
+            let _turn = quorum.membership.try_lock().map_err(|_| VoterError::failed("another change is under way"))?;
+            if !quorum.has_authority() {
+                return Err(VoterError::failed(NO_CONTROLLER));
+            }
+            quorum.raft_id(node, directory)?;
+            if !quorum.voters().contains(&node) {
+                return Err(VoterError::NotAVoter(node));
+            }
+            quorum.links.claim(node, address);
+            let Some(change) = quorum.with_address(node, address) else { return Ok(()) };
+            tokio::time::timeout(LIMIT, quorum.store_address(node, change)).await.map_err(VoterError::failed)?
+        })
     }
 }
 
@@ -137,7 +148,7 @@ impl Quorum {
             if !self.is_controller() || self.gives_up() {
                 return Err(VoterError::failed(NO_CONTROLLER));
             }
-            let id = BTreeSet::from([self.check(change)?]);
+            let id = [self.check(change)?].into_set();
             if change.node == self.me {
                 self.known().hands_over_until = Some(Instant::now() + HANDOVER);
                 return Err(VoterError::failed(NO_CONTROLLER));
@@ -216,12 +227,13 @@ impl Quorum {
     pub(super) fn update_address(self: &Arc<Self>, node: NodeId, address: &str) {
         let Some(change) = self.with_address(node, address) else { return };
         let quorum = Arc::clone(self);
-        tokio::spawn(async move {
+        let task = async move {
             let Ok(_turn) = quorum.membership.try_lock() else { return };
             if let Err(error) = quorum.store_address(node, change).await {
                 tracing::warn!(%node, %error, "the new address was not stored; trying again");
             }
-        });
+        };
+        tokio::spawn(task.boxed());
     }
 
     /// Returns the Raft id and the changed member if the new address of a member has to be stored, because a node that is only a
@@ -244,7 +256,7 @@ impl Quorum {
             return;
         }
         let quorum = Arc::clone(self);
-        tokio::spawn(async move {
+        let task = async move {
             let Ok(_turn) = quorum.membership.try_lock() else { return };
             // It may have got a vote meanwhile.
             let Some((member, id, directory)) = quorum.removed_node() else { return };
@@ -256,7 +268,8 @@ impl Quorum {
                 Ok(()) => tracing::info!(node = %id, "a removed node no longer gets the metadata"),
                 Err(error) => tracing::warn!(node = %id, %error, "a removed node is still a member; trying again"),
             }
-        });
+        };
+        tokio::spawn(task.boxed());
     }
 
     /// Returns the Raft id, the node id and the directory of the next node to be retired. Nodes that a recovery has given up remain.

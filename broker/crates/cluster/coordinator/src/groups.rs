@@ -16,11 +16,13 @@ use super::group::{StreamsHeartbeat, StreamsHeartbeatReply};
 use super::runtime::shards::{NodeContext, Setup, Shards, StateTopic};
 use super::share_state::ShareStates;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
 use millrace_model::{NodeId, TopicPartition};
 use millrace_partition::PartitionHandle;
 use millrace_protocol::messages::streams_group_describe_response::DescribedGroup;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
@@ -29,10 +31,16 @@ use uuid::Uuid;
 const TOGETHER: usize = 64;
 
 /// A handle to the group coordinator. Clones refer to the same coordinator.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct GroupCoordinator {
     shards: Arc<Shards<GroupMachine>>,
     share_states: ShareStates,
+}
+
+impl fmt::Debug for GroupCoordinator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupCoordinator").finish_non_exhaustive()
+    }
 }
 
 impl GroupCoordinator {
@@ -57,9 +65,11 @@ impl GroupCoordinator {
     }
 
     /// Stops the shards and refuses waiting requests.
-    pub async fn shutdown(&self) {
-        self.shards.shutdown().await;
-        self.share_states.shutdown().await;
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.shards.shutdown().await;
+            self.share_states.shutdown().await;
+        })
     }
 
     /// Returns a UUID for a new member id.
@@ -71,30 +81,34 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// Fails with [`GroupError::NotAvailable`] if the topic cannot be created or its partition has no leader.
-    pub async fn coordinator_of(&self, group: &str) -> Result<NodeId, GroupError> {
-        Ok(self.shards.leader_of(group).await?)
+    pub fn coordinator_of<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<NodeId, GroupError>> {
+        Box::pin(async move { Ok(self.shards.leader_of(group).await?) })
     }
 
     /// Handles a JoinGroup request. Returns when the next generation begins.
     ///
     /// # Errors
     /// Fails with the error and the member id for the response.
-    pub async fn join(&self, join: JoinGroup) -> Result<Joined, JoinRefused> {
-        match self.shards.ask(&join.group.clone(), Request::Join(Box::new(join)), true).await {
-            Reply::Join(outcome) => outcome,
-            _ => Err(JoinRefused { error: GroupError::NotAvailable, member_id: String::new() }),
-        }
+    pub fn join(&self, join: JoinGroup) -> BoxFuture<'_, Result<Joined, JoinRefused>> {
+        Box::pin(async move {
+            match self.shards.ask(&join.group.clone(), Request::Join(Box::new(join)), true).await {
+                Reply::Join(outcome) => outcome,
+                _ => Err(JoinRefused { error: GroupError::NotAvailable, member_id: String::new() }),
+            }
+        })
     }
 
     /// Handles a SyncGroup request. Returns when the leader has sent the assignment.
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn sync(&self, sync: SyncGroup) -> Result<Synced, GroupError> {
-        match self.shards.ask(&sync.group.clone(), Request::Sync(sync), true).await {
-            Reply::Sync(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable),
-        }
+    pub fn sync(&self, sync: SyncGroup) -> BoxFuture<'_, Result<Synced, GroupError>> {
+        Box::pin(async move {
+            match self.shards.ask(&sync.group.clone(), Request::Sync(sync), true).await {
+                Reply::Sync(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable),
+            }
+        })
     }
 
     /// Handles a Heartbeat request of the classic protocol.
@@ -102,102 +116,129 @@ impl GroupCoordinator {
     /// # Errors
     /// Fails with the error for the client, for example [`GroupError::RebalanceInProgress`] if the member must join
     /// again.
-    pub async fn heartbeat(&self, beat: Heartbeat) -> Result<(), GroupError> {
-        match self.shards.ask(&beat.group.clone(), Request::Heartbeat(beat), true).await {
-            Reply::Heartbeat(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable),
-        }
+    pub fn heartbeat(&self, beat: Heartbeat) -> BoxFuture<'_, Result<(), GroupError>> {
+        Box::pin(async move {
+            match self.shards.ask(&beat.group.clone(), Request::Heartbeat(beat), true).await {
+                Reply::Heartbeat(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable),
+            }
+        })
     }
 
     /// Handles a ConsumerGroupHeartbeat request.
     ///
     /// # Errors
     /// Fails with the error for the client and, for some errors, a message.
-    pub async fn consumer_heartbeat(&self, beat: ConsumerHeartbeat) -> Result<ConsumerHeartbeatReply, ExplainedError> {
-        let group = Arc::clone(&beat.group);
-        match self.shards.ask(&group, Request::ConsumerHeartbeat(Box::new(beat)), true).await {
-            Reply::ConsumerHeartbeat(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable.into()),
-        }
+    pub fn consumer_heartbeat(
+        &self,
+        beat: ConsumerHeartbeat,
+    ) -> BoxFuture<'_, Result<ConsumerHeartbeatReply, ExplainedError>> {
+        Box::pin(async move {
+            let group = Arc::clone(&beat.group);
+            match self.shards.ask(&group, Request::ConsumerHeartbeat(Box::new(beat)), true).await {
+                Reply::ConsumerHeartbeat(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable.into()),
+            }
+        })
     }
 
     /// Describes consumer groups, in the order of the request.
-    pub async fn describe_consumer(&self, groups: Vec<Arc<str>>) -> Vec<ConsumerGroupDescription> {
-        let each = groups.into_iter().map(|group| async move {
-            match self.shards.ask(&group.clone(), Request::DescribeConsumer(vec![group]), false).await {
-                Reply::DescribeConsumer(described) => described,
-                _ => Vec::new(),
-            }
-        });
-        a_few_at_a_time(each).await.concat()
+    pub fn describe_consumer(&self, groups: Vec<Arc<str>>) -> BoxFuture<'_, Vec<ConsumerGroupDescription>> {
+        Box::pin(async move {
+            let each = groups.into_iter().map(|group| async move {
+                match self.shards.ask(&group.clone(), Request::DescribeConsumer(vec![group]), false).await {
+                    Reply::DescribeConsumer(described) => described,
+                    _ => Vec::new(),
+                }
+            });
+            a_few_at_a_time(each).await.concat()
+        })
     }
 
     /// Handles a StreamsGroupHeartbeat request.
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn streams_heartbeat(
+    pub fn streams_heartbeat(
         &self,
         beat: StreamsHeartbeat,
-    ) -> Result<Box<StreamsHeartbeatReply>, ExplainedError> {
-        let group = beat.request.group_id.clone();
-        match self.shards.ask(&group, Request::StreamsHeartbeat(Box::new(beat)), true).await {
-            Reply::StreamsHeartbeat(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable.into()),
-        }
+    ) -> BoxFuture<'_, Result<Box<StreamsHeartbeatReply>, ExplainedError>> {
+        Box::pin(async move {
+            let group = beat.request.group_id.clone();
+            match self.shards.ask(&group, Request::StreamsHeartbeat(Box::new(beat)), true).await {
+                Reply::StreamsHeartbeat(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable.into()),
+            }
+        })
     }
 
     /// Describes a streams group, without its id.
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn describe_streams(&self, group: &str) -> Result<Box<DescribedGroup>, ExplainedError> {
-        match self.shards.ask(group, Request::DescribeStreams(group.into()), false).await {
-            Reply::DescribeStreams(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable.into()),
-        }
+    pub fn describe_streams<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<Box<DescribedGroup>, ExplainedError>> {
+        Box::pin(async move {
+            match self.shards.ask(group, Request::DescribeStreams(group.into()), false).await {
+                Reply::DescribeStreams(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable.into()),
+            }
+        })
     }
 
     /// Handles a LeaveGroup request. Returns the result for each member.
     ///
     /// # Errors
     /// Fails with the error for all of the members.
-    pub async fn leave(&self, leave: LeaveGroup) -> Result<Vec<LeaveOutcome>, GroupError> {
-        match self.shards.ask(&leave.group.clone(), Request::Leave(leave), true).await {
-            Reply::Leave(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable),
-        }
+    pub fn leave(&self, leave: LeaveGroup) -> BoxFuture<'_, Result<Vec<LeaveOutcome>, GroupError>> {
+        Box::pin(async move {
+            match self.shards.ask(&leave.group.clone(), Request::Leave(leave), true).await {
+                Reply::Leave(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable),
+            }
+        })
     }
 
     /// Commits offsets. Returns the result for each partition when the offsets are stored.
     ///
     /// # Errors
     /// Fails with the error for all of the partitions.
-    pub async fn commit(&self, commit: OffsetCommit) -> Result<Vec<TopicOutcome>, GroupError> {
-        match self.shards.ask(&commit.group.clone(), Request::Commit(commit), true).await {
-            Reply::Commit(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable),
-        }
+    pub fn commit(&self, commit: OffsetCommit) -> BoxFuture<'_, Result<Vec<TopicOutcome>, GroupError>> {
+        Box::pin(async move {
+            match self.shards.ask(&commit.group.clone(), Request::Commit(commit), true).await {
+                Reply::Commit(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable),
+            }
+        })
     }
 
     /// Commits offsets as part of a transaction. Returns the result for each partition when the offsets are in the log.
     ///
     /// # Errors
     /// Fails with the error for all of the partitions.
-    pub async fn commit_in_transaction(&self, commit: TxnOffsetCommit) -> Result<Vec<TopicOutcome>, GroupError> {
-        match self.shards.ask(&commit.commit.group.clone(), Request::CommitInTransaction(commit), true).await {
-            Reply::Commit(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable),
-        }
+    pub fn commit_in_transaction(
+        &self,
+        commit: TxnOffsetCommit,
+    ) -> BoxFuture<'_, Result<Vec<TopicOutcome>, GroupError>> {
+        Box::pin(async move {
+            match self.shards.ask(&commit.commit.group.clone(), Request::CommitInTransaction(commit), true).await {
+                Reply::Commit(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable),
+            }
+        })
     }
 
     /// Returns the partition of the offsets topic that stores a group.
     ///
     /// # Errors
     /// Fails if this node does not coordinate the group.
-    pub async fn partition_for(&self, group: &str) -> Result<PartitionHandle, GroupError> {
-        let (_, at) = self.shards.of(group, true).await?;
-        self.shards.node_context().partitions.get(at).ok_or(GroupError::NotCoordinator)
+    pub fn partition_for<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<PartitionHandle, GroupError>> {
+        Box::pin(async move {
+            let (_, at) = self.shards.of(group, true).await?;
+            self.shards.node_context().partitions.get(at).ok_or(GroupError::NotCoordinator)
+        })
     }
 
     /// Writes the marker of a transaction to a partition of the offsets topic, and applies or drops the offsets of the
@@ -216,68 +257,82 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn fetch(&self, fetch: OffsetFetch) -> Result<Vec<FetchedTopic>, GroupError> {
-        match self.shards.ask(&fetch.group.clone(), Request::Fetch(fetch), false).await {
-            Reply::Fetch(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable),
-        }
+    pub fn fetch(&self, fetch: OffsetFetch) -> BoxFuture<'_, Result<Vec<FetchedTopic>, GroupError>> {
+        Box::pin(async move {
+            match self.shards.ask(&fetch.group.clone(), Request::Fetch(fetch), false).await {
+                Reply::Fetch(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable),
+            }
+        })
     }
 
     /// Deletes committed offsets. Returns the result for each partition.
     ///
     /// # Errors
     /// Fails with the error for all of the partitions.
-    pub async fn delete_offsets(&self, delete: OffsetDelete) -> Result<Vec<TopicOutcome>, GroupError> {
-        match self.shards.ask(&delete.group.clone(), Request::DeleteOffsets(delete), false).await {
-            Reply::DeleteOffsets(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable),
-        }
+    pub fn delete_offsets(&self, delete: OffsetDelete) -> BoxFuture<'_, Result<Vec<TopicOutcome>, GroupError>> {
+        Box::pin(async move {
+            match self.shards.ask(&delete.group.clone(), Request::DeleteOffsets(delete), false).await {
+                Reply::DeleteOffsets(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable),
+            }
+        })
     }
 
     /// Deletes groups without members, and their offsets.
-    pub async fn delete_groups(&self, groups: Vec<Arc<str>>) -> Vec<(Arc<str>, Option<GroupError>)> {
-        let each = groups.into_iter().map(|group| async move {
-            match self.delete_share_offsets(&group, None).await.map_err(|refusal| refusal.error) {
-                // It is not a share group.
-                Ok(_) | Err(GroupError::WrongType | GroupError::GroupIdNotFound | GroupError::InvalidGroupId) => {}
-                Err(error) => return vec![(group, Some(error))],
-            }
-            match self.shards.ask(&group.clone(), Request::DeleteGroups(vec![group]), false).await {
-                Reply::DeleteGroups(outcome) => outcome,
-                _ => Vec::new(),
-            }
-        });
-        a_few_at_a_time(each).await.concat()
+    pub fn delete_groups(&self, groups: Vec<Arc<str>>) -> BoxFuture<'_, Vec<(Arc<str>, Option<GroupError>)>> {
+        Box::pin(async move {
+            let each = groups.into_iter().map(|group| async move {
+                match self.delete_share_offsets(&group, None).await.map_err(|refusal| refusal.error) {
+                    // It is not a share group.
+                    Ok(_) | Err(GroupError::WrongType | GroupError::GroupIdNotFound | GroupError::InvalidGroupId) => {}
+                    Err(error) => return vec![(group, Some(error))],
+                }
+                match self.shards.ask(&group.clone(), Request::DeleteGroups(vec![group]), false).await {
+                    Reply::DeleteGroups(outcome) => outcome,
+                    _ => Vec::new(),
+                }
+            });
+            a_few_at_a_time(each).await.concat()
+        })
     }
 
     /// Describes groups, in the order of the request.
-    pub async fn describe(&self, groups: Vec<Arc<str>>) -> Vec<GroupDescription> {
-        let each = groups.into_iter().map(|group| async move {
-            match self.shards.ask(&group.clone(), Request::Describe(vec![group]), false).await {
-                Reply::Describe(described) => described,
-                _ => Vec::new(),
-            }
-        });
-        a_few_at_a_time(each).await.concat()
+    pub fn describe(&self, groups: Vec<Arc<str>>) -> BoxFuture<'_, Vec<GroupDescription>> {
+        Box::pin(async move {
+            let each = groups.into_iter().map(|group| async move {
+                match self.shards.ask(&group.clone(), Request::Describe(vec![group]), false).await {
+                    Reply::Describe(described) => described,
+                    _ => Vec::new(),
+                }
+            });
+            a_few_at_a_time(each).await.concat()
+        })
     }
 
     /// Lists the groups that this node coordinates, filtered by state and type. An empty filter matches everything.
     ///
     /// # Errors
     /// Fails with [`GroupError::Loading`] while a partition is being replayed.
-    pub async fn list(&self, states: Vec<String>, types: Vec<String>) -> Result<Vec<GroupOverview>, GroupError> {
-        let mut groups = Vec::new();
-        for shard in self.shards.running() {
-            let request = Request::List { states: states.clone(), types: types.clone() };
-            match shard.ask(request).await {
-                Reply::List(Ok(listed)) => groups.extend(listed),
-                // Another broker coordinates these groups now.
-                Reply::List(Err(GroupError::NotCoordinator)) => {}
-                Reply::List(Err(error)) => return Err(error),
-                _ => return Err(GroupError::NotAvailable),
+    pub fn list(
+        &self,
+        states: Vec<String>,
+        types: Vec<String>,
+    ) -> BoxFuture<'_, Result<Vec<GroupOverview>, GroupError>> {
+        Box::pin(async move {
+            let mut groups = Vec::new();
+            for shard in self.shards.running() {
+                let request = Request::List { states: states.clone(), types: types.clone() };
+                match shard.ask(request).await {
+                    Reply::List(Ok(listed)) => groups.extend(listed),
+                    // Another broker coordinates these groups now.
+                    Reply::List(Err(GroupError::NotCoordinator)) => {}
+                    Reply::List(Err(error)) => return Err(error),
+                    _ => return Err(GroupError::NotAvailable),
+                }
             }
-        }
-        Ok(groups)
+            Ok(groups)
+        })
     }
 }
 

@@ -13,11 +13,14 @@ use super::txn::records::TxnRecord;
 use super::txn::{
     AddPartitions, EndTxn, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnOptions, WriteMarkers,
 };
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use millrace_cluster::ProposeError;
 use millrace_metadata::TRANSACTION_STATE;
 use millrace_model::control::Marker;
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId, lock};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
@@ -31,8 +34,14 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 const MOST_ADMISSIONS: usize = 64;
 
 /// A handle to the transaction coordinator. Clones refer to the same coordinator.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct TxnCoordinator(Arc<TxnRuntime>);
+
+impl fmt::Debug for TxnCoordinator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TxnCoordinator").finish_non_exhaustive()
+    }
+}
 
 #[derive(Debug)]
 struct TxnRuntime {
@@ -81,42 +90,46 @@ impl TxnCoordinator {
 
     /// Stops the shards and refuses waiting requests. Markers that are not written yet are written after the next
     /// replay of the log.
-    pub async fn shutdown(&self) {
-        self.0.shards.shutdown().await;
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.0.shards.shutdown().await;
+        })
     }
 
     /// Returns a producer id that was never returned before.
     ///
     /// # Errors
     /// Fails if the cluster does not assign a new block of producer ids.
-    pub async fn fresh_producer_id(&self) -> Result<ProducerId, ProposeError> {
-        self.0.producer_ids.next(&self.0.shards.node_context().cluster).await
+    pub fn fresh_producer_id(&self) -> BoxFuture<'_, Result<ProducerId, ProposeError>> {
+        Box::pin(async move { self.0.producer_ids.next(&self.0.shards.node_context().cluster).await })
     }
 
     /// Returns the broker that coordinates a transactional id. Creates the topic if it does not exist.
     ///
     /// # Errors
     /// Fails with [`TxnError::NotAvailable`] if the topic cannot be created or its partition has no leader.
-    pub async fn coordinator_of(&self, id: &str) -> Result<NodeId, TxnError> {
-        Ok(self.0.shards.leader_of(id).await?)
+    pub fn coordinator_of<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<NodeId, TxnError>> {
+        Box::pin(async move { Ok(self.0.shards.leader_of(id).await?) })
     }
 
     /// Returns the producer id and epoch for a new producer with this transactional id.
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn init(&self, mut request: InitProducer) -> Result<ProducerIdentity, TxnError> {
-        check_id(&request.id)?;
-        if !(1..=self.0.max_timeout_ms).contains(&request.timeout_ms) {
-            return Err(TxnError::InvalidTimeout);
-        }
-        loop {
-            match self.ask(&request.id, Request::Init(request.clone())).await? {
-                Granted::Producer(producer) => return Ok(producer),
-                Granted::NeedsFreshId if request.fresh.is_none() => request.fresh = Some(self.fresh().await?),
-                _ => return Err(TxnError::Unknown),
+    pub fn init(&self, mut request: InitProducer) -> BoxFuture<'_, Result<ProducerIdentity, TxnError>> {
+        Box::pin(async move {
+            check_id(&request.id)?;
+            if !(1..=self.0.max_timeout_ms).contains(&request.timeout_ms) {
+                return Err(TxnError::InvalidTimeout);
             }
-        }
+            loop {
+                match self.ask(&request.id, Request::Init(request.clone())).await? {
+                    Granted::Producer(producer) => return Ok(producer),
+                    Granted::NeedsFreshId if request.fresh.is_none() => request.fresh = Some(self.fresh().await?),
+                    _ => return Err(TxnError::Unknown),
+                }
+            }
+        })
     }
 
     /// Adds partitions to a transaction. Returns when this is stored.
@@ -171,14 +184,16 @@ impl TxnCoordinator {
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn end(&self, mut request: EndTxn) -> Result<ProducerIdentity, TxnError> {
-        loop {
-            match self.ask(&request.id, Request::End(request.clone())).await? {
-                Granted::Producer(producer) => return Ok(producer),
-                Granted::NeedsFreshId if request.fresh.is_none() => request.fresh = Some(self.fresh().await?),
-                _ => return Err(TxnError::Unknown),
+    pub fn end(&self, mut request: EndTxn) -> BoxFuture<'_, Result<ProducerIdentity, TxnError>> {
+        Box::pin(async move {
+            loop {
+                match self.ask(&request.id, Request::End(request.clone())).await? {
+                    Granted::Producer(producer) => return Ok(producer),
+                    Granted::NeedsFreshId if request.fresh.is_none() => request.fresh = Some(self.fresh().await?),
+                    _ => return Err(TxnError::Unknown),
+                }
             }
-        }
+        })
     }
 
     /// Sends a request to the shard of a transactional id.
@@ -199,41 +214,47 @@ impl TxnCoordinator {
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn describe(&self, id: Arc<str>) -> Result<TxnDescription, TxnError> {
-        match self.ask(&id, Request::Describe(Arc::clone(&id))).await? {
-            Granted::Described(mut described) => described.pop().ok_or(TxnError::Unknown),
-            _ => Err(TxnError::Unknown),
-        }
+    pub fn describe(&self, id: Arc<str>) -> BoxFuture<'_, Result<TxnDescription, TxnError>> {
+        Box::pin(async move {
+            match self.ask(&id, Request::Describe(Arc::clone(&id))).await? {
+                Granted::Described(mut described) => described.pop().ok_or(TxnError::Unknown),
+                _ => Err(TxnError::Unknown),
+            }
+        })
     }
 
     /// Lists the transactional ids that this node coordinates.
     ///
     /// # Errors
     /// Fails with [`TxnError::Loading`] while a partition is being replayed.
-    pub async fn list(&self, request: &ListTxns) -> Result<Vec<TxnDescription>, TxnError> {
-        let mut txns = Vec::new();
-        for shard in self.0.shards.running() {
-            match shard.ask(Request::List(request.clone())).await {
-                Ok(Granted::Described(listed)) => txns.extend(listed),
-                // Another broker coordinates these ids now.
-                Err(TxnError::NotCoordinator) => {}
-                other => return Err(other.err().unwrap_or(TxnError::Unknown)),
+    pub fn list<'a>(&'a self, request: &'a ListTxns) -> BoxFuture<'a, Result<Vec<TxnDescription>, TxnError>> {
+        Box::pin(async move {
+            let mut txns = Vec::new();
+            for shard in self.0.shards.running() {
+                match shard.ask(Request::List(request.clone())).await {
+                    Ok(Granted::Described(listed)) => txns.extend(listed),
+                    // Another broker coordinates these ids now.
+                    Err(TxnError::NotCoordinator) => {}
+                    other => return Err(other.err().unwrap_or(TxnError::Unknown)),
+                }
             }
-        }
-        Ok(txns)
+            Ok(txns)
+        })
     }
 
     /// Writes one marker of a WriteTxnMarkers request to a partition that this node leads. Returns when the marker is committed.
-    pub async fn write_marker(
-        &self,
-        topic: &str,
+    pub fn write_marker<'a>(
+        &'a self,
+        topic: &'a str,
         index: PartitionId,
         marker: Marker,
         strict: bool,
-    ) -> Result<(), MarkerError> {
-        let image = self.0.shards.node_context().cluster.image();
-        let at = image.locate(topic, index).ok_or(MarkerError::Unknown)?;
-        self.0.writer.write_here(at, EndOfTransaction { marker, strict }).await
+    ) -> BoxFuture<'a, Result<(), MarkerError>> {
+        Box::pin(async move {
+            let image = self.0.shards.node_context().cluster.image();
+            let at = image.locate(topic, index).ok_or(MarkerError::Unknown)?;
+            self.0.writer.write_here(at, EndOfTransaction { marker, strict }).await
+        })
     }
 
     async fn fresh(&self) -> Result<ProducerId, TxnError> {
@@ -253,7 +274,7 @@ impl TxnRuntime {
             tokio::select! {
                 biased;
                 work = to_do.recv() => match work {
-                    Some(work) => drop(running.spawn(Arc::clone(&self).end_transaction(work))),
+                    Some(work) => drop(running.spawn(Arc::clone(&self).end_transaction(work).boxed())),
                     None => return,
                 },
                 _ = running.join_next(), if !running.is_empty() => {}

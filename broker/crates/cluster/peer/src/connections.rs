@@ -12,6 +12,7 @@
 
 use super::error::PeerError;
 use super::shared::SharedConnection;
+use futures::FutureExt as _;
 use millrace_model::lock;
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -66,7 +67,7 @@ impl Connections {
             places: Arc::new(Semaphore::new(MOST_CONNECTIONS)),
             opening: Semaphore::new(MOST_OPENING),
         });
-        tokio::spawn(close_idle(Arc::downgrade(&pool)));
+        tokio::spawn(close_idle(Arc::downgrade(&pool)).boxed());
         pool
     }
 

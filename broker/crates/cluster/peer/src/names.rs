@@ -4,6 +4,7 @@
 //! connection to a name, and no deadline cancels a look-up. A stale result does no harm, because every connection checks who has answered.
 
 use super::dial::Dial;
+use futures::FutureExt as _;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -88,7 +89,7 @@ impl Names {
             return;
         }
         let resolving = tokio::time::timeout(LIMIT, self.dial.resolve(name));
-        tokio::spawn(async move {
+        let task = async move {
             let found = match resolving.await {
                 Ok(Ok(found)) if found.is_empty() => Err("it has no address".to_owned()),
                 Ok(found) => found.map_err(|error| error.to_string()),
@@ -101,6 +102,7 @@ impl Names {
                     Err(error) => it.error = Some(error),
                 }
             });
-        });
+        };
+        tokio::spawn(task.boxed());
     }
 }

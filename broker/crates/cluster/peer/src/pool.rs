@@ -9,10 +9,12 @@ use super::names::Names;
 use super::request::{AnyRequest, RawResponse};
 use super::shared::SharedConnection;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use millrace_model::{NodeId, lock};
 use millrace_protocol::Request;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::future::Future;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -28,11 +30,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const HEAD_START: Duration = Duration::from_millis(50);
 
 /// The connections to other nodes. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Peers {
     dial: Arc<dyn Dial>,
     names: Arc<Names>,
     state: Arc<Mutex<State>>,
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peers").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -86,15 +94,17 @@ impl Peers {
     }
 
     /// Like [`Self::ask`], for a request of any type.
-    pub async fn exchange(
-        &self,
-        (node, address): (NodeId, &str),
-        request: &dyn AnyRequest,
+    pub fn exchange<'a>(
+        &'a self,
+        (node, address): (NodeId, &'a str),
+        request: &'a dyn AnyRequest,
         limit: Duration,
-    ) -> Result<RawResponse, PeerError> {
-        let deadline = Instant::now() + limit;
-        let lease = self.lease(address, Some(node), limit).await?;
-        lease.connection().exchange(request, deadline - Instant::now()).await
+    ) -> BoxFuture<'a, Result<RawResponse, PeerError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + limit;
+            let lease = self.lease(address, Some(node), limit).await?;
+            lease.connection().exchange(request, deadline - Instant::now()).await
+        })
     }
 
     /// Sends a request of [`ApiKey::Node`](millrace_protocol::ApiKey::Node), and returns the text of the response. `node` is `None` only for a
@@ -102,40 +112,49 @@ impl Peers {
     ///
     /// # Errors
     /// Fails if the node cannot be reached or the limit passes.
-    pub async fn ask_node(
-        &self,
-        address: &str,
+    pub fn ask_node<'a>(
+        &'a self,
+        address: &'a str,
         node: Option<NodeId>,
-        (text, data): (&[u8], &[u8]),
+        (text, data): (&'a [u8], &'a [u8]),
         limit: Duration,
-    ) -> Result<Bytes, PeerError> {
-        let deadline = Instant::now() + limit;
-        let lease = self.lease(address, node, limit).await?;
-        lease.connection().ask_node(text, data, deadline - Instant::now()).await
+    ) -> BoxFuture<'a, Result<Bytes, PeerError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + limit;
+            let lease = self.lease(address, node, limit).await?;
+            lease.connection().ask_node(text, data, deadline - Instant::now()).await
+        })
     }
 
     /// Opens a connection for one user.
     ///
     /// # Errors
     /// Fails if the node cannot be reached.
-    pub async fn connect(&self, (node, address): (NodeId, &str)) -> Result<Peer<Box<dyn PeerStream>>, PeerError> {
-        self.back_off(address, Some(node), CONNECT_TIMEOUT).await?;
-        let (stream, welcome) = self.open(address, Some(node), CONNECT_TIMEOUT).await?;
-        Ok(Peer::of_node(stream, welcome))
+    pub fn connect<'a>(
+        &'a self,
+        (node, address): (NodeId, &'a str),
+    ) -> BoxFuture<'a, Result<Peer<Box<dyn PeerStream>>, PeerError>> {
+        Box::pin(async move {
+            self.back_off(address, Some(node), CONNECT_TIMEOUT).await?;
+            let (stream, welcome) = self.open(address, Some(node), CONNECT_TIMEOUT).await?;
+            Ok(Peer::of_node(stream, welcome))
+        })
     }
 
     /// Opens a connection that is not in the pool, without regard to earlier failures. `node` is `None` only for a seed.
     ///
     /// # Errors
     /// Fails if the node cannot be reached.
-    pub async fn connect_now(
-        &self,
-        address: &str,
+    pub fn connect_now<'a>(
+        &'a self,
+        address: &'a str,
         node: Option<NodeId>,
         limit: Duration,
-    ) -> Result<SharedConnection, PeerError> {
-        let (stream, welcome) = self.open(address, node, limit).await?;
-        Ok(SharedConnection::new(stream, welcome))
+    ) -> BoxFuture<'a, Result<SharedConnection, PeerError>> {
+        Box::pin(async move {
+            let (stream, welcome) = self.open(address, node, limit).await?;
+            Ok(SharedConnection::new(stream, welcome))
+        })
     }
 
     /// Returns the error of the last look-up of an address, if that failed. Connections then use the result before it.

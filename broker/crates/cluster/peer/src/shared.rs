@@ -9,6 +9,8 @@ use super::frames::Frames;
 use super::introduction::Welcome;
 use super::request::{AnyRequest, RawResponse, newest_version};
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use millrace_model::{NodeId, lock};
 use millrace_protocol::node;
 use std::collections::VecDeque;
@@ -52,7 +54,7 @@ impl SharedConnection {
     pub(super) fn new(stream: Box<dyn PeerStream>, welcome: Welcome) -> Self {
         let (requests, queue) = mpsc::unbounded_channel();
         let unanswered = Arc::<AtomicUsize>::default();
-        let task = tokio::spawn(run(stream, queue, Arc::clone(&unanswered))).abort_handle();
+        let task = tokio::spawn(run(stream, queue, Arc::clone(&unanswered)).boxed()).abort_handle();
         Self { inner: Arc::new(ConnectionState { welcome, next: AtomicI32::new(1), unanswered, requests, task }) }
     }
 
@@ -91,10 +93,17 @@ impl SharedConnection {
     ///
     /// # Errors
     /// Fails if the connection fails or the limit passes.
-    pub async fn ask_node(&self, text: &[u8], data: &[u8], limit: Duration) -> Result<Bytes, PeerError> {
-        let correlation = self.correlation();
-        let frame = node::encode_request(correlation, text, data)?;
-        Ok(node::response_text(self.round_trip(frame, limit).await?, correlation)?)
+    pub fn ask_node<'a>(
+        &'a self,
+        text: &'a [u8],
+        data: &'a [u8],
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, PeerError>> {
+        Box::pin(async move {
+            let correlation = self.correlation();
+            let frame = node::encode_request(correlation, text, data)?;
+            Ok(node::response_text(self.round_trip(frame, limit).await?, correlation)?)
+        })
     }
 
     fn correlation(&self) -> i32 {

@@ -49,6 +49,7 @@ mod session;
 pub use lost_records::report_lost_records;
 
 use fetcher::{Fetcher, Throttles};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::ReplicationOptions;
@@ -89,7 +90,7 @@ async fn follow(cluster: ClusterHandle, partitions: Partitions, options: Replica
         let (changes, received) = mpsc::unbounded_channel();
         let (cluster, partitions, throttles) = (cluster.clone(), partitions.clone(), Arc::clone(&throttles));
         let fetcher = Fetcher { cluster, partitions, throttles, options, leader };
-        Running { changes, partitions: 0, task: tokio::spawn(fetcher.run(received)) }
+        Running { changes, partitions: 0, task: tokio::spawn(fetcher.run(received).boxed()) }
     };
     let mut known = Arc::<Image>::default();
     loop {

@@ -1,10 +1,9 @@
 //! Replicas that are offline because their disk is full do not fetch. They ask their leaders where the logs begin, so that DeleteRecords frees their
 //! space, too.
 
-use futures::future::join_all;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::Role;
-use millrace_model::{NodeId, Offset};
+use millrace_model::{NodeId, Offset, join_all};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};

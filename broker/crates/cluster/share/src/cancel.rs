@@ -4,6 +4,7 @@ use crate::queue::Queue;
 use crate::read::{LogChunk, times_of};
 use crate::task::longer;
 use crate::{QueueError, Queues, StateKey};
+use futures::future::BoxFuture;
 use millrace_model::{Offset, Timestamp};
 use millrace_protocol::queues::QueueRequest;
 use std::time::Duration;
@@ -27,29 +28,33 @@ impl Queues {
     ///
     /// # Errors
     /// Fails unless the job waits for its delivery time or for the end of a backoff.
-    pub async fn cancel(&self, key: &StateKey, offset: Offset) -> Result<(), CancelError> {
-        if offset < Offset::ZERO {
-            return Err(CancelError::Refused("an offset cannot be negative".to_owned()));
-        }
-        let request = QueueRequest::default().with_cancel(offset.get());
-        let Some(response) = self.forward_to_leader(key, request).await.map_err(CancelError::Unconfirmed)? else {
-            return self.cancel_here(key, offset).await;
-        };
-        match response.error {
-            None => Ok(()),
-            Some(error) if response.is_refused => Err(CancelError::Refused(error.to_string())),
-            Some(error) => Err(CancelError::Unconfirmed(error.to_string())),
-        }
+    pub fn cancel<'a>(&'a self, key: &'a StateKey, offset: Offset) -> BoxFuture<'a, Result<(), CancelError>> {
+        Box::pin(async move {
+            if offset < Offset::ZERO {
+                return Err(CancelError::Refused("an offset cannot be negative".to_owned()));
+            }
+            let request = QueueRequest::default().with_cancel(offset.get());
+            let Some(response) = self.forward_to_leader(key, request).await.map_err(CancelError::Unconfirmed)? else {
+                return self.cancel_here(key, offset).await;
+            };
+            match response.error {
+                None => Ok(()),
+                Some(error) if response.is_refused => Err(CancelError::Refused(error.to_string())),
+                Some(error) => Err(CancelError::Unconfirmed(error.to_string())),
+            }
+        })
     }
 
     /// Cancels a job of a queue that this node leads.
     ///
     /// # Errors
     /// Fails like [`Self::cancel`].
-    pub async fn cancel_here(&self, key: &StateKey, offset: Offset) -> Result<(), CancelError> {
-        self.cancel_job(key, offset).await.map_err(|error| match error {
-            QueueError::Invalid(_) | QueueError::Full => CancelError::Refused(error.to_string()),
-            _ => CancelError::Unconfirmed(error.to_string()),
+    pub fn cancel_here<'a>(&'a self, key: &'a StateKey, offset: Offset) -> BoxFuture<'a, Result<(), CancelError>> {
+        Box::pin(async move {
+            self.cancel_job(key, offset).await.map_err(|error| match error {
+                QueueError::Invalid(_) | QueueError::Full => CancelError::Refused(error.to_string()),
+                _ => CancelError::Unconfirmed(error.to_string()),
+            })
         })
     }
 

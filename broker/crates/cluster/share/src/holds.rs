@@ -4,9 +4,9 @@
 //! former start of the queue.
 
 use crate::{QueueError, Queues, StateKey};
-use futures::future::join_all;
+use futures::future::BoxFuture;
 use millrace_config::kafka_keys::{declared_topics, held_bytes};
-use millrace_model::lock;
+use millrace_model::{join_all, lock};
 use millrace_protocol::queues::QueueRequest;
 
 /// The number of queues that are checked at the same time.
@@ -17,23 +17,25 @@ impl Queues {
     ///
     /// # Errors
     /// Fails with a message for the administrator if a leader has not confirmed that. The others have got the request.
-    pub async fn refresh_holds(&self, group: &str) -> Result<(), String> {
-        let (image, mut keys, mut failure) = (self.context().node.cluster.image(), Vec::<StateKey>::new(), None);
-        if let Some(configs) = image.group_config(group).filter(|configs| held_bytes(configs) > 0) {
-            for topic in declared_topics(configs).filter_map(|name| image.topic(name)) {
-                let partitions = image.source(topic).numbered();
-                keys.extend(partitions.map(|(index, _)| StateKey { group: group.into(), at: topic.at(index) }));
+    pub fn refresh_holds<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let (image, mut keys, mut failure) = (self.context().node.cluster.image(), Vec::<StateKey>::new(), None);
+            if let Some(configs) = image.group_config(group).filter(|configs| held_bytes(configs) > 0) {
+                for topic in declared_topics(configs).filter_map(|name| image.topic(name)) {
+                    let partitions = image.source(topic).numbered();
+                    keys.extend(partitions.map(|(index, _)| StateKey { group: group.into(), at: topic.at(index) }));
+                }
             }
-        }
-        for some in keys.chunks(AT_ONCE) {
-            let checks = Vec::from_iter(some.iter().map(|key| self.check_state(key)));
-            let outcomes = join_all(checks).await;
-            failure = failure.or_else(|| outcomes.into_iter().find_map(Result::err));
-        }
-        let Some(reason) = failure else { return Ok(()) };
-        Err(format!(
-            "the offsets have changed, but retention may still go by the former ones, because {reason}; repeat the request"
-        ))
+            for some in keys.chunks(AT_ONCE) {
+                let checks = Vec::from_iter(some.iter().map(|key| self.check_state(key)));
+                let outcomes = join_all(checks).await;
+                failure = failure.or_else(|| outcomes.into_iter().find_map(Result::err));
+            }
+            let Some(reason) = failure else { return Ok(()) };
+            Err(format!(
+                "the offsets have changed, but retention may still go by the former ones, because {reason}; repeat the request"
+            ))
+        })
     }
 
     async fn check_state(&self, key: &StateKey) -> Result<(), String> {
@@ -47,11 +49,13 @@ impl Queues {
     ///
     /// # Errors
     /// Fails if the share coordinator does not answer.
-    pub async fn check_state_here(&self, key: &StateKey) -> Result<(), QueueError> {
-        let Some(queue) = self.running(key).filter(|queue| lock(&queue.state).obstacle.is_none()) else {
-            return Ok(());
-        };
-        let outcome = queue.confirmed(queue.ticket()).await;
-        if queue.is_closed() { Ok(()) } else { outcome }
+    pub fn check_state_here<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<(), QueueError>> {
+        Box::pin(async move {
+            let Some(queue) = self.running(key).filter(|queue| lock(&queue.state).obstacle.is_none()) else {
+                return Ok(());
+            };
+            let outcome = queue.confirmed(queue.ticket()).await;
+            if queue.is_closed() { Ok(()) } else { outcome }
+        })
     }
 }

@@ -3,6 +3,7 @@
 use crate::queue::Queue;
 use crate::read::LogChunk;
 use crate::{QueueError, Queues};
+use futures::future::BoxFuture;
 use millrace_coordinator::share_state::StateKey;
 use millrace_model::{Offset, lock};
 use millrace_protocol::StrBytes;
@@ -18,50 +19,56 @@ impl Queues {
     ///
     /// # Errors
     /// Fails with the reason why its share coordinator has not answered.
-    pub async fn has_begun(&self, key: &StateKey) -> Result<bool, String> {
-        self.context().states.summary(key).await.map(|stored| stored.start >= 0).map_err(|error| error.to_string())
+    pub fn has_begun<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(async move {
+            self.context().states.summary(key).await.map(|stored| stored.start >= 0).map_err(|error| error.to_string())
+        })
     }
 
     /// Returns the counts of a queue that has begun to read. Starts it on its leader.
     ///
     /// # Errors
     /// Fails with the reason why the leader has not counted.
-    pub async fn counts(&self, key: &StateKey) -> Result<QueueCounts, String> {
-        self.ask_leader(key, &[]).await
+    pub fn counts<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<QueueCounts, String>> {
+        Box::pin(async move { self.ask_leader(key, &[]).await })
     }
 
     /// Returns the counts like [`Self::counts`], but lets a queue end that nobody else uses. It is for callers that ask periodically.
     ///
     /// # Errors
     /// Fails with the reason why the leader has not counted.
-    pub async fn observe(&self, key: &StateKey) -> Result<QueueCounts, String> {
-        match self.forward_to_leader(key, QueueRequest::default().with_is_passive(true)).await? {
-            Some(response) => response.error.map_or(Ok(response.counts), |error| Err(error.to_string())),
-            None => self.observe_here(key).await.map_err(|error| error.to_string()),
-        }
+    pub fn observe<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<QueueCounts, String>> {
+        Box::pin(async move {
+            match self.forward_to_leader(key, QueueRequest::default().with_is_passive(true)).await? {
+                Some(response) => response.error.map_or(Ok(response.counts), |error| Err(error.to_string())),
+                None => self.observe_here(key).await.map_err(|error| error.to_string()),
+            }
+        })
     }
 
     /// Counts a queue that this node leads, which is no use of it.
     ///
     /// # Errors
     /// Fails like [`Self::inspect_here`].
-    pub async fn observe_here(&self, key: &StateKey) -> Result<QueueCounts, QueueError> {
-        if let Some(counts) = self.resting_counts(key).await {
-            return Ok(counts);
-        }
-        let queue = match confirm(self.open(key)?).await {
-            Err(QueueError::Replaced) => confirm(self.open(key)?).await?,
-            outcome => outcome?,
-        };
-        count(&queue).await
+    pub fn observe_here<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<QueueCounts, QueueError>> {
+        Box::pin(async move {
+            if let Some(counts) = self.resting_counts(key).await {
+                return Ok(counts);
+            }
+            let queue = match confirm(self.open(key)?).await {
+                Err(QueueError::Replaced) => confirm(self.open(key)?).await?,
+                outcome => outcome?,
+            };
+            count(&queue).await
+        })
     }
 
     /// Makes records of a queue that has begun to read available again, for its group alone. Returns when that is stored.
     ///
     /// # Errors
     /// Fails with the reason. All of the records may be available, or none.
-    pub async fn reopen(&self, key: &StateKey, offsets: &[Offset]) -> Result<(), String> {
-        self.ask_leader(key, offsets).await.map(drop)
+    pub fn reopen<'a>(&'a self, key: &'a StateKey, offsets: &'a [Offset]) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move { self.ask_leader(key, offsets).await.map(drop) })
     }
 
     async fn ask_leader(&self, key: &StateKey, reopen: &[Offset]) -> Result<QueueCounts, String> {
@@ -101,20 +108,26 @@ impl Queues {
     ///
     /// # Errors
     /// Fails if another node leads it, or its state cannot be read or stored.
-    pub async fn inspect_here(&self, key: &StateKey, reopen: &[Offset]) -> Result<QueueCounts, QueueError> {
-        let queue = match self.present(key).await {
-            Err(QueueError::Replaced) => self.present(key).await?,
-            outcome => outcome?,
-        };
-        let valid = reopen.iter().filter(|offset| (0..i64::MAX).contains(&offset.get()));
-        let offsets: RangeSet<_> = valid.map(|offset| *offset..offset.next()).collect();
-        if !offsets.is_empty() {
-            if !queue.update(|deliveries, _| deliveries.reopen(&offsets)).ok_or(QueueError::NotLeader)? {
-                return Err(QueueError::Full);
+    pub fn inspect_here<'a>(
+        &'a self,
+        key: &'a StateKey,
+        reopen: &'a [Offset],
+    ) -> BoxFuture<'a, Result<QueueCounts, QueueError>> {
+        Box::pin(async move {
+            let queue = match self.present(key).await {
+                Err(QueueError::Replaced) => self.present(key).await?,
+                outcome => outcome?,
+            };
+            let valid = reopen.iter().filter(|offset| (0..i64::MAX).contains(&offset.get()));
+            let offsets: RangeSet<_> = valid.map(|offset| *offset..offset.next()).collect();
+            if !offsets.is_empty() {
+                if !queue.update(|deliveries, _| deliveries.reopen(&offsets)).ok_or(QueueError::NotLeader)? {
+                    return Err(QueueError::Full);
+                }
+                queue.confirmed(queue.ticket()).await?;
             }
-            queue.confirmed(queue.ticket()).await?;
-        }
-        count(&queue).await
+            count(&queue).await
+        })
     }
 
     /// Returns a queue that has the present state.

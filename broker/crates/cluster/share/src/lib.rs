@@ -66,6 +66,7 @@ pub use jobs::Judged;
 pub use millrace_coordinator::share_state::StateKey;
 pub use session::{Session, SessionGuard};
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_access::{Authorizer, Caller};
 use millrace_client::{Client, LocalBroker};
@@ -78,6 +79,7 @@ use millrace_partition::PartitionHandle;
 use millrace_view::Views;
 use queue::Queue;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::task::JoinSet;
 
@@ -99,8 +101,14 @@ pub struct QueueContext {
 }
 
 /// The queues and the share sessions of a node. Clones refer to the same ones.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Queues(Arc<QueueTable>);
+
+impl fmt::Debug for Queues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Queues").finish_non_exhaustive()
+    }
+}
 
 #[derive(Debug)]
 struct QueueTable {
@@ -129,7 +137,7 @@ impl Queues {
     pub fn connect(&self, broker: Weak<dyn LocalBroker>) {
         let _ = self.0.broker.set(broker);
         if let Some(tasks) = lock(&self.0.tasks).as_mut() {
-            tasks.spawn(declared::keep_running(self.clone()));
+            tasks.spawn(declared::keep_running(self.clone()).boxed());
         }
     }
 
@@ -140,11 +148,13 @@ impl Queues {
     }
 
     /// Ends all queues.
-    pub async fn shutdown(&self) {
-        let tasks = lock(&self.0.tasks).take();
-        if let Some(mut tasks) = tasks {
-            tasks.shutdown().await;
-        }
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let tasks = lock(&self.0.tasks).take();
+            if let Some(mut tasks) = tasks {
+                tasks.shutdown().await;
+            }
+        })
     }
 
     /// Applies the acknowledgements of a member at once, or none of them. The future returns when they are stored.
@@ -210,7 +220,7 @@ impl Queues {
         queues.insert(key.clone(), Arc::clone(&queue));
         // Tasks that have ended need no memory any more.
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(task::run(self.clone(), Arc::clone(&queue)));
+        tasks.spawn(task::run(self.clone(), Arc::clone(&queue)).boxed());
         Ok(queue)
     }
 

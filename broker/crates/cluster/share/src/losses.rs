@@ -5,6 +5,7 @@
 //! next leader reports them.
 
 use crate::task::Task;
+use futures::future::BoxFuture;
 use millrace_metadata::MetadataVersion;
 use millrace_model::lock;
 use millrace_problems::Code;
@@ -84,20 +85,22 @@ impl Task {
     }
 
     /// Returns when the state may be stored, because the metadata has the losses so far or cannot take them.
-    pub async fn store_losses(&self) {
-        self.report_deleted();
-        self.report_compacted();
-        if !self.has_new_loss.swap(false, Ordering::Relaxed) {
-            return;
-        }
-        let (node, subject) = (&self.queues.context().node, self.subject());
-        node.cluster.problems().await_loss(Code::RecordsSkipped, &subject).await;
-        // Workers can reject jobs all day, so their acknowledgements wait only for the first entry.
-        let (image, now) = (node.cluster.image(), node.clock.earliest().get());
-        let is_listed = image.losses(now).any(|it| it.code == Code::JobsGivenUp.name() && it.subject == subject);
-        if !is_listed {
-            node.cluster.problems().await_loss(Code::JobsGivenUp, &subject).await;
-        }
+    pub fn store_losses(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.report_deleted();
+            self.report_compacted();
+            if !self.has_new_loss.swap(false, Ordering::Relaxed) {
+                return;
+            }
+            let (node, subject) = (&self.queues.context().node, self.subject());
+            node.cluster.problems().await_loss(Code::RecordsSkipped, &subject).await;
+            // Workers can reject jobs all day, so their acknowledgements wait only for the first entry.
+            let (image, now) = (node.cluster.image(), node.clock.earliest().get());
+            let is_listed = image.losses(now).any(|it| it.code == Code::JobsGivenUp.name() && it.subject == subject);
+            if !is_listed {
+                node.cluster.problems().await_loss(Code::JobsGivenUp, &subject).await;
+            }
+        })
     }
 
     /// Reports records that have become dead, unless the queue has a dead-letter topic.

@@ -11,7 +11,7 @@ use millrace_model::builder::Section;
 use millrace_model::delivery::{NotATime, deliver_at, latest_delivery};
 use millrace_model::record::Records;
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, Compression, Offset, Timestamp, rewrite};
+use millrace_model::{Batch, Compression, IntoOrdered as _, Offset, Timestamp, rewrite};
 use millrace_partition::ReadRequest;
 use millrace_view::{Reading, StoredBatch, ViewError};
 use rangemap::RangeSet;
@@ -316,7 +316,7 @@ pub(crate) fn times_of(batch: &Batch) -> BTreeMap<Offset, Result<Timestamp, NotA
     let records = Records::new(&plain, header.records_count).map_while(Result::ok);
     records
         .filter_map(|it| Some((header.base_offset.plus(it.offset_delta().into()), deliver_at(it.headers())?)))
-        .collect()
+        .into_map()
 }
 
 /// Returns the offsets of the records of a batch, or all of its offsets if it is damaged.

@@ -2,6 +2,7 @@
 
 use crate::{BucketError, Condition, Listed, Object, Store, StoreError, Version, section};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_metadata::Span;
 use millrace_model::lock;
 use serde::de::DeserializeOwned;
@@ -60,13 +61,19 @@ pub struct Failure {
 }
 
 /// A handle to a bucket. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Bucket {
     store: Arc<dyn Store>,
     url: Arc<str>,
     counts: Arc<dyn Counts>,
     failures: Arc<Mutex<BTreeMap<Operation, Failure>>>,
     is_lost: Arc<AtomicBool>,
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bucket").field("url", &self.url).finish_non_exhaustive()
+    }
 }
 
 impl Bucket {
@@ -105,48 +112,61 @@ impl Bucket {
     ///
     /// # Errors
     /// Fails if the store does. The object may exist then.
-    pub async fn create(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), BucketError> {
-        let size: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
-        match self.put(key, pieces, Condition::Absent).await {
-            // Local records may be deleted on this answer, so the object must be seen, with its whole size.
-            Err(error) if error.is_conflict() => {
-                self.read(key, Span { position: size.saturating_sub(1), len: size.min(1) }).await.map(drop)
+    pub fn create<'a>(&'a self, key: &'a str, pieces: Vec<Bytes>) -> BoxFuture<'a, Result<(), BucketError>> {
+        Box::pin(async move {
+            let size: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
+            match self.put(key, pieces, Condition::Absent).await {
+                // Local records may be deleted on this answer, so the object must be seen, with its whole size.
+                Err(error) if error.is_conflict() => {
+                    self.read(key, Span { position: size.saturating_sub(1), len: size.min(1) }).await.map(drop)
+                }
+                result => result.map(drop),
             }
-            result => result.map(drop),
-        }
+        })
     }
 
     /// Writes an object if a condition holds.
     ///
     /// # Errors
     /// Fails if it does not, or if the store fails.
-    pub async fn put(&self, key: &str, pieces: Vec<Bytes>, condition: Condition) -> Result<Version, BucketError> {
-        let size = pieces.iter().map(|piece| piece.len() as u64).sum();
-        self.request(Operation::Put, key, self.store.put(key, pieces, condition), |_| size).await
+    pub fn put<'a>(
+        &'a self,
+        key: &'a str,
+        pieces: Vec<Bytes>,
+        condition: Condition,
+    ) -> BoxFuture<'a, Result<Version, BucketError>> {
+        Box::pin(async move {
+            let size = pieces.iter().map(|piece| piece.len() as u64).sum();
+            self.request(Operation::Put, key, self.store.put(key, pieces, condition), |_| size).await
+        })
     }
 
     /// Reads a whole object.
     ///
     /// # Errors
     /// Fails if it is missing, or if the store fails.
-    pub async fn get(&self, key: &str) -> Result<Object, BucketError> {
-        self.request(Operation::Get, key, self.store.get(key, None), |object| object.bytes.len() as u64).await
+    pub fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Object, BucketError>> {
+        Box::pin(async move {
+            self.request(Operation::Get, key, self.store.get(key, None), |object| object.bytes.len() as u64).await
+        })
     }
 
     /// Reads bytes of an object.
     ///
     /// # Errors
     /// Fails if it is missing or too short, or if the store fails.
-    pub async fn read(&self, key: &str, span: Span) -> Result<Bytes, BucketError> {
-        if span.len == 0 {
-            return Ok(Bytes::new());
-        }
-        let get = self.store.get(key, Some(span.range()));
-        let bytes = self.request(Operation::Get, key, get, |object| object.bytes.len() as u64).await?.bytes;
-        if bytes.len() as u64 != span.len {
-            return Err(self.damaged(key, format_args!("it ends before byte {}", span.range().end)));
-        }
-        Ok(bytes)
+    pub fn read<'a>(&'a self, key: &'a str, span: Span) -> BoxFuture<'a, Result<Bytes, BucketError>> {
+        Box::pin(async move {
+            if span.len == 0 {
+                return Ok(Bytes::new());
+            }
+            let get = self.store.get(key, Some(span.range()));
+            let bytes = self.request(Operation::Get, key, get, |object| object.bytes.len() as u64).await?.bytes;
+            if bytes.len() as u64 != span.len {
+                return Err(self.damaged(key, format_args!("it ends before byte {}", span.range().end)));
+            }
+            Ok(bytes)
+        })
     }
 
     /// Reads a [`section`] with a value.
@@ -161,16 +181,20 @@ impl Bucket {
     ///
     /// # Errors
     /// Fails if the store does.
-    pub async fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<Listed>, BucketError> {
-        self.request(Operation::List, folder, self.store.list(folder, after), |_| 0).await
+    pub fn list<'a>(
+        &'a self,
+        folder: &'a str,
+        after: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<Listed>, BucketError>> {
+        Box::pin(async move { self.request(Operation::List, folder, self.store.list(folder, after), |_| 0).await })
     }
 
     /// Deletes an object if it exists.
     ///
     /// # Errors
     /// Fails if the store does.
-    pub async fn delete(&self, key: &str) -> Result<(), BucketError> {
-        self.request(Operation::Delete, key, self.store.delete(key), |()| 0).await
+    pub fn delete<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), BucketError>> {
+        Box::pin(async move { self.request(Operation::Delete, key, self.store.delete(key), |()| 0).await })
     }
 
     async fn request<T>(

@@ -83,7 +83,7 @@ impl ChunkCache {
             awaited: Semaphore::new(DOWNLOADS),
             ahead: Semaphore::new(DOWNLOADS),
         });
-        tokio::spawn(expire(Arc::downgrade(&cache)));
+        tokio::spawn(expire(Arc::downgrade(&cache)).boxed());
         cache
     }
 

@@ -4,6 +4,7 @@
 //! one. A page is in the newest of its parts, so it lasts as long as any of them is needed.
 
 use crate::{Bucket, BucketError, keys};
+use futures::future::BoxFuture;
 use millrace_metadata::{Archive, ManifestRef, PartName, Span};
 use millrace_model::{Offset, Timestamp, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -63,23 +64,35 @@ impl Manifest {
     ///
     /// # Errors
     /// Fails if its part is missing or damaged, or if the store fails.
-    pub async fn load(bucket: &Bucket, at: TopicPartition, place: Option<ManifestRef>) -> Result<Self, BucketError> {
-        let Some(place) = place else { return Ok(Self::default()) };
-        bucket.read_section(&keys::part(at, place.part), place.span).await
+    pub fn load(
+        bucket: &Bucket,
+        at: TopicPartition,
+        place: Option<ManifestRef>,
+    ) -> BoxFuture<'_, Result<Self, BucketError>> {
+        Box::pin(async move {
+            let Some(place) = place else { return Ok(Self::default()) };
+            bucket.read_section(&keys::part(at, place.part), place.span).await
+        })
     }
 
     /// Reads the list of all parts that have records of an archive.
     ///
     /// # Errors
     /// Fails like [`Self::load`].
-    pub async fn all_parts(bucket: &Bucket, at: TopicPartition, archive: &Archive) -> Result<Vec<Part>, BucketError> {
-        let (newest, mut parts) = (Self::load(bucket, at, archive.manifest).await?, Vec::new());
-        for page in newest.pages.iter().filter(|page| page.end > archive.start) {
-            parts.extend(Self::load(bucket, at, Some(page.manifest)).await?.parts);
-        }
-        parts.extend(newest.parts);
-        parts.retain(|part| part.end > archive.start);
-        Ok(parts)
+    pub fn all_parts<'a>(
+        bucket: &'a Bucket,
+        at: TopicPartition,
+        archive: &'a Archive,
+    ) -> BoxFuture<'a, Result<Vec<Part>, BucketError>> {
+        Box::pin(async move {
+            let (newest, mut parts) = (Self::load(bucket, at, archive.manifest).await?, Vec::new());
+            for page in newest.pages.iter().filter(|page| page.end > archive.start) {
+                parts.extend(Self::load(bucket, at, Some(page.manifest)).await?.parts);
+            }
+            parts.extend(newest.parts);
+            parts.retain(|part| part.end > archive.start);
+            Ok(parts)
+        })
     }
 
     /// Returns the size of the batches in its parts and pages. The first page can still count parts that were deleted, so

@@ -4,6 +4,7 @@
 
 use crate::{Bucket, BucketError, Chunk, keys, section};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_metadata::Span;
 use millrace_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use millrace_storage::FileSlice;
@@ -51,8 +52,12 @@ impl PackRef {
     ///
     /// # Errors
     /// Fails if the pack is missing or damaged, or if the store fails.
-    pub async fn load_extents(&self, bucket: &Bucket, stream: StreamId) -> Result<Vec<Extent>, BucketError> {
-        bucket.read_section(&keys::pack(stream, self.number), self.extents).await
+    pub fn load_extents<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        stream: StreamId,
+    ) -> BoxFuture<'a, Result<Vec<Extent>, BucketError>> {
+        Box::pin(async move { bucket.read_section(&keys::pack(stream, self.number), self.extents).await })
     }
 }
 

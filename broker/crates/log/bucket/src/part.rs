@@ -9,6 +9,7 @@
 
 use crate::{Bucket, BucketError, Manifest, Part, keys, section};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_metadata::{ManifestRef, PartName, Span};
 use millrace_model::batch::crc;
 use millrace_model::{BatchHeader, Offset, ProducerId, Timestamp, TopicPartition};
@@ -61,9 +62,11 @@ impl Chunk {
     ///
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store fails.
-    pub async fn load(&self, bucket: &Bucket, key: &str) -> Result<Bytes, BucketError> {
-        let batches = bucket.read(key, self.span).await?;
-        self.check(bucket, key, &batches).map(|()| batches)
+    pub fn load<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> BoxFuture<'a, Result<Bytes, BucketError>> {
+        Box::pin(async move {
+            let batches = bucket.read(key, self.span).await?;
+            self.check(bucket, key, &batches).map(|()| batches)
+        })
     }
 }
 
@@ -82,8 +85,12 @@ impl PartIndex {
     ///
     /// # Errors
     /// Fails if the part is missing or damaged, or if the store fails.
-    pub async fn load(bucket: &Bucket, at: TopicPartition, part: &Part) -> Result<Self, BucketError> {
-        bucket.read_section(&keys::part(at, part.name), part.index).await
+    pub fn load<'a>(
+        bucket: &'a Bucket,
+        at: TopicPartition,
+        part: &'a Part,
+    ) -> BoxFuture<'a, Result<Self, BucketError>> {
+        Box::pin(async move { bucket.read_section(&keys::part(at, part.name), part.index).await })
     }
 
     /// Returns about how many bytes of memory its lists take.
@@ -109,9 +116,15 @@ impl Part {
     ///
     /// # Errors
     /// Fails if the part is missing or damaged, or if the store fails.
-    pub async fn load_state(&self, bucket: &Bucket, at: TopicPartition) -> Result<Vec<u8>, BucketError> {
-        let key = keys::part(at, self.name);
-        section::unframe(&bucket.read(&key, self.state).await?).map_err(|reason| bucket.damaged(&key, reason))
+    pub fn load_state<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        at: TopicPartition,
+    ) -> BoxFuture<'a, Result<Vec<u8>, BucketError>> {
+        Box::pin(async move {
+            let key = keys::part(at, self.name);
+            section::unframe(&bucket.read(&key, self.state).await?).map_err(|reason| bucket.damaged(&key, reason))
+        })
     }
 }
 

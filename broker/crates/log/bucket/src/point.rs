@@ -1,6 +1,7 @@
 //! The formats of restore points and of the head, which lists them. Each is one section.
 
 use crate::{Bucket, BucketError, Condition, PackRef, StreamId, Version, keys, section};
+use futures::future::BoxFuture;
 use millrace_metadata::Archive;
 use millrace_model::{ContentHash, LeaderEpoch, Offset, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
@@ -104,13 +105,15 @@ impl Head {
     ///
     /// # Errors
     /// Fails if it is damaged, or if the store fails.
-    pub async fn load(bucket: &Bucket) -> Result<Option<(Self, Version)>, BucketError> {
-        let object = match bucket.get(keys::HEAD).await {
-            Err(error) if error.is_missing() => return Ok(None),
-            object => object?,
-        };
-        let head = section::decode(&object.bytes).map_err(|reason| bucket.damaged(keys::HEAD, reason))?;
-        Ok(Some((head, object.version)))
+    pub fn load(bucket: &Bucket) -> BoxFuture<'_, Result<Option<(Self, Version)>, BucketError>> {
+        Box::pin(async move {
+            let object = match bucket.get(keys::HEAD).await {
+                Err(error) if error.is_missing() => return Ok(None),
+                object => object?,
+            };
+            let head = section::decode(&object.bytes).map_err(|reason| bucket.damaged(keys::HEAD, reason))?;
+            Ok(Some((head, object.version)))
+        })
     }
 
     /// Returns it with a newest point, whose components replace those of the point before it as the current ones.
@@ -129,15 +132,21 @@ impl Head {
     ///
     /// # Errors
     /// Fails with a conflict if another writer has changed it. After any other error it may be written.
-    pub async fn store(&self, bucket: &Bucket, replaces: Option<Version>) -> Result<Version, BucketError> {
-        let bytes = section::encode(self).map_err(|reason| bucket.damaged(keys::HEAD, reason))?;
-        match bucket.put(keys::HEAD, vec![bytes], replaces.map_or(Condition::Absent, Condition::Unchanged)).await {
-            Err(error) if error.is_conflict() => match Self::load(bucket).await? {
-                Some((found, version)) if found == *self => Ok(version),
-                _ => Err(error),
-            },
-            result => result,
-        }
+    pub fn store<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        replaces: Option<Version>,
+    ) -> BoxFuture<'a, Result<Version, BucketError>> {
+        Box::pin(async move {
+            let bytes = section::encode(self).map_err(|reason| bucket.damaged(keys::HEAD, reason))?;
+            match bucket.put(keys::HEAD, vec![bytes], replaces.map_or(Condition::Absent, Condition::Unchanged)).await {
+                Err(error) if error.is_conflict() => match Self::load(bucket).await? {
+                    Some((found, version)) if found == *self => Ok(version),
+                    _ => Err(error),
+                },
+                result => result,
+            }
+        })
     }
 }
 
@@ -151,8 +160,10 @@ impl PointRef {
     ///
     /// # Errors
     /// Fails if it is missing or damaged, or if the store fails.
-    pub async fn load(&self, bucket: &Bucket) -> Result<Point, BucketError> {
-        let key = self.key();
-        section::decode(&bucket.get(&key).await?.bytes).map_err(|reason| bucket.damaged(&key, reason))
+    pub fn load<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Result<Point, BucketError>> {
+        Box::pin(async move {
+            let key = self.key();
+            section::decode(&bucket.get(&key).await?.bytes).map_err(|reason| bucket.damaged(&key, reason))
+        })
     }
 }

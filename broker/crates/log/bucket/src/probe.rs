@@ -2,6 +2,7 @@
 
 use crate::{Bucket, BucketError, Condition, Operation, StoreError, Version, keys};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_metadata::Span;
 use millrace_model::Random;
 use thiserror::Error;
@@ -75,20 +76,22 @@ fn advice(error: &BucketError) -> String {
 ///
 /// # Errors
 /// Fails with the first request that the store refuses, or the first rule that it breaks.
-pub async fn probe(bucket: &Bucket, random: &dyn Random) -> Result<(), ProbeError> {
-    let mut attempts = 0;
-    loop {
-        let probe = Probe { bucket, key: keys::probe(random.u64()) };
-        let Err(error) = probe.run().await else { return Ok(()) };
-        // A store that does not answer would double the wait.
-        if !matches!(error, ProbeError::Request(BucketError::Store { source: StoreError::Unavailable(_), .. })) {
-            drop(bucket.delete(&probe.key).await);
+pub fn probe<'a>(bucket: &'a Bucket, random: &'a dyn Random) -> BoxFuture<'a, Result<(), ProbeError>> {
+    Box::pin(async move {
+        let mut attempts = 0;
+        loop {
+            let probe = Probe { bucket, key: keys::probe(random.u64()) };
+            let Err(error) = probe.run().await else { return Ok(()) };
+            // A store that does not answer would double the wait.
+            if !matches!(error, ProbeError::Request(BucketError::Store { source: StoreError::Unavailable(_), .. })) {
+                drop(bucket.delete(&probe.key).await);
+            }
+            attempts += 1;
+            if error.is_outage() || attempts == ATTEMPTS {
+                return Err(error);
+            }
         }
-        attempts += 1;
-        if error.is_outage() || attempts == ATTEMPTS {
-            return Err(error);
-        }
-    }
+    })
 }
 
 struct Probe<'a> {

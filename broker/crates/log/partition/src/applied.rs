@@ -4,6 +4,7 @@
 //! partition whose write is blocked, is finished in the background.
 
 use super::partitions::Partitions;
+use futures::future::BoxFuture;
 use millrace_model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -71,26 +72,34 @@ impl Drop for Unfinished {
 impl Partitions {
     /// Returns when the metadata up to this index has been applied to the partitions that are open. See
     /// [`Self::opened`] for the others.
-    pub async fn in_line_with(&self, index: u64) {
-        self.local().applied.until(|state| state.has_applied(index, |_| true)).await;
+    pub fn in_line_with(&self, index: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.local().applied.until(|state| state.has_applied(index, |_| true)).await;
+        })
     }
 
     /// Like [`Self::in_line_with`], but waits only for the partitions of these topics.
-    pub async fn topics_in_line_with(&self, index: u64, topics: &BTreeSet<TopicId>) {
-        self.local().applied.until(|state| state.has_applied(index, |topic| topics.contains(topic))).await;
+    pub fn topics_in_line_with<'a>(&'a self, index: u64, topics: &'a BTreeSet<TopicId>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.local().applied.until(|state| state.has_applied(index, |topic| topics.contains(topic))).await;
+        })
     }
 
     /// Like [`Self::in_line_with`], but does not wait for partitions whose disk blocks. The caller must look again at
     /// those that it finds unchanged.
-    pub async fn nearly_in_line_with(&self, index: u64) {
-        self.local().applied.until(|state| state.index >= index).await;
-        _ = tokio::time::timeout(SHORT_WAIT, self.in_line_with(index)).await;
+    pub fn nearly_in_line_with(&self, index: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.local().applied.until(|state| state.index >= index).await;
+            _ = tokio::time::timeout(SHORT_WAIT, self.in_line_with(index)).await;
+        })
     }
 
     /// Waits like [`Self::nearly_in_line_with`], and returns the topics that are not in line with this index yet.
-    pub async fn topics_behind(&self, index: u64) -> BTreeSet<TopicId> {
-        self.nearly_in_line_with(index).await;
-        let state = self.local().applied.0.borrow();
-        state.unfinished.range(..=(index, u64::MAX)).map(|(_, topic)| *topic).collect()
+    pub fn topics_behind(&self, index: u64) -> BoxFuture<'_, BTreeSet<TopicId>> {
+        Box::pin(async move {
+            self.nearly_in_line_with(index).await;
+            let state = self.local().applied.0.borrow();
+            state.unfinished.range(..=(index, u64::MAX)).map(|(_, topic)| *topic).collect()
+        })
     }
 }

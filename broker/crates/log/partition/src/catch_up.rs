@@ -13,6 +13,7 @@ use super::partitions::Partitions;
 use super::replica::{ReplicaError, complete_batches};
 use super::waiters::Waiter;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_metadata::Archive;
 use millrace_model::control::Marker;
 use millrace_model::{LeaderEpoch, Offset, ProducerId, lock};
@@ -34,21 +35,23 @@ impl PartitionHandle {
     /// # Errors
     /// Fails unless this node follows the leader of this epoch, or is that leader and does not match the archive. Also fails
     /// if the state has a newer leader epoch, or if the disk fails.
-    pub async fn continue_at(
-        &self,
-        partitions: &Partitions,
+    pub fn continue_at<'a>(
+        &'a self,
+        partitions: &'a Partitions,
         epoch: LeaderEpoch,
         offset: Offset,
         state: LogState,
-    ) -> Result<(), ReplicaError> {
-        check_epoch(state.latest_epoch(), epoch)?;
-        let partition = self.clone();
-        let replace = move |log: &mut Log, offset: Offset| {
-            log.continue_at(offset, &state).inspect(|()| partition.inner().set_flushed(offset))
-        };
-        self.shorten(partitions, epoch, move |_| offset, replace).await?;
-        self.inner().gate.forget_postponed();
-        Ok(())
+    ) -> BoxFuture<'a, Result<(), ReplicaError>> {
+        Box::pin(async move {
+            check_epoch(state.latest_epoch(), epoch)?;
+            let partition = self.clone();
+            let replace = move |log: &mut Log, offset: Offset| {
+                log.continue_at(offset, &state).inspect(|()| partition.inner().set_flushed(offset))
+            };
+            self.shorten(partitions, epoch, move |_| offset, replace).await?;
+            self.inner().gate.forget_postponed();
+            Ok(())
+        })
     }
 
     /// Appends whole batches of the archive to a leader that does not match it. They count as committed. Blocks.
@@ -119,12 +122,14 @@ impl PartitionHandle {
     }
 
     /// Returns when [`Self::is_catching_up`] is false, or the partition is closed.
-    pub async fn caught_up(&self) {
-        let waiter = Waiter::new();
-        let _waiting = self.wait(&waiter);
-        while self.is_catching_up() && !self.inner().is_closed() {
-            waiter.woken().await;
-        }
+    pub fn caught_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let waiter = Waiter::new();
+            let _waiting = self.wait(&waiter);
+            while self.is_catching_up() && !self.inner().is_closed() {
+                waiter.woken().await;
+            }
+        })
     }
 
     /// Returns true if a follower should try [`Self::skip_to_archive`] before it fetches.
@@ -152,30 +157,36 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Fails like [`Self::continue_at`].
-    pub async fn skip_to_archive(&self, partitions: &Partitions, epoch: LeaderEpoch) -> Result<bool, ReplicaError> {
-        let (partition, archive) = (self.inner(), self.archive());
-        let is_behind = self.can_skip() && self.log_end() <= archive.end;
-        let Some(history) = partition.options.history.as_ref().filter(|_| is_behind) else { return Ok(false) };
-        let is_first = {
-            let mut skipped = lock(&partition.skipped);
-            skipped.take_if(|time| time.elapsed() >= BETWEEN_SKIPS);
-            let is_first = skipped.is_none();
-            skipped.get_or_insert_with(Instant::now);
-            is_first
-        };
-        let error = match tokio::time::timeout(PATIENCE, history.state(self.id(), archive)).await {
-            Ok(Ok(state)) => {
-                self.continue_at(partitions, epoch, archive.end, state).await?;
-                tracing::info!(partition = %partition.name, offset = %archive.end, "the replica continues after the records in the bucket");
-                return Ok(true);
+    pub fn skip_to_archive<'a>(
+        &'a self,
+        partitions: &'a Partitions,
+        epoch: LeaderEpoch,
+    ) -> BoxFuture<'a, Result<bool, ReplicaError>> {
+        Box::pin(async move {
+            let (partition, archive) = (self.inner(), self.archive());
+            let is_behind = self.can_skip() && self.log_end() <= archive.end;
+            let Some(history) = partition.options.history.as_ref().filter(|_| is_behind) else { return Ok(false) };
+            let is_first = {
+                let mut skipped = lock(&partition.skipped);
+                skipped.take_if(|time| time.elapsed() >= BETWEEN_SKIPS);
+                let is_first = skipped.is_none();
+                skipped.get_or_insert_with(Instant::now);
+                is_first
+            };
+            let error = match tokio::time::timeout(PATIENCE, history.state(self.id(), archive)).await {
+                Ok(Ok(state)) => {
+                    self.continue_at(partitions, epoch, archive.end, state).await?;
+                    tracing::info!(partition = %partition.name, offset = %archive.end, "the replica continues after the records in the bucket");
+                    return Ok(true);
+                }
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "the bucket did not answer in time".to_owned(),
+            };
+            if is_first {
+                tracing::warn!(partition = %partition.name, error, "the replica cannot continue after the records in the bucket; it copies them if its leader still has them");
             }
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "the bucket did not answer in time".to_owned(),
-        };
-        if is_first {
-            tracing::warn!(partition = %partition.name, error, "the replica cannot continue after the records in the bucket; it copies them if its leader still has them");
-        }
-        Ok(false)
+            Ok(false)
+        })
     }
 }
 

@@ -18,8 +18,8 @@ use super::handle::PartitionHandle;
 use super::partitions::Partitions;
 use super::waiters::Waiter;
 use super::writer::Writer;
-use futures::future::join_all;
-use millrace_model::{LeaderEpoch, Offset};
+use futures::future::BoxFuture;
+use millrace_model::{LeaderEpoch, Offset, join_all};
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::{Checkpoint, DirIndex};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,24 +72,28 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Fails with [`AppendError::NotLeader`] if the leadership ends first.
-    pub async fn deleted_everywhere(&self, start: Offset) -> Result<(), AppendError> {
-        let waiter = Waiter::new();
-        let _waiting = self.wait(&waiter);
-        while self.assignment().is_leader() {
-            let low = self.inner().leadership.with(|leadership, _| leadership.low_watermark(start));
-            if low == Some(start) || self.assignment().others.is_empty() {
-                return Ok(());
+    pub fn deleted_everywhere(&self, start: Offset) -> BoxFuture<'_, Result<(), AppendError>> {
+        Box::pin(async move {
+            let waiter = Waiter::new();
+            let _waiting = self.wait(&waiter);
+            while self.assignment().is_leader() {
+                let low = self.inner().leadership.with(|leadership, _| leadership.low_watermark(start));
+                if low == Some(start) || self.assignment().others.is_empty() {
+                    return Ok(());
+                }
+                waiter.woken().await;
             }
-            waiter.woken().await;
-        }
-        Err(AppendError::NotLeader)
+            Err(AppendError::NotLeader)
+        })
     }
 
     /// Returns the log start offset after the deletion that is under way. If the topic is tiered, all later deletions trim the
     /// archive, so the history can begin there.
-    pub async fn settled_start(&self) -> Offset {
-        let _turn = self.inner().deletion_turn.lock().await;
-        self.log_start()
+    pub fn settled_start(&self) -> BoxFuture<'_, Offset> {
+        Box::pin(async move {
+            let _turn = self.inner().deletion_turn.lock().await;
+            self.log_start()
+        })
     }
 
     /// Deletes the records before an offset from the archive, if readers get records from there or soon will. Returns when this
@@ -187,8 +191,13 @@ struct CheckpointWrite {
 impl Partitions {
     /// Deletes the records of partitions before an offset; −1 means the high watermark. Returns the new log start
     /// offset of each partition, or the reason why its records were not deleted.
-    pub async fn delete_records(&self, wanted: Vec<(PartitionHandle, i64)>) -> Vec<Result<Offset, DeleteRecordsError>> {
-        join_all(wanted.into_iter().map(|(partition, offset)| self.delete_before(partition, offset))).await
+    pub fn delete_records(
+        &self,
+        wanted: Vec<(PartitionHandle, i64)>,
+    ) -> BoxFuture<'_, Vec<Result<Offset, DeleteRecordsError>>> {
+        Box::pin(async move {
+            join_all(wanted.into_iter().map(|(partition, offset)| self.delete_before(partition, offset))).await
+        })
     }
 
     async fn delete_before(&self, partition: PartitionHandle, offset: i64) -> Result<Offset, DeleteRecordsError> {
@@ -200,10 +209,12 @@ impl Partitions {
     }
 
     /// Deletes the records of a follower before the log start offset of its leader. Returns false if that fails.
-    pub async fn follow_deletion(&self, replica: &PartitionHandle, start: Offset) -> bool {
-        let start = replica.inner().deletable().min(start);
-        let turn = Arc::clone(&replica.inner().deletion_turn).lock_owned().await;
-        self.advance_start(PlannedDeletion::new(replica.clone(), start, turn)).await.is_ok()
+    pub fn follow_deletion<'a>(&'a self, replica: &'a PartitionHandle, start: Offset) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let start = replica.inner().deletable().min(start);
+            let turn = Arc::clone(&replica.inner().deletion_turn).lock_owned().await;
+            self.advance_start(PlannedDeletion::new(replica.clone(), start, turn)).await.is_ok()
+        })
     }
 
     async fn advance_start(&self, planned: PlannedDeletion) -> Result<Offset, AppendError> {

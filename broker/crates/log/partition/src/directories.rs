@@ -6,12 +6,13 @@ use super::error::AppendError;
 use super::handle::{Partition, PartitionHandle};
 use super::partitions::Partitions;
 use super::state::Location;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use millrace_config::kafka_keys::Cordon;
 use millrace_metadata::Assignment;
-use millrace_model::TopicPartition;
+use millrace_model::{IntoOrdered as _, TopicPartition};
 use millrace_storage::data_dir::{Condition, DirIndex};
 use millrace_storage::{DeletedDir, LogCopy, StorageError};
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,30 +45,33 @@ impl Directory {
 
 impl Partitions {
     /// Examines the data directories, the first one first.
-    pub async fn directories(&self) -> Vec<Directory> {
-        let directory = |path: &Path, index, (condition, space)| Directory {
-            path: std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
-            index,
-            condition,
-            space,
-        };
-        let failed = |reason: &str| (Condition::Failed(reason.to_owned()), None);
-        let (dirs, mut found) = (&self.options().dirs, Vec::new());
-        for (index, dir) in Vec::from_iter(dirs.iter()) {
-            let options = Arc::clone(&self.local().options);
-            let examine = move || {
-                let dir = options.dirs.get(index);
-                (dir.examine(), options.disk.space(dir.path()).ok())
+    pub fn directories(&self) -> BoxFuture<'_, Vec<Directory>> {
+        Box::pin(async move {
+            let directory = |path: &Path, index, (condition, space)| Directory {
+                path: std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
+                index,
+                condition,
+                space,
             };
-            let is_stalled = self.local().stalled.load().contains(&index);
-            let examined = if is_stalled { None } else { self.unless_hung(index, examine).await };
-            let examined = examined.unwrap_or_else(|| failed("it has not responded within log.dir.failure.timeout.ms"));
-            found.push(directory(dir.path(), Some(index), examined));
-        }
-        found.extend(
-            dirs.offline().iter().map(|path| directory(path, None, failed("it could not be opened at the start"))),
-        );
-        found
+            let failed = |reason: &str| (Condition::Failed(reason.to_owned()), None);
+            let (dirs, mut found) = (&self.options().dirs, Vec::new());
+            for (index, dir) in Vec::from_iter(dirs.iter()) {
+                let options = Arc::clone(&self.local().options);
+                let examine = move || {
+                    let dir = options.dirs.get(index);
+                    (dir.examine(), options.disk.space(dir.path()).ok())
+                };
+                let is_stalled = self.local().stalled.load().contains(&index);
+                let examined = if is_stalled { None } else { self.unless_hung(index, examine).await };
+                let examined =
+                    examined.unwrap_or_else(|| failed("it has not responded within log.dir.failure.timeout.ms"));
+                found.push(directory(dir.path(), Some(index), examined));
+            }
+            found.extend(
+                dirs.offline().iter().map(|path| directory(path, None, failed("it could not be opened at the start"))),
+            );
+            found
+        })
     }
 
     /// Returns the directories that get no new replicas.
@@ -109,10 +113,11 @@ impl Partitions {
         }
         tracing::error!(directory = %self.options().dirs.get(dir).path().display(), "a disk does not respond");
         hung.send_if_modified(|hung| hung.insert(dir));
-        tokio::spawn(async move {
+        let task = async move {
             job.await;
             hung.send_if_modified(|hung| hung.remove(&dir));
-        });
+        };
+        tokio::spawn(task.boxed());
         None
     }
 
@@ -131,7 +136,7 @@ impl Partitions {
     /// others have to copy it.
     pub fn unusable(&self, directories: &[Directory]) -> Vec<(TopicPartition, Arc<Assignment>)> {
         let failed = directories.iter().filter(|it| matches!(it.condition, Condition::Failed(_)));
-        let failed: BTreeSet<_> = failed.filter_map(|it| it.index).collect();
+        let failed = failed.filter_map(|it| it.index).into_set();
         let is_unusable = |handle: &PartitionHandle| {
             handle.reader().is_failed()
                 || failed.contains(&handle.location().dir) && handle.assignment().isr != [self.local().node]
@@ -146,14 +151,16 @@ impl Partitions {
         // A move in its last step cannot be cancelled, so the log moves back.
         location.future = Some(to).filter(|to| *to != location.arriving.unwrap_or(location.dir));
         if location.future.is_some() && !std::mem::replace(&mut location.has_mover, true) {
-            tokio::spawn(self.clone().keep_moving(Arc::clone(partition.inner())));
+            tokio::spawn(self.clone().keep_moving(Arc::clone(partition.inner())).boxed());
         }
     }
 
     /// Cancels all moves, and waits until they have ended.
-    pub async fn cancel_moves(&self) {
-        self.all().iter().for_each(|partition| partition.inner().location().future = None);
-        drop(self.local().moves.lock().await);
+    pub fn cancel_moves(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.all().iter().for_each(|partition| partition.inner().location().future = None);
+            drop(self.local().moves.lock().await);
+        })
     }
 
     async fn keep_moving(self, partition: Arc<Partition>) {

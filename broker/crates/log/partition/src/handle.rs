@@ -32,8 +32,14 @@ use std::task::{Context, Poll};
 use tokio::sync::{Mutex, Notify, SemaphorePermit};
 
 /// A handle to a partition of this node. Clones refer to the same partition.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct PartitionHandle(Arc<Partition>);
+
+impl fmt::Debug for PartitionHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PartitionHandle").field("id", &self.id()).finish_non_exhaustive()
+    }
+}
 
 /// A partition of this node.
 #[derive(Debug)]

@@ -7,7 +7,8 @@
 use super::error::AppendError;
 use super::handle::{Partition, PartitionHandle};
 use super::partitions::Partitions;
-use futures::future::join;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join};
 use millrace_model::{Offset, Timestamp, TopicPartition};
 use millrace_storage::data_dir::Checkpoint;
 use std::collections::BTreeMap;
@@ -45,7 +46,7 @@ impl PartitionTasks {
     {
         self.0.retain(|_, task| !task.is_finished());
         for partition in partitions {
-            self.0.entry(partition.id()).or_insert_with(|| tokio::spawn(work(partition)));
+            self.0.entry(partition.id()).or_insert_with(|| tokio::spawn(work(partition).boxed()));
         }
     }
 }
@@ -165,18 +166,20 @@ impl Partitions {
 
 impl PartitionHandle {
     /// Deletes what `retention.ms` and `retention.bytes` no longer keep.
-    pub async fn apply_retention(&self) {
-        let partition = Arc::clone(self.inner());
-        let (files, active) = (partition.flusher.files().await, self.reader().active_base());
-        let job = move || {
-            partition.retain();
-            drop(files);
-        };
-        self.inner().options.offload.call(job).await;
-        // Local retention can close a segment that it does not delete yet.
-        if self.inner().archive.has_history() && self.reader().closed_after(active).is_some() {
-            self.inner().flush_behind();
-        }
+    pub fn apply_retention(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let partition = Arc::clone(self.inner());
+            let (files, active) = (partition.flusher.files().await, self.reader().active_base());
+            let job = move || {
+                partition.retain();
+                drop(files);
+            };
+            self.inner().options.offload.call(job).await;
+            // Local retention can close a segment that it does not delete yet.
+            if self.inner().archive.has_history() && self.reader().closed_after(active).is_some() {
+                self.inner().flush_behind();
+            }
+        })
     }
 
     fn is_flush_due(&self) -> bool {

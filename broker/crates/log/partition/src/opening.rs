@@ -20,9 +20,10 @@ use super::opening_queue::{OpeningQueue, names_of};
 use super::parallel::in_parallel;
 use super::partitions::{JOBS, Partitions};
 use super::state::{Start, syncs_each_record};
-use futures::future::{join, join_all};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join};
 use millrace_metadata::{Assignment, Image};
-use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
+use millrace_model::{IntoOrdered as _, PartitionId, TopicId, TopicPartition, join_all, lock};
 use millrace_storage::data_dir::{Checkpoint, DirIndex};
 use millrace_storage::{FlushTask, Log, OpenContext};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,30 +60,37 @@ pub(super) struct Openings {
 impl Partitions {
     /// Applies an image as [`Self::apply`] does, tries again to open the partitions that could not be opened, and waits for all of them. Returns true
     /// if all partitions are open.
-    pub async fn follow(&self, image: &Arc<Image>) -> bool {
-        self.apply(image).await;
-        self.in_line_with(image.index()).await;
-        self.open_failed();
-        self.until_none(|state| state != State::Failed).await;
-        self.local().openings.states.borrow().is_empty()
+    pub fn follow<'a>(&'a self, image: &'a Arc<Image>) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            self.apply(image).await;
+            self.in_line_with(image.index()).await;
+            self.open_failed();
+            self.until_none(|state| state != State::Failed).await;
+            self.local().openings.states.borrow().is_empty()
+        })
     }
 
     /// Applies the first image, and waits for the logs that are not deferred. None is, unless more than `few` can be.
-    pub async fn start(&self, image: &Arc<Image>, few: usize) {
-        let starts = self.options().dirs.iter().flat_map(|(_, dir)| dir.trimmed_logs());
-        let trimmed = starts.filter_map(|(name, index)| Some(((name.into(), index), image.topic(name)?.id)));
-        *lock(&self.local().openings.trimmed) = trimmed.collect();
-        let deferred = self.deferrable(image);
-        if deferred.len() <= few {
-            self.follow(image).await;
-            return;
-        }
-        tracing::info!(logs = deferred.len(), "logs are opened in the background, first those that clients ask for");
-        let (names, states) = (deferred.keys().cloned().collect(), &self.local().openings.states);
-        states.send_replace(deferred);
-        self.apply(image).await;
-        self.until_none(|state| state == State::Opening).await;
-        OpeningBatch { partitions: self.clone(), names, is_deferred: true }.spawn();
+    pub fn start<'a>(&'a self, image: &'a Arc<Image>, few: usize) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let starts = self.options().dirs.iter().flat_map(|(_, dir)| dir.trimmed_logs());
+            let trimmed = starts.filter_map(|(name, index)| Some(((name.into(), index), image.topic(name)?.id)));
+            *lock(&self.local().openings.trimmed) = trimmed.collect();
+            let deferred = self.deferrable(image);
+            if deferred.len() <= few {
+                self.follow(image).await;
+                return;
+            }
+            tracing::info!(
+                logs = deferred.len(),
+                "logs are opened in the background, first those that clients ask for"
+            );
+            let (names, states) = (deferred.keys().cloned().collect(), &self.local().openings.states);
+            states.send_replace(deferred);
+            self.apply(image).await;
+            self.until_none(|state| state == State::Opening).await;
+            OpeningBatch { partitions: self.clone(), names, is_deferred: true }.spawn();
+        })
     }
 
     /// Returns the logs that a node need not open before it serves. A replica must first be compared with what it has promised to the others, plugins and
@@ -102,8 +110,10 @@ impl Partitions {
     }
 
     /// Waits until the deferred logs are open, except for those that could not be opened.
-    pub async fn deferred_opened(&self) {
-        self.until_none(|state| matches!(state, State::Deferred(_))).await;
+    pub fn deferred_opened(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.until_none(|state| matches!(state, State::Deferred(_))).await;
+        })
     }
 
     async fn until_none(&self, is_awaited: impl Fn(State) -> bool) {
@@ -125,7 +135,7 @@ impl Partitions {
             State::Deferred(topic) => entry((partition_name, topic)),
             _ => None,
         };
-        let mut unopened = BTreeMap::from_iter(openings.states.borrow().iter().filter_map(deferred));
+        let mut unopened = openings.states.borrow().iter().filter_map(deferred).into_map();
         if checkpoint == Checkpoint::LogStart {
             unopened.extend(
                 lock(&openings.trimmed).iter().filter_map(|(partition_name, topic)| entry((partition_name, *topic))),
@@ -142,25 +152,29 @@ impl Partitions {
     }
 
     /// Opens the log of a partition if it is deferred. Waits for that, but not so long that a client would give up its request.
-    pub async fn open_now(&self, topic: &str, partition: PartitionId) {
-        self.prioritize(topic, partition);
-        let (partition_name, mut states) = ((topic.into(), partition), self.local().openings.states.subscribe());
-        let opened = states.wait_for(|names| !matches!(names.get(&partition_name), Some(State::Deferred(_))));
-        drop(tokio::time::timeout(LONGEST_WAIT, opened).await);
+    pub fn open_now<'a>(&'a self, topic: &'a str, partition: PartitionId) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.prioritize(topic, partition);
+            let (partition_name, mut states) = ((topic.into(), partition), self.local().openings.states.subscribe());
+            let opened = states.wait_for(|names| !matches!(names.get(&partition_name), Some(State::Deferred(_))));
+            drop(tokio::time::timeout(LONGEST_WAIT, opened).await);
+        })
     }
 
     /// Waits until the metadata up to this index has been applied and the partitions of these topics are open, except for those that could not be
     /// opened.
-    pub async fn opened(&self, index: u64, topics: &[&str]) {
-        self.nearly_in_line_with(index).await;
-        for topic in topics {
-            self.prioritize(topic, PartitionId::new(0));
-            let range = names_of(topic);
-            let is_opened = |names: &BTreeMap<PartitionName, State>| {
-                names.range(range.clone()).all(|(_, state)| *state == State::Failed)
-            };
-            let _ = self.local().openings.states.subscribe().wait_for(is_opened).await;
-        }
+    pub fn opened<'a>(&'a self, index: u64, topics: &'a [&'a str]) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.nearly_in_line_with(index).await;
+            for topic in topics {
+                self.prioritize(topic, PartitionId::new(0));
+                let range = names_of(topic);
+                let is_opened = |names: &BTreeMap<PartitionName, State>| {
+                    names.range(range.clone()).all(|(_, state)| *state == State::Failed)
+                };
+                let _ = self.local().openings.states.subscribe().wait_for(is_opened).await;
+            }
+        })
     }
 
     /// Returns true if the partition could not be opened.
@@ -212,7 +226,7 @@ impl OpeningBatch {
     }
 
     fn spawn(self) {
-        tokio::spawn(self.open());
+        tokio::spawn(self.open().boxed());
     }
 
     /// Opens those of the partitions that this node has now.
@@ -250,7 +264,7 @@ impl OpeningBatch {
                 let _ = results.send((topic, id, open(&options, start, dir)));
             })
         });
-        let work = join_all(work);
+        let work = join_all(work.collect::<Vec<_>>());
         drop(results);
         let settle = async {
             let mut ready = Vec::new();

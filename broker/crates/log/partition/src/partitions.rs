@@ -18,6 +18,7 @@ use super::stage::{BatchStage, Generation, View};
 use super::state::{Start, TopicRules};
 use super::{Options, checkpoints};
 use arc_swap::ArcSwap;
+use futures::future::BoxFuture;
 use millrace_config::kafka_keys::{BrokerKeys, RetentionHold, TopicSettings, retention_holds};
 use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
 use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
@@ -118,8 +119,14 @@ struct Table {
 }
 
 /// All partitions of this node. Clones refer to the same partitions.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Partitions(Arc<LocalPartitions>);
+
+impl fmt::Debug for Partitions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Partitions").finish_non_exhaustive()
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct LocalPartitions {
@@ -252,103 +259,108 @@ impl Partitions {
 
     /// Applies an image: reconfigures the partitions that have changed since the last image, and begins to remove old
     /// ones and to open new ones. It waits for no log.
-    pub async fn apply(&self, image: &Arc<Image>) {
-        let _turn = self.0.turn.lock().await;
-        let before = self.0.table.load_full();
-        if image.index() < before.image.index() {
-            return;
-        }
-        let delta = Delta::between(&before.image, image);
-        let mut topics = before.topics.clone();
-        let deleted = delta.topics.iter().filter(|change| change.after().is_none()).filter_map(Change::before);
-        let deleted: Vec<_> = deleted.filter_map(|topic| topics.remove(&topic.id)).collect();
-        let mut gone = Vec::from_iter(deleted.iter().flat_map(|topic| topic.iter()).cloned());
-        let has_new_owner = image.owned_incarnation().is_some() != before.image.owned_incarnation().is_some();
-        let has_new_keys = self.0.take_keys(image) || has_new_owner;
-        let mut archived = Vec::new();
-        image.changed_archives(&before.image, |at| {
-            if let Some(handle) = topics.get(&at.topic).and_then(|topic| topic.replica(at.partition)) {
-                handle.inner().archive.announce(image.archive(at));
-                archived.push(at);
+    pub fn apply<'a>(&'a self, image: &'a Arc<Image>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let _turn = self.0.turn.lock().await;
+            let before = self.0.table.load_full();
+            if image.index() < before.image.index() {
+                return;
             }
-        });
-        let has_same_topics = delta.topics.iter().all(|change| matches!(change, Change::Changed { .. }));
-        let holds = match has_same_topics && image.has_group_configs_of(&before.image) {
-            true => Arc::clone(&before.holds),
-            false => Arc::new(retention_holds(image)),
-        };
-        let mut changed: Vec<_> = match has_new_keys {
-            true => image.topics().collect(),
-            false => delta.topics.iter().filter_map(Change::after).collect(),
-        };
-        let held = before.holds.keys().chain(holds.keys()).filter(|id| before.holds.get(*id) != holds.get(*id));
-        for topic in held.filter_map(|id| image.topic_by_id(*id)) {
-            if changed.iter().all(|other| other.id != topic.id) {
-                changed.push(topic);
+            let delta = Delta::between(&before.image, image);
+            let mut topics = before.topics.clone();
+            let deleted = delta.topics.iter().filter(|change| change.after().is_none()).filter_map(Change::before);
+            let deleted: Vec<_> = deleted.filter_map(|topic| topics.remove(&topic.id)).collect();
+            let mut gone = Vec::from_iter(deleted.iter().flat_map(|topic| topic.iter()).cloned());
+            let has_new_owner = image.owned_incarnation().is_some() != before.image.owned_incarnation().is_some();
+            let has_new_keys = self.0.take_keys(image) || has_new_owner;
+            let mut archived = Vec::new();
+            image.changed_archives(&before.image, |at| {
+                if let Some(handle) = topics.get(&at.topic).and_then(|topic| topic.replica(at.partition)) {
+                    handle.inner().archive.announce(image.archive(at));
+                    archived.push(at);
+                }
+            });
+            let has_same_topics = delta.topics.iter().all(|change| matches!(change, Change::Changed { .. }));
+            let holds = match has_same_topics && image.has_group_configs_of(&before.image) {
+                true => Arc::clone(&before.holds),
+                false => Arc::new(retention_holds(image)),
+            };
+            let mut changed: Vec<_> = match has_new_keys {
+                true => image.topics().collect(),
+                false => delta.topics.iter().filter_map(Change::after).collect(),
+            };
+            let held = before.holds.keys().chain(holds.keys()).filter(|id| before.holds.get(*id) != holds.get(*id));
+            for topic in held.filter_map(|id| image.topic_by_id(*id)) {
+                if changed.iter().all(|other| other.id != topic.id) {
+                    changed.push(topic);
+                }
             }
-        }
-        let mut missing = Vec::new();
-        for topic in changed {
-            let known = topics.get(&topic.id).cloned();
-            let held = holds.get(&topic.id).map_or(&[][..], Vec::as_slice);
-            let entry = self.0.reconfigured((&before.image, image), has_new_keys, (topic, held), known.as_deref());
-            // Replicas that other nodes have now.
-            let known = known.iter().flat_map(|known| known.iter());
-            gone.extend(known.filter(|handle| entry.replica(handle.index()).is_none()).cloned());
-            let closed = self.0.assigned(topic).filter(|(at, _)| entry.replica(at.partition).is_none());
-            missing.extend(closed.map(|(at, _)| (Arc::clone(&entry.name), at.partition)));
-            topics.insert(Arc::new(entry));
-        }
-        for at in archived {
-            let Some((entry, (_, partition))) = topics.get(&at.topic).zip(image.partition(at)) else { continue };
-            let pending = entry.replica(at.partition).filter(|handle| handle.inner().archive.pending().is_some());
-            if let Some((handle, rules)) = pending.zip(entry.rules.as_ref()) {
-                self.0.reconfigure(handle, rules, partition, image);
+            let mut missing = Vec::new();
+            for topic in changed {
+                let known = topics.get(&topic.id).cloned();
+                let held = holds.get(&topic.id).map_or(&[][..], Vec::as_slice);
+                let entry = self.0.reconfigured((&before.image, image), has_new_keys, (topic, held), known.as_deref());
+                // Replicas that other nodes have now.
+                let known = known.iter().flat_map(|known| known.iter());
+                gone.extend(known.filter(|handle| entry.replica(handle.index()).is_none()).cloned());
+                let closed = self.0.assigned(topic).filter(|(at, _)| entry.replica(at.partition).is_none());
+                missing.extend(closed.map(|(at, _)| (Arc::clone(&entry.name), at.partition)));
+                topics.insert(Arc::new(entry));
             }
-        }
-        self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics, holds }));
-        let (names, lost) = (deleted.iter().map(|topic| Arc::clone(&topic.name)).collect(), self.0.lost(&delta.topics));
-        // This comes first, because a new topic of the same name needs the names of the directories.
-        self.begin_removal(Removal { partitions: gone, topics: names, replicas: lost }, image.index());
-        self.open(missing);
-        self.0.applied.reach(image.index());
+            for at in archived {
+                let Some((entry, (_, partition))) = topics.get(&at.topic).zip(image.partition(at)) else { continue };
+                let pending = entry.replica(at.partition).filter(|handle| handle.inner().archive.pending().is_some());
+                if let Some((handle, rules)) = pending.zip(entry.rules.as_ref()) {
+                    self.0.reconfigure(handle, rules, partition, image);
+                }
+            }
+            self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics, holds }));
+            let (names, lost) =
+                (deleted.iter().map(|topic| Arc::clone(&topic.name)).collect(), self.0.lost(&delta.topics));
+            // This comes first, because a new topic of the same name needs the names of the directories.
+            self.begin_removal(Removal { partitions: gone, topics: names, replicas: lost }, image.index());
+            self.open(missing);
+            self.0.applied.reach(image.index());
+        })
     }
 
     /// Closes and syncs the partitions of a data directory, for a clean shutdown. Later appends fail.
     ///
     /// # Errors
     /// Returns the error of one log if any fails. The others are closed nevertheless.
-    pub async fn close(&self, dir: DirIndex) -> Result<(), StorageError> {
-        let (offload, mut partitions) = (&self.0.options.offload, self.all());
-        partitions.retain(|partition| partition.location().dir == dir);
-        let count = partitions.len();
-        let close = move |partition: PartitionHandle| {
-            let closed = partition.inner().close(count > FEW_LOGS);
-            (partition, closed)
-        };
-        let closed = in_parallel(&**offload, JOBS, partitions, close).await;
-        // The result of a job that panicked is missing.
-        let mut outcome = if closed.len() == count { Ok(()) } else { Err(self.failed(dir)) };
-        let (mut partitions, mut logs) = (Vec::new(), Vec::new());
-        for (partition, closed) in closed {
-            match closed {
-                Ok(None) => {}
-                Ok(Some(log)) => {
-                    partitions.push(partition);
-                    logs.push(log);
+    pub fn close(&self, dir: DirIndex) -> BoxFuture<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            let (offload, mut partitions) = (&self.0.options.offload, self.all());
+            partitions.retain(|partition| partition.location().dir == dir);
+            let count = partitions.len();
+            let close = move |partition: PartitionHandle| {
+                let closed = partition.inner().close(count > FEW_LOGS);
+                (partition, closed)
+            };
+            let closed = in_parallel(&**offload, JOBS, partitions, close).await;
+            // The result of a job that panicked is missing.
+            let mut outcome = if closed.len() == count { Ok(()) } else { Err(self.failed(dir)) };
+            let (mut partitions, mut logs) = (Vec::new(), Vec::new());
+            for (partition, closed) in closed {
+                match closed {
+                    Ok(None) => {}
+                    Ok(Some(log)) => {
+                        partitions.push(partition);
+                        logs.push(log);
+                    }
+                    Err(error) => outcome = outcome.and(Err(not_closed(&partition, error))),
                 }
-                Err(error) => outcome = outcome.and(Err(not_closed(&partition, error))),
             }
-        }
-        let synced = offload.call(move || ClosedLog::sync_all(logs)).await.ok_or_else(|| self.failed(dir))?;
-        for (partition, synced) in partitions.iter().zip(synced) {
-            match synced {
-                Ok(end) => partition.inner().set_flushed(end),
-                Err(error) => outcome = outcome.and(Err(not_closed(partition, error))),
+            let synced = offload.call(move || ClosedLog::sync_all(logs)).await.ok_or_else(|| self.failed(dir))?;
+            for (partition, synced) in partitions.iter().zip(synced) {
+                match synced {
+                    Ok(end) => partition.inner().set_flushed(end),
+                    Err(error) => outcome = outcome.and(Err(not_closed(partition, error))),
+                }
             }
-        }
-        self.write_checkpoints(dir)?;
-        outcome
+            self.write_checkpoints(dir)?;
+            outcome
+        })
     }
 
     /// Writes the checkpoints if they may have entries of removed partitions of these topics. After a crash, the entries would be taken for those of the

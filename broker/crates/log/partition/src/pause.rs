@@ -15,6 +15,7 @@
 use super::handle::PartitionHandle;
 use super::partitions::Partitions;
 use super::state::{Appended, PartitionState};
+use futures::FutureExt as _;
 use millrace_metadata::Archive;
 use millrace_model::{LeaderEpoch, Offset, TopicPartition, lock};
 use std::collections::BTreeSet;
@@ -178,10 +179,11 @@ impl Partitions {
     pub fn pause(&self, limit: Duration) -> Option<(Pause, Vec<Cut>)> {
         let (partitions, expiry) = (self.clone(), tokio::time::sleep(limit.min(LONGEST_PAUSE)));
         let number = self.local().pause.begin()?;
-        let timer = tokio::spawn(async move {
+        let task = async move {
             expiry.await;
             partitions.resume(number);
-        });
+        };
+        let timer = tokio::spawn(task.boxed());
         Some((Pause { partitions: self.clone(), number, timer: timer.abort_handle() }, self.cuts()))
     }
 

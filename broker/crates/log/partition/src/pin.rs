@@ -7,6 +7,7 @@
 use super::handle::PartitionHandle;
 use super::state::PartitionState;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_model::{Batch, Offset, Timestamp, lock};
 use millrace_storage::io::{Buffer, bulk};
 use millrace_storage::{AbortedTransaction, FileSlice, ReadError};
@@ -107,17 +108,26 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Fails if the disk does.
-    pub async fn sizes_around(&self, offset: Offset) -> Result<(u64, u64), ReadError> {
-        let reader = self.reader().clone();
-        self.inner().lanes().reads.call(move || reader.sizes_around(offset)).await.unwrap_or(Err(ReadError::Abandoned))
+    pub fn sizes_around(&self, offset: Offset) -> BoxFuture<'_, Result<(u64, u64), ReadError>> {
+        Box::pin(async move {
+            let reader = self.reader().clone();
+            self.inner()
+                .lanes()
+                .reads
+                .call(move || reader.sizes_around(offset))
+                .await
+                .unwrap_or(Err(ReadError::Abandoned))
+        })
     }
 
     /// Waits for the cleaner's round on this partition. No other one begins until the result is dropped.
-    pub async fn pause_cleaning(&self) -> CleaningPause {
-        self.inner().cleaning.pauses.fetch_add(1, Ordering::SeqCst);
-        let pause = CleaningPause(self.clone());
-        drop(self.inner().cleaning.turn.lock().await);
-        pause
+    pub fn pause_cleaning(&self) -> BoxFuture<'_, CleaningPause> {
+        Box::pin(async move {
+            self.inner().cleaning.pauses.fetch_add(1, Ordering::SeqCst);
+            let pause = CleaningPause(self.clone());
+            drop(self.inner().cleaning.turn.lock().await);
+            pause
+        })
     }
 
     /// Copies whole local batches of one segment, at least one, with the aborted transactions that overlap them. They can be
@@ -125,22 +135,24 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Fails if no segment has the offset, if the disk fails, or if the leader epoch changes meanwhile.
-    pub async fn read_stored(
+    pub fn read_stored(
         &self,
         from: Offset,
         upto: Offset,
         max_bytes: u32,
-    ) -> Result<(Bytes, Vec<AbortedTransaction>), ReadError> {
-        let (handle, epoch) = (self.clone(), self.leader_epoch());
-        let job = move || -> Result<(Bytes, Vec<AbortedTransaction>), ReadError> {
-            let (slice, aborted) = handle.find_stored(from, upto, max_bytes)?;
-            let mut buffer = Buffer::with_room(slice.len() as usize);
-            buffer.read(&slice, |_| Ok::<(), ReadError>(()))??;
-            Ok((buffer.into(), aborted))
-        };
-        let read = self.inner().lanes().reads.call(|| bulk::giving_way(job)).await;
-        // Under another leader, this log may have been truncated.
-        read.filter(|_| self.leader_epoch() == epoch).unwrap_or(Err(ReadError::Abandoned))
+    ) -> BoxFuture<'_, Result<(Bytes, Vec<AbortedTransaction>), ReadError>> {
+        Box::pin(async move {
+            let (handle, epoch) = (self.clone(), self.leader_epoch());
+            let job = move || -> Result<(Bytes, Vec<AbortedTransaction>), ReadError> {
+                let (slice, aborted) = handle.find_stored(from, upto, max_bytes)?;
+                let mut buffer = Buffer::with_room(slice.len() as usize);
+                buffer.read(&slice, |_| Ok::<(), ReadError>(()))??;
+                Ok((buffer.into(), aborted))
+            };
+            let read = self.inner().lanes().reads.call(|| bulk::giving_way(job)).await;
+            // Under another leader, this log may have been truncated.
+            read.filter(|_| self.leader_epoch() == epoch).unwrap_or(Err(ReadError::Abandoned))
+        })
     }
 
     /// Finds the batches that [`Self::read_stored`] would copy. Blocks. Their bytes are valid if the leader epoch is the same

@@ -6,8 +6,8 @@
 use super::handle::PartitionHandle;
 use super::opening::OpeningBatch;
 use super::partitions::{LocalPartitions, Partitions};
-use futures::future::join_all;
-use millrace_model::{TopicId, TopicPartition};
+use futures::FutureExt as _;
+use millrace_model::{IntoOrdered as _, TopicId, TopicPartition, join_all};
 use millrace_storage::DeletedDir;
 use millrace_storage::data_dir::DirIndex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ pub(super) struct Removal {
 impl Partitions {
     /// Begins the removal for the image with this index. The caller holds the turn.
     pub(super) fn begin_removal(&self, Removal { partitions, mut topics, replicas }: Removal, index: u64) {
-        let open = BTreeSet::from_iter(partitions.iter().map(PartitionHandle::id));
+        let open = partitions.iter().map(PartitionHandle::id).into_set();
         replicas.into_iter().filter(|at| !open.contains(at)).for_each(|at| self.options().dirs.forget(at));
         topics.extend(partitions.iter().map(|partition| Arc::clone(partition.topic())));
         millrace_model::lock(&self.local().removed).extend(topics);
@@ -43,12 +43,13 @@ impl Partitions {
         let names = partitions.iter().map(|partition| (Arc::clone(partition.topic()), partition.index()));
         let successors = OpeningBatch::claim(self, names.collect());
         let (all, unfinished) = (self.clone(), self.local().applied.postpone(index, topic));
-        tokio::spawn(async move {
+        let task = async move {
             all.local().remove(partitions).await;
             ids.into_iter().for_each(|at| all.options().dirs.forget(at));
             drop(unfinished);
             successors.open().await;
-        });
+        };
+        tokio::spawn(task.boxed());
     }
 }
 
@@ -95,13 +96,14 @@ impl LocalPartitions {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         };
-        tokio::spawn(async move {
+        let task = async move {
             drop(tokio::time::timeout(delay, fills).await);
             for log in logs {
                 if let Some(Err(error)) = offload.call(move || log.remove()).await {
                     tracing::warn!(%error, "a deleted partition remains on the disk");
                 }
             }
-        });
+        };
+        tokio::spawn(task.boxed());
     }
 }

@@ -12,6 +12,7 @@ use super::partitions::Partitions;
 use super::waiters::{Changes, Waiter};
 use super::writer::must_flush;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_metadata::{AlterPartition, BrokerEpoch, FollowerFetch, Image, Role};
 use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition, lock};
 use millrace_storage::data_dir::Checkpoint;
@@ -350,29 +351,31 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Fails if this node does not follow that leadership any more, or if the disk fails.
-    pub async fn truncate(
-        &self,
-        partitions: &Partitions,
+    pub fn truncate<'a>(
+        &'a self,
+        partitions: &'a Partitions,
         leader: LeaderEpoch,
         (epoch, end): (LeaderEpoch, Offset),
-    ) -> Result<(), ReplicaError> {
-        let (before, committed) = (self.inner().log_end(), self.high_watermark());
-        let cut = |log: &mut Log, to| {
-            if to < log.start_offset() { log.restart_at(to) } else { log.truncate_without_sync(to) }
-        };
-        self.shorten(partitions, leader, move |log| log.diverges_at(epoch, end), cut).await?;
-        // If the truncation went below the local start, the log needs the state from the archive again.
-        *lock(&self.inner().skipped) = None;
-        let (after, partition) = (self.inner().log_end(), &self.inner().name);
-        if after < committed {
-            tracing::error!(
-                %partition, from = %before, to = %after, high_watermark = %committed,
-                "committed records were truncated, because the leader does not have them",
-            );
-        } else {
-            tracing::info!(%partition, from = %before, to = %after, "truncated records that the leader does not have");
-        }
-        Ok(())
+    ) -> BoxFuture<'a, Result<(), ReplicaError>> {
+        Box::pin(async move {
+            let (before, committed) = (self.inner().log_end(), self.high_watermark());
+            let cut = |log: &mut Log, to| {
+                if to < log.start_offset() { log.restart_at(to) } else { log.truncate_without_sync(to) }
+            };
+            self.shorten(partitions, leader, move |log| log.diverges_at(epoch, end), cut).await?;
+            // If the truncation went below the local start, the log needs the state from the archive again.
+            *lock(&self.inner().skipped) = None;
+            let (after, partition) = (self.inner().log_end(), &self.inner().name);
+            if after < committed {
+                tracing::error!(
+                    %partition, from = %before, to = %after, high_watermark = %committed,
+                    "committed records were truncated, because the leader does not have them",
+                );
+            } else {
+                tracing::info!(%partition, from = %before, to = %after, "truncated records that the leader does not have");
+            }
+            Ok(())
+        })
     }
 
     /// Removes all records and continues at `offset`, because the leader does not have the next record any more. `partitions` writes the
@@ -380,15 +383,17 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Fails if this node does not follow that leadership any more, or if the disk fails.
-    pub async fn restart_at(
-        &self,
-        partitions: &Partitions,
+    pub fn restart_at<'a>(
+        &'a self,
+        partitions: &'a Partitions,
         leader: LeaderEpoch,
         offset: Offset,
-    ) -> Result<(), ReplicaError> {
-        self.shorten(partitions, leader, move |_| offset, Log::restart_at).await?;
-        self.inner().gate.forget_postponed();
-        Ok(())
+    ) -> BoxFuture<'a, Result<(), ReplicaError>> {
+        Box::pin(async move {
+            self.shorten(partitions, leader, move |_| offset, Log::restart_at).await?;
+            self.inner().gate.forget_postponed();
+            Ok(())
+        })
     }
 
     /// Removes records from the end of the log, which `find_end` determines. No flush and no cleaning runs meanwhile.

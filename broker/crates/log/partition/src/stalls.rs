@@ -5,7 +5,7 @@
 //! suspended does not blame its disk.
 
 use super::partitions::Partitions;
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -63,6 +63,6 @@ impl StallDetector {
         }
         self.partitions.local().stalled.store(Arc::new(stalled.iter().map(|(dir, _)| *dir).collect()));
         let dirs = &self.partitions.options().dirs;
-        stalled.into_iter().map(|(dir, operation)| (dirs.get(dir).path().to_owned(), operation)).collect()
+        stalled.into_iter().map(|(dir, operation)| (dirs.get(dir).path().to_owned(), operation)).into_set()
     }
 }

@@ -9,6 +9,7 @@
 use super::handle::{Partition, PartitionHandle};
 use super::log_config::{log_config, millis};
 use super::state::PartitionState;
+use futures::future::BoxFuture;
 use millrace_model::{Offset, Timestamp};
 use millrace_storage::{LocalRetention, Log, StartTask};
 use std::time::Duration;
@@ -86,17 +87,19 @@ impl Partition {
 impl PartitionHandle {
     /// Returns the end of the local segments that `retention.ms` and `retention.bytes` no longer keep, once all records before
     /// `from` are deleted. Returns `from` if there are none. The holds of queues apply.
-    pub async fn expired_before(&self, from: Offset) -> Offset {
-        let partition = self.clone();
-        let job = move || {
-            let (config, now) = (log_config(&partition.settings()), partition.inner().options.clock.earliest());
-            let upto = partition.before_held(partition.high_watermark());
-            partition.reader().expired_before(&config, from, upto, now)
-        };
-        let expired = self.inner().lanes().reads.call(job).await.unwrap_or(Ok(from));
-        expired.unwrap_or_else(|error| {
-            tracing::warn!(partition = %self.inner().name, %error, "retention could not read the age of a segment");
-            from
+    pub fn expired_before(&self, from: Offset) -> BoxFuture<'_, Offset> {
+        Box::pin(async move {
+            let partition = self.clone();
+            let job = move || {
+                let (config, now) = (log_config(&partition.settings()), partition.inner().options.clock.earliest());
+                let upto = partition.before_held(partition.high_watermark());
+                partition.reader().expired_before(&config, from, upto, now)
+            };
+            let expired = self.inner().lanes().reads.call(job).await.unwrap_or(Ok(from));
+            expired.unwrap_or_else(|error| {
+                tracing::warn!(partition = %self.inner().name, %error, "retention could not read the age of a segment");
+                from
+            })
         })
     }
 

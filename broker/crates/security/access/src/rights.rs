@@ -4,6 +4,7 @@ use crate::origins::named_topics;
 use crate::{Caller, Operation, RecordHolder, Resource, ResourceType, origins};
 use millrace_connector_config::{ConnectorSettings, CopiedAccess};
 use millrace_metadata::{Attachment, Connector, ConnectorKind, Image, Query, Relation, Settings, Stage};
+use millrace_model::IntoOrdered as _;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -125,7 +126,7 @@ pub fn of_query(topic: &str, query: &Query) -> Vec<Right> {
     let source = |name| Right::topic(Operation::Read, name).needed_for("a source of the query");
     let mut rights = Vec::from_iter(query.sources().into_iter().map(source));
     rights.push(Right::topic(Operation::Write, topic).needed_for("the results of the query"));
-    let dead_letters = BTreeSet::from_iter(query.attachments().filter_map(Attachment::dead_letters));
+    let dead_letters = query.attachments().filter_map(Attachment::dead_letters).into_set();
     rights.extend(dead_letters.into_iter().map(|it| Right::topic(Operation::Write, it).needed_for("dead letters")));
     rights.extend(query.attachments().flat_map(of_grants));
     rights

@@ -3,6 +3,7 @@
 use crate::refused::{Cause, shortened};
 use crate::scram::{self, Challenged};
 use crate::{Basis, Login, Refused, Verified, oauth};
+use futures::future::BoxFuture;
 use millrace_access::Identity;
 use millrace_config::kafka_keys::Mechanism;
 use std::net::IpAddr;
@@ -57,39 +58,52 @@ impl Login {
     ///
     /// # Errors
     /// Fails after the delay of the port if the mechanism is not enabled. The failure is audited.
-    pub async fn begin(&self, name: &str, host: IpAddr, principal: Option<String>) -> Result<Exchange, Refused> {
-        match self.settings.mechanisms.iter().find(|it| it.mechanism.name() == name) {
-            Some(it) => Ok(Exchange { mechanism: it.mechanism, host, principal, stage: Stage::First }),
-            None => {
-                let cause = Cause::told("the mechanism is not enabled on this listener");
-                Err(self.refuse(cause, &shortened(name).escape_debug().to_string(), host, Instant::now()).await)
+    pub fn begin<'a>(
+        &'a self,
+        name: &'a str,
+        host: IpAddr,
+        principal: Option<String>,
+    ) -> BoxFuture<'a, Result<Exchange, Refused>> {
+        Box::pin(async move {
+            match self.settings.mechanisms.iter().find(|it| it.mechanism.name() == name) {
+                Some(it) => Ok(Exchange { mechanism: it.mechanism, host, principal, stage: Stage::First }),
+                None => {
+                    let cause = Cause::told("the mechanism is not enabled on this listener");
+                    Err(self.refuse(cause, &shortened(name).escape_debug().to_string(), host, Instant::now()).await)
+                }
             }
-        }
+        })
     }
 
     /// Takes the next message of a client, and returns the reply.
     ///
     /// # Errors
     /// Fails after the delay of the port if the client is refused. The failure is audited.
-    pub async fn step(&self, exchange: Exchange, message: &[u8]) -> Result<(Progress, Vec<u8>), Refused> {
-        let (Exchange { mechanism, host, principal, stage }, began) = (exchange, Instant::now());
-        let token = if let Stage::Challenged(challenged) = &stage { challenged.token() } else { None };
-        let basis = Basis { token, ..self.environment.connections.basis() };
-        let cause = match self.decide(mechanism, stage, message, host).await {
-            Ok((Decision::Open(stage), reply)) => {
-                return Ok((Progress::Continue(Exchange { mechanism, host, principal, stage }), reply));
-            }
-            Ok((Decision::Verified(verified), reply)) => match principal {
-                Some(old) if old != verified.identity.principal => {
-                    let new = &verified.identity.principal;
-                    let message = format!("Cannot change principals during re-authentication from {old} to {new}");
-                    Cause::hidden(message.clone(), message).of_user(verified.identity.name())
+    pub fn step<'a>(
+        &'a self,
+        exchange: Exchange,
+        message: &'a [u8],
+    ) -> BoxFuture<'a, Result<(Progress, Vec<u8>), Refused>> {
+        Box::pin(async move {
+            let (Exchange { mechanism, host, principal, stage }, began) = (exchange, Instant::now());
+            let token = if let Stage::Challenged(challenged) = &stage { challenged.token() } else { None };
+            let basis = Basis { token, ..self.environment.connections.basis() };
+            let cause = match self.decide(mechanism, stage, message, host).await {
+                Ok((Decision::Open(stage), reply)) => {
+                    return Ok((Progress::Continue(Exchange { mechanism, host, principal, stage }), reply));
                 }
-                _ => return Ok((Progress::Admitted(self.admit(verified, mechanism, basis)), reply)),
-            },
-            Err(cause) => cause,
-        };
-        Err(self.refuse(cause, mechanism.name(), host, began).await)
+                Ok((Decision::Verified(verified), reply)) => match principal {
+                    Some(old) if old != verified.identity.principal => {
+                        let new = &verified.identity.principal;
+                        let message = format!("Cannot change principals during re-authentication from {old} to {new}");
+                        Cause::hidden(message.clone(), message).of_user(verified.identity.name())
+                    }
+                    _ => return Ok((Progress::Admitted(self.admit(verified, mechanism, basis)), reply)),
+                },
+                Err(cause) => cause,
+            };
+            Err(self.refuse(cause, mechanism.name(), host, began).await)
+        })
     }
 
     async fn decide(

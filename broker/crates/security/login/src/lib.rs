@@ -34,6 +34,7 @@ pub use refused::Refused;
 pub use sessions::{BY_PASSWORD, BY_TOKEN, Sessions, Ticket};
 
 use delegation::TokenCredentials;
+use futures::future::BoxFuture;
 use guesses::Guesses;
 use millrace_access::{Authorizer, Event, Identity, Proof};
 use millrace_config::credential::to_texts;
@@ -44,6 +45,7 @@ use millrace_metadata::security::ScramMechanism;
 use millrace_model::{Clock, Offload, Random};
 use passwords::Passwords;
 use refused::Cause;
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -89,15 +91,17 @@ impl Environment {
     ///
     /// # Errors
     /// Fails if too many passwords wait.
-    pub async fn credentials(&self, password: String, host: IpAddr) -> Result<Vec<String>, Refused> {
-        use millrace_access::scram::{DEFAULT_ITERATIONS, credential, random_text};
-        let random = Arc::clone(&self.random);
-        let derive = move |mechanism| {
-            let salt = random_text(&*random);
-            (mechanism, credential(mechanism, password.as_bytes(), salt.as_bytes(), DEFAULT_ITERATIONS))
-        };
-        let turn = self.passwords.turn(host).await.map_err(|cause| cause.refused)?;
-        turn.run(move || to_texts(&ScramMechanism::ALL.map(derive).into())).await.map_err(|cause| cause.refused)
+    pub fn credentials(&self, password: String, host: IpAddr) -> BoxFuture<'_, Result<Vec<String>, Refused>> {
+        Box::pin(async move {
+            use millrace_access::scram::{DEFAULT_ITERATIONS, credential, random_text};
+            let random = Arc::clone(&self.random);
+            let derive = move |mechanism| {
+                let salt = random_text(&*random);
+                (mechanism, credential(mechanism, password.as_bytes(), salt.as_bytes(), DEFAULT_ITERATIONS))
+            };
+            let turn = self.passwords.turn(host).await.map_err(|cause| cause.refused)?;
+            turn.run(move || to_texts(&ScramMechanism::ALL.map(derive).into())).await.map_err(|cause| cause.refused)
+        })
     }
 
     fn image(&self) -> Arc<Image> {
@@ -106,13 +110,18 @@ impl Environment {
 }
 
 /// Authenticates the clients of one port.
-#[derive(Debug)]
 pub struct Login {
     listener: String,
     settings: SaslSettings,
     environment: Environment,
     /// Present if the port has OAUTHBEARER.
     provider: Option<Provider>,
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Login").finish_non_exhaustive()
+    }
 }
 
 /// A client whose credential is right.
@@ -177,18 +186,28 @@ impl Login {
     ///
     /// # Errors
     /// Fails after the delay of the port if the password is wrong. The failure is audited.
-    pub async fn password(&self, user: &str, password: &[u8], host: IpAddr) -> Result<Identity, Refused> {
-        let began = Instant::now();
-        self.conclude_request(self.verify_password((user, password), "Basic", host).await, "Basic", host, began).await
+    pub fn password<'a>(
+        &'a self,
+        user: &'a str,
+        password: &'a [u8],
+        host: IpAddr,
+    ) -> BoxFuture<'a, Result<Identity, Refused>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            self.conclude_request(self.verify_password((user, password), "Basic", host).await, "Basic", host, began)
+                .await
+        })
     }
 
     /// Checks the bearer token of an HTTP request.
     ///
     /// # Errors
     /// Fails after the delay of the port if the token is not valid. The failure is audited.
-    pub async fn bearer(&self, token: &str, host: IpAddr) -> Result<Identity, Refused> {
-        let began = Instant::now();
-        self.conclude_request(self.verify_bearer(token, host).await, "Bearer", host, began).await
+    pub fn bearer<'a>(&'a self, token: &'a str, host: IpAddr) -> BoxFuture<'a, Result<Identity, Refused>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            self.conclude_request(self.verify_bearer(token, host).await, "Bearer", host, began).await
+        })
     }
 
     async fn verify_password(

@@ -7,6 +7,7 @@
 use crate::remembered::{Fingerprint, fingerprint};
 use crate::{Basis, Channel, Environment, Login, Presence, Refused, Verified};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use futures::future::BoxFuture;
 use millrace_access::{Event, Identity};
 use millrace_config::listeners::HTTP;
 use millrace_model::{NodeId, lock};
@@ -54,16 +55,23 @@ impl Login {
     ///
     /// # Errors
     /// Fails after the delay of the port if the password is wrong. The failure is audited.
-    pub async fn ticket_for_password(&self, user: &str, password: &[u8], host: IpAddr) -> Result<Ticket, Refused> {
-        self.ticket(self.verify_password((user, password), BY_PASSWORD, host), BY_PASSWORD, host).await
+    pub fn ticket_for_password<'a>(
+        &'a self,
+        user: &'a str,
+        password: &'a [u8],
+        host: IpAddr,
+    ) -> BoxFuture<'a, Result<Ticket, Refused>> {
+        Box::pin(async move {
+            self.ticket(self.verify_password((user, password), BY_PASSWORD, host), BY_PASSWORD, host).await
+        })
     }
 
     /// Checks the token of the identity provider with which a browser logs in.
     ///
     /// # Errors
     /// Fails after the delay of the port if the token is not valid. The failure is audited.
-    pub async fn ticket_for_token(&self, token: &str, host: IpAddr) -> Result<Ticket, Refused> {
-        self.ticket(self.verify_bearer(token, host), BY_TOKEN, host).await
+    pub fn ticket_for_token<'a>(&'a self, token: &'a str, host: IpAddr) -> BoxFuture<'a, Result<Ticket, Refused>> {
+        Box::pin(async move { self.ticket(self.verify_bearer(token, host), BY_TOKEN, host).await })
     }
 
     pub(crate) async fn ticket(

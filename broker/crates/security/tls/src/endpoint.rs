@@ -14,6 +14,7 @@ use crate::server::Server;
 use crate::socket::Socket;
 use crate::trust::Trust;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,11 +42,16 @@ pub enum Role {
 }
 
 /// The current configuration of a port.
-#[derive(Debug)]
 pub struct Endpoint {
     role: Role,
     current: watch::Sender<Arc<Loaded>>,
     has_revocation_lists: bool,
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Endpoint").field("role", &self.role).finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use crate::rustls::crypto::{CryptoProvider, ring};
 use crate::rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 use crate::store::{self, Entries};
 use millrace_config::kafka_keys::{Store, TlsSettings};
+use millrace_model::SharedSort as _;
 use std::fmt;
 use std::sync::Arc;
 
@@ -96,7 +97,7 @@ impl Material {
         let position = |suite: &SupportedCipherSuite| listed.iter().position(|it| *it == name(suite));
         if !listed.is_empty() {
             provider.cipher_suites.retain(|suite| position(suite).is_some());
-            provider.cipher_suites.sort_by_key(position);
+            provider.cipher_suites.shared_sort_by_key(position);
         }
         Arc::new(provider)
     }
@@ -112,7 +113,7 @@ pub(crate) fn default_provider() -> CryptoProvider {
     #[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative is a large C library")]
     let mut provider = ring::default_provider();
     // AES-128 has ten rounds where AES-256 has fourteen.
-    provider.cipher_suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
+    provider.cipher_suites.shared_sort_by_key(|suite| !name(suite).contains("AES_128"));
     provider
 }
 

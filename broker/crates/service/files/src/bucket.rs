@@ -26,8 +26,8 @@ use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, units};
 use millrace_connector_config::ConnectorPolicy;
 use millrace_metadata::security::Hidden;
+use millrace_model::IntoOrdered as _;
 use millrace_secrets::{has_references, references};
-use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
@@ -185,7 +185,7 @@ impl Table<'_, '_, '_> {
             self.section.complain("topics", "is empty; list the topics of the other cluster that this one serves");
         }
         let originals = originals.unwrap_or_default();
-        let topics = BTreeMap::from_iter(originals.into_iter().map(|it| (format!("{prefix}{it}"), it)));
+        let topics = originals.into_iter().map(|it| (format!("{prefix}{it}"), it)).into_map();
         for name in topics.keys() {
             if name.starts_with("__") || others.iter().any(|other| other.topics.contains_key(name)) {
                 self.section.complain("topics", format!("the name {name} is reserved or taken; choose a prefix"));
@@ -253,7 +253,7 @@ impl Table<'_, '_, '_> {
         }
         let kms_key = self.setting("kms-key", &[], word);
         let authority = self.section.text("authority").map(|path| ("ssl.truststore.location".to_owned(), path.value));
-        let tls = TlsSettings::from_properties(&BTreeMap::from_iter(authority));
+        let tls = TlsSettings::from_properties(&authority.into_map());
         let tls = tls.map_err(|_| self.section.complain("authority", "must be the path of a file, not its content"));
         let tls = tls.ok().map(|tls| tls.relative_to(self.base));
         self.private_files.extend(tls.iter().flat_map(TlsSettings::files));
@@ -345,7 +345,7 @@ impl Table<'_, '_, '_> {
     fn workload(&mut self, provider: Provider) -> Option<Credentials> {
         let environment = self.environment;
         let all = WORKLOAD_VARIABLES.into_iter().filter_map(|it| Some((it, environment.standard(it)?.to_owned())));
-        let variables = BTreeMap::from_iter(all);
+        let variables = all.into_map();
         let has = |name: &str| variables.contains_key(name);
         let is_of_container = has("AWS_WEB_IDENTITY_TOKEN_FILE") && has("AWS_ROLE_ARN")
             || has("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")

@@ -27,7 +27,7 @@ use super::topic::check_plugin_name;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, units};
 use millrace_metadata::{Input, LookupTable, StartAt, TimeOptions};
-use std::collections::BTreeSet;
+use millrace_model::IntoOrdered as _;
 
 /// The keys that only plugins at the follow stage have.
 const KEYS: [&str; 9] = ["outputs", "repartition", "from", "name", "state", "keep", "rate", "standby", "retract"];
@@ -124,7 +124,7 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
         Some(outputs) if outputs.value.is_empty() => {
             section.complain("outputs", "empty: name the topic that gets the records, as in outputs = [\"TOPIC\"]");
         }
-        Some(outputs) if outputs.value.iter().collect::<BTreeSet<_>>().len() < outputs.value.len() => {
+        Some(outputs) if outputs.value.iter().into_set().len() < outputs.value.len() => {
             section.complain("outputs", "the same topic is there twice");
         }
         Some(outputs) => {

@@ -46,7 +46,7 @@ use millrace_config::suggest::did_you_mean;
 use millrace_config::{FileLocation, HostPort, Problem, Problems, kafka_keys, units};
 use millrace_connector_config::ConnectorPolicy;
 use millrace_metadata::HostGrants;
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_plugin_types::LEAST_HOST_MEMORY;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -225,7 +225,7 @@ impl NodeOptions {
                 self.ports.clients.iter().map(|listener| format!("{}://{}", listener.port.name, address(listener)));
             all.collect::<Vec<_>>().join(",")
         };
-        let mut configs = BTreeMap::from([
+        let mut configs = [
             ("node.id", self.node_id.to_string()),
             ("broker.id", self.node_id.to_string()),
             ("listeners", list(|listener| &listener.listen)),
@@ -233,7 +233,8 @@ impl NodeOptions {
             ("log.dirs", dirs.map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(",")),
             ("log.dir", self.data_dir.display().to_string()),
             ("process.roles", self.roles().name().to_owned()),
-        ]);
+        ]
+        .into_map();
         configs.extend(rack.map(|rack| ("broker.rack", rack)));
         if self.bucket.is_some() && self.keys.tiered_storage().is_none() {
             configs.insert(TIERED_STORAGE, "true".to_owned());

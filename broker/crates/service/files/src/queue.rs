@@ -20,6 +20,7 @@ use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::units;
 use millrace_metadata::HOLD_RETENTION;
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ impl Queue {
     pub fn changes(&self) -> BTreeMap<String, Option<String>> {
         KEYS.iter()
             .map(|(_, name, _)| ((*name).to_owned(), self.configs.get(name).map(|it| it.value.clone())))
-            .collect()
+            .into_map()
     }
 }
 
@@ -81,8 +82,7 @@ pub(super) fn read(root: &Section<'_, '_>) -> Vec<Queue> {
             1..=255 => Ok(name.to_owned()),
             _ => Err("the name of a group has 1 to 255 bytes".to_owned()),
         });
-        let mut configs: BTreeMap<_, _> =
-            KEYS.iter().filter_map(|(key, name, read)| Some((*name, read(&section, key)?))).collect();
+        let mut configs = KEYS.iter().filter_map(|(key, name, read)| Some((*name, read(&section, key)?))).into_map();
         // Whoever declares a queue expects its records to wait for the first consumer.
         configs.entry(KEYS[0].1).or_insert_with(|| Located { value: "earliest".to_owned(), place: section.place() });
         let ms = |name| configs.get(name).and_then(|it| it.value.parse::<u64>().ok());

@@ -17,6 +17,7 @@ use millrace_config::client::{ALLOW_PLAINTEXT, SECRET_KEYS, is_security_key, ref
 use millrace_config::registries::{BUILT_IN, PREFIX, Registries, RegistrySettings, TOKEN, URL, USER_INFO};
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_metadata::Settings;
+use millrace_model::IntoOrdered as _;
 use millrace_plugin_types::FieldProblem;
 use millrace_secrets::has_references;
 use std::collections::BTreeMap;
@@ -81,7 +82,7 @@ fn check_name(all: &Registries, name: &str) -> Result<String, String> {
 /// Adds the default registry that the broker configs of Confluent Server describe, if there are any.
 pub(crate) fn add_confluent(all: &mut Registries, keys: &BTreeMap<String, Located<String>>) -> Result<(), Problem> {
     let own = keys.iter().filter_map(|(key, text)| Some((key.strip_prefix("confluent.")?, text)));
-    let own: BTreeMap<_, _> = own.filter(|(_, text)| !text.value.trim().is_empty()).collect();
+    let own = own.filter(|(_, text)| !text.value.trim().is_empty()).into_map();
     let Some(first) = own.get(URL).or(own.values().next()) else { return Ok(()) };
     let prefixed = |key: &str| format!("{PREFIX}{}", key.trim_start_matches(PREFIX));
     let properties = own.iter().map(|(key, text)| (prefixed(key), text.value.clone())).collect();

@@ -18,6 +18,7 @@ use crate::topic::{SourceFile, TopicFile};
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_metadata::schemas::{Compatibility, DEFAULT_CONTEXT, SchemaReference, SchemaType, qualify, split};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
@@ -123,8 +124,8 @@ pub fn parse_schemas(files: &[SourceFile], topics: &[TopicFile]) -> Result<Vec<S
 /// The tables of a subject keep the order of their versions.
 fn sorted(all: Vec<SchemaFile>) -> Result<Vec<SchemaFile>, Problem> {
     let key = |schema: &SchemaFile| (schema.subject.value.clone(), schema.version.unwrap_or(UNNUMBERED));
-    let mut waiting: BTreeMap<_, _> = all.into_iter().map(|schema| (key(&schema), schema)).collect();
-    let (described, mut done) = (BTreeSet::from_iter(waiting.keys().cloned()), Vec::new());
+    let mut waiting = all.into_iter().map(|schema| (key(&schema), schema)).into_map();
+    let (described, mut done) = (waiting.keys().cloned().into_set(), Vec::new());
     while let Some(first) = waiting.values().next() {
         let waits_up_to =
             |subject: &str, last| waiting.range((subject.to_owned(), 0)..=(subject.to_owned(), last)).next().is_some();

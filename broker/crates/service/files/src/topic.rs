@@ -51,6 +51,7 @@ use millrace_config::suggest::did_you_mean;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, Problem, Problems, kafka_keys, units};
 use millrace_metadata::{FaultPolicy, Grants, HostGrants, LookupTable, PluginReference, Stage};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -240,7 +241,7 @@ impl TopicFile {
 
     /// Returns the configs without their places.
     pub fn configs(&self) -> BTreeMap<String, String> {
-        self.config.iter().map(|(name, text)| (name.clone(), text.value.clone())).collect()
+        self.config.iter().map(|(name, text)| (name.clone(), text.value.clone())).into_map()
     }
 }
 
@@ -390,7 +391,7 @@ fn view_of(
 fn configs(section: &Section<'_, '_>) -> BTreeMap<String, Located<String>> {
     let mut configs = BTreeMap::new();
     for (name, text) in section.configs() {
-        let single = BTreeMap::from([(name.clone(), text.value.clone())]);
+        let single = [(name.clone(), text.value.clone())].into_map();
         let reason = match (kafka_keys::validate_topic(&single), kafka_keys::topic_key(&name)) {
             (Err(error), _) => Some(hint(&name, &error)),
             (Ok(()), Some(key)) if key.effect == Effect::Refused && Some(text.value.as_str()) != key.default => {

@@ -147,9 +147,9 @@ struct Arriving {
 }
 
 /// A connection. Its task ends when the connection does.
-pub(super) struct Connection<S, V: Service> {
+pub(super) struct Connection<S> {
     stream: S,
-    service: Arc<V>,
+    service: Arc<dyn Service>,
     shared: Arc<Shared>,
     info: Arc<ConnectionInfo>,
     input: Input,
@@ -175,9 +175,9 @@ pub(super) struct Connection<S, V: Service> {
     has_stand_in: bool,
 }
 
-impl<S: Stream, V: Service> Connection<S, V> {
+impl<S: Stream> Connection<S> {
     /// Takes over a stream that [`Shared::admit`] has counted; the drop of the connection gives its place back.
-    pub(super) fn new(stream: S, service: Arc<V>, shared: Arc<Shared>, info: ConnectionInfo) -> Self {
+    pub(super) fn new(stream: S, service: Arc<dyn Service>, shared: Arc<Shared>, info: ConnectionInfo) -> Self {
         service.connections(1);
         let input = Input::new(shared.options.request_max_bytes);
         Self {
@@ -625,7 +625,7 @@ const fn is_long_poll(key: ApiKey) -> bool {
     matches!(key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
 }
 
-impl<S: Stream, V: Service> Future for Connection<S, V> {
+impl<S: Stream> Future for Connection<S> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -661,7 +661,7 @@ impl<S: Stream, V: Service> Future for Connection<S, V> {
 }
 
 /// The place of a connection is given back even if its task is aborted.
-impl<S, V: Service> Drop for Connection<S, V> {
+impl<S> Drop for Connection<S> {
     fn drop(&mut self) {
         self.shared.dismiss(self.info.peer.ip());
         self.service.connections(-1);
@@ -671,12 +671,11 @@ impl<S, V: Service> Drop for Connection<S, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::KafkaApi;
     use tokio::net::TcpStream;
 
     #[test]
     fn the_task_of_an_idle_connection_stays_small() {
-        let size = size_of::<Connection<TcpStream, KafkaApi>>();
+        let size = size_of::<Connection<TcpStream>>();
         assert!(size <= 384, "{size} bytes for each connection, however idle");
     }
 }

@@ -38,7 +38,6 @@ pub trait Metrics: Send + Sync + fmt::Debug {
 }
 
 /// The [`Subsystems`] and the state that all connections share.
-#[derive(Debug)]
 pub struct Context {
     subsystems: Subsystems,
     /// Counts the fetch sessions.
@@ -69,6 +68,12 @@ pub struct Context {
     pub(super) guarded_reported: Mutex<Option<Instant>>,
     /// When the log last said that connections are refused because of their rate.
     pub(super) connection_rate_reported: Mutex<Option<Instant>>,
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context").finish_non_exhaustive()
+    }
 }
 
 impl Deref for Context {

@@ -98,7 +98,7 @@ struct HandshakeSlot {
 
 impl HandshakeSlot {
     /// Serves a connection until its client has logged in. Returns false if it ends or is displaced before.
-    async fn keep_until_login<S: Stream, V: Service>(mut self, connection: &mut Connection<S, V>) -> bool {
+    async fn keep_until_login<S: Stream>(mut self, connection: &mut Connection<S>) -> bool {
         poll_fn(|cx| {
             if connection.awaits_login() && Pin::new(&mut *connection).poll(cx).is_ready() {
                 return Poll::Ready(false);
@@ -131,13 +131,13 @@ impl Drop for HandshakeSlot {
 
 impl Handshakes {
     /// Returns the task of a connection that [`Shared::admit`] has counted.
-    pub(super) fn begin<S: Stream, V: Service>(
+    pub(super) fn begin<S: Stream>(
         self: &Arc<Self>,
         (stream, gate): (S, Arc<Gate>),
-        service: Arc<V>,
+        service: Arc<dyn Service>,
         shared: Arc<Shared>,
         info: ConnectionInfo,
-    ) -> impl Future<Output = ()> + Send + use<S, V> {
+    ) -> impl Future<Output = ()> + Send + use<S> {
         let host = info.peer.ip();
         let mut slot = self.enter(&shared, &info);
         slot.shared = Some(shared);
@@ -179,13 +179,13 @@ impl Handshakes {
     }
 
     /// Like [`Self::begin`], for a listener that has SASL without TLS.
-    pub(super) fn begin_login<S: Stream, V: Service>(
+    pub(super) fn begin_login<S: Stream>(
         self: &Arc<Self>,
         stream: S,
-        service: Arc<V>,
+        service: Arc<dyn Service>,
         shared: Arc<Shared>,
         info: ConnectionInfo,
-    ) -> impl Future<Output = ()> + Send + use<S, V> {
+    ) -> impl Future<Output = ()> + Send + use<S> {
         let slot = self.enter(&shared, &info);
         let mut connection = Connection::new(stream, service, shared, info);
         async move {

@@ -6,7 +6,8 @@ use super::handshakes::Handshakes;
 use super::limits::{Options, Shared};
 use super::net::Listener;
 use super::service::{ConnectionInfo, Service};
-use futures::future::{OptionFuture, select_all};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture, select_all};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,9 +17,19 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Accepts and serves the connections of listeners that share their limits, until `stop` becomes true, then drops the open ones.
-pub async fn serve<L: Listener, V: Service>(
-    mut listeners: Vec<(L, Arc<Entrance>)>,
+pub fn serve<L: Listener, V: Service>(
+    listeners: Vec<(L, Arc<Entrance>)>,
     service: Arc<V>,
+    options: Options,
+    stop: watch::Receiver<bool>,
+) -> BoxFuture<'static, ()> {
+    // All services share the code of the loop and of the connections.
+    Box::pin(accept_until_stop(listeners, service, options, stop))
+}
+
+async fn accept_until_stop<L: Listener>(
+    mut listeners: Vec<(L, Arc<Entrance>)>,
+    service: Arc<dyn Service>,
     options: Options,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -67,8 +78,8 @@ pub async fn serve<L: Listener, V: Service>(
         }
         let (service, shared) = (Arc::clone(&service), Arc::clone(&shared));
         match info.entrance.gate.clone() {
-            Some(gate) => tasks.spawn(handshakes.begin((stream, gate), service, shared, info)),
-            None if info.sasl.is_some() => tasks.spawn(handshakes.begin_login(stream, service, shared, info)),
+            Some(gate) => tasks.spawn(handshakes.begin((stream, gate), service, shared, info).boxed()),
+            None if info.sasl.is_some() => tasks.spawn(handshakes.begin_login(stream, service, shared, info).boxed()),
             None => tasks.spawn(Connection::new(stream, service, shared, info)),
         };
     }

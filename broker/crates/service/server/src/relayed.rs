@@ -6,6 +6,7 @@
 use super::api::{KafkaApi, refuse};
 use super::service::{Answer, Call, ConnectionInfo, Region, Reply, Service};
 use bytes::Bytes;
+use futures::FutureExt as _;
 use millrace_access::Identity;
 use millrace_model::lock;
 use millrace_protocol::messages::ShareFetchRequest;
@@ -88,7 +89,7 @@ pub(super) struct StandIns {
 
 impl StandIns {
     fn of(&self, sender: Sender) -> Arc<ConnectionInfo> {
-        self.sweeping.get_or_init(|| drop(tokio::spawn(sweep(Arc::downgrade(&self.table)))));
+        self.sweeping.get_or_init(|| drop(tokio::spawn(sweep(Arc::downgrade(&self.table)).boxed())));
         let mut table = lock(&self.table);
         if table.len() >= MOST && !table.contains_key(&sender) {
             let oldest = table.iter().min_by_key(|(_, (_, used))| *used).map(|(sender, _)| sender.clone());

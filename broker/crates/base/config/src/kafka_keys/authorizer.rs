@@ -2,6 +2,7 @@
 
 use super::KeyError;
 use super::keys::{BrokerKeys, Values};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 
 const CLASS: &str = "authorizer.class.name";
@@ -43,8 +44,7 @@ impl AuthorizerSettings {
             }
         };
         let listed = keys.text("super.users")?;
-        let super_users: BTreeSet<_> =
-            listed.split(';').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect();
+        let super_users = listed.split(';').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).into_set();
         if let Some(wrong) = super_users.iter().find(|principal| !principal.contains(':')) {
             let reason = format!("a principal has a type: write User:{wrong}, and separate principals with ;");
             return Err(KeyError::Invalid { name: "super.users".to_owned(), value: listed, reason });

@@ -2,6 +2,7 @@
 
 use super::Translator;
 use crate::URL;
+use millrace_model::SharedSort as _;
 use millrace_secrets::{HIDDEN, is_reference};
 use percent_encoding::percent_decode_str;
 
@@ -146,7 +147,7 @@ impl Translator<'_> {
             }
         }
         // `require` comes first: a factory that checks nothing weakens `ssl=true`.
-        implied.sort();
+        implied.shared_sort();
         for (key, text, origin) in implied {
             if self.get(&key).is_none() {
                 self.replace(&key, text, origin);

@@ -19,6 +19,7 @@ use super::classes::{JavaConnector, POSTGRES_SINK, POSTGRES_SOURCE, plugin_of};
 use super::{CLASS, Resolved, URL};
 use millrace_config::component::numbers;
 use millrace_metadata::{MIRROR, PluginReference, Settings};
+use millrace_model::IntoOrdered as _;
 use millrace_plugin_types::FieldProblem;
 use millrace_secrets::has_references;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +50,7 @@ impl Resolved {
         let Translation { refused, origins, original } = std::mem::take(&mut self.translation);
         let translated = std::mem::replace(&mut self.settings, original);
         let keys = origins.into_values().chain(refused.into_iter().map(|refusal| refusal.field));
-        keys.filter(|key| self.settings.contains_key(key) && !translated.contains_key(key)).collect()
+        keys.filter(|key| self.settings.contains_key(key) && !translated.contains_key(key)).into_set()
     }
 }
 
@@ -169,7 +170,7 @@ impl Translator<'_> {
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let paths = ["sslrootcert", "sslcert", "sslkey"].map(|name| self.get(&format!("{prefix}{name}")));
         let dirs = paths.into_iter().flatten().filter(|path| path.starts_with('/') && is_written(path));
-        let dirs = BTreeSet::from_iter(dirs.filter_map(|path| Some(path.rsplit_once('/')?.0)));
+        let dirs = dirs.filter_map(|path| Some(path.rsplit_once('/')?.0)).into_set();
         for (key, needed) in [("grants.network", address), ("grants.read", Vec::from_iter(dirs).join(","))] {
             if self.get(key).is_none() && !needed.is_empty() {
                 let setting = format!("\"{key}\": \"{:.300}\"", needed.escape_debug().to_string());

@@ -6,7 +6,7 @@ use crate::{
     ApplyError, ContentHash, FollowAction, INBOXES, Image, MAX_TOPIC_NAME, NewTopic, Placement, Response, Stage,
     StartAt, Topic,
 };
-use millrace_model::TopicId;
+use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -96,7 +96,7 @@ impl Image {
                 "the tasks of the query do not fit together; this is a bug in Millrace, so please report it".to_owned()
             );
         }
-        let dead_letters = BTreeSet::from_iter(query.attachments().filter_map(|step| step.dead_letters()));
+        let dead_letters = query.attachments().filter_map(|step| step.dead_letters()).into_set();
         if dead_letters.contains(name.as_str()) {
             return Err(format!("{name} has the results of the query; choose another topic for its dead letters"));
         }

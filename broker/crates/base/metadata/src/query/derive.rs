@@ -2,6 +2,7 @@
 
 use super::{QueryBuild, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, StepInput, TABLE};
 use crate::{Attachment, Follow, Image, REPARTITION_PREFIX, Settings, StartAt, Topic, inbox_name, merged_topic};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -72,7 +73,7 @@ impl QueryBuild {
 
     /// Returns the topics that end with it. The nodes create the changelogs and the inboxes among them when they need them.
     pub fn own_topics(&self, results: &str) -> BTreeSet<String> {
-        let mut all = BTreeSet::from_iter(self.internal_topics(results).into_keys());
+        let mut all = self.internal_topics(results).into_keys().into_set();
         for task in &self.query.tasks {
             let input = self.input_of(results, task);
             for step in &task.steps {
@@ -114,7 +115,7 @@ impl Image {
     pub(crate) fn derive_steps(&mut self, results: &str, before: Option<&QueryBuild>, after: Option<&QueryBuild>) {
         let inputs_of =
             |build: &QueryBuild| Vec::from_iter(build.query.tasks.iter().map(|it| build.input_of(results, it)));
-        for name in BTreeSet::from_iter(before.into_iter().chain(after).flat_map(inputs_of)) {
+        for name in before.into_iter().chain(after).flat_map(inputs_of).into_set() {
             let Some(input) = self.topic(&name).cloned() else { continue };
             let (links, mut topic) = (self.links_of_topic(&input), Topic::clone(&input));
             topic.feeds.retain(|feed| feed.query_mark().is_none_or(|mark| mark.topic != results));

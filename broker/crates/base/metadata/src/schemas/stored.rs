@@ -1,6 +1,7 @@
 //! The format of the registry in snapshots: `contexts`, `schemas`, `subjects` and `settings`. The indexes are built when it is read.
 
 use super::{Context, Schemas, ScopeSettings, StoredSchema, Version, split};
+use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +49,7 @@ impl Serialize for Schemas {
 impl<'de> Deserialize<'de> for Schemas {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (stored, mut all) = (Stored::deserialize(deserializer)?, Self::default());
-        let schemas: BTreeMap<_, _> = stored.schemas.iter().map(|it| ((&*it.context, it.id), it)).collect();
+        let schemas = stored.schemas.iter().map(|it| ((&*it.context, it.id), it)).into_map();
         stored.contexts.iter().for_each(|(name, context)| all.put_context(name, *context));
         for (subject, versions) in &stored.subjects {
             for &StoredVersion { version: number, id, time, deleted: is_deleted } in versions {

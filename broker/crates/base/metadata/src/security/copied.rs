@@ -1,6 +1,7 @@
 //! What mirrors have seen of the ACLs and quotas of other clusters. With it they copy changes, and leave alone what was changed here.
 
 use super::{Acl, AclFilter, Quota, QuotaEntity, Security, SecurityChange};
+use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,14 +38,14 @@ impl Copied {
         source: BTreeMap<(QuotaEntity, String), Quota>,
         here: &Security,
     ) -> Vec<SecurityChange> {
-        let seen: BTreeMap<_, _> = self.quotas.drain(..).map(|(entity, key, value)| ((entity, key), value)).collect();
+        let seen = self.quotas.drain(..).map(|(entity, key, value)| ((entity, key), value)).into_map();
         let change = |id @ (entity, key): &(QuotaEntity, String)| {
             let (before, now, present) =
                 (seen.get(id), source.get(id), here.quotas.get(entity).and_then(|it| it.get(key)));
             let set = [(key.clone(), now.copied())].into();
             (before != now && present == before).then(|| SecurityChange::SetQuotas { entity: entity.clone(), set })
         };
-        let changes = BTreeSet::from_iter(seen.keys().chain(source.keys())).into_iter().filter_map(change).collect();
+        let changes = seen.keys().chain(source.keys()).into_set().into_iter().filter_map(change).collect();
         self.quotas = source.into_iter().map(|((entity, key), value)| (entity, key, value)).collect();
         changes
     }

@@ -1,6 +1,7 @@
 //! Users, roles and the entities of quotas, as files and commands name them.
 
 use super::{Acl, AclFilter, QuotaEntity, QuotaName, Security};
+use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -86,7 +87,7 @@ impl Security {
         use super::ResourceType::{Connector, Grant, Plugin, Secret};
         let types = [None, Some(Plugin), Some(Connector), Some(Secret), Some(Grant)];
         let filter = |resource| AclFilter { resource, principal: Some(principal.to_owned()), ..AclFilter::default() };
-        types.into_iter().flat_map(|resource| self.acls.matching(&filter(resource))).collect()
+        types.into_iter().flat_map(|resource| self.acls.matching(&filter(resource))).into_set()
     }
 
     /// Returns true if the subject has a credential, a role, a quota or an ACL.

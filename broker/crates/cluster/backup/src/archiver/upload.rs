@@ -13,10 +13,9 @@ use bytes::Bytes;
 use millrace_bucket::{BuiltPart, Manifest, PartBuilder, keys};
 use millrace_metadata::{ArchiveStep, ManifestRef, PartName};
 use millrace_model::batch::check_crc;
-use millrace_model::{BatchHeader, Offset};
+use millrace_model::{BatchHeader, IntoOrdered as _, Offset};
 use millrace_storage::LogState;
 use millrace_storage::io::bulk;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -221,7 +220,7 @@ async fn finish(
     let Chain { manifest, place, mut state, .. } = std::mem::replace(chain, Chain::empty(end));
     let complete = move || {
         let producers = handle.producers().map_err(|error| error.to_string())?;
-        let known = BTreeSet::from_iter(producers.iter().map(|producer| producer.id));
+        let known = producers.iter().map(|producer| producer.id).into_set();
         state.retain(log_start, |producer| known.contains(&producer));
         builder.finish((name, written), &state.encode(), (&manifest, place), log_start).map(|part| (part, state))
     };

@@ -17,11 +17,9 @@ use super::ledger::Ledger;
 use super::messages::{ANSWER_TIME, Request, Response};
 use super::{Obstacle, Points, cut};
 use crate::owner::{Ownership, check_key, has_used, is_same_url, load_head};
-use futures::future::join_all;
 use millrace_bucket::{BucketError, Head, Point, Version, keys, probe};
 use millrace_metadata::{Archive, BucketAccess, BucketChange, ClusterBucket, Command, Image, Span};
-use millrace_model::{NodeId, TopicPartition};
-use std::collections::BTreeMap;
+use millrace_model::{IntoOrdered as _, NodeId, TopicPartition, join_all};
 
 /// The most parts that are looked for at once.
 const READS: usize = 32;
@@ -199,7 +197,7 @@ fn has_history(image: &Image) -> Option<String> {
 
 /// Returns the key and the last byte of the newest part of each archive, unless a point has the same part.
 fn parts_since(image: &Image, point: Option<&Point>) -> Vec<(String, Span)> {
-    let known: BTreeMap<_, _> = point.into_iter().flat_map(cut::partitions).collect();
+    let known = point.into_iter().flat_map(cut::partitions).into_map();
     let last_byte = |(at, archive): &(TopicPartition, Archive)| {
         let is_known = known.get(at).is_some_and(|it| it.archive.manifest == archive.manifest);
         let manifest = archive.manifest.filter(|_| !is_known)?;

@@ -9,8 +9,9 @@ use crate::packer::Basis;
 use crate::{Context, LastPoint};
 use bytes::Bytes;
 use millrace_bucket::{Head, Point, PointRef, Stream, TopicPoint, Version, keys, section};
+use millrace_cluster::encode_image;
 use millrace_metadata::Image;
-use millrace_model::{ContentHash, Timestamp};
+use millrace_model::{ContentHash, IntoOrdered as _, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -169,7 +170,7 @@ impl Ledger {
         number: u64,
         image: &Image,
     ) -> Result<Vec<(ContentHash, String)>, Obstacle> {
-        let names: BTreeMap<ContentHash, String> = image.plugins().map(|it| (it.hash, it.name.clone())).collect();
+        let names: BTreeMap<ContentHash, String> = image.plugins().map(|it| (it.hash, it.name.clone())).into_map();
         let mut plugins = Vec::new();
         for (hash, name) in names {
             if let Some(key) = self.components.get(&hash) {
@@ -194,7 +195,7 @@ impl Ledger {
             return Ok(key.clone());
         }
         let (key, stored) = (keys::image(number, context.random.u64()), image.without_archives());
-        let encode = move || serde_json::to_vec(&stored).map(Bytes::from).map_err(|error| error.to_string());
+        let encode = move || encode_image(&stored).map(Bytes::from).map_err(|error| error.to_string());
         write_sealed(context, &key, encode).await?;
         self.image = Some((wanted, key.clone()));
         Ok(key)

@@ -3,10 +3,9 @@
 use super::{Obstacle, Points};
 use crate::LastPoint;
 use crate::packer::Basis;
-use futures::future::join_all;
 use millrace_bucket::{PartitionPoint, Stream};
 use millrace_cluster::Channel;
-use millrace_model::{NodeId, TopicPartition};
+use millrace_model::{NodeId, TopicPartition, join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

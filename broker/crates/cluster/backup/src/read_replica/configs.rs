@@ -7,6 +7,7 @@ use millrace_config::kafka_keys::{TopicSchemas, is_local_key, is_schema_key, top
 use millrace_config::registries::BUILT_IN;
 use millrace_metadata::Settings;
 use millrace_metadata::schemas::Schemas;
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 
 const REGISTRY: &str = "millrace.schema.registry";
@@ -30,7 +31,7 @@ pub(super) fn changes(
     let is_copied = |key: &str| topic_key(key).is_some() && !is_local_key(key) && (has_schemas || !is_schema_key(key));
     let keys =
         wanted.keys().chain(present.keys()).filter(|key| is_copied(key) && wanted.get(*key) != present.get(*key));
-    keys.map(|key| (key.clone(), wanted.get(key).cloned())).collect()
+    keys.map(|key| (key.clone(), wanted.get(key).cloned())).into_map()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::{SourceBucket, Stoppage, text};
 use millrace_bucket::{Head, Point, PointRef, Seal, section};
+use millrace_cluster::decode_image;
 use millrace_metadata::{Image, MirrorSource};
 use millrace_model::{Offload, Offset, lock};
 use std::collections::BTreeMap;
@@ -66,5 +67,5 @@ pub(super) async fn load(
 
 fn open_image(seal: &Seal, key: &str, sealed: &[u8]) -> Result<Arc<Image>, String> {
     let json = section::unframe(&seal.open(key, sealed)?)?;
-    serde_json::from_slice::<Image>(&json).map(Arc::new).map_err(|error| error.to_string())
+    decode_image(&json).map(Arc::new).map_err(|error| error.to_string())
 }

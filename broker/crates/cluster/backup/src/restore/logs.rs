@@ -7,6 +7,7 @@ use super::pieces::{Downloaded, Piece};
 use super::source::{choose_history, limit_parts, must_be_local, settings};
 use super::tails::Tails;
 use super::{AT_ONCE, Backup, LoadedPoint, RestoreError, Source, fault, in_order};
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use millrace_bucket::{BucketError, Part};
@@ -68,45 +69,62 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if an object or a record is missing or damaged, or if the store or a disk fails.
-    pub async fn write_logs(&self, loaded: &LoadedPoint, target: &LogTarget) -> Result<WrittenLogs, RestoreError> {
-        let (mut configs, mut local) = (BTreeMap::new(), BTreeSet::new());
-        for topic in loaded.image.topics() {
-            let settings = settings(topic, &target.keys)?;
-            local.extend(must_be_local(&topic.name, &settings).then_some(topic.id));
-            configs.insert(topic.id, LogConfig { preallocate: false, ..log_config(&settings) });
-        }
-        let mut sources = Source::of_point(&loaded.point);
-        choose_history(&mut sources, |source| local.contains(&source.at.topic), target.download_bytes);
-        let listings = Vec::from_iter(sources.iter().map(|source| self.needed_parts(source)));
-        let parts: Vec<Vec<Part>> = in_order(listings, AT_ONCE).try_collect().await?;
-        limit_parts(&mut sources, parts.iter().map(Vec::len), |it| local.contains(&it.at.topic), target.download_bytes);
-        let replicas = Vec::from_iter(sources.iter().map(|source| (Arc::clone(&source.topic), source.at)));
-        let places = target.dirs.place(&replicas, |_| false);
-        let beginnings = Vec::from_iter(sources.iter().zip(&places).zip(parts).map(|((source, place), parts)| {
-            self.begin_log((source, parts), *place, configs.get(&source.at.topic).cloned().unwrap_or_default(), target)
-        }));
-        let begun: Vec<(Log, Vec<Part>)> = in_order(beginnings, AT_ONCE).try_collect().await?;
-        let (open, parts): (Vec<Log>, Vec<Vec<Part>>) = begun.into_iter().unzip();
-        let mut logs = Logs { sources: &sources, offload: &*target.offload, open, bytes: 0, logged: Instant::now() };
-        let mut all_parts = Vec::new();
-        for (numbered, parts) in sources.iter().enumerate().zip(parts) {
-            all_parts.extend(parts.into_iter().map(|part| (numbered, part)));
-        }
-        for some in all_parts.chunks(AT_ONCE) {
-            let lists = Vec::from_iter(some.iter().map(|(numbered, part)| self.pieces(*numbered, part)));
-            let pieces: Vec<Piece> = in_order(lists, AT_ONCE).try_concat().await?;
-            logs.append(self, pieces).await?;
-        }
-        let mut tails = Tails::new(&loaded.point, &sources);
-        while let Some(pieces) = tails.next(self).await? {
-            logs.append(self, pieces).await?;
-        }
-        tails.check()?;
-        let Logs { open, bytes, .. } = logs;
-        let archives = Vec::from_iter(sources.iter().map(|source| (source.at, source.archive)));
-        let (dirs, all) = (Arc::clone(&target.dirs), Vec::from_iter(sources.iter().cloned().zip(places).zip(open)));
-        target.offload.call(move || close(&dirs, all)).await.ok_or(RestoreError::Interrupted)??;
-        Ok(WrittenLogs { archives, bytes })
+    pub fn write_logs<'a>(
+        &'a self,
+        loaded: &'a LoadedPoint,
+        target: &'a LogTarget,
+    ) -> BoxFuture<'a, Result<WrittenLogs, RestoreError>> {
+        Box::pin(async move {
+            let (mut configs, mut local) = (BTreeMap::new(), BTreeSet::new());
+            for topic in loaded.image.topics() {
+                let settings = settings(topic, &target.keys)?;
+                local.extend(must_be_local(&topic.name, &settings).then_some(topic.id));
+                configs.insert(topic.id, LogConfig { preallocate: false, ..log_config(&settings) });
+            }
+            let mut sources = Source::of_point(&loaded.point);
+            choose_history(&mut sources, |source| local.contains(&source.at.topic), target.download_bytes);
+            let listings = Vec::from_iter(sources.iter().map(|source| self.needed_parts(source)));
+            let parts: Vec<Vec<Part>> = in_order(listings, AT_ONCE).try_collect().await?;
+            limit_parts(
+                &mut sources,
+                parts.iter().map(Vec::len),
+                |it| local.contains(&it.at.topic),
+                target.download_bytes,
+            );
+            let replicas = Vec::from_iter(sources.iter().map(|source| (Arc::clone(&source.topic), source.at)));
+            let places = target.dirs.place(&replicas, |_| false);
+            let beginnings = Vec::from_iter(sources.iter().zip(&places).zip(parts).map(|((source, place), parts)| {
+                self.begin_log(
+                    (source, parts),
+                    *place,
+                    configs.get(&source.at.topic).cloned().unwrap_or_default(),
+                    target,
+                )
+            }));
+            let begun: Vec<(Log, Vec<Part>)> = in_order(beginnings, AT_ONCE).try_collect().await?;
+            let (open, parts): (Vec<Log>, Vec<Vec<Part>>) = begun.into_iter().unzip();
+            let mut logs =
+                Logs { sources: &sources, offload: &*target.offload, open, bytes: 0, logged: Instant::now() };
+            let mut all_parts = Vec::new();
+            for (numbered, parts) in sources.iter().enumerate().zip(parts) {
+                all_parts.extend(parts.into_iter().map(|part| (numbered, part)));
+            }
+            for some in all_parts.chunks(AT_ONCE) {
+                let lists = Vec::from_iter(some.iter().map(|(numbered, part)| self.pieces(*numbered, part)));
+                let pieces: Vec<Piece> = in_order(lists, AT_ONCE).try_concat().await?;
+                logs.append(self, pieces).await?;
+            }
+            let mut tails = Tails::new(&loaded.point, &sources);
+            while let Some(pieces) = tails.next(self).await? {
+                logs.append(self, pieces).await?;
+            }
+            tails.check()?;
+            let Logs { open, bytes, .. } = logs;
+            let archives = Vec::from_iter(sources.iter().map(|source| (source.at, source.archive)));
+            let (dirs, all) = (Arc::clone(&target.dirs), Vec::from_iter(sources.iter().cloned().zip(places).zip(open)));
+            target.offload.call(move || close(&dirs, all)).await.ok_or(RestoreError::Interrupted)??;
+            Ok(WrittenLogs { archives, bytes })
+        })
     }
 
     /// Creates the empty log of a partition. Returns it with the parts that it still needs.

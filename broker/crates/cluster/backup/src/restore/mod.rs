@@ -26,6 +26,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use millrace_bucket::{Bucket, BucketError, Head, Point, PointRef, Seal, StoreError, Version, section};
+use millrace_cluster::decode_image;
 use millrace_config::units::timestamp_text;
 use millrace_metadata::Image;
 use millrace_model::{ContentHash, Offset, Timestamp};
@@ -162,8 +163,8 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if no cluster has used the bucket, if it has another key, or if the head cannot be read.
-    pub async fn head(&self) -> Result<Head, RestoreError> {
-        Ok(self.versioned_head().await?.0)
+    pub fn head(&self) -> BoxFuture<'_, Result<Head, RestoreError>> {
+        Box::pin(async move { Ok(self.versioned_head().await?.0) })
     }
 
     async fn versioned_head(&self) -> Result<(Head, Version), RestoreError> {
@@ -182,11 +183,13 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if there is no such point, or if it cannot be read.
-    pub async fn load(&self, head: &Head, choice: PointChoice) -> Result<LoadedPoint, RestoreError> {
-        let reference = choice.select(&head.points, self.bucket.url())?;
-        let point = self.point(&reference).await?;
-        let image = self.image(&reference, &point).await?;
-        Ok(LoadedPoint { reference, point, image })
+    pub fn load<'a>(&'a self, head: &'a Head, choice: PointChoice) -> BoxFuture<'a, Result<LoadedPoint, RestoreError>> {
+        Box::pin(async move {
+            let reference = choice.select(&head.points, self.bucket.url())?;
+            let point = self.point(&reference).await?;
+            let image = self.image(&reference, &point).await?;
+            Ok(LoadedPoint { reference, point, image })
+        })
     }
 
     async fn point(&self, reference: &PointRef) -> Result<Point, BucketError> {
@@ -196,8 +199,7 @@ impl Backup {
     /// Reads the image of a restore point, and checks that both have the same partitions.
     async fn image(&self, reference: &PointRef, point: &Point) -> Result<Image, BucketError> {
         let json = self.unsealed(&reference.image).await?;
-        let image: Image =
-            serde_json::from_slice(&json).map_err(|error| self.bucket.damaged(&reference.image, error))?;
+        let image = decode_image(&json).map_err(|error| self.bucket.damaged(&reference.image, error))?;
         let count = |id| image.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
         let total: usize = point.topics.iter().map(|topic| topic.partitions.len()).sum();
         if total != image.partition_count() || point.topics.iter().any(|it| it.partitions.len() != count(it.id)) {
@@ -210,12 +212,14 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store fails.
-    pub async fn component(&self, hash: ContentHash, key: &str) -> Result<Bytes, BucketError> {
-        let component = self.unsealed(key).await?;
-        if ContentHash::of(&component) != hash {
-            return Err(self.bucket.damaged(key, "the component has another hash"));
-        }
-        Ok(component.into())
+    pub fn component<'a>(&'a self, hash: ContentHash, key: &'a str) -> BoxFuture<'a, Result<Bytes, BucketError>> {
+        Box::pin(async move {
+            let component = self.unsealed(key).await?;
+            if ContentHash::of(&component) != hash {
+                return Err(self.bucket.damaged(key, "the component has another hash"));
+            }
+            Ok(component.into())
+        })
     }
 
     async fn unsealed(&self, key: &str) -> Result<Vec<u8>, BucketError> {

@@ -3,8 +3,8 @@
 use super::pieces::Piece;
 use super::{AT_ONCE, Backup, RestoreError, Source, all, patiently};
 use millrace_bucket::{BucketError, Extent, PackRef, Point, StreamId, keys};
-use millrace_model::{Offset, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// A pack, with the position of its stream in the restore point.
@@ -25,7 +25,7 @@ pub(super) struct Tails<'a> {
 impl<'a> Tails<'a> {
     pub fn new(point: &Point, sources: &'a [Source]) -> Self {
         let with_tail = || sources.iter().enumerate().filter(|(_, source)| source.archive.end < source.end);
-        let wanted = BTreeSet::from_iter(with_tail().map(|(_, source)| source.stream));
+        let wanted = with_tail().map(|(_, source)| source.stream).into_set();
         let streams = point.streams.iter().enumerate().filter(|(number, _)| wanted.contains(number));
         let packs =
             streams.flat_map(|(number, stream)| stream.packs.iter().map(move |pack| (number, stream.id, *pack)));

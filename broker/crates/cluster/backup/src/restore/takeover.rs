@@ -4,6 +4,7 @@
 //! points. The second repeats the chosen point under the new incarnation, which keeps its objects from being deleted.
 
 use super::{Backup, LoadedPoint, PointChoice, RestoreError, patiently};
+use futures::future::BoxFuture;
 use millrace_bucket::{Head, PointRef, Version, section};
 use millrace_model::Random;
 
@@ -16,26 +17,28 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if there is no such point, if it cannot be read, or if the head cannot be written.
-    pub async fn take_over(
-        &self,
+    pub fn take_over<'a>(
+        &'a self,
         choice: PointChoice,
-        cluster_id: &str,
-        random: &dyn Random,
-    ) -> Result<(u64, LoadedPoint), RestoreError> {
-        let (head, version) = self.fence(choice, cluster_id, random).await?;
-        let chosen = self.load(&head, choice).await?;
-        let number = head.points.last().map_or(0, |last| last.number) + 1;
-        let first =
-            PointRef { number, random: random.u64(), incarnation: head.incarnation, ..chosen.reference.clone() };
-        let key = first.key();
-        let bytes = section::encode(&chosen.point).map_err(|reason| self.bucket.damaged(&key, reason))?;
-        patiently(|| self.bucket.create(&key, vec![bytes.clone()])).await?;
-        let head = Head { random: random.u64(), ..head.with_point(first, &chosen.point) };
-        match patiently(|| head.store(&self.bucket, Some(version.clone()))).await {
-            Ok(_) => Ok((head.incarnation, chosen)),
-            Err(error) if error.is_conflict() => Err(RestoreError::Contended(self.bucket.url().to_owned())),
-            Err(error) => Err(error.into()),
-        }
+        cluster_id: &'a str,
+        random: &'a dyn Random,
+    ) -> BoxFuture<'a, Result<(u64, LoadedPoint), RestoreError>> {
+        Box::pin(async move {
+            let (head, version) = self.fence(choice, cluster_id, random).await?;
+            let chosen = self.load(&head, choice).await?;
+            let number = head.points.last().map_or(0, |last| last.number) + 1;
+            let first =
+                PointRef { number, random: random.u64(), incarnation: head.incarnation, ..chosen.reference.clone() };
+            let key = first.key();
+            let bytes = section::encode(&chosen.point).map_err(|reason| self.bucket.damaged(&key, reason))?;
+            patiently(|| self.bucket.create(&key, vec![bytes.clone()])).await?;
+            let head = Head { random: random.u64(), ..head.with_point(first, &chosen.point) };
+            match patiently(|| head.store(&self.bucket, Some(version.clone()))).await {
+                Ok(_) => Ok((head.incarnation, chosen)),
+                Err(error) if error.is_conflict() => Err(RestoreError::Contended(self.bucket.url().to_owned())),
+                Err(error) => Err(error.into()),
+            }
+        })
     }
 
     async fn fence(

@@ -11,6 +11,7 @@ use super::source::{DOWNLOAD_BYTES, choose_history, must_be_local, settings};
 use super::tails::Tails;
 use super::transactions::Transactions;
 use super::{AT_ONCE, Backup, LoadedPoint, PointChoice, RestoreError, Source, all, fault, in_order, patiently};
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use millrace_bucket::{Head, Manifest, PartBuilder, Point, TopicPoint, keys};
 use millrace_config::kafka_keys::BrokerKeys;
@@ -18,9 +19,10 @@ use millrace_metadata::{Archive, Image, ManifestRef, PartName, Topic};
 use millrace_model::batch::ASSIGNED_LEN;
 use millrace_model::control::Marker;
 use millrace_model::rewrite::stamp_producer;
-use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, ProducerId, Random, Timestamp, TopicId, TopicPartition};
+use millrace_model::{
+    Batch, BatchHeader, IntoOrdered as _, LeaderEpoch, Offset, ProducerId, Random, Timestamp, TopicId, TopicPartition,
+};
 use millrace_storage::{AbortedTransaction, LogState};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -84,24 +86,26 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if there is none, or if a restore point cannot be read.
-    pub async fn find_topic(
-        &self,
-        name: &str,
+    pub fn find_topic<'a>(
+        &'a self,
+        name: &'a str,
         choice: Option<PointChoice>,
-        current: &Image,
-    ) -> Result<StoredTopic, RestoreError> {
-        let head = self.head().await?;
-        let choice = match choice {
-            Some(choice) => choice,
-            None => PointChoice::Number(self.last_with_deleted(&head, name, current).await?),
-        };
-        let loaded = self.load(&head, choice).await?;
-        let Some(topic) = loaded.image.topic(name).filter(|topic| topic.view_of.is_none()).cloned() else {
-            let number = loaded.reference.number;
-            let reason = format!("restore point {number} has no topic {name:.250} with records of its own");
-            return Err(RestoreError::NotFound(reason));
-        };
-        Ok(StoredTopic { loaded, topic })
+        current: &'a Image,
+    ) -> BoxFuture<'a, Result<StoredTopic, RestoreError>> {
+        Box::pin(async move {
+            let head = self.head().await?;
+            let choice = match choice {
+                Some(choice) => choice,
+                None => PointChoice::Number(self.last_with_deleted(&head, name, current).await?),
+            };
+            let loaded = self.load(&head, choice).await?;
+            let Some(topic) = loaded.image.topic(name).filter(|topic| topic.view_of.is_none()).cloned() else {
+                let number = loaded.reference.number;
+                let reason = format!("restore point {number} has no topic {name:.250} with records of its own");
+                return Err(RestoreError::NotFound(reason));
+            };
+            Ok(StoredTopic { loaded, topic })
+        })
     }
 
     async fn last_with_deleted(&self, head: &Head, name: &str, current: &Image) -> Result<u64, RestoreError> {
@@ -130,26 +134,32 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if an object or a record is missing or damaged, or if the store fails. The parts are garbage then.
-    pub async fn copy_topic(&self, stored: &StoredTopic, copy: &TopicCopy<'_>) -> Result<Vec<Archive>, RestoreError> {
-        let (point, topic) = (&stored.loaded.point, &stored.topic);
-        let mut sources = named(point, &topic.name).map(Source::of_topic).unwrap_or_default();
-        let is_local = must_be_local(&topic.name, &settings(topic, copy.keys)?);
-        choose_history(&mut sources, |_| is_local, DOWNLOAD_BYTES);
-        let (mut tails, mut pieces) = (Tails::new(point, &sources), Vec::new());
-        while let Some(more) = tails.next(self).await? {
-            pieces.extend(more);
-        }
-        tails.check()?;
-        let mut copiers = Vec::from_iter(sources.iter().map(|source| Copier::new(self, copy, source)));
-        let copies = Vec::from_iter(copiers.iter_mut().map(Copier::copy_parts));
-        in_order(copies, PARTITIONS_AT_ONCE).try_collect::<()>().await?;
-        let mut archives = Vec::<Archive>::new();
-        for (count, group) in groups(sources.len(), pieces) {
-            let some = Vec::from_iter(copiers.drain(..count));
-            let completed = self.copy_tails(archives.len(), some, group).await?;
-            archives.extend(completed);
-        }
-        Ok(archives)
+    pub fn copy_topic<'a>(
+        &'a self,
+        stored: &'a StoredTopic,
+        copy: &'a TopicCopy<'a>,
+    ) -> BoxFuture<'a, Result<Vec<Archive>, RestoreError>> {
+        Box::pin(async move {
+            let (point, topic) = (&stored.loaded.point, &stored.topic);
+            let mut sources = named(point, &topic.name).map(Source::of_topic).unwrap_or_default();
+            let is_local = must_be_local(&topic.name, &settings(topic, copy.keys)?);
+            choose_history(&mut sources, |_| is_local, DOWNLOAD_BYTES);
+            let (mut tails, mut pieces) = (Tails::new(point, &sources), Vec::new());
+            while let Some(more) = tails.next(self).await? {
+                pieces.extend(more);
+            }
+            tails.check()?;
+            let mut copiers = Vec::from_iter(sources.iter().map(|source| Copier::new(self, copy, source)));
+            let copies = Vec::from_iter(copiers.iter_mut().map(Copier::copy_parts));
+            in_order(copies, PARTITIONS_AT_ONCE).try_collect::<()>().await?;
+            let mut archives = Vec::<Archive>::new();
+            for (count, group) in groups(sources.len(), pieces) {
+                let some = Vec::from_iter(copiers.drain(..count));
+                let completed = self.copy_tails(archives.len(), some, group).await?;
+                archives.extend(completed);
+            }
+            Ok(archives)
+        })
     }
 
     /// Completes partitions, of which the first has the position `first` among the sources. Their tails are read twice, because a part
@@ -249,7 +259,7 @@ impl<'a> Copier<'a> {
 
     /// A transaction that is known already keeps its first offset, because it may have begun in an earlier part.
     fn note_aborted(&mut self, aborted: impl Iterator<Item = AbortedTransaction>) {
-        let known = BTreeSet::from_iter(self.aborted.iter().map(|it| it.last_offset));
+        let known = self.aborted.iter().map(|it| it.last_offset).into_set();
         let new = aborted.filter(|it| !known.contains(&it.last_offset));
         self.aborted.extend(new.map(|it| AbortedTransaction { producer_id: unassigned(it.producer_id), ..it }));
     }

@@ -4,6 +4,7 @@ use super::pieces::Piece;
 use super::tails::Tails;
 use super::{AT_ONCE, Backup, PointChoice, RestoreError, Source, all};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use millrace_bucket::{BucketError, Part, Point, PointRef};
 use millrace_model::{Batch, Offset};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,26 +48,28 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if there is no such point, or if the store fails. A missing or damaged object is no error, but a fault in the result.
-    pub async fn verify(&self, choice: PointChoice, depth: Depth) -> Result<Verification, RestoreError> {
-        let reference = choice.select(&self.head().await?.points, self.bucket.url())?;
-        let (faults, reached, faulty) = Default::default();
-        let (mut check, mut partitions) = (Check { backup: self, depth, bytes: 0, faults, reached, faulty }, 0);
-        if let Some(point) = check.note(None, self.point(&reference).await)? {
-            check.note(None, self.image(&reference, &point).await)?;
-            for (hash, key) in &point.plugins {
-                check.note(None, self.component(*hash, key).await)?;
+    pub fn verify(&self, choice: PointChoice, depth: Depth) -> BoxFuture<'_, Result<Verification, RestoreError>> {
+        Box::pin(async move {
+            let reference = choice.select(&self.head().await?.points, self.bucket.url())?;
+            let (faults, reached, faulty) = Default::default();
+            let (mut check, mut partitions) = (Check { backup: self, depth, bytes: 0, faults, reached, faulty }, 0);
+            if let Some(point) = check.note(None, self.point(&reference).await)? {
+                check.note(None, self.image(&reference, &point).await)?;
+                for (hash, key) in &point.plugins {
+                    check.note(None, self.component(*hash, key).await)?;
+                }
+                let sources = Source::of_point(&point);
+                partitions = sources.len();
+                check.parts(&sources).await?;
+                check.tails(&point, &sources).await?;
+                check.ends(&sources);
             }
-            let sources = Source::of_point(&point);
-            partitions = sources.len();
-            check.parts(&sources).await?;
-            check.tails(&point, &sources).await?;
-            check.ends(&sources);
-        }
-        if !check.faults.is_empty() && !self.head().await?.points.contains(&reference) {
-            let number = reference.number;
-            return Err(RestoreError::NotFound(format!("restore point {number} has expired during its check")));
-        }
-        Ok(Verification { point: reference, partitions, bytes: check.bytes, faults: check.faults })
+            if !check.faults.is_empty() && !self.head().await?.points.contains(&reference) {
+                let number = reference.number;
+                return Err(RestoreError::NotFound(format!("restore point {number} has expired during its check")));
+            }
+            Ok(Verification { point: reference, partitions, bytes: check.bytes, faults: check.faults })
+        })
     }
 
     /// Returns the pieces of a part. A restore needs only the state of the last part.

@@ -7,7 +7,7 @@
 use millrace_bucket::keys::Key;
 use millrace_bucket::{Head, Point, PointRef, Stream, StreamId};
 use millrace_metadata::{Archive, PartName};
-use millrace_model::{TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, SharedSort as _, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the oldest restore point of each incarnation.
@@ -29,13 +29,13 @@ pub(super) struct OldestPoint {
 impl OldestPoint {
     /// `copies` are the topics that did not exist yet, and whose parts a restore was writing.
     pub(super) fn new(incarnation: u64, point: Point, copies: impl IntoIterator<Item = TopicId>) -> Self {
-        let mut archives = BTreeMap::from_iter(copies.into_iter().map(|topic| (topic, Vec::new())));
+        let mut archives = copies.into_iter().map(|topic| (topic, Vec::new())).into_map();
         for topic in point.topics {
             archives.insert(topic.id, topic.partitions.iter().map(|partition| partition.archive).collect());
         }
         let mut streams = point.streams;
         for stream in &mut streams {
-            stream.packs.sort_by_key(|pack| pack.number);
+            stream.packs.shared_sort_by_key(|pack| pack.number);
         }
         Self { incarnation, index: point.index, archives, streams }
     }

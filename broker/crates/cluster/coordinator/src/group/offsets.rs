@@ -12,7 +12,7 @@ use super::types::{
     TopicOutcome, TopicPartitions,
 };
 use crate::runtime::machine::DeletedTopic;
-use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicId};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -175,8 +175,7 @@ impl GroupMachine {
                     Some(GroupError::NonEmptyGroup)
                 }
                 Some(group) => {
-                    let mut keys: BTreeSet<_> =
-                        group.offsets.all().map(|(topic, p, _)| (Arc::clone(topic), p)).collect();
+                    let mut keys = group.offsets.all().map(|(topic, p, _)| (Arc::clone(topic), p)).into_set();
                     for open in self.open_transactions.values().filter_map(|groups| groups.get(&id)) {
                         keys.extend(open.all().map(|(topic, p, _)| (Arc::clone(topic), p)));
                     }
@@ -203,8 +202,8 @@ impl GroupMachine {
         let image = self.images.image();
         let kept = self.all_offsets().flat_map(|(_, offsets)| offsets.all());
         let missing: BTreeSet<TopicId> =
-            kept.map(|(_, _, stored)| stored.value.topic_id).filter(|id| image.topic_by_id(*id).is_none()).collect();
-        let deleted: BTreeSet<TopicId> = missing.into_iter().filter(|id| image.was_deleted(*id)).collect();
+            kept.map(|(_, _, stored)| stored.value.topic_id).filter(|id| image.topic_by_id(*id).is_none()).into_set();
+        let deleted: BTreeSet<TopicId> = missing.into_iter().filter(|id| image.was_deleted(*id)).into_set();
         GroupStep::store(self.offset_tombstones(|_, of| deleted.contains(&of)), [])
     }
 

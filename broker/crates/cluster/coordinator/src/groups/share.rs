@@ -8,6 +8,7 @@ use crate::group::{
     SharePartitions,
 };
 use crate::share_state::{FROM_BEGINNING, Operation, ShareStates, StateError, StateKey};
+use futures::future::BoxFuture;
 use millrace_model::{Offset, PartitionId, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,18 +35,23 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn share_heartbeat(&self, beat: ShareHeartbeat) -> Result<ConsumerHeartbeatReply, ExplainedError> {
-        let group = Arc::clone(&beat.group);
-        let Reply::ShareHeartbeat(outcome) =
-            self.shards.ask(&group, Request::ShareHeartbeat(Box::new(beat)), true).await
-        else {
-            return Err(GroupError::NotAvailable.into());
-        };
-        let ShareHeartbeatReply { mut reply, uninitialized, added, has_all_topics } = outcome?;
-        if !self.initialize(&group, uninitialized, &added).await || !has_all_topics {
-            reply.heartbeat_interval_ms = reply.heartbeat_interval_ms.min(SOON_MS);
-        }
-        Ok(reply)
+    pub fn share_heartbeat(
+        &self,
+        beat: ShareHeartbeat,
+    ) -> BoxFuture<'_, Result<ConsumerHeartbeatReply, ExplainedError>> {
+        Box::pin(async move {
+            let group = Arc::clone(&beat.group);
+            let Reply::ShareHeartbeat(outcome) =
+                self.shards.ask(&group, Request::ShareHeartbeat(Box::new(beat)), true).await
+            else {
+                return Err(GroupError::NotAvailable.into());
+            };
+            let ShareHeartbeatReply { mut reply, uninitialized, added, has_all_topics } = outcome?;
+            if !self.initialize(&group, uninitialized, &added).await || !has_all_topics {
+                reply.heartbeat_interval_ms = reply.heartbeat_interval_ms.min(SOON_MS);
+            }
+            Ok(reply)
+        })
     }
 
     /// Creates the states that are missing. Returns false unless all exist afterwards.
@@ -70,72 +76,84 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn describe_share(&self, group: &Arc<str>) -> Result<ShareGroupDescription, ExplainedError> {
-        match self.shards.ask(group, Request::DescribeShare(Arc::clone(group)), false).await {
-            Reply::DescribeShare(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable.into()),
-        }
+    pub fn describe_share<'a>(
+        &'a self,
+        group: &'a Arc<str>,
+    ) -> BoxFuture<'a, Result<ShareGroupDescription, ExplainedError>> {
+        Box::pin(async move {
+            match self.shards.ask(group, Request::DescribeShare(Arc::clone(group)), false).await {
+                Reply::DescribeShare(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable.into()),
+            }
+        })
     }
 
     /// Returns the partitions for which a share group may have a state, and changes them as the request says.
     ///
     /// # Errors
     /// Fails with the error for the client.
-    pub async fn share_partitions(
-        &self,
-        group: &Arc<str>,
+    pub fn share_partitions<'a>(
+        &'a self,
+        group: &'a Arc<str>,
         request: SharePartitions,
-    ) -> Result<Partitions, ExplainedError> {
-        let may_create = matches!(request, SharePartitions::Add(_));
-        match self.shards.ask(group, Request::SharePartitions(Arc::clone(group), request), may_create).await {
-            Reply::SharePartitions(outcome) => outcome,
-            _ => Err(GroupError::NotAvailable.into()),
-        }
+    ) -> BoxFuture<'a, Result<Partitions, ExplainedError>> {
+        Box::pin(async move {
+            let may_create = matches!(request, SharePartitions::Add(_));
+            match self.shards.ask(group, Request::SharePartitions(Arc::clone(group), request), may_create).await {
+                Reply::SharePartitions(outcome) => outcome,
+                _ => Err(GroupError::NotAvailable.into()),
+            }
+        })
     }
 
     /// Replaces the states of a group without members by ones with these start offsets.
     ///
     /// # Errors
     /// Fails with the error for the client. Some of the states may have been replaced.
-    pub async fn alter_share_offsets(
-        &self,
-        group: &Arc<str>,
-        starts: &BTreeMap<TopicPartition, Offset>,
-    ) -> Result<(), ExplainedError> {
-        let mut partitions = Partitions::new();
-        starts.keys().for_each(|at| partitions.entry(at.topic).or_default().extend([at.partition.get()]));
-        let keys = state_keys(group, &partitions);
-        self.share_partitions(group, SharePartitions::Add(partitions)).await?;
-        let replace = |key: StateKey| async move {
-            match starts.get(&key.at).filter(|start| **start >= Offset::ZERO) {
-                Some(start) => self.share_states.initialize(&key, start.get()).await,
-                // The group begins anew, where `share.auto.offset.reset` says.
-                None => self.share_states.run_with_retries(&key, Operation::Delete).await.map(drop),
-            }
-        };
-        Ok(each(keys, replace).await?)
+    pub fn alter_share_offsets<'a>(
+        &'a self,
+        group: &'a Arc<str>,
+        starts: &'a BTreeMap<TopicPartition, Offset>,
+    ) -> BoxFuture<'a, Result<(), ExplainedError>> {
+        Box::pin(async move {
+            let mut partitions = Partitions::new();
+            starts.keys().for_each(|at| partitions.entry(at.topic).or_default().extend([at.partition.get()]));
+            let keys = state_keys(group, &partitions);
+            self.share_partitions(group, SharePartitions::Add(partitions)).await?;
+            let replace = |key: StateKey| async move {
+                match starts.get(&key.at).filter(|start| **start >= Offset::ZERO) {
+                    Some(start) => self.share_states.initialize(&key, start.get()).await,
+                    // The group begins anew, where `share.auto.offset.reset` says.
+                    None => self.share_states.run_with_retries(&key, Operation::Delete).await.map(drop),
+                }
+            };
+            Ok(each(keys, replace).await?)
+        })
     }
 
     /// Deletes the states of a group without members for these topics, or for all. Returns the partitions that it had before.
     ///
     /// # Errors
     /// Fails with the error for the client. Some of the states may have been deleted.
-    pub async fn delete_share_offsets(
-        &self,
-        group: &Arc<str>,
-        topics: Option<&[TopicId]>,
-    ) -> Result<Partitions, ExplainedError> {
-        let before = self.share_partitions(group, SharePartitions::Remove(Vec::new())).await?;
-        let mut doomed = before.clone();
-        doomed.retain(|topic, _| topics.is_none_or(|topics| topics.contains(topic)));
-        let delete =
-            |key: StateKey| async move { self.share_states.run_with_retries(&key, Operation::Delete).await.map(drop) };
-        let deleted = each(state_keys(group, &doomed), delete).await;
-        // If a member has joined meanwhile, this fails, and its next heartbeat creates the states again.
-        let removed = doomed.into_keys().filter(|_| deleted.is_ok()).collect();
-        self.share_partitions(group, SharePartitions::Remove(removed)).await?;
-        deleted?;
-        Ok(before)
+    pub fn delete_share_offsets<'a>(
+        &'a self,
+        group: &'a Arc<str>,
+        topics: Option<&'a [TopicId]>,
+    ) -> BoxFuture<'a, Result<Partitions, ExplainedError>> {
+        Box::pin(async move {
+            let before = self.share_partitions(group, SharePartitions::Remove(Vec::new())).await?;
+            let mut doomed = before.clone();
+            doomed.retain(|topic, _| topics.is_none_or(|topics| topics.contains(topic)));
+            let delete = |key: StateKey| async move {
+                self.share_states.run_with_retries(&key, Operation::Delete).await.map(drop)
+            };
+            let deleted = each(state_keys(group, &doomed), delete).await;
+            // If a member has joined meanwhile, this fails, and its next heartbeat creates the states again.
+            let removed = doomed.into_keys().filter(|_| deleted.is_ok()).collect();
+            self.share_partitions(group, SharePartitions::Remove(removed)).await?;
+            deleted?;
+            Ok(before)
+        })
     }
 }
 

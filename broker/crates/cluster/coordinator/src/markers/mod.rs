@@ -19,7 +19,7 @@ use super::runtime::partition_log::committed;
 use super::txn::{TxnPartition, WriteMarkers};
 use millrace_metadata::CONSUMER_OFFSETS;
 use millrace_model::control::Marker;
-use millrace_model::{PartitionId, TopicPartition};
+use millrace_model::{PartitionId, TopicPartition, join_all};
 use millrace_partition::{AppendCondition, AppendError, Origin};
 use millrace_storage::ProducerError;
 use remote::RemoteMarkers;
@@ -74,7 +74,7 @@ impl MarkerWriter {
         };
         let end = EndOfTransaction { marker, strict: work.version.bumps_epoch() };
         let each = work.partitions.iter().map(|partition| self.write_until_done(work, partition, end, is_current));
-        futures::future::join_all(each).await.into_iter().all(|is_written| is_written)
+        join_all(each).await.into_iter().all(|is_written| is_written)
     }
 
     async fn write_until_done(

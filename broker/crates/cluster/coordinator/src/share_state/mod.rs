@@ -14,10 +14,12 @@ pub use types::{FROM_BEGINNING, Operation, ShareState, StateError, StateKey, del
 
 use crate::group::machine::Images;
 use crate::runtime::shards::{NodeContext, Setup, Shards, StateTopic};
+use futures::future::BoxFuture;
 use machine::{Request, StateMachine};
 use millrace_config::kafka_keys::ShareOptions;
 use millrace_metadata::SHARE_GROUP_STATE;
 use millrace_model::{NodeId, Offset};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -27,10 +29,16 @@ use tokio::time::{Instant, sleep};
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A handle to the share coordinators of the cluster. Clones refer to the same one of this node.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ShareStates {
     shards: Arc<Shards<StateMachine>>,
     timeout: Duration,
+}
+
+impl fmt::Debug for ShareStates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ShareStates").finish_non_exhaustive()
+    }
 }
 
 impl ShareStates {
@@ -73,28 +81,34 @@ impl ShareStates {
     ///
     /// # Errors
     /// Fails with [`StateError::NotAvailable`] if the topic cannot be created or its partition has no leader.
-    pub async fn coordinator_of(&self, key: &str) -> Result<NodeId, StateError> {
-        Ok(self.shards.leader_of(key).await?)
+    pub fn coordinator_of<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<NodeId, StateError>> {
+        Box::pin(async move { Ok(self.shards.leader_of(key).await?) })
     }
 
     /// Runs an operation on this node. Returns the state as far as the operation asks for it.
     ///
     /// # Errors
     /// Fails with [`StateError::NotCoordinator`] if another node stores the state.
-    pub async fn run_here(&self, key: &StateKey, operation: Operation) -> Result<ShareState, StateError> {
-        self.shards.ask(&key.to_string(), Request::Run(key.clone(), operation), false).await
+    pub fn run_here<'a>(
+        &'a self,
+        key: &'a StateKey,
+        operation: Operation,
+    ) -> BoxFuture<'a, Result<ShareState, StateError>> {
+        Box::pin(async move { self.shards.ask(&key.to_string(), Request::Run(key.clone(), operation), false).await })
     }
 
     /// Runs an operation on the node that stores the state.
     ///
     /// # Errors
     /// Fails with the coordinator's error. After a [retriable](StateError::is_retriable) one, the operation may still take effect.
-    pub async fn run(&self, key: &StateKey, operation: Operation) -> Result<ShareState, StateError> {
-        let (node, text) = (self.shards.node_context(), key.to_string());
-        match self.coordinator_of(&text).await? {
-            here if here == node.node => self.shards.ask(&text, Request::Run(key.clone(), operation), false).await,
-            other => remote::run(&node.cluster, other, key, operation, self.timeout).await,
-        }
+    pub fn run<'a>(&'a self, key: &'a StateKey, operation: Operation) -> BoxFuture<'a, Result<ShareState, StateError>> {
+        Box::pin(async move {
+            let (node, text) = (self.shards.node_context(), key.to_string());
+            match self.coordinator_of(&text).await? {
+                here if here == node.node => self.shards.ask(&text, Request::Run(key.clone(), operation), false).await,
+                other => remote::run(&node.cluster, other, key, operation, self.timeout).await,
+            }
+        })
     }
 
     /// Like [`Self::run`], but repeats the operation for a few seconds after retriable errors.
@@ -116,11 +130,13 @@ impl ShareStates {
     ///
     /// # Errors
     /// Fails like [`Self::run_with_retries`].
-    pub async fn summary(&self, key: &StateKey) -> Result<ShareState, StateError> {
-        match self.shards.node_context().cluster.image().topic(SHARE_GROUP_STATE) {
-            Some(_) => self.run_with_retries(key, Operation::Summary).await,
-            None => Ok(ShareState::default()),
-        }
+    pub fn summary<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<ShareState, StateError>> {
+        Box::pin(async move {
+            match self.shards.node_context().cluster.image().topic(SHARE_GROUP_STATE) {
+                Some(_) => self.run_with_retries(key, Operation::Summary).await,
+                None => Ok(ShareState::default()),
+            }
+        })
     }
 
     /// Creates a state with this start offset, or replaces it. With a negative one, an existing state stays as it is.

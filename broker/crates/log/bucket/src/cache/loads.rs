@@ -39,7 +39,7 @@ impl<K: Ord + Copy + Send + 'static, V: Clone + Send + Sync + 'static> Loads<K, 
         drop(loads);
         if is_new {
             let loads = Arc::clone(&self.0);
-            tokio::spawn(async move {
+            let task = async move {
                 let result = download.await;
                 if result.is_ok() {
                     // A reader that cannot use the value must get a new download.
@@ -50,7 +50,8 @@ impl<K: Ord + Copy + Send + 'static, V: Clone + Send + Sync + 'static> Loads<K, 
                     tokio::time::sleep(FAILURE_KEPT).await;
                     lock(&loads).remove(&key);
                 }
-            });
+            };
+            tokio::spawn(task.boxed());
         }
         load.map(|result| result.unwrap_or_else(|_| Err(stopped()))).boxed()
     }

@@ -5,6 +5,7 @@
 
 use super::{Batches, FoundOffset, ReadRequest};
 use crate::{History, PartitionHandle, ReplicaArchive};
+use futures::future::BoxFuture;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::{Batch, Offset, Timestamp};
 use millrace_storage::{FileSlice, ReadError, StorageError, scan_records};
@@ -34,10 +35,12 @@ impl PartitionHandle {
 
     /// Returns about the time of a record in the bucket, without downloading it: the largest timestamp in its chunk.
     /// Returns `None` if the record is not there, or if the bucket is slow or fails.
-    pub async fn time_in_history(&self, offset: Offset) -> Option<Timestamp> {
-        let (archive, history) = (self.archive_with(offset)?, self.bucket_history().ok()?);
-        let found = tokio::time::timeout(GLANCE, history.seek(archive, offset, Timestamp::NONE)).await;
-        found.ok()?.ok()?.map(|(_, time)| time)
+    pub fn time_in_history(&self, offset: Offset) -> BoxFuture<'_, Option<Timestamp>> {
+        Box::pin(async move {
+            let (archive, history) = (self.archive_with(offset)?, self.bucket_history().ok()?);
+            let found = tokio::time::timeout(GLANCE, history.seek(archive, offset, Timestamp::NONE)).await;
+            found.ok()?.ok()?.map(|(_, time)| time)
+        })
     }
 
     /// Returns when a read at an offset does not have to wait for the bucket. So a reader can wait before it takes what others
@@ -45,14 +48,16 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Fails if the bucket does.
-    pub async fn download(&self, from: Offset) -> Result<(), ReadError> {
-        if !self.is_in_history(from) {
-            return Ok(());
-        }
-        match self.read_anywhere(ReadRequest::new(from, self.log_end(), 1)).await {
-            Ok(_) | Err(ReadError::OutOfRange { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
+    pub fn download(&self, from: Offset) -> BoxFuture<'_, Result<(), ReadError>> {
+        Box::pin(async move {
+            if !self.is_in_history(from) {
+                return Ok(());
+            }
+            match self.read_anywhere(ReadRequest::new(from, self.log_end(), 1)).await {
+                Ok(_) | Err(ReadError::OutOfRange { .. }) => Ok(()),
+                Err(error) => Err(error),
+            }
+        })
     }
 
     /// Returns the archive, and the first offset from `from` on that only the bucket has. A trim can pass `from` at any time.
@@ -82,25 +87,27 @@ impl PartitionHandle {
     }
 
     /// Reads from the log or from the bucket, whichever has the offset.
-    pub(super) async fn read_anywhere(&self, mut request: ReadRequest) -> Result<Batches, ReadError> {
-        let mut skipped = 0;
-        loop {
-            let Some(archive) = self.archive_with(request.from) else {
-                match self.read_local(request).local_batches().await {
-                    Err(ReadError::OutOfRange { .. }) if self.is_in_history(request.from) => continue,
-                    result => return result,
+    pub(super) fn read_anywhere(&self, mut request: ReadRequest) -> BoxFuture<'_, Result<Batches, ReadError>> {
+        Box::pin(async move {
+            let mut skipped = 0;
+            loop {
+                let Some(archive) = self.archive_with(request.from) else {
+                    match self.read_local(request).local_batches().await {
+                        Err(ReadError::OutOfRange { .. }) if self.is_in_history(request.from) => continue,
+                        result => return result,
+                    }
+                };
+                let (slice, aborted) = match self.bucket_history()?.read(archive, request).await {
+                    Ok(read) => read,
+                    // The records were deleted meanwhile.
+                    Err(_) if !self.is_in_history(request.from) => continue,
+                    Err(error) => return Err(error),
+                };
+                if let Some(batches) = request.finish(slice, aborted, &mut skipped) {
+                    return Ok(batches);
                 }
-            };
-            let (slice, aborted) = match self.bucket_history()?.read(archive, request).await {
-                Ok(read) => read,
-                // The records were deleted meanwhile.
-                Err(_) if !self.is_in_history(request.from) => continue,
-                Err(error) => return Err(error),
-            };
-            if let Some(batches) = request.finish(slice, aborted, &mut skipped) {
-                return Ok(batches);
             }
-        }
+        })
     }
 
     /// Returns the first record in the bucket with this timestamp or a later one. It looks at least at those before the

@@ -1,6 +1,7 @@
 //! Finds the offset of a record in the log, for ListOffsets.
 
 use crate::PartitionHandle;
+use futures::future::BoxFuture;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::{BatchHeader, LeaderEpoch, Offset, Timestamp};
 use millrace_storage::ReadError;
@@ -39,25 +40,31 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Fails if the disk fails, if a search by timestamp needs the bucket and that fails, or if the node stops.
-    pub async fn find_offset(&self, query: OffsetQuery, end: Offset) -> Result<Option<FoundOffset>, ReadError> {
-        let partition = self.clone();
-        let job = move || partition.search(query);
-        let found = match query {
-            // The search decompresses batches.
-            OffsetQuery::MaxTimestamp | OffsetQuery::Since(_) => self.inner().lanes().searches.call(job).await,
-            _ => self.inner().options.offload.call(job).await,
-        };
-        let local = found.unwrap_or(Err(ReadError::Abandoned))?;
-        // The bucket is searched last, so it has what local retention has deleted in the meantime.
-        let older = match query {
-            OffsetQuery::Since(time) => self.search_history(time).await?,
-            OffsetQuery::MaxTimestamp => {
-                self.latest_in_history(local.map_or(0, |it| it.timestamp.get().max(0))).await?
-            }
-            OffsetQuery::EarliestUnarchived => None,
-            _ => return Ok(local),
-        };
-        Ok(older.or(local).filter(|found| found.offset < end))
+    pub fn find_offset(
+        &self,
+        query: OffsetQuery,
+        end: Offset,
+    ) -> BoxFuture<'_, Result<Option<FoundOffset>, ReadError>> {
+        Box::pin(async move {
+            let partition = self.clone();
+            let job = move || partition.search(query);
+            let found = match query {
+                // The search decompresses batches.
+                OffsetQuery::MaxTimestamp | OffsetQuery::Since(_) => self.inner().lanes().searches.call(job).await,
+                _ => self.inner().options.offload.call(job).await,
+            };
+            let local = found.unwrap_or(Err(ReadError::Abandoned))?;
+            // The bucket is searched last, so it has what local retention has deleted in the meantime.
+            let older = match query {
+                OffsetQuery::Since(time) => self.search_history(time).await?,
+                OffsetQuery::MaxTimestamp => {
+                    self.latest_in_history(local.map_or(0, |it| it.timestamp.get().max(0))).await?
+                }
+                OffsetQuery::EarliestUnarchived => None,
+                _ => return Ok(local),
+            };
+            Ok(older.or(local).filter(|found| found.offset < end))
+        })
     }
 
     /// Blocks.

@@ -9,7 +9,7 @@ use crate::StorageError;
 use crate::io::read_if_exists;
 use crate::segment::{Dir, Segment};
 use crate::transactions::{AbortedTransaction, ENTRY};
-use millrace_model::{BatchHeader, Offset, ProducerId};
+use millrace_model::{BatchHeader, Offset, ProducerId, SharedSort as _};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ pub(super) fn aborted(
             }
         }
     }
-    found.sort_by_key(|entry| entry.first_offset);
+    found.shared_sort_by_key(|entry| entry.first_offset);
     Ok(found.into())
 }
 

@@ -3,6 +3,7 @@
 use super::handover::may_block;
 use super::mapping::OsMapping;
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat, removal};
+use millrace_model::SharedSort as _;
 use rustix::fs::{FallocateFlags, FileType, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 use rustix::process::Resource;
@@ -130,7 +131,7 @@ impl Disk for OsDisk {
         for entry in may_block(|| std::fs::read_dir(path).map(Vec::from_iter))? {
             names.extend(entry?.file_name().into_string());
         }
-        names.sort_unstable();
+        names.shared_sort();
         Ok(names)
     }
 

@@ -24,7 +24,7 @@ use crate::{LogConfig, StorageError};
 use arc_swap::ArcSwap;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::control::Marker;
-use millrace_model::{BatchHeader, Clock, Offset, Timestamp};
+use millrace_model::{BatchHeader, Clock, Offset, SharedSort as _, Timestamp};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -117,8 +117,8 @@ impl Names {
                 _ => {}
             }
         }
-        sorted.segments.sort_unstable();
-        sorted.snapshots.sort_unstable();
+        sorted.segments.shared_sort();
+        sorted.snapshots.shared_sort();
         // A crash can interrupt the removal of a segment. A later one with its base offset would get its indexes.
         indexes.retain(|(offset, _)| sorted.segments.binary_search(offset).is_err());
         sorted.leftovers.extend(indexes.into_iter().map(|(_, name)| name));

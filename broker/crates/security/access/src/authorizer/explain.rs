@@ -4,7 +4,7 @@ use super::{Authorizer, Resource, covers};
 use crate::{Identity, Operation, ResourceType, subjects};
 use millrace_metadata::Image;
 use millrace_metadata::security::{Acl, AclFilter, PatternFilter, Permission};
-use std::collections::BTreeSet;
+use millrace_model::IntoOrdered as _;
 
 /// What decides about an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,12 +46,15 @@ impl Authorizer {
             ResourceType::Subject => subjects::sufficient_rights(image, operation, resource.name),
             _ => vec![(operation, resource)],
         };
-        let own = BTreeSet::from_iter(rights.into_iter().flat_map(|(operation, Resource { kind, name })| {
-            let (resource, name) = (Some(kind), Some(name.to_owned()));
-            let filter = AclFilter { resource, pattern: PatternFilter::Match, name, ..AclFilter::default() };
-            let matching = image.security().acls.matching(&filter);
-            matching.into_iter().filter(move |acl| is_own(acl) && covers(&acl.rule, operation))
-        }));
+        let own = rights
+            .into_iter()
+            .flat_map(|(operation, Resource { kind, name })| {
+                let (resource, name) = (Some(kind), Some(name.to_owned()));
+                let filter = AclFilter { resource, pattern: PatternFilter::Match, name, ..AclFilter::default() };
+                let matching = image.security().acls.matching(&filter);
+                matching.into_iter().filter(move |acl| is_own(acl) && covers(&acl.rule, operation))
+            })
+            .into_set();
         let (acls, of_other_hosts): (Vec<_>, Vec<_>) = own.into_iter().partition(|acl| acl.rule.has_host(client.host));
         let ground = match self.permits(image, client, operation, resource) {
             _ if client.principals().any(|principal| self.settings.super_users.contains(principal)) => {

@@ -14,6 +14,7 @@ use super::token::Token;
 use crate::refused::{Cause, shortened};
 use crate::{Login, Refused, Ticket, Verified};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
+use futures::future::BoxFuture;
 use millrace_config::client::HttpUrl;
 use millrace_config::console::OidcClient;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
@@ -100,47 +101,55 @@ impl CodeFlow {
     ///
     /// # Errors
     /// Fails if the discovery document of the provider cannot be used.
-    pub async fn begin(&self, Return { redirect_uri, next }: &Return) -> Result<(String, String), Refused> {
-        let endpoint = self.endpoints().await.map_err(|cause| cause.refused)?.authorization;
-        let environment = &self.login.environment;
-        let (now, random) = (environment.clock.now().get(), environment.random.uuid());
-        let cookie = BASE64_URL_SAFE_NO_PAD.encode(format!("{random} {now} {redirect_uri} {next}"));
-        let challenge = digest::digest(&digest::SHA256, self.derive("verifier", &cookie).as_bytes());
-        let mut query = form(&[
-            ("response_type", "code"),
-            ("client_id", &self.client.id),
-            ("redirect_uri", redirect_uri),
-            ("scope", &self.client.scopes),
-            ("state", &self.derive("state", &cookie)),
-            ("nonce", &self.derive("nonce", &cookie)),
-            ("code_challenge", &BASE64_URL_SAFE_NO_PAD.encode(challenge)),
-            ("code_challenge_method", "S256"),
-        ]);
-        query.extend(self.client.audience.iter().map(|audience| format!("&{}", form(&[("audience", audience)]))));
-        let separator = if endpoint.contains('?') { '&' } else { '?' };
-        Ok((format!("{endpoint}{separator}{query}"), cookie))
+    pub fn begin<'a>(
+        &'a self,
+        Return { redirect_uri, next }: &'a Return,
+    ) -> BoxFuture<'a, Result<(String, String), Refused>> {
+        Box::pin(async move {
+            let endpoint = self.endpoints().await.map_err(|cause| cause.refused)?.authorization;
+            let environment = &self.login.environment;
+            let (now, random) = (environment.clock.now().get(), environment.random.uuid());
+            let cookie = BASE64_URL_SAFE_NO_PAD.encode(format!("{random} {now} {redirect_uri} {next}"));
+            let challenge = digest::digest(&digest::SHA256, self.derive("verifier", &cookie).as_bytes());
+            let mut query = form(&[
+                ("response_type", "code"),
+                ("client_id", &self.client.id),
+                ("redirect_uri", redirect_uri),
+                ("scope", &self.client.scopes),
+                ("state", &self.derive("state", &cookie)),
+                ("nonce", &self.derive("nonce", &cookie)),
+                ("code_challenge", &BASE64_URL_SAFE_NO_PAD.encode(challenge)),
+                ("code_challenge_method", "S256"),
+            ]);
+            query.extend(self.client.audience.iter().map(|audience| format!("&{}", form(&[("audience", audience)]))));
+            let separator = if endpoint.contains('?') { '&' } else { '?' };
+            Ok((format!("{endpoint}{separator}{query}"), cookie))
+        })
     }
 
     /// Checks what a browser brings back: its cookie, the state, and the provider's code or error.
     ///
     /// # Errors
     /// Fails after the delay of the port. The failure is audited.
-    pub async fn finish(
-        &self,
-        (cookie, state): (&str, &str),
-        code: Result<&str, &str>,
+    pub fn finish<'a>(
+        &'a self,
+        (cookie, state): (&'a str, &'a str),
+        code: Result<&'a str, &'a str>,
         host: IpAddr,
-    ) -> Result<(Ticket, Return), Refused> {
-        let Some(back) = self.read_cookie(cookie, state) else {
-            let cause = Cause::told("this browser has not begun the login on this node in time; log in again at /ui");
-            return Err(self.login.refuse(cause, MECHANISM, host, Instant::now()).await);
-        };
-        let check = async {
-            let code = code.map_err(|error| Cause::told(format!("the provider answers {:?}", shortened(error))))?;
-            self.verify(&self.redeem(code, cookie, &back.redirect_uri).await?, cookie, host).await
-        };
-        let ticket = self.login.ticket(check, MECHANISM, host).await?;
-        Ok((ticket, back))
+    ) -> BoxFuture<'a, Result<(Ticket, Return), Refused>> {
+        Box::pin(async move {
+            let Some(back) = self.read_cookie(cookie, state) else {
+                let cause =
+                    Cause::told("this browser has not begun the login on this node in time; log in again at /ui");
+                return Err(self.login.refuse(cause, MECHANISM, host, Instant::now()).await);
+            };
+            let check = async {
+                let code = code.map_err(|error| Cause::told(format!("the provider answers {:?}", shortened(error))))?;
+                self.verify(&self.redeem(code, cookie, &back.redirect_uri).await?, cookie, host).await
+            };
+            let ticket = self.login.ticket(check, MECHANISM, host).await?;
+            Ok((ticket, back))
+        })
     }
 
     fn derive(&self, purpose: &str, cookie: &str) -> String {

@@ -62,7 +62,8 @@ impl ClusterService {
         // It has the configs of all topics and connectors, and all ACLs.
         self.guard.authorize(caller, Operation::Alter, Resource::CLUSTER)?;
         let image = self.metadata.image();
-        let mut json = serde_json::to_value(&*image).map_err(ControlError::Encoding)?;
+        let text = millrace_cluster::encode_image(&image).map_err(ControlError::Encoding)?;
+        let mut json: Value = serde_json::from_slice(&text).map_err(ControlError::Encoding)?;
         millrace_secrets::hide_in(&mut json);
         // With the keys of a credential, its password can be guessed offline.
         if let Some(users) = json.pointer_mut("/security/users") {

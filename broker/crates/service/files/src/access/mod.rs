@@ -24,6 +24,7 @@ use credential::Credentials;
 use millrace_config::Problems;
 use millrace_config::{credential, quota};
 use millrace_metadata::security::{Acl, Permission, Quota, QuotaEntity, ResourceType, Subject};
+use millrace_model::IntoOrdered as _;
 use rights::{Resources, Rights};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -255,7 +256,7 @@ fn read_quotas(section: &Section<'_, '_>, is_of_address: bool) -> BTreeMap<Strin
         let parsed = quota::parse(of_kafka, &format!("{text:.100}"), is_of_address);
         Some((of_kafka.to_owned(), parsed.map_err(|reason| section.complain(key, reason)).ok()?))
     };
-    quota::KEYS.into_iter().filter_map(read).collect()
+    quota::KEYS.into_iter().filter_map(read).into_map()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use millrace_config::suggest::did_you_mean;
 use millrace_metadata::security::{Acl, Operation, Pattern, Permission, ResourceType, Rule};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -127,7 +128,7 @@ impl Rights {
             (&[All], &everything),
         ];
         let anywhere = ["*".to_owned()];
-        parts.into_iter().flat_map(|(all, on)| acls(principal, Permission::Allow, all, on, &anywhere)).collect()
+        parts.into_iter().flat_map(|(all, on)| acls(principal, Permission::Allow, all, on, &anywhere)).into_set()
     }
 }
 
@@ -192,7 +193,7 @@ pub fn host(text: &str) -> Result<String, String> {
 /// # Errors
 /// Fails with the operations of that resource type.
 pub fn check_operations(operations: &[Operation], resources: &[Resources]) -> Result<(), String> {
-    for kind in BTreeSet::from_iter(resources.iter().map(|it| it.kind)) {
+    for kind in resources.iter().map(|it| it.kind).into_set() {
         let known = operations_of(kind);
         if let Some(other) = operations.iter().find(|it| **it != Operation::All && !known.contains(it)) {
             let names = Vec::from_iter(known.iter().copied().map(operation_name)).join(", ");

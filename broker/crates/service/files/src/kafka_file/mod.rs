@@ -16,6 +16,7 @@ use crate::{NodeOptions, Overrides};
 use millrace_config::kafka_keys::{BrokerKeys, Effect, Key, KeyError, Mechanism, TIERED_STORAGE, broker_key};
 use millrace_config::properties::Properties;
 use millrace_config::{FileLocation, Problem, Problems};
+use millrace_model::SharedSort as _;
 use providers::Providers;
 use std::path::Path;
 
@@ -139,7 +140,7 @@ impl<'a> KafkaFile<'a> {
                 self.warnings.push(properties.place(LISTENERS).problem(reason));
             }
         }
-        self.warnings.sort_by_key(|warning| warning.place.line);
+        self.warnings.shared_sort_by_key(|warning| warning.place.line);
         self.warnings
     }
 

@@ -30,6 +30,7 @@ use crate::owner::NamedOwner;
 use crate::topic::{self, Component, PluginUse};
 use millrace_config::{FileLocation, units};
 use millrace_metadata::{FaultPolicy, Stage};
+use millrace_model::IntoOrdered as _;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -204,7 +205,7 @@ pub(super) fn read_columns(root: &Section<'_, '_>) -> BTreeMap<String, SqlText> 
         }
         Some((topic.to_owned(), text?))
     };
-    topics.into_iter().take(MAX_DECLARATIONS).filter_map(read).collect()
+    topics.into_iter().take(MAX_DECLARATIONS).filter_map(read).into_map()
 }
 
 /// Reads the tables `[[function]]`.

@@ -3,6 +3,7 @@
 //! The query of a topic has it as its `definition`. An attached one has it in the config of its first step, under `query`.
 
 use millrace_metadata::Attachment;
+use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -69,7 +70,7 @@ impl Definition {
         steps: impl IntoIterator<Item = &'a Attachment>,
     ) -> BTreeMap<String, (CalledFunction, &'a Attachment)> {
         let called = self.steps.iter().zip(steps).filter_map(|(function, step)| Some((function.clone()?, step)));
-        called.map(|entry| (entry.0.name.clone(), entry)).collect()
+        called.map(|entry| (entry.0.name.clone(), entry)).into_map()
     }
 }
 

@@ -10,14 +10,14 @@ use super::txn_wire::{code, code_since, producer, watched};
 use millrace_access::{Operation, Resource};
 use millrace_coordinator::txn::{AddPartitions, ProducerIdentity, TxnPartition, TxnVersion};
 use millrace_metadata::{is_internal_topic, is_plugin_transaction};
-use millrace_model::PartitionId;
+use millrace_model::{IntoOrdered as _, PartitionId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use millrace_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use millrace_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// One transaction of the request.
@@ -72,7 +72,7 @@ async fn one(cx: &RequestContext, wanted: &Wanted<'_>) -> Vec<AddPartitionsToTxn
     // Clients add the offsets partition of a group with AddOffsetsToTxn or TxnOffsetCommit.
     let is_open = |name: &str| !is_internal_topic(name) && cx.allows(Operation::Write, Resource::topic(name));
     let names = wanted.topics.iter().map(|topic| topic.name.as_str());
-    let closed: BTreeSet<_> = names.filter(|name| may_transact && cx.version < 4 && !is_open(name)).collect();
+    let closed = names.filter(|name| may_transact && cx.version < 4 && !is_open(name)).into_set();
     let is_closed = |partition: &TxnPartition| closed.contains(&*partition.0);
     let is_view = |partition: &TxnPartition| image.topic(&partition.0).is_some_and(|topic| topic.view_of.is_some());
     if !may_transact {

@@ -7,6 +7,7 @@ use super::{RequestContext, errors, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::Command;
 use millrace_metadata::security::{Quota, QuotaEntity, SecurityChange};
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntryData};
 use millrace_protocol::messages::alter_client_quotas_response::{self as response, AlterClientQuotasResponse};
@@ -43,7 +44,7 @@ pub(super) async fn handle(cx: RequestContext, request: AlterClientQuotasRequest
 
 /// As in Kafka, the last name of a type counts.
 fn parts(entry: &EntryData) -> BTreeMap<&str, Option<&str>> {
-    entry.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref())).collect()
+    entry.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref())).into_map()
 }
 
 /// Returns an entity as Kafka's messages have it.

@@ -5,11 +5,11 @@
 //! last credential of a user ends its connections and delegation tokens.
 
 use super::{RequestContext, errors, text};
-use futures::future::join_all;
 use millrace_access::scram::{self, Keys};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::Command;
 use millrace_metadata::security::{ScramCredential, ScramMechanism};
+use millrace_model::join_all;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use millrace_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;

@@ -5,7 +5,6 @@
 
 use super::errors::{self, INVALID_REQUEST};
 use super::{Context, RequestContext};
-use futures::future::join_all;
 use millrace_access::{Operation, Resource};
 use millrace_cluster::ProposeError;
 use millrace_config::kafka_keys::{
@@ -13,6 +12,7 @@ use millrace_config::kafka_keys::{
     check_length, group_key, subscription_keys, topic_key, validate_group, validate_tiering, validate_topic,
 };
 use millrace_metadata::{ApplyError, Command, ConfigOf, Image, InternalTopic, MetadataVersion, check_topic_name};
+use millrace_model::{IntoOrdered as _, join_all};
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -414,7 +414,7 @@ fn spliced(
 /// Appends the items that are not in the list yet.
 fn appended<'a>(current: impl Iterator<Item = &'a str>, items: &'a str) -> String {
     let mut list: Vec<&str> = current.collect();
-    let mut there: BTreeSet<&str> = list.iter().copied().collect();
+    let mut there: BTreeSet<&str> = list.iter().copied().into_set();
     list.extend(items.split(',').filter(|item| there.insert(item)));
     list.join(",")
 }

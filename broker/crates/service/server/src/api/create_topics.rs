@@ -10,7 +10,7 @@ use super::{Context, RequestContext, errors, text};
 use millrace_access::{Operation, Resource};
 use millrace_config::kafka_keys::{KeyError, describe_topic, validate_tiering, validate_topic};
 use millrace_metadata::{ApplyError, Command, CreatedTopic, InternalTopic, NewTopic, Placement, Response};
-use millrace_model::{NodeId, PartitionId, TopicId};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, TopicId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::{
@@ -133,7 +133,7 @@ fn config(requested: &CreatableTopic) -> Result<BTreeMap<String, String>, KeyErr
     }
     let named = requested.configs.iter();
     let set = named.filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
-    let set: BTreeMap<String, String> = set.collect();
+    let set: BTreeMap<String, String> = set.into_map();
     validate_topic(&set)?;
     Ok(set)
 }

@@ -6,12 +6,11 @@ use super::once::first_of_each;
 use super::{RequestContext, errors, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{Command, Image, MetadataVersion, Response};
-use millrace_model::TopicId;
+use millrace_model::{IntoOrdered as _, TopicId};
 use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use millrace_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use millrace_protocol::{ErrorCode, StrBytes};
-use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// A topic of the request.
@@ -143,7 +142,7 @@ async fn delete(cx: &RequestContext, topics: Vec<TopicId>) -> Vec<Result<StrByte
     if topics.is_empty() {
         return Vec::new();
     }
-    let (count, awaited) = (topics.len(), BTreeSet::from_iter(topics.iter().copied()));
+    let (count, awaited) = (topics.len(), topics.iter().copied().into_set());
     match cx.server.cluster.propose(Command::DeleteTopics { topics }).await {
         Ok(Response::Deleted(deleted)) => {
             deleted.iter().flatten().for_each(|topic| cx.changed(&format!("topic {}", topic.name)));

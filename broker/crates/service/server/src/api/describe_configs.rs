@@ -11,6 +11,7 @@ use millrace_config::kafka_keys::{
     self, BrokerKeys, Entry, describe_broker, describe_cluster, describe_group, describe_subscription, describe_topic,
 };
 use millrace_metadata::{Image, check_topic_name};
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::messages::DescribeConfigsRequest;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::describe_configs_response::{
@@ -48,7 +49,7 @@ pub(super) async fn handle(cx: RequestContext, request: DescribeConfigsRequest) 
         results.push(match described {
             Ok(entries) => {
                 let named: BTreeSet<&str> =
-                    resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
+                    resource.configuration_keys.iter().flatten().map(|key| key.as_str()).into_set();
                 let entries = entries.into_iter().filter(|entry| named.is_empty() || named.contains(entry.name));
                 let entries = entries.inspect(|entry| memory += size(entry));
                 let configs = entries.map(|entry| config(entry, &request, cx.version)).collect();

@@ -9,12 +9,12 @@ use millrace_access::{Operation, Resource, ResourceType};
 use millrace_config::kafka_keys::DelegationSettings;
 use millrace_login::delegation;
 use millrace_metadata::security::DelegationToken;
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
 use millrace_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
-use std::collections::BTreeSet;
 
 pub(super) fn handle(cx: RequestContext, request: DescribeDelegationTokenRequest) -> DescribeDelegationTokenResponse {
     match list(&cx, &request) {
@@ -29,9 +29,7 @@ fn list(
 ) -> Result<Vec<DescribedDelegationToken>, ErrorCode> {
     let (client, settings, image) = (requester(cx)?, settings(cx)?, cx.server.cluster.image());
     let asked = request.owners.as_ref().map(|owners| {
-        BTreeSet::from_iter(
-            owners.iter().map(|it| format!("{}:{}", it.principal_type.as_str(), it.principal_name.as_str())),
-        )
+        owners.iter().map(|it| format!("{}:{}", it.principal_type.as_str(), it.principal_name.as_str())).into_set()
     });
     let is_shown = |token: &DelegationToken| {
         asked.as_ref().is_none_or(|asked| token.managers().any(|principal| asked.contains(principal)))

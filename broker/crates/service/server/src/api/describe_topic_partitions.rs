@@ -7,7 +7,7 @@ use super::metadata::NOT_ASKED;
 use super::{RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{Image, Partition, Topic};
-use millrace_model::{NodeId, PartitionId};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
@@ -21,7 +21,7 @@ pub(super) async fn handle(
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let image = cx.server.cluster.image();
-    let mut names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+    let mut names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).into_set();
     if request.topics.is_empty() {
         names = image.topics().map(|topic| topic.name.as_str()).filter(|name| cx.sees(name)).collect();
     }

@@ -11,10 +11,9 @@
 
 use super::RequestContext;
 use super::errors::ReadFailure;
-use futures::future::join_all;
 use millrace_access::{Operation, Resource};
 use millrace_model::batch::HEADER_LEN;
-use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicPartition};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicPartition, join_all};
 use millrace_partition::{FoundOffset, OffsetQuery, PartitionHandle, ReadRequest, View};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use millrace_protocol::messages::list_offsets_response::{

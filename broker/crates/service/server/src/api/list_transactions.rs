@@ -6,7 +6,7 @@ use super::once::once;
 use super::{RequestContext, text, txn_wire};
 use millrace_access::{Operation, Resource};
 use millrace_coordinator::txn::{ListTxns, TxnDescription, TxnState};
-use millrace_model::ProducerId;
+use millrace_model::{IntoOrdered as _, ProducerId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::list_transactions_response::TransactionState;
 use millrace_protocol::messages::{
@@ -34,7 +34,7 @@ pub(super) async fn handle(cx: RequestContext, request: ListTransactionsRequest)
     };
     let state = |name: &str| TxnState::ALL.into_iter().find(|state| state.name() == name);
     let filters = &request.state_filters;
-    let named: BTreeSet<&str> = filters.iter().map(|name| name.as_str()).collect();
+    let named: BTreeSet<&str> = filters.iter().map(|name| name.as_str()).into_set();
     let producers = request.producer_id_filters.iter().map(|id| ProducerId::new(id.0)).collect();
     let unknown = filters.iter().filter(|name| state(name).is_none() && !PASSING.contains(&name.as_str()));
     let unknown = once(unknown.cloned());

@@ -11,6 +11,7 @@
 
 use super::create_topics::default_topic;
 use super::{Context, RequestContext, text};
+use futures::FutureExt as _;
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{
     ApplyError, CONSUMER_OFFSETS, Command, Image, InternalTopic, Response, TRANSACTION_STATE, Topic, check_topic_name,
@@ -196,7 +197,7 @@ fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<I
         return;
     }
     let cx = cx.clone();
-    tokio::spawn(async move {
+    let task = async move {
         let context = &cx.server;
         // Between two parts, other changes of the metadata can take effect.
         for part in names.chunks(PART) {
@@ -208,7 +209,8 @@ fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<I
                 creating.remove(name);
             }
         }
-    });
+    };
+    tokio::spawn(task.boxed());
 }
 
 /// Logs why topics are not created, at most once in [`REPORT_EVERY`], because clients repeat their requests.

@@ -97,7 +97,7 @@ use super::stalls::Writes;
 use bytes::{Bytes, BytesMut};
 use millrace_access::Caller;
 use millrace_metadata::{Feature, MetadataVersion};
-use millrace_protocol::{ApiKey, RequestHeader, Served, StrBytes, decode};
+use millrace_protocol::{ApiKey, DecodeError, EncodeError, RequestHeader, Served, StrBytes, decode};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -274,19 +274,47 @@ where
     F: FnOnce(RequestContext, R) -> Fut,
     Fut: Future<Output = R::Response> + Send + 'static,
 {
-    let Call { header, body, out, caller, connection } = call;
-    let request = match decode::<R>(body, header.version) {
+    // This function is compiled for each handler, so it leaves to others whatever does not depend on the handler.
+    let (cx, body, responder) = split(context, call);
+    let request = match decode::<R>(body, cx.version) {
         Ok(request) => request,
-        Err(error) => return refuse(format!("{} version {}: {error}", header.key, header.version)),
+        Err(error) => return refuse_malformed(&cx, error),
     };
+    let response = handle(cx, request);
+    Answer::Later(Box::pin(async move {
+        let response = response.await;
+        encode::<R>(responder.out, responder.version, responder.correlation, &response)
+    }))
+}
+
+/// The parts of a call that its response needs.
+struct Responder {
+    out: BytesMut,
+    version: i16,
+    correlation: i32,
+}
+
+#[inline(never)]
+fn split(context: &Arc<Context>, call: Call) -> (RequestContext, Bytes, Responder) {
+    let Call { header, body, out, caller, connection } = call;
     let RequestHeader { key, version, correlation_id: correlation, client_id } = header;
     let cx = RequestContext { server: Arc::clone(context), caller, key, version, client_id, connection };
-    let response = handle(cx, request);
-    Answer::Later(Box::pin(async move { encode::<R>(out, version, correlation, &response.await) }))
+    (cx, body, Responder { out, version, correlation })
+}
+
+#[cold]
+fn refuse_malformed(cx: &RequestContext, error: DecodeError) -> Answer {
+    refuse(format!("{} version {}: {error}", cx.key, cx.version))
 }
 
 pub(super) fn encode<R: Served>(mut out: BytesMut, version: i16, correlation: i32, response: &R::Response) -> Outcome {
-    match R::respond(&mut out, version, correlation, response) {
+    let encoded = R::respond(&mut out, version, correlation, response);
+    reply_or_close(out, encoded)
+}
+
+#[inline(never)]
+fn reply_or_close(out: BytesMut, encoded: Result<(), EncodeError>) -> Outcome {
+    match encoded {
         Ok(()) => Outcome::Reply(out.into()),
         Err(error) => {
             tracing::error!(%error, "a response could not be encoded");

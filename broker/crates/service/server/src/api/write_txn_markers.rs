@@ -8,13 +8,12 @@
 use super::RequestContext;
 use super::once::each_topic_once;
 use super::txn_wire::producer;
-use futures::future::join_all;
 use millrace_access::{Operation, Resource};
 use millrace_coordinator::MarkerError;
 use millrace_coordinator::txn::TxnVersion;
 use millrace_metadata::TRANSACTION_STATE;
 use millrace_model::control::Marker;
-use millrace_model::{PartitionId, ProducerId};
+use millrace_model::{PartitionId, ProducerId, join_all};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use millrace_protocol::messages::write_txn_markers_response::{

@@ -4,6 +4,7 @@ use super::topics::{self, Selection};
 use super::{Effect, Fault, Faults, responses};
 use crate::api::{KafkaApi, refuse};
 use crate::service::{Answer, Call, ConnectionInfo, Outcome, Service};
+use futures::FutureExt as _;
 use millrace_model::lock;
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::FetchRequest;
@@ -51,11 +52,12 @@ impl FaultyApi {
         }
         if let Some(mut dismissals) = api.dismissals() {
             let connections = Arc::clone(&connections);
-            tokio::spawn(async move {
+            let task = async move {
                 while dismissals.changed().await.is_ok() {
                     connections.cut();
                 }
-            });
+            };
+            tokio::spawn(task.boxed());
         }
         Self { api, faults, connections }
     }

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millrace_config::kafka_keys::SubscriptionSettings;
 use millrace_metadata::Image;
+use millrace_model::IntoOrdered as _;
 use millrace_model::batch::crc;
 use regex::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
@@ -79,7 +80,7 @@ impl Subscription {
         let matching: Vec<_> = all.filter(|it| it.patterns.iter().all(matches)).collect();
         let interval_ms =
             matching.iter().map(|it| it.interval_ms).min().unwrap_or(SubscriptionSettings::DEFAULT_INTERVAL_MS);
-        let mut prefixes: BTreeSet<_> = matching.into_iter().flat_map(|it| it.prefixes).collect();
+        let mut prefixes = matching.into_iter().flat_map(|it| it.prefixes).into_set();
         if prefixes.contains(ALL) {
             prefixes.retain(|prefix| prefix == ALL);
         }

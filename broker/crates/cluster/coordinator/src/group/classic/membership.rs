@@ -12,6 +12,7 @@ use crate::group::offsets::group_tombstones;
 use crate::group::timers::Key;
 use crate::group::types::{GroupError, Heartbeat, JoinGroup, LeaveGroup, LeaveOutcome, Leaving, SyncGroup, Synced};
 use bytes::Bytes;
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -338,7 +339,7 @@ impl GroupChange<'_> {
         }
         self.synced(&sync.member_id);
         if self.group.is_leader(&sync.member_id) {
-            let mut assignment: BTreeMap<String, Bytes> = sync.assignments.into_iter().collect();
+            let mut assignment: BTreeMap<String, Bytes> = sync.assignments.into_iter().into_map();
             assignment.retain(|member, _| self.group.member(member).is_some());
             let record = self.group.record_with(self.id, |id, _| assignment.get(id).cloned().unwrap_or_default());
             let action = Action::Assign { group: Arc::clone(self.id), generation: self.group.generation, assignment };

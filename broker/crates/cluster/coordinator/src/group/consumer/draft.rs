@@ -8,7 +8,7 @@ use crate::group::records::{
 };
 use crate::group::types::{GroupError, GroupOptions, TopicFilter};
 use millrace_metadata::Image;
-use millrace_model::Timestamp;
+use millrace_model::{IntoOrdered as _, Timestamp};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -183,7 +183,7 @@ impl<'a> Draft<'a> {
         let mut readers = BTreeMap::<&str, Vec<usize>>::new();
         for (place, member) in group.members().enumerate() {
             let matched = group.regex(&member.metadata.regex).into_iter().flat_map(|regex| regex.topics.iter());
-            let topics: BTreeSet<&str> = member.metadata.topics.iter().chain(matched).map(String::as_str).collect();
+            let topics: BTreeSet<&str> = member.metadata.topics.iter().chain(matched).map(String::as_str).into_set();
             for topic in topics {
                 readers.entry(topic).or_default().push(place);
             }

@@ -7,7 +7,7 @@ use crate::group::records::{
 use crate::group::types::{GroupError, OffsetCommit};
 use crate::group::vote::most_voted;
 use millrace_metadata::Image;
-use millrace_model::{Timestamp, TopicId};
+use millrace_model::{IntoOrdered as _, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -183,7 +183,7 @@ impl ConsumerGroup {
     pub fn subscribed(&self) -> BTreeSet<&str> {
         let named = self.members().flat_map(|member| member.metadata.topics.iter());
         let matched = self.regexes.values().flat_map(|regex| regex.topics.iter());
-        named.chain(matched).map(String::as_str).collect()
+        named.chain(matched).map(String::as_str).into_set()
     }
 
     /// Returns a hash that changes when a subscribed topic is created or deleted or gets more partitions. Kafka's hash differs,

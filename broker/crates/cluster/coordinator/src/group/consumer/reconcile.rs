@@ -14,7 +14,7 @@ use super::group::{ConsumerGroup, ConsumerMember};
 use crate::group::records::{CurrentValue, Epochs, MemberState, Partitions};
 use crate::group::types::GroupError;
 use millrace_metadata::Image;
-use millrace_model::TopicId;
+use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The target of a member.
@@ -87,7 +87,7 @@ fn next(
 ) -> CurrentValue {
     let current = &member.current;
     let nothing = BTreeSet::new();
-    let topics: BTreeSet<TopicId> = goal.target.keys().chain(current.assigned.keys()).copied().collect();
+    let topics: BTreeSet<TopicId> = goal.target.keys().chain(current.assigned.keys()).copied().into_set();
     let (mut assigned, mut revoking, mut fresh) = (Epochs::new(), Epochs::new(), Epochs::new());
     let mut waits = false;
     for topic in topics {

@@ -6,6 +6,7 @@
 use super::syntax;
 use crate::group::types::TopicFilter;
 use millrace_metadata::Image;
+use millrace_model::IntoOrdered as _;
 use regex::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
 
@@ -30,7 +31,7 @@ pub(super) fn compile(expression: &str) -> Result<Regex, String> {
 pub(super) fn topics_matching(expression: &str, image: &Image, visible: Option<&dyn TopicFilter>) -> BTreeSet<String> {
     let Ok(regex) = compile(expression) else { return BTreeSet::new() };
     let matching = image.topics().map(|topic| &topic.name).filter(|name| regex.is_match(name));
-    matching.filter(|name| visible.is_none_or(|visible| visible.shows(name))).cloned().collect()
+    matching.filter(|name| visible.is_none_or(|visible| visible.shows(name))).cloned().into_set()
 }
 
 #[cfg(test)]

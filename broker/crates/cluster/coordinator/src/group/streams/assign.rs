@@ -5,6 +5,7 @@
 
 use super::plan::Shape;
 use super::tasks::{Task, Tasks};
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use millrace_protocol::StrBytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,12 +39,12 @@ pub(super) fn assign(shapes: &BTreeMap<StrBytes, Shape>, members: &[Candidate], 
     let tasks = shapes
         .iter()
         .flat_map(|(id, shape)| (0..shape.tasks).map(|partition| ((id.clone(), partition), shape.has_state)));
-    let tasks: BTreeMap<Task, bool> = tasks.collect();
+    let tasks: BTreeMap<Task, bool> = tasks.into_map();
     let mut layout = Layout::new(members);
     let mut warmups = copies.warmups;
     let ideal = Layout::new(members).balanced(&tasks);
     let runners: BTreeMap<&Task, usize> =
-        (0..).zip(members).flat_map(|(at, it)| it.before.active.iter().map(move |task| (task, at))).collect();
+        (0..).zip(members).flat_map(|(at, it)| it.before.active.iter().map(move |task| (task, at))).into_map();
     // Warm-ups that have begun keep their places.
     let (begun, others): (Vec<_>, Vec<_>) =
         ideal.into_iter().partition(|(task, to)| members.get(*to).is_some_and(|it| it.before.warmup.contains(*task)));
@@ -119,7 +120,7 @@ impl<'a> Layout<'a> {
             for (at, member) in self.members.iter().enumerate() {
                 let mut claimed: Vec<_> = claim(member).iter().filter_map(|task| tasks.get_key_value(task)).collect();
                 // A member that has too many keeps those with state, and some of each subtopology.
-                claimed.sort_by_key(|(task, has_state)| (!**has_state, task.1));
+                claimed.shared_sort_by_key(|(task, has_state)| (!**has_state, task.1));
                 for (task, _) in claimed {
                     if !self.holders.contains_key(task) && self.has_room(at, tasks.len(), larger) {
                         larger += usize::from(self.counts(at).0 == quota);

@@ -12,13 +12,14 @@ use crate::group::timers::Tick;
 use crate::group::types::{ExplainedError, GroupError, StreamsHeartbeat, StreamsHeartbeatReply};
 use millrace_config::kafka_keys::StreamsOptions;
 use millrace_metadata::Image;
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::streams_group_heartbeat_request::{TaskOffset, Topology};
 use millrace_protocol::messages::streams_group_heartbeat_response::Status;
 use millrace_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use millrace_protocol::stored::streams_group_metadata_value::LastAssignmentConfig;
 use millrace_protocol::stored::{StreamsGroupTargetAssignmentMetadataValue, StreamsGroupTopologyValue};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const STALE_TOPOLOGY: i8 = 0;
@@ -217,7 +218,7 @@ impl Round<'_> {
             return;
         }
         let processes: Vec<_> =
-            group.members.values().map(|it| &it.metadata.process_id).collect::<BTreeSet<_>>().into_iter().collect();
+            group.members.values().map(|it| &it.metadata.process_id).into_set().into_iter().collect();
         let candidates: Vec<_> =
             group.members.iter().map(|(id, member)| self.candidate(id, member, &processes)).collect();
         let targets = assign(

@@ -2,6 +2,7 @@
 
 use crate::group::types::{ExplainedError, GroupError};
 use millrace_metadata::Image;
+use millrace_model::IntoOrdered as _;
 use millrace_model::batch::crc;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo};
@@ -49,7 +50,7 @@ pub fn topics_of(subtopologies: &[Subtopology]) -> BTreeSet<&str> {
     let names = subtopologies.iter().flat_map(|it| {
         it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal_topics(it).map(|topic| &topic.name))
     });
-    names.map(|name| name.as_str()).collect()
+    names.map(|name| name.as_str()).into_set()
 }
 
 pub(super) fn partitions_of(image: &Image, topic: &str) -> Option<i32> {
@@ -104,7 +105,7 @@ impl<'a> Planner<'a> {
 
     fn plan(&mut self) -> Result<Plan, Failure> {
         let sources = self.subtopologies.iter().flat_map(|it| &it.source_topics).map(|name| name.as_str());
-        let absent: BTreeSet<_> = sources.filter(|name| self.image.topic(name).is_none()).collect();
+        let absent = sources.filter(|name| self.image.topic(name).is_none()).into_set();
         if !absent.is_empty() {
             return Err(Failure::Status(
                 MISSING_SOURCE_TOPICS,
@@ -126,7 +127,7 @@ impl<'a> Planner<'a> {
             return Err(Failure::Invalid(format!("The topology has more than {MOST_TASKS} tasks.")));
         }
         let internal = self.subtopologies.iter().flat_map(internal_topics).map(|topic| (topic.name.as_str(), topic));
-        for (name, topic) in internal.collect::<BTreeMap<_, _>>() {
+        for (name, topic) in internal.into_map() {
             let wanted = self.partitions(name).unwrap_or_default();
             plan.partitions.insert(name.to_owned(), wanted);
             match partitions_of(self.image, name) {
@@ -191,8 +192,7 @@ impl<'a> Planner<'a> {
             let internal = chosen(&subtopology.repartition_source_topics, &group.repartition_source_topics)?;
             let external = chosen(&subtopology.source_topics, &group.source_topics)?.into_iter();
             let fixed = external.chain(internal.iter().filter(|topic| topic.partitions != 0).map(|topic| &topic.name));
-            let fixed: BTreeMap<_, _> =
-                fixed.filter_map(|name| Some((name.as_str(), self.partitions(name)?))).collect();
+            let fixed = fixed.filter_map(|name| Some((name.as_str(), self.partitions(name)?))).into_map();
             if fixed.values().min() != fixed.values().max() {
                 let all: Vec<_> = fixed.iter().map(|(name, count)| format!("{name}={count}")).collect();
                 let detail =

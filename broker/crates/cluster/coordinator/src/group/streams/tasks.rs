@@ -1,5 +1,6 @@
 //! Sets of tasks, and their forms in messages and records.
 
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::streams_group_heartbeat_request::TaskIds;
 use millrace_protocol::stored::streams_group_current_member_assignment_value::TaskIds as StoredIds;
@@ -19,7 +20,7 @@ pub(super) struct Tasks {
 }
 
 pub(super) fn from_ids(ids: &[TaskIds]) -> BTreeSet<Task> {
-    ids.iter().flat_map(|it| it.partitions.iter().map(|partition| (it.subtopology_id.clone(), *partition))).collect()
+    ids.iter().flat_map(|it| it.partitions.iter().map(|partition| (it.subtopology_id.clone(), *partition))).into_set()
 }
 
 pub(super) fn to_ids(tasks: &BTreeSet<Task>) -> Vec<TaskIds> {

@@ -4,10 +4,10 @@ use super::AWAY;
 use super::plan::Plan;
 use super::tasks::{Tasks, from_ids};
 use crate::group::types::{ExplainedError, GroupError};
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::StreamsGroupHeartbeatRequest;
 use millrace_protocol::messages::streams_group_heartbeat_request::Subtopology;
-use std::collections::BTreeSet;
 
 /// The longest id that fits into the key of a record.
 const LONGEST: usize = i16::MAX as usize;
@@ -57,7 +57,7 @@ fn topology(subtopologies: &[Subtopology]) -> Result<(), ExplainedError> {
         let reason = "Regular expressions for source topics are not supported yet.";
         return Err(ExplainedError::new(GroupError::InvalidRequest, reason));
     }
-    match subtopologies.iter().map(|it| &it.subtopology_id).collect::<BTreeSet<_>>().len() {
+    match subtopologies.iter().map(|it| &it.subtopology_id).into_set().len() {
         ids if ids < subtopologies.len() => invalid("Two subtopologies have the same id.".to_owned()),
         ids if ids.max(subtopologies.iter().map(|it| it.repartition_source_topics.len()).sum())
             > MOST_SUBTOPOLOGIES =>
