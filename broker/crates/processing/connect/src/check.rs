@@ -76,7 +76,7 @@ impl Connectors {
     /// Fails if there is no such plugin, if it is no connector, or if it does not start.
     pub async fn describe(&self, image: &Image, class: &str) -> Result<Described, ConnectError> {
         let plugin = find_plugin(image, class).map_err(ConnectError::Request)?;
-        Ok(classes::of(&plugin).describe(&self.plugins, plugin, Vec::new(), None).await?.0)
+        Ok(classes::of(&plugin).describe(self, plugin, Vec::new(), None).await?.0)
     }
 
     /// Checks a config. The image must have the plugins that it names. The caller becomes the owner, unless nothing changes.
@@ -97,7 +97,7 @@ impl Connectors {
         let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
         let usable = is_resolved.then_some((&stored, &config.settings));
         let (Described { plugin, kind, fields }, of_plugin) =
-            class.describe(&self.plugins, plugin, config.secrets.clone(), usable).await?;
+            class.describe(self, plugin, config.secrets.clone(), usable).await?;
         self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
         let Resolved { settings, mut secrets, problems: of_node, translation, grants } = config.clone();
         let Translation { mut refused, origins, .. } = translation;
@@ -117,7 +117,7 @@ impl Connectors {
         problems.extend(of_node.into_iter().filter(|_| is_here));
         problems.extend(of_plugin);
         if problems.is_empty() {
-            problems = class.check_with_topics(image, &stored);
+            problems = class.check_with_topics(self, image, &stored);
         }
         problems.extend(unlisted_transforms(&stored));
         if kind == ConnectorKind::Source

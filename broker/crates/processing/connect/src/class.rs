@@ -10,7 +10,6 @@ use millrace_metadata::{Connector, ConnectorKind, Image, PluginReference, Settin
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::Field;
 use millrace_plugin_types::FieldProblem;
-use millrace_plugins::Plugins;
 use millrace_problems::Probe;
 use std::sync::Arc;
 
@@ -38,14 +37,14 @@ pub(crate) trait ConnectorClass: Sync {
     /// the secrets.
     fn describe<'a>(
         &self,
-        plugins: &'a Plugins,
+        node: &'a Connectors,
         plugin: PluginReference,
         secrets: Vec<String>,
         config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>>;
 
     /// Returns the settings of a valid config that do not fit its topics.
-    fn check_with_topics(&self, _image: &Image, _stored: &Settings) -> Vec<FieldProblem> {
+    fn check_with_topics(&self, _node: &Connectors, _image: &Image, _stored: &Settings) -> Vec<FieldProblem> {
         Vec::new()
     }
 

@@ -4,6 +4,7 @@ use crate::dial::GrantedDial;
 use millrace_connector_config::{ConnectorPolicy, Resolved};
 use millrace_iceberg::Environment;
 use millrace_iceberg_catalog::{Catalog, CatalogSettings, Reach, Seams};
+use millrace_iceberg_records::ColumnParser;
 use millrace_metadata::{Connector, ConnectorSpec};
 use millrace_model::lock;
 use millrace_plugin_host::connector::Failure;
@@ -30,6 +31,8 @@ pub struct LakeOptions {
     pub directory: PathBuf,
     /// The URLs of the buckets with raw logs, which no table may touch.
     pub buckets: Vec<String>,
+    /// The parser of the setting `columns`.
+    pub column_parser: ColumnParser,
 }
 
 /// The catalog of a connector.
@@ -82,6 +85,10 @@ impl Lake {
     pub fn new(io: &Arc<TopicIo>, policy: &Arc<ConnectorPolicy>, options: LakeOptions) -> Self {
         let shared = environment(io, &options, SHARED_MEMORY.min(policy.memory));
         Self { io: Arc::clone(io), policy: Arc::clone(policy), options, shared, kept: Mutex::default() }
+    }
+
+    pub fn column_parser(&self) -> ColumnParser {
+        self.options.column_parser
     }
 
     /// Returns an environment with this much memory, or else the shared one.

@@ -2,6 +2,7 @@
 
 use crate::attempt::{ALIASES, Attempt};
 use crate::class::{ConnectorClass, Described, StoredAndResolved, problem};
+use crate::connectors::Connectors;
 use crate::error::ConnectError;
 use crate::transforms::Transforms;
 use crate::typed::{self, Converters, Registries};
@@ -38,13 +39,13 @@ pub(crate) struct WasmConnector;
 impl ConnectorClass for WasmConnector {
     fn describe<'a>(
         &self,
-        plugins: &'a Plugins,
+        node: &'a Connectors,
         plugin: PluginReference,
         secrets: Vec<String>,
         config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
         Box::pin(async move {
-            let (described, mut instance) = start_without_grants(plugins, plugin, secrets).await?;
+            let (described, mut instance) = start_without_grants(&node.plugins, plugin, secrets).await?;
             let Some((_, resolved)) = config else { return Ok((described, Vec::new())) };
             let mut problems = check_types(&described.fields, resolved);
             if problems.is_empty() {

@@ -35,6 +35,6 @@ mod tests;
 mod toast;
 
 pub use mapper::Mapper;
-pub use options::{Columns, Mode, Options, RecordColumn};
+pub use options::{ColumnParser, Columns, Mode, Options, RecordColumn};
 pub use place::Place;
 pub use record::{Content, Outcome, Record, RecordError};

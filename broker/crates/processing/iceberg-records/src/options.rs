@@ -92,17 +92,24 @@ impl FromStr for Mode {
 #[derive(Clone, Debug, Default)]
 pub struct Columns(pub(crate) Shape);
 
-impl FromStr for Columns {
-    type Err = String;
+/// Returns the names and the types in a declaration of columns, or a sentence about its first error.
+///
+/// The SQL planner has the only such function. It is passed as a value, so that a change in the planner does not
+/// rebuild the connectors.
+pub type ColumnParser = fn(&str) -> Result<Vec<(String, sql_expr::Type)>, String>;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl Columns {
+    /// Parses a declaration, which may be blank.
+    ///
+    /// # Errors
+    /// Fails if `parser` does, or if a table cannot have these columns.
+    pub fn parse(text: &str, parser: ColumnParser) -> Result<Self, String> {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
-        let columns = millrace_sql::parse_columns(text).map_err(|error| error.to_string())?;
-        let member =
-            |it: &millrace_sql::Column| Member::new(&it.field.name, Shape::declared(&it.field.shape.sql_type()));
-        let (members, mut table) = (Vec::from_iter(columns.iter().map(member)), Schema::default());
+        let columns = parser(text)?;
+        let members: Vec<_> = columns.iter().map(|(name, ty)| Member::new(name, Shape::declared(ty))).collect();
+        let mut table = Schema::default();
         evolve::fields(&mut table.fields, &members, &Shape::Unknown).map_err(|error| error.to_string())?;
         table.assign_ids(FieldId(0));
         table.check().map_err(|error| error.to_string())?;

@@ -81,6 +81,12 @@ pub fn parse_columns(text: &str) -> Result<Vec<Column>, SqlError> {
     if columns.is_empty() { Err(none()) } else { Ok(columns) }
 }
 
+/// Parses a declaration like [`parse_columns`], for crates that do not know the types of the planner.
+pub fn parse_column_types(text: &str) -> Result<Vec<(String, Type)>, String> {
+    let columns = parse_columns(text).map_err(|error| error.to_string())?;
+    Ok(columns.into_iter().map(|column| (column.field.name, column.field.shape.sql_type())).collect())
+}
+
 /// Parses a list such as `TEXT, INT`, which may be empty.
 pub fn parse_types(text: &str) -> Result<Vec<Type>, SqlError> {
     parse_list(text, bind::parse_type)

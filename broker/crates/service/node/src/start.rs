@@ -207,6 +207,7 @@ impl Node {
             disk: Arc::clone(&seams.disk),
             directory: options.data_dir.join(PLUGINS_DIR).join("iceberg"),
             buckets: stores.map(|store| store.url().to_owned()).collect(),
+            column_parser: millrace_sql::parse_column_types,
         };
         let connectors = Connectors::new(Arc::clone(&io), plugins.clone(), Metrics::clone(&metrics), registries, lake);
         let states = (cluster.watch(), plugins.runtime().clone());

@@ -32,7 +32,8 @@ impl Connectors {
         if !spec.plugin.is_iceberg() {
             return Vec::new();
         }
-        IcebergSettings::read(&spec.settings).0.tables(image, connector, &Owner::new(&self.io, spec))
+        let settings = IcebergSettings::read(&spec.settings, self.lake.column_parser()).0;
+        settings.tables(image, connector, &Owner::new(&self.io, spec))
     }
 
     /// Returns the current version of a table of an Iceberg sink, or `None` if it does not exist.
@@ -75,7 +76,8 @@ pub(super) async fn alter_offsets(
     sink: &Connector,
     offsets: &[GroupOffset],
 ) -> Result<(), ConnectError> {
-    let (image, settings) = (node.io.cluster.image(), IcebergSettings::read(&sink.spec.settings).0);
+    let image = node.io.cluster.image();
+    let settings = IcebergSettings::read(&sink.spec.settings, node.lake.column_parser()).0;
     let open = node.catalog_of(sink).await?;
     for IcebergTable { name, topics, .. } in node.iceberg_tables(&image, sink) {
         let names = Vec::from_iter(topics.into_iter().flat_map(|topic| [inbox_name(&topic, &sink.group()), topic]));

@@ -19,7 +19,6 @@ use millrace_iceberg_catalog::CatalogSettings;
 use millrace_metadata::{Connector, ConnectorKind, Image, PluginReference, Settings};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::FieldProblem;
-use millrace_plugins::Plugins;
 use millrace_problems::Probe;
 use std::sync::Arc;
 
@@ -28,7 +27,7 @@ pub(crate) struct Iceberg;
 impl ConnectorClass for Iceberg {
     fn describe<'a>(
         &self,
-        _plugins: &'a Plugins,
+        node: &'a Connectors,
         plugin: PluginReference,
         _secrets: Vec<String>,
         config: Option<StoredAndResolved<'a>>,
@@ -36,14 +35,14 @@ impl ConnectorClass for Iceberg {
         let (described, mut problems) = (Described { plugin, kind: ConnectorKind::Sink, fields: fields() }, Vec::new());
         if let Some((stored, resolved)) = config {
             problems = check_types(&described.fields, stored);
-            problems.extend(IcebergSettings::read(stored).1);
+            problems.extend(IcebergSettings::read(stored, node.lake.column_parser()).1);
             problems.extend(CatalogSettings::read(resolved).err().unwrap_or_default());
         }
         Box::pin(async { Ok((described, problems)) })
     }
 
-    fn check_with_topics(&self, image: &Image, stored: &Settings) -> Vec<FieldProblem> {
-        IcebergSettings::read(stored).0.check_columns(image)
+    fn check_with_topics(&self, node: &Connectors, image: &Image, stored: &Settings) -> Vec<FieldProblem> {
+        IcebergSettings::read(stored, node.lake.column_parser()).0.check_columns(image)
     }
 
     fn check_on_node<'a>(&self, node: &'a Connectors, config: &'a Resolved) -> BoxFuture<'a, Vec<FieldProblem>> {
@@ -80,7 +79,7 @@ impl ConnectorClass for Iceberg {
 async fn prepare(worker: &mut Worker) -> Result<Box<SinkTask<'_>>, Failure> {
     let (config, common) = worker.config().await?;
     let Worker { io, connector, owner, lake, .. } = &*worker;
-    let (settings, problems) = IcebergSettings::read(&connector.spec.settings);
+    let (settings, problems) = IcebergSettings::read(&connector.spec.settings, lake.column_parser());
     if !problems.is_empty() {
         return Err(Failure::fatal(ConnectError::Config(problems)));
     }

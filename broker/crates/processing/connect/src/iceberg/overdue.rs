@@ -34,7 +34,7 @@ struct OverdueErasure {
 
 /// Returns the probe for a connector, unless it erases nothing.
 pub(super) fn probe(Worker { io, lake, connector, latest, .. }: &Worker) -> Option<Arc<dyn Probe>> {
-    let IcebergSettings { layout, records, .. } = IcebergSettings::read(&connector.spec.settings).0;
+    let IcebergSettings { layout, records, .. } = IcebergSettings::read(&connector.spec.settings, lake.column_parser()).0;
     if !layout.maintains || records.mode == Mode::Append {
         return None;
     }
@@ -78,7 +78,8 @@ impl Probe for OverdueErasure {
 
 /// Returns when a table of the sink can have deleted rows, or cannot be loaded.
 async fn await_deleted_rows(io: Arc<TopicIo>, lake: Arc<Lake>, sink: Arc<Connector>) {
-    let (owner, settings) = (Owner::new(&io, &sink.spec), IcebergSettings::read(&sink.spec.settings).0);
+    let owner = Owner::new(&io, &sink.spec);
+    let settings = IcebergSettings::read(&sink.spec.settings, lake.column_parser()).0;
     while owner.check_config().is_ok() {
         let Ok(open) = lake.catalog_of(&sink).await else { return };
         let tables = settings.tables(&io.cluster.image(), &sink, &owner);

@@ -10,7 +10,7 @@ use millrace_connector_config::{ConnectorSettings, Converter, Topics};
 use millrace_iceberg::{TableOptions, ignored_property};
 use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_format::{PartitionSpec, PartitionTerm, Schema};
-use millrace_iceberg_records::RecordColumn;
+use millrace_iceberg_records::{ColumnParser, Columns, RecordColumn};
 use millrace_metadata::{Connector, ConnectorKind, IN_TOPIC_FILE, Image, Settings, Topic};
 use millrace_model::ContentHash;
 use millrace_plugin_types::FieldType::{Boolean, Text, Texts};
@@ -117,12 +117,12 @@ impl<'a> SettingsReader<'a> {
         })
     }
 
-    fn records(&mut self) -> millrace_iceberg_records::Options {
+    fn records(&mut self, column_parser: ColumnParser) -> millrace_iceberg_records::Options {
         let items = |text: &'a str| text.split(',').map(str::trim).filter(|item| !item.is_empty());
         let options = millrace_iceberg_records::Options {
             mode: self.parsed("mode", str::parse),
             key_columns: self.parsed("key.columns", |text| Ok(items(text).map(str::to_owned).collect())),
-            columns: self.parsed("columns", str::parse),
+            columns: self.parsed("columns", |text| Columns::parse(text, column_parser)),
             record_columns: self.parsed("record.columns", |text| items(text).map(str::parse).collect()),
             ignores_other_fields: self.flag("ignore.other.fields"),
             allows_removed_fields: self.flag("allow.removed.fields"),
@@ -174,7 +174,7 @@ impl<'a> SettingsReader<'a> {
 
 impl IcebergSettings {
     /// Reads a config as it is stored. Also returns its problems.
-    pub fn read(stored: &Settings) -> (Self, Vec<FieldProblem>) {
+    pub fn read(stored: &Settings, column_parser: ColumnParser) -> (Self, Vec<FieldProblem>) {
         let mut reader = SettingsReader { stored, problems: Vec::new() };
         let common = ConnectorSettings::read(ConnectorKind::Sink, stored).0;
         let read = Self {
@@ -186,7 +186,7 @@ impl IcebergSettings {
                 ..LEAST_MEMORY => Err(format!("must be at least {}", units::exact_bytes(LEAST_MEMORY))),
                 memory => Ok((!text.is_empty()).then_some(memory)),
             }),
-            records: reader.records(),
+            records: reader.records(column_parser),
             layout: reader.layout(),
             common,
         };
@@ -294,7 +294,7 @@ mod tests {
 
     fn read(pairs: &[(&str, &str)]) -> (IcebergSettings, Vec<String>) {
         let stored = pairs.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())).collect();
-        let (read, problems) = IcebergSettings::read(&stored);
+        let (read, problems) = IcebergSettings::read(&stored, |_| Err("these tests declare no columns".to_owned()));
         (read, problems.into_iter().map(|problem| problem.field).collect())
     }
 

@@ -4,6 +4,7 @@ use super::task::{MirrorTask, Subject};
 use super::topics::Planner;
 use super::{access, copy, groups, progress, remote, schemas};
 use crate::class::{ConnectorClass, Described, StoredAndResolved};
+use crate::connectors::Connectors;
 use crate::error::ConnectError;
 use crate::offsets::{Changes, SavedOffsets};
 use crate::retry::retries;
@@ -19,7 +20,6 @@ use millrace_metadata::{
 use millrace_model::lock;
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::FieldProblem;
-use millrace_plugins::Plugins;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) struct Mirror;
 impl ConnectorClass for Mirror {
     fn describe<'a>(
         &self,
-        _plugins: &'a Plugins,
+        _node: &'a Connectors,
         plugin: PluginReference,
         _secrets: Vec<String>,
         config: Option<StoredAndResolved<'a>>,
