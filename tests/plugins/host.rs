@@ -1,13 +1,8 @@
 //! Tests of the plugin host with faulty guests. Every call returns a validated result or a specific fault, and the next
 //! call succeeds.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "helpers of tests")]
-
-#[path = "../harness/guests.rs"]
-mod guests;
-
+use crate::guests::{self, guest};
 use bytes::Bytes;
-use guests::guest;
 use millrace_model::record::Records as Views;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::{Clock, SystemClock, SystemRandom, Timestamp};

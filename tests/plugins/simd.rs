@@ -1,30 +1,14 @@
 //! Compares the SIMD path of `json-scan`, which the built-in plugins run as WebAssembly, with the scalar path, which
 //! this program has.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "helpers of tests"
-)]
-
-#[path = "../harness/guests.rs"]
-mod guests;
-#[path = "../guests/scan-json/src/outcomes.rs"]
-mod outcomes;
-#[allow(dead_code, clippy::print_stderr, reason = "it prints the seed, and other tests use the rest")]
-#[path = "../harness/seed.rs"]
-mod seed;
-
-use guests::{guest, plugin};
+use crate::guests::{guest, plugin};
+use crate::outcomes::{WIDTH, at_each_alignment};
+use crate::seed::Seed;
 use millrace_model::record::Records as Views;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::{SystemClock, SystemRandom};
 use millrace_plugin_host::{Applied, Attachment, CancelToken, OnRejection, Plugin, Records, Runtime, RuntimeOptions};
 use millrace_plugin_types::{AttachmentOptions, Limits};
-use outcomes::{WIDTH, at_each_alignment};
-use seed::Seed;
 use std::sync::{Arc, LazyLock};
 use wasmparser::{Operator, Parser, Payload};
 
