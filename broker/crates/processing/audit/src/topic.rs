@@ -5,6 +5,7 @@
 use super::queue::Queue;
 use super::{AuditLog, EventKind};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_client::{Acks, PartitionRef};
 use millrace_metadata::{AUDIT_TOPIC, Command, NewPartitions};
 use millrace_model::builder::BatchBuilder;
@@ -33,55 +34,59 @@ const CONFIG: [(&str, &str); 5] = [
 
 impl AuditLog {
     /// Ends the periods and stores the records, until it is dropped.
-    pub async fn run(self: Arc<Self>, io: Arc<TopicIo>) {
-        if self.settings.is_none() {
-            return std::future::pending().await;
-        }
-        let problem = io.cluster.problems().slot(Code::AuditNotStored, format!("node {}", self.node));
-        let (mut succeeded, mut is_reported) = (Instant::now(), false);
-        loop {
-            sleep(INTERVAL).await;
-            self.close_windows(false);
-            match self.store(&io).await {
-                Ok(()) => {
-                    problem.clear();
-                    (succeeded, is_reported) = (Instant::now(), false);
-                }
-                Err(error) if succeeded.elapsed() < PATIENCE => {
-                    tracing::debug!(target: TARGET, %error, "audit records wait");
-                }
-                Err(error) => {
-                    if !std::mem::replace(&mut is_reported, true) {
-                        tracing::warn!(
-                            target: TARGET,
-                            %error,
-                            "the audit topic cannot be written; the events are only in this log"
-                        );
+    pub fn run(self: Arc<Self>, io: Arc<TopicIo>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            if self.settings.is_none() {
+                return std::future::pending().await;
+            }
+            let problem = io.cluster.problems().slot(Code::AuditNotStored, format!("node {}", self.node));
+            let (mut succeeded, mut is_reported) = (Instant::now(), false);
+            loop {
+                sleep(INTERVAL).await;
+                self.close_windows(false);
+                match self.store(&io).await {
+                    Ok(()) => {
+                        problem.clear();
+                        (succeeded, is_reported) = (Instant::now(), false);
                     }
-                    let next_step = format!(
-                        "fix the listed problems of the topic {AUDIT_TOPIC}. Keep the log output of this \
-                         node, because it may be the only record of the audit events"
-                    );
-                    problem.report(format!("the audit topic {AUDIT_TOPIC} cannot be written: {error}"), next_step);
+                    Err(error) if succeeded.elapsed() < PATIENCE => {
+                        tracing::debug!(target: TARGET, %error, "audit records wait");
+                    }
+                    Err(error) => {
+                        if !std::mem::replace(&mut is_reported, true) {
+                            tracing::warn!(
+                                target: TARGET,
+                                %error,
+                                "the audit topic cannot be written; the events are only in this log"
+                            );
+                        }
+                        let next_step = format!(
+                            "fix the listed problems of the topic {AUDIT_TOPIC}. Keep the log output of this \
+                             node, because it may be the only record of the audit events"
+                        );
+                        problem.report(format!("the audit topic {AUDIT_TOPIC} cannot be written: {error}"), next_step);
+                    }
                 }
             }
-        }
+        })
     }
 
     /// Records what has only been counted, and tries to store all records, because the node stops.
-    pub async fn finish(&self, io: &TopicIo) {
-        self.close_windows(true);
-        let storing = async {
-            while self.store(io).await.is_err() {
-                sleep(INTERVAL).await;
+    pub fn finish<'a>(&'a self, io: &'a TopicIo) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.close_windows(true);
+            let storing = async {
+                while self.store(io).await.is_err() {
+                    sleep(INTERVAL).await;
+                }
+            };
+            if timeout(LAST_WRITE, storing).await.is_err() {
+                tracing::warn!(
+                    target: TARGET,
+                    "the last events could not be stored in the audit topic; they are only in this log"
+                );
             }
-        };
-        if timeout(LAST_WRITE, storing).await.is_err() {
-            tracing::warn!(
-                target: TARGET,
-                "the last events could not be stored in the audit topic; they are only in this log"
-            );
-        }
+        })
     }
 
     /// Writes until the queues are empty. The kinds take turns, and one whose partition fails does not hold up the others.

@@ -8,6 +8,7 @@ use crate::offsets::{self, Changes, SavedOffsets};
 use crate::retry::retried;
 use crate::run_starts::RunStarts;
 use crate::worker::{OPERATOR, fence, producer};
+use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_client::{CoordinatorKind, GroupOffset, OffsetSpec, PendingOffsets, check, group_id, topic_name};
 use millrace_cluster::ProposeError;
@@ -42,44 +43,48 @@ impl Connectors {
     ///
     /// # Errors
     /// Fails if the controller refuses the change, or cannot be reached.
-    pub async fn change(&self, name: &str, change: ConnectorChange) -> Result<(), ConnectError> {
-        match self.io.cluster.propose(Command::Connector { name: name.to_owned(), change }).await {
-            Ok(_) => Ok(()),
-            Err(ProposeError::Refused(ApplyError::UnknownConnector { name })) => Err(ConnectError::Unknown(name)),
-            Err(ProposeError::Refused(ApplyError::ConnectorExists { name })) => Err(ConnectError::Exists(name)),
-            Err(ProposeError::Refused(error)) => Err(ConnectError::Request(error.to_string())),
-            Err(error) => Err(ConnectError::Unavailable(error.to_string())),
-        }
+    pub fn change<'a>(&'a self, name: &'a str, change: ConnectorChange) -> BoxFuture<'a, Result<(), ConnectError>> {
+        Box::pin(async move {
+            match self.io.cluster.propose(Command::Connector { name: name.to_owned(), change }).await {
+                Ok(_) => Ok(()),
+                Err(ProposeError::Refused(ApplyError::UnknownConnector { name })) => Err(ConnectError::Unknown(name)),
+                Err(ProposeError::Refused(ApplyError::ConnectorExists { name })) => Err(ConnectError::Exists(name)),
+                Err(ProposeError::Refused(error)) => Err(ConnectError::Request(error.to_string())),
+                Err(error) => Err(ConnectError::Unavailable(error.to_string())),
+            }
+        })
     }
 
     /// Checks and stores a config. With an initial state, the connector must be new. Unknown keys are ignored, as in Kafka Connect.
     ///
     /// # Errors
     /// Fails if the config has problems, and like [`Self::change`].
-    pub async fn put(
-        &self,
-        caller: &Caller,
-        name: &str,
+    pub fn put<'a>(
+        &'a self,
+        caller: &'a Caller,
+        name: &'a str,
         mut settings: Settings,
         initial: Option<TargetState>,
-    ) -> Result<(), ConnectError> {
-        let image = self.io.cluster.image();
-        let problems = keep_hidden(&mut settings, image.connector(name).map(|before| &*before.spec));
-        if !problems.is_empty() {
-            return Err(ConnectError::Config(problems));
-        }
-        let Checked { spec, problems, unknown, .. } = self.check(caller, &image, settings).await?;
-        if !problems.is_empty() {
-            return Err(ConnectError::Config(problems));
-        }
-        if !unknown.is_empty() {
-            tracing::warn!(connector = name, keys = ?unknown, "the config of a connector has unknown keys, which have no effect");
-        }
-        let spec = Box::new(spec);
-        match initial {
-            Some(state) => self.change(name, ConnectorChange::Create(spec, state)).await,
-            None => self.change(name, ConnectorChange::Put(spec)).await,
-        }
+    ) -> BoxFuture<'a, Result<(), ConnectError>> {
+        Box::pin(async move {
+            let image = self.io.cluster.image();
+            let problems = keep_hidden(&mut settings, image.connector(name).map(|before| &*before.spec));
+            if !problems.is_empty() {
+                return Err(ConnectError::Config(problems));
+            }
+            let Checked { spec, problems, unknown, .. } = self.check(caller, &image, settings).await?;
+            if !problems.is_empty() {
+                return Err(ConnectError::Config(problems));
+            }
+            if !unknown.is_empty() {
+                tracing::warn!(connector = name, keys = ?unknown, "the config of a connector has unknown keys, which have no effect");
+            }
+            let spec = Box::new(spec);
+            match initial {
+                Some(state) => self.change(name, ConnectorChange::Create(spec, state)).await,
+                None => self.change(name, ConnectorChange::Put(spec)).await,
+            }
+        })
     }
 
     /// Returns a connector as soon as a condition holds for it, or as it is after some seconds.
@@ -115,38 +120,44 @@ impl Connectors {
     ///
     /// # Errors
     /// Fails like [`Self::change`].
-    pub async fn delete(&self, name: &str) -> Result<(), ConnectError> {
-        self.change(name, ConnectorChange::SetTarget(TargetState::Stopped)).await?;
-        let connector = self.wait(name, |connector| connector.is_stopped() || connector.run.broker.is_none()).await?;
-        if !connector.is_stopped() {
-            fence(&self.io, &connector).await?;
-        }
-        self.change(name, ConnectorChange::Delete).await
+    pub fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ConnectError>> {
+        Box::pin(async move {
+            self.change(name, ConnectorChange::SetTarget(TargetState::Stopped)).await?;
+            let connector =
+                self.wait(name, |connector| connector.is_stopped() || connector.run.broker.is_none()).await?;
+            if !connector.is_stopped() {
+                fence(&self.io, &connector).await?;
+            }
+            self.change(name, ConnectorChange::Delete).await
+        })
     }
 
     /// Returns the saved offsets of a connector.
     ///
     /// # Errors
     /// Fails if the connector does not exist, or if the offsets cannot be read now.
-    pub async fn offsets(&self, name: &str) -> Result<Vec<ConnectorOffset>, ConnectError> {
-        let connector = self.get(name)?;
-        if connector.spec.kind == ConnectorKind::Source {
-            if self.io.cluster.image().topic(CONNECTOR_OFFSETS).is_none() {
-                return Ok(Vec::new());
+    pub fn offsets<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<ConnectorOffset>, ConnectError>> {
+        Box::pin(async move {
+            let connector = self.get(name)?;
+            if connector.spec.kind == ConnectorKind::Source {
+                if self.io.cluster.image().topic(CONNECTOR_OFFSETS).is_none() {
+                    return Ok(Vec::new());
+                }
+                let object = |text: &str| serde_json::from_str(text).ok();
+                let saved = SavedOffsets::read(&self.io, name).await?.entries;
+                let shown =
+                    saved.iter().map(|(key, it)| ConnectorOffset { partition: object(key), offset: object(it) });
+                return Ok(shown.collect());
             }
-            let object = |text: &str| serde_json::from_str(text).ok();
-            let saved = SavedOffsets::read(&self.io, name).await?.entries;
-            let shown = saved.iter().map(|(key, it)| ConnectorOffset { partition: object(key), offset: object(it) });
-            return Ok(shown.collect());
-        }
-        let object = |json: Value| json.as_object().cloned();
-        let shown = |it: &GroupOffset| ConnectorOffset {
-            partition: object(json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition})),
-            offset: object(json!({"kafka_offset": it.offset})),
-        };
-        // If a reset deleted the offsets in the inboxes, the sink would get their records twice.
-        let saved = self.committed_offsets(&connector.group()).await?;
-        Ok(saved.iter().filter(|it| !it.topic.starts_with(INBOXES)).map(shown).collect())
+            let object = |json: Value| json.as_object().cloned();
+            let shown = |it: &GroupOffset| ConnectorOffset {
+                partition: object(json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition})),
+                offset: object(json!({"kafka_offset": it.offset})),
+            };
+            // If a reset deleted the offsets in the inboxes, the sink would get their records twice.
+            let saved = self.committed_offsets(&connector.group()).await?;
+            Ok(saved.iter().filter(|it| !it.topic.starts_with(INBOXES)).map(shown).collect())
+        })
     }
 
     /// Returns the committed offsets of a sink's group. Waits while a transaction with offsets is being completed.
@@ -158,20 +169,28 @@ impl Connectors {
     ///
     /// # Errors
     /// Fails if the connector is not stopped, if an offset is invalid, or if the brokers cannot store it now.
-    pub async fn alter_offsets(&self, name: &str, wanted: Option<Vec<ConnectorOffset>>) -> Result<(), ConnectError> {
-        let connector = self.wait(name, |it| it.target != TargetState::Stopped || it.is_stopped()).await?;
-        if !connector.is_stopped() {
-            return Err(ConnectError::NotStopped(name.to_owned()));
-        }
-        let wanted = match wanted {
-            Some(wanted) => wanted,
-            None => self.offsets(name).await?.into_iter().map(|it| ConnectorOffset { offset: None, ..it }).collect(),
-        };
-        match connector.spec.kind {
-            _ if wanted.is_empty() => Ok(()),
-            ConnectorKind::Source => self.alter_source(&connector, wanted).await,
-            ConnectorKind::Sink => self.alter_sink(&connector, &wanted).await,
-        }
+    pub fn alter_offsets<'a>(
+        &'a self,
+        name: &'a str,
+        wanted: Option<Vec<ConnectorOffset>>,
+    ) -> BoxFuture<'a, Result<(), ConnectError>> {
+        Box::pin(async move {
+            let connector = self.wait(name, |it| it.target != TargetState::Stopped || it.is_stopped()).await?;
+            if !connector.is_stopped() {
+                return Err(ConnectError::NotStopped(name.to_owned()));
+            }
+            let wanted = match wanted {
+                Some(wanted) => wanted,
+                None => {
+                    self.offsets(name).await?.into_iter().map(|it| ConnectorOffset { offset: None, ..it }).collect()
+                }
+            };
+            match connector.spec.kind {
+                _ if wanted.is_empty() => Ok(()),
+                ConnectorKind::Source => self.alter_source(&connector, wanted).await,
+                ConnectorKind::Sink => self.alter_sink(&connector, &wanted).await,
+            }
+        })
     }
 
     /// Commits offsets of a connector that has been stopped all the time since it was read. If it is resumed, this producer is fenced.

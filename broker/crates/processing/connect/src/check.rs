@@ -7,6 +7,7 @@ use crate::error::ConnectError;
 use crate::needed_grants::{MissingGrant, missing_grants, of_iceberg};
 use crate::transforms::attachment;
 use crate::wasm::kind;
+use futures::future::BoxFuture;
 use millrace_access::{Caller, rights};
 use millrace_config::units::show_bytes;
 use millrace_connector_config::{
@@ -58,131 +59,150 @@ fn plugin_of(image: &Image, settings: &Settings) -> Result<PluginReference, Stri
 
 impl Connectors {
     /// Returns the plugins of the plugin store, each with its direction if it is a connector. Compiles none of them.
-    pub async fn plugins(&self) -> Vec<(PluginReference, Option<ConnectorKind>)> {
-        let (image, plugins) = (self.io.cluster.image(), self.plugins.clone());
-        let list = move || {
-            let one = |plugin: &Arc<millrace_metadata::Plugin>| {
-                let direction = Interfaces::of(&plugins.components().bytes(plugin.hash).ok()?).direction();
-                Some((plugin.reference(), direction.map(kind)))
+    pub fn plugins(&self) -> BoxFuture<'_, Vec<(PluginReference, Option<ConnectorKind>)>> {
+        Box::pin(async move {
+            let (image, plugins) = (self.io.cluster.image(), self.plugins.clone());
+            let list = move || {
+                let one = |plugin: &Arc<millrace_metadata::Plugin>| {
+                    let direction = Interfaces::of(&plugins.components().bytes(plugin.hash).ok()?).direction();
+                    Some((plugin.reference(), direction.map(kind)))
+                };
+                image.plugins().filter_map(one).chain(classes::native()).collect()
             };
-            image.plugins().filter_map(one).chain(classes::native()).collect()
-        };
-        self.io.compute(list).await.unwrap_or_default()
+            self.io.compute(list).await.unwrap_or_default()
+        })
     }
 
     /// Returns the connector that a config names as its class.
     ///
     /// # Errors
     /// Fails if there is no such plugin, if it is no connector, or if it does not start.
-    pub async fn describe(&self, image: &Image, class: &str) -> Result<Described, ConnectError> {
-        let plugin = find_plugin(image, class).map_err(ConnectError::Request)?;
-        Ok(classes::of(&plugin).describe(self, plugin, Vec::new(), None).await?.0)
+    pub fn describe<'a>(&'a self, image: &'a Image, class: &'a str) -> BoxFuture<'a, Result<Described, ConnectError>> {
+        Box::pin(async move {
+            let plugin = find_plugin(image, class).map_err(ConnectError::Request)?;
+            Ok(classes::of(&plugin).describe(self, plugin, Vec::new(), None).await?.0)
+        })
     }
 
     /// Checks a config. The image must have the plugins that it names. The caller becomes the owner, unless nothing changes.
     ///
     /// # Errors
     /// Fails like [`Self::describe`], and if the caller lacks a right that the config needs. Other problems are part of the result.
-    pub async fn check(&self, caller: &Caller, image: &Image, stored: Settings) -> Result<Checked, ConnectError> {
-        if stored.iter().map(|(key, text)| key.len() + text.len() + 64).sum::<usize>() > CONFIG_BYTES {
-            return Err(ConnectError::Request(format!("the config of a connector may have {CONFIG_BYTES} bytes")));
-        }
-        self.io.authorizer.require(image, caller, &rights::of_settings(&stored))?;
-        let mut resolvable = stored.clone();
-        let misplaced = take_misplaced_secrets(&mut resolvable);
-        let mut config = resolve(&self.io, &self.plugins, &resolvable).await?;
-        let plugin = plugin_of(image, &stored).map_err(ConnectError::Request)?;
-        let class = classes::of(&plugin);
-        let ignored = config.fit_to(&plugin);
-        let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
-        let usable = is_resolved.then_some((&stored, &config.settings));
-        let (Described { plugin, kind, fields }, of_plugin) =
-            class.describe(self, plugin, config.secrets.clone(), usable).await?;
-        self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
-        let Resolved { settings, mut secrets, problems: of_node, translation, grants } = config.clone();
-        let Translation { mut refused, origins, .. } = translation;
-        let too_old = format!("{plugin} would ignore this key; remove it, or use the newest version of the plugin");
-        refused.extend(ignored.iter().map(|key| problem(key, &too_old)));
-        refused.retain(|refusal| of_node.iter().all(|it| it.field != refusal.field));
-        let (common, mut problems) = ConnectorSettings::read(kind, &settings);
-        let name = stored.get("name").map_or("", String::as_str);
-        problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason)));
-        problems.extend(self.check_placement(image, &common));
-        // Another node has other directories and secrets. It reports their problems when it starts a task.
-        let is_here = common.node.is_none_or(|node| node == self.io.cluster.node_id());
-        let has_grants = of_node.iter().all(|it| it.field != "grants.network");
-        problems.extend(
-            self.schemas.missing_grants(image, &common, &grants.network).into_iter().filter(|_| has_grants && is_here),
-        );
-        problems.extend(of_node.into_iter().filter(|_| is_here));
-        problems.extend(of_plugin);
-        if problems.is_empty() {
-            problems = class.check_with_topics(self, image, &stored);
-        }
-        problems.extend(unlisted_transforms(&stored));
-        if kind == ConnectorKind::Source
-            && class.needs_topic()
-            && problems.is_empty()
-            && !["topic", "topic.prefix"].iter().any(|key| settings.contains_key(*key))
-        {
-            problems.push(problem("topic", "missing: a source needs topic or topic.prefix, and can write only there"));
-        }
-        let transforms = self.check_transforms(image, name, (&stored, &common), &mut problems).await;
-        let all: Vec<_> = common_fields(kind).into_iter().chain(fields.clone()).collect();
-        let is_known = |key: &str| {
-            all.iter().any(|field| field.defines(key))
-                || kind == ConnectorKind::Source && (key == "topic.prefix" || is_of_creation_group(&stored, key))
-        };
-        let unsupported = origins.iter().filter(|(key, _)| settings.contains_key(*key) && !is_known(key));
-        refused.extend(unsupported.map(|(key, origin)| problem(origin, format!("{plugin} has no setting {key}"))));
-        problems.iter_mut().for_each(|it| it.field = origins.get(&it.field).unwrap_or(&it.field).clone());
-        problems.retain(|problem| refused.iter().all(|it| it.field != problem.field));
-        let before = image.connector(name).map(|connector| &*connector.spec);
-        refused.extend(unknown_providers(&stored, before));
-        // An unknown key may be a misspelt password, and another plugin may not know the key of one.
-        let is_password = |key: &&String| {
-            let renamed = origins.iter().find(|(_, origin)| origin == key && !is_known(key));
-            let ours = renamed.map_or(*key, |(ours, _)| ours);
-            fields.iter().any(|it| it.kind == FieldType::Password && it.defines(ours))
-                || !is_known(ours) && stored.get(*key).is_some_and(|text| may_have_password(key, text))
-                || stored.get(*key).is_some_and(|text| has_password_in_url(key, text) || is_registry_secret(key, text))
-                || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
-        };
-        secrets.extend(stored.keys().filter(is_password).filter_map(|key| settings.get(key)).cloned());
-        let unknown = stored.keys().filter(|key| !is_known(key) && settings.contains_key(*key)).cloned().collect();
-        let passwords = stored.keys().filter(is_password).cloned().collect();
-        let too_early = key_of_java_class(&stored).filter(|_| image.version() < MetadataVersion::V10);
-        refused.extend(
-            too_early.map(|key| problem(key, "this class needs metadata version 10; upgrade the cluster first")),
-        );
-        let typed = ["key.converter", "value.converter"].into_iter().zip(&common.typed.parts);
-        let too_early = typed.filter(|(_, part)| part.converter().is_some() && image.version() < MetadataVersion::V11);
-        refused.extend(
-            too_early.map(|(key, _)| problem(key, "a registry needs metadata version 11; upgrade the cluster first")),
-        );
-        problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
-        problems.extend(misplaced);
-        problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
-        problems.append(&mut refused);
-        let missing_grants = match problems.is_empty() {
-            true if plugin.is_iceberg() => of_iceberg(&stored),
-            true if !plugin.is_native() => {
-                let compiled = self.plugins.components().plugin(plugin.hash).await;
-                let imports = compiled.map(|it| it.imports().to_vec()).unwrap_or_default();
-                missing_grants((&plugin.name, kind, &imports), &fields, (&stored, &settings))
+    pub fn check<'a>(
+        &'a self,
+        caller: &'a Caller,
+        image: &'a Image,
+        stored: Settings,
+    ) -> BoxFuture<'a, Result<Checked, ConnectError>> {
+        Box::pin(async move {
+            if stored.iter().map(|(key, text)| key.len() + text.len() + 64).sum::<usize>() > CONFIG_BYTES {
+                return Err(ConnectError::Request(format!("the config of a connector may have {CONFIG_BYTES} bytes")));
             }
-            _ => Vec::new(),
-        };
-        if is_here && problems.is_empty() && missing_grants.is_empty() {
-            problems = class.check_on_node(self, &config).await;
-        }
-        let owner = before.and_then(|before| before.owner.clone());
-        let mut spec =
-            ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node, owner };
-        if before != Some(&spec) {
-            spec.owner = self.io.authorizer.owner(image, caller);
-        }
-        Ok(Checked { spec, fields, problems, unknown, missing_grants })
+            self.io.authorizer.require(image, caller, &rights::of_settings(&stored))?;
+            let mut resolvable = stored.clone();
+            let misplaced = take_misplaced_secrets(&mut resolvable);
+            let mut config = resolve(&self.io, &self.plugins, &resolvable).await?;
+            let plugin = plugin_of(image, &stored).map_err(ConnectError::Request)?;
+            let class = classes::of(&plugin);
+            let ignored = config.fit_to(&plugin);
+            let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
+            let usable = is_resolved.then_some((&stored, &config.settings));
+            let (Described { plugin, kind, fields }, of_plugin) =
+                class.describe(self, plugin, config.secrets.clone(), usable).await?;
+            self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
+            let Resolved { settings, mut secrets, problems: of_node, translation, grants } = config.clone();
+            let Translation { mut refused, origins, .. } = translation;
+            let too_old = format!("{plugin} would ignore this key; remove it, or use the newest version of the plugin");
+            refused.extend(ignored.iter().map(|key| problem(key, &too_old)));
+            refused.retain(|refusal| of_node.iter().all(|it| it.field != refusal.field));
+            let (common, mut problems) = ConnectorSettings::read(kind, &settings);
+            let name = stored.get("name").map_or("", String::as_str);
+            problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason)));
+            problems.extend(self.check_placement(image, &common));
+            // Another node has other directories and secrets. It reports their problems when it starts a task.
+            let is_here = common.node.is_none_or(|node| node == self.io.cluster.node_id());
+            let has_grants = of_node.iter().all(|it| it.field != "grants.network");
+            problems.extend(
+                self.schemas
+                    .missing_grants(image, &common, &grants.network)
+                    .into_iter()
+                    .filter(|_| has_grants && is_here),
+            );
+            problems.extend(of_node.into_iter().filter(|_| is_here));
+            problems.extend(of_plugin);
+            if problems.is_empty() {
+                problems = class.check_with_topics(self, image, &stored);
+            }
+            problems.extend(unlisted_transforms(&stored));
+            if kind == ConnectorKind::Source
+                && class.needs_topic()
+                && problems.is_empty()
+                && !["topic", "topic.prefix"].iter().any(|key| settings.contains_key(*key))
+            {
+                problems
+                    .push(problem("topic", "missing: a source needs topic or topic.prefix, and can write only there"));
+            }
+            let transforms = self.check_transforms(image, name, (&stored, &common), &mut problems).await;
+            let all: Vec<_> = common_fields(kind).into_iter().chain(fields.clone()).collect();
+            let is_known = |key: &str| {
+                all.iter().any(|field| field.defines(key))
+                    || kind == ConnectorKind::Source && (key == "topic.prefix" || is_of_creation_group(&stored, key))
+            };
+            let unsupported = origins.iter().filter(|(key, _)| settings.contains_key(*key) && !is_known(key));
+            refused.extend(unsupported.map(|(key, origin)| problem(origin, format!("{plugin} has no setting {key}"))));
+            problems.iter_mut().for_each(|it| it.field = origins.get(&it.field).unwrap_or(&it.field).clone());
+            problems.retain(|problem| refused.iter().all(|it| it.field != problem.field));
+            let before = image.connector(name).map(|connector| &*connector.spec);
+            refused.extend(unknown_providers(&stored, before));
+            // An unknown key may be a misspelt password, and another plugin may not know the key of one.
+            let is_password = |key: &&String| {
+                let renamed = origins.iter().find(|(_, origin)| origin == key && !is_known(key));
+                let ours = renamed.map_or(*key, |(ours, _)| ours);
+                fields.iter().any(|it| it.kind == FieldType::Password && it.defines(ours))
+                    || !is_known(ours) && stored.get(*key).is_some_and(|text| may_have_password(key, text))
+                    || stored
+                        .get(*key)
+                        .is_some_and(|text| has_password_in_url(key, text) || is_registry_secret(key, text))
+                    || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
+            };
+            secrets.extend(stored.keys().filter(is_password).filter_map(|key| settings.get(key)).cloned());
+            let unknown = stored.keys().filter(|key| !is_known(key) && settings.contains_key(*key)).cloned().collect();
+            let passwords = stored.keys().filter(is_password).cloned().collect();
+            let too_early = key_of_java_class(&stored).filter(|_| image.version() < MetadataVersion::V10);
+            refused.extend(
+                too_early.map(|key| problem(key, "this class needs metadata version 10; upgrade the cluster first")),
+            );
+            let typed = ["key.converter", "value.converter"].into_iter().zip(&common.typed.parts);
+            let too_early =
+                typed.filter(|(_, part)| part.converter().is_some() && image.version() < MetadataVersion::V11);
+            refused.extend(
+                too_early
+                    .map(|(key, _)| problem(key, "a registry needs metadata version 11; upgrade the cluster first")),
+            );
+            problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
+            problems.extend(misplaced);
+            problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
+            problems.append(&mut refused);
+            let missing_grants = match problems.is_empty() {
+                true if plugin.is_iceberg() => of_iceberg(&stored),
+                true if !plugin.is_native() => {
+                    let compiled = self.plugins.components().plugin(plugin.hash).await;
+                    let imports = compiled.map(|it| it.imports().to_vec()).unwrap_or_default();
+                    missing_grants((&plugin.name, kind, &imports), &fields, (&stored, &settings))
+                }
+                _ => Vec::new(),
+            };
+            if is_here && problems.is_empty() && missing_grants.is_empty() {
+                problems = class.check_on_node(self, &config).await;
+            }
+            let owner = before.and_then(|before| before.owner.clone());
+            let mut spec =
+                ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node, owner };
+            if before != Some(&spec) {
+                spec.owner = self.io.authorizer.owner(image, caller);
+            }
+            Ok(Checked { spec, fields, problems, unknown, missing_grants })
+        })
     }
 
     fn check_placement(&self, image: &Image, settings: &ConnectorSettings) -> Option<FieldProblem> {

@@ -2,6 +2,7 @@
 
 use crate::lake::{Lake, LakeOptions};
 use crate::typed::SchemaAccess;
+use futures::future::BoxFuture;
 use millrace_connector_config::Resolved;
 use millrace_metadata::Settings;
 use millrace_metrics::Metrics;
@@ -30,19 +31,23 @@ impl Connectors {
     }
 
     /// Lets the tasks of this node store what they have, and waits for that. This takes a few seconds at most.
-    pub async fn shutdown(&self) {
-        self.closing.send_replace(true);
-        self.closing.closed().await;
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.closing.send_replace(true);
+            self.closing.closed().await;
+        })
     }
 
     /// Returns the secret of a reference such as `${env:NAME}`, if this node allows it.
     ///
     /// # Errors
     /// Fails with the reason.
-    pub async fn read_secret(&self, reference: &str) -> Result<String, String> {
-        let settings = [(String::new(), reference.to_owned())].into();
-        let mut resolved = resolve(&self.io, &self.plugins, &settings).await.map_err(|error| error.to_string())?;
-        resolved.problems.pop().map_or_else(|| Ok(resolved.settings.into_values().collect()), |it| Err(it.reason))
+    pub fn read_secret<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(async move {
+            let settings = [(String::new(), reference.to_owned())].into();
+            let mut resolved = resolve(&self.io, &self.plugins, &settings).await.map_err(|error| error.to_string())?;
+            resolved.problems.pop().map_or_else(|| Ok(resolved.settings.into_values().collect()), |it| Err(it.reason))
+        })
     }
 }
 

@@ -81,7 +81,7 @@ impl SinkTarget for WasmSink {
     }
 
     fn close(self: Box<Self>) -> BoxFuture<'static, Result<(), Failure>> {
-        Box::pin(self.instance.close_sink())
+        self.instance.close_sink()
     }
 }
 

@@ -11,6 +11,7 @@
 //! These are its offset and its timestamp in the source, and the index of the command that had last added or reset the
 //! plugin. The last word is there if an earlier step of the plugin's chain has made the record.
 
+use futures::future::BoxFuture;
 use millrace_client::{OffsetSpec, Retry};
 use millrace_metadata::Topic;
 use millrace_model::builder::BatchBuilder;
@@ -32,18 +33,25 @@ const CONFIG: [(&str, &str); 3] =
 const INHERITED: [&str; 4] = ["min.insync.replicas", "flush.messages", "flush.ms", "retention.ms"];
 
 /// Creates an inbox or adds partitions to it, if necessary. Returns when their leaders answer.
-pub async fn prepare(io: &TopicIo, name: &str, source: &Topic, dead_letters: &Topic) -> Result<(), TopicError> {
-    let running = io.cluster.image().brokers().filter(|broker| !broker.fenced && !broker.drained).count();
-    let factor = dead_letters.replication_factor().min(running.max(1));
-    if !io.ensure_topic(name, source, factor, topic_config(&CONFIG, &INHERITED, dead_letters)).await? {
-        return Ok(());
-    }
-    let is_open = || async {
-        let image = io.cluster.image();
-        let topic = image.topic(name).ok_or_else(|| TopicError::DeletedAfterCreation(name.to_owned()))?;
-        io.offsets(topic, OffsetSpec::HighWatermark).await.map(drop)
-    };
-    Retry::within(OPENING).run(is_open).await
+pub fn prepare<'a>(
+    io: &'a TopicIo,
+    name: &'a str,
+    source: &'a Topic,
+    dead_letters: &'a Topic,
+) -> BoxFuture<'a, Result<(), TopicError>> {
+    Box::pin(async move {
+        let running = io.cluster.image().brokers().filter(|broker| !broker.fenced && !broker.drained).count();
+        let factor = dead_letters.replication_factor().min(running.max(1));
+        if !io.ensure_topic(name, source, factor, topic_config(&CONFIG, &INHERITED, dead_letters)).await? {
+            return Ok(());
+        }
+        let is_open = || async {
+            let image = io.cluster.image();
+            let topic = image.topic(name).ok_or_else(|| TopicError::DeletedAfterCreation(name.to_owned()))?;
+            io.offsets(topic, OffsetSpec::HighWatermark).await.map(drop)
+        };
+        Retry::within(OPENING).run(is_open).await
+    })
 }
 
 /// Returns a record with an offset in its source as the inbox stores it.

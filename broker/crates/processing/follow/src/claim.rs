@@ -9,6 +9,7 @@
 use crate::merge::Cursor;
 use crate::progress::Progress;
 use crate::{FollowError, VersionHistory};
+use futures::future::BoxFuture;
 use millrace_client::{GroupOffset, PendingOffsets, Producer};
 use millrace_metadata::Command;
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp};
@@ -198,8 +199,14 @@ impl OffsetKey {
 
 /// Commits an offset in the first partition of a topic, as the task of the leader with this epoch would. It is for the tests of
 /// fencing, which need a whole node.
-pub async fn commit_as_leader(io: &TopicIo, topic: &str, epoch: LeaderEpoch) -> Result<(), FollowError> {
-    let key = OffsetKey { group: "task".to_owned(), topic: topic.into(), partition: 0, since: 1, epoch };
-    let keys = OffsetKeys { main: key.clone(), steps: vec![key], predecessor: None };
-    keys.commit(&mut keys.claim(io).await?, Offset::ZERO).await
+pub fn commit_as_leader<'a>(
+    io: &'a TopicIo,
+    topic: &'a str,
+    epoch: LeaderEpoch,
+) -> BoxFuture<'a, Result<(), FollowError>> {
+    Box::pin(async move {
+        let key = OffsetKey { group: "task".to_owned(), topic: topic.into(), partition: 0, since: 1, epoch };
+        let keys = OffsetKeys { main: key.clone(), steps: vec![key], predecessor: None };
+        keys.commit(&mut keys.claim(io).await?, Offset::ZERO).await
+    })
 }

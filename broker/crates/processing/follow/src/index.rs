@@ -20,6 +20,7 @@ pub use entries::{IndexEntry, IndexPage, IndexQuery, IndexedPartition};
 pub use source::IndexKind;
 
 use crate::{FollowError, StateFiles};
+use futures::future::BoxFuture;
 use millrace_model::{TopicId, lock};
 use millrace_plugins::Plugins;
 use millrace_topic_io::{TopicError, TopicIo};
@@ -106,20 +107,28 @@ impl Indexes {
     ///
     /// # Errors
     /// Fails if the index is not up to date within three seconds, or if the topic cannot be read now.
-    pub async fn read(&self, topic: TopicId, kind: IndexKind, query: IndexQuery) -> Result<IndexPage, IndexError> {
-        let (requests, progress) = self.open(topic, &kind)?;
-        let (reply, answer) = oneshot::channel();
-        let ask = async {
-            requests.send(IndexRequest { kind, query, reply }).await.ok()?;
-            answer.await.ok()
-        };
-        if let Ok(answered) = timeout(PATIENCE, ask).await {
-            return answered.unwrap_or_else(|| Err(IndexError::Unavailable("the index has just been dropped".into())));
-        }
-        let behind = *lock(&progress);
-        Err(match behind {
-            Some((read, total)) => IndexError::Building { read, total },
-            None => IndexError::Unavailable("the index has not answered in time, because the node is busy".into()),
+    pub fn read(
+        &self,
+        topic: TopicId,
+        kind: IndexKind,
+        query: IndexQuery,
+    ) -> BoxFuture<'_, Result<IndexPage, IndexError>> {
+        Box::pin(async move {
+            let (requests, progress) = self.open(topic, &kind)?;
+            let (reply, answer) = oneshot::channel();
+            let ask = async {
+                requests.send(IndexRequest { kind, query, reply }).await.ok()?;
+                answer.await.ok()
+            };
+            if let Ok(answered) = timeout(PATIENCE, ask).await {
+                return answered
+                    .unwrap_or_else(|| Err(IndexError::Unavailable("the index has just been dropped".into())));
+            }
+            let behind = *lock(&progress);
+            Err(match behind {
+                Some((read, total)) => IndexError::Building { read, total },
+                None => IndexError::Unavailable("the index has not answered in time, because the node is busy".into()),
+            })
         })
     }
 

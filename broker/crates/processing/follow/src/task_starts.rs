@@ -1,5 +1,6 @@
 //! Which tasks have committed their first offset. A change of topic files is in force when all of them have one.
 
+use futures::future::BoxFuture;
 use millrace_model::TopicId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,15 +30,17 @@ impl TaskStarts {
     ///
     /// # Errors
     /// Fails with the reason if that takes too long.
-    pub async fn ready(&self, topic: TopicId, index: u64) -> Result<(), String> {
-        let mut progress = self.0.subscribe();
-        let is_ready = |progress: &Progress| {
-            progress.index >= index && !progress.starting.iter().any(|(starting, _)| *starting == topic)
-        };
-        let waited = tokio::time::timeout(TIMEOUT, progress.wait_for(is_ready)).await;
-        waited.map(drop).map_err(|_| {
-            let limit = TIMEOUT.as_secs();
-            format!("its plugins at the follow stage have not started within {limit} s; the broker tries it again")
+    pub fn ready(&self, topic: TopicId, index: u64) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let mut progress = self.0.subscribe();
+            let is_ready = |progress: &Progress| {
+                progress.index >= index && !progress.starting.iter().any(|(starting, _)| *starting == topic)
+            };
+            let waited = tokio::time::timeout(TIMEOUT, progress.wait_for(is_ready)).await;
+            waited.map(drop).map_err(|_| {
+                let limit = TIMEOUT.as_secs();
+                format!("its plugins at the follow stage have not started within {limit} s; the broker tries it again")
+            })
         })
     }
 

@@ -101,38 +101,49 @@ impl Files {
     ///
     /// # Errors
     /// Fails if the store does. The file may exist then, or appear later.
-    pub async fn put(&self, uri: &str, pieces: Vec<Bytes>) -> Result<(), CatalogError> {
-        self.request(Operation::Put, uri, &|store, key| store.put(key, pieces.clone(), Condition::Always))
-            .await
-            .map(drop)
+    pub fn put<'a>(&'a self, uri: &'a str, pieces: Vec<Bytes>) -> BoxFuture<'a, Result<(), CatalogError>> {
+        Box::pin(async move {
+            self.request(Operation::Put, uri, &|store, key| store.put(key, pieces.clone(), Condition::Always))
+                .await
+                .map(drop)
+        })
     }
 
     /// Reads a whole file.
     ///
     /// # Errors
     /// Fails if it is missing or has more than `limit` bytes, or if the store fails.
-    pub async fn get(&self, uri: &str, limit: u64) -> Result<Bytes, CatalogError> {
-        let range = 0..limit.saturating_add(1);
-        let bytes = self.request(Operation::Get, uri, &|store, key| store.get(key, Some(range.clone()))).await?.bytes;
-        if bytes.len() as u64 > limit {
-            return Err(CatalogError::Damaged(format!("{uri:.1000} has more than {limit} bytes")));
-        }
-        Ok(bytes)
+    pub fn get<'a>(&'a self, uri: &'a str, limit: u64) -> BoxFuture<'a, Result<Bytes, CatalogError>> {
+        Box::pin(async move {
+            let range = 0..limit.saturating_add(1);
+            let bytes =
+                self.request(Operation::Get, uri, &|store, key| store.get(key, Some(range.clone()))).await?.bytes;
+            if bytes.len() as u64 > limit {
+                return Err(CatalogError::Damaged(format!("{uri:.1000} has more than {limit} bytes")));
+            }
+            Ok(bytes)
+        })
     }
 
     /// Reads bytes of a file.
     ///
     /// # Errors
     /// Fails if it is missing or too short, or if the store fails.
-    pub async fn read(&self, uri: &str, range: Range<u64>) -> Result<Bytes, CatalogError> {
-        if range.is_empty() {
-            return Ok(Bytes::new());
-        }
-        let bytes = self.request(Operation::Get, uri, &|store, key| store.get(key, Some(range.clone()))).await?.bytes;
-        if bytes.len() as u64 != range.end - range.start {
-            return Err(CatalogError::Damaged(format!("{uri:.1000} is damaged: it ends before byte {}", range.end)));
-        }
-        Ok(bytes)
+    pub fn read<'a>(&'a self, uri: &'a str, range: Range<u64>) -> BoxFuture<'a, Result<Bytes, CatalogError>> {
+        Box::pin(async move {
+            if range.is_empty() {
+                return Ok(Bytes::new());
+            }
+            let bytes =
+                self.request(Operation::Get, uri, &|store, key| store.get(key, Some(range.clone()))).await?.bytes;
+            if bytes.len() as u64 != range.end - range.start {
+                return Err(CatalogError::Damaged(format!(
+                    "{uri:.1000} is damaged: it ends before byte {}",
+                    range.end
+                )));
+            }
+            Ok(bytes)
+        })
     }
 
     /// Lists at most 1,000 files at any depth below a folder, in the order of their URIs. The list begins after a URI that
@@ -140,26 +151,32 @@ impl Files {
     ///
     /// # Errors
     /// Fails if the store does.
-    pub async fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<ListedFile>, CatalogError> {
-        let folder = format!("{}/", folder.trim_end_matches('/'));
-        let after = after.and_then(|uri| uri.strip_prefix(&folder));
-        self.request(Operation::List, &folder, &|store, key| {
-            let prefix = if key.is_empty() { String::new() } else { format!("{key}/") };
-            let (after, folder) = (after.map(|rest| format!("{prefix}{rest}")), folder.clone());
-            Box::pin(async move {
-                let page = store.list(key, after.as_deref()).await?.into_iter();
-                Ok(page.map(|it| ListedFile { uri: it.key.replacen(&prefix, &folder, 1), size: it.size }).collect())
+    pub fn list<'a>(
+        &'a self,
+        folder: &'a str,
+        after: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<ListedFile>, CatalogError>> {
+        Box::pin(async move {
+            let folder = format!("{}/", folder.trim_end_matches('/'));
+            let after = after.and_then(|uri| uri.strip_prefix(&folder));
+            self.request(Operation::List, &folder, &|store, key| {
+                let prefix = if key.is_empty() { String::new() } else { format!("{key}/") };
+                let (after, folder) = (after.map(|rest| format!("{prefix}{rest}")), folder.clone());
+                Box::pin(async move {
+                    let page = store.list(key, after.as_deref()).await?.into_iter();
+                    Ok(page.map(|it| ListedFile { uri: it.key.replacen(&prefix, &folder, 1), size: it.size }).collect())
+                })
             })
+            .await
         })
-        .await
     }
 
     /// Deletes a file if it exists.
     ///
     /// # Errors
     /// Fails if the store does.
-    pub async fn delete(&self, uri: &str) -> Result<(), CatalogError> {
-        self.request(Operation::Delete, uri, &|store, key| store.delete(key)).await
+    pub fn delete<'a>(&'a self, uri: &'a str) -> BoxFuture<'a, Result<(), CatalogError>> {
+        Box::pin(async move { self.request(Operation::Delete, uri, &|store, key| store.delete(key)).await })
     }
 
     /// Sends a request to the store of a URI, with its key there.

@@ -132,7 +132,7 @@ impl Storage {
     }
 
     pub fn put<'a>(&'a self, path: &'a str, bytes: &'a Bytes) -> Request<'a, ()> {
-        Box::pin(async move { patiently(&|| Box::pin(self.files.put(path, vec![bytes.clone()]))).await })
+        Box::pin(async move { patiently(&|| self.files.put(path, vec![bytes.clone()])).await })
     }
 
     /// Writes files, and empties the list if all have arrived.
@@ -146,17 +146,17 @@ impl Storage {
     pub async fn delete(&self, paths: &[String]) -> Result<()> {
         let mut requests = Vec::<Request<'_, ()>>::new();
         for path in paths {
-            requests.push(Box::pin(async move { patiently(&|| Box::pin(self.files.delete(path))).await }));
+            requests.push(Box::pin(async move { patiently(&|| self.files.delete(path)).await }));
         }
         all(requests).await
     }
 
     pub fn get<'a>(&'a self, path: &'a str) -> Request<'a, Bytes> {
-        Box::pin(async move { patiently(&|| Box::pin(self.files.get(path, LARGEST))).await })
+        Box::pin(async move { patiently(&|| self.files.get(path, LARGEST)).await })
     }
 
     pub fn read<'a>(&'a self, path: &'a str, range: Range<u64>) -> Request<'a, Bytes> {
-        Box::pin(async move { patiently(&|| Box::pin(self.files.read(path, range.clone()))).await })
+        Box::pin(async move { patiently(&|| self.files.read(path, range.clone())).await })
     }
 
     pub async fn is_missing(&self, path: &str) -> bool {

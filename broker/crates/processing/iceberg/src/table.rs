@@ -77,22 +77,26 @@ impl Table {
     ///
     /// # Errors
     /// Fails if the table cannot be read, or uses a feature that the writer lacks. See also [`Self::check`].
-    pub async fn open(
+    pub fn open(
         environment: Arc<Environment>,
         catalog: Arc<dyn Catalog>,
         name: TableName,
         options: TableOptions,
-    ) -> Result<Self, TableError> {
-        let mut table = Self { environment, catalog, name, options, writer: Ok(None), outage_since: None };
-        table.load(None).await?;
-        Ok(table)
+    ) -> BoxFuture<'static, Result<Self, TableError>> {
+        Box::pin(async move {
+            let mut table = Self { environment, catalog, name, options, writer: Ok(None), outage_since: None };
+            table.load(None).await?;
+            Ok(table)
+        })
     }
 
-    async fn load(&mut self, create: Option<Schema>) -> Result<(), TableError> {
-        let (environment, catalog) = (Arc::clone(&self.environment), Arc::clone(&self.catalog));
-        let opened = Writer::open(environment, catalog, self.name.clone(), self.options.clone(), create);
-        self.writer = Ok(self.environment.offloaded(Box::pin(opened)).await??);
-        Ok(())
+    fn load(&mut self, create: Option<Schema>) -> BoxFuture<'_, Result<(), TableError>> {
+        Box::pin(async move {
+            let (environment, catalog) = (Arc::clone(&self.environment), Arc::clone(&self.catalog));
+            let opened = Writer::open(environment, catalog, self.name.clone(), self.options.clone(), create);
+            self.writer = Ok(self.environment.offloaded(Box::pin(opened)).await??);
+            Ok(())
+        })
     }
 
     fn writer(&self) -> Option<&Writer> {

@@ -18,6 +18,7 @@ use crate::plugin::{Linked, Plugin, check_bytes, check_nesting};
 use crate::precompiled::Precompiled;
 use crate::threads::will_take_long;
 use crate::ticker::Ticker;
+use futures::future::BoxFuture;
 use millrace_model::{Clock, ContentHash, Random, lock};
 use millrace_plugin_types::tls::Certificates;
 use millrace_plugin_types::{AttachmentOptions, Grants, LEAST_HOST_MEMORY};
@@ -234,8 +235,12 @@ impl Runtime {
     ///
     /// # Errors
     /// Fails if the plugin is no connector, or if it does not start.
-    pub async fn connect(&self, plugin: &Plugin, options: ConnectorOptions) -> Result<ConnectorInstance, Failure> {
-        ConnectorInstance::start(&self.0, plugin, options).await
+    pub fn connect<'a>(
+        &'a self,
+        plugin: &'a Plugin,
+        options: ConnectorOptions,
+    ) -> BoxFuture<'a, Result<ConnectorInstance, Failure>> {
+        Box::pin(async move { ConnectorInstance::start(&self.0, plugin, options).await })
     }
 
     /// Returns the bytes of linear memory that all instances of connectors use.

@@ -142,31 +142,37 @@ impl Components {
     }
 
     /// Fetches a component from another node, unless this one has it.
-    pub async fn obtain(self: Arc<Self>, hash: ContentHash) -> Result<(), ComponentError> {
-        if self.has(hash) {
-            return Ok(());
-        }
-        let Some(cluster) = self.cluster.clone() else { return Err(ComponentError::Missing(hash)) };
-        // In a task of its own: a shared future that nobody polls any more would keep the lock.
-        let fetched = tokio::spawn(async move {
-            let _turn = self.fetching.lock().await;
-            for node in cluster.other_nodes() {
-                let fetched = match cluster.component_of(node, hash).await {
-                    Ok(Some(component)) => self.keep_fetched(hash, component).await.map_err(|error| error.to_string()),
-                    Ok(None) => continue,
-                    Err(reason) => Err(reason),
-                };
-                match fetched {
-                    Ok(()) => {
-                        tracing::info!(component = %hash, %node, "fetched the component of a plugin from another node");
-                        return Ok(());
-                    }
-                    Err(reason) => tracing::warn!(component = %hash, %node, reason, "a component could not be fetched"),
-                }
+    pub fn obtain(self: Arc<Self>, hash: ContentHash) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(async move {
+            if self.has(hash) {
+                return Ok(());
             }
-            Err(ComponentError::Missing(hash))
-        });
-        fetched.await.unwrap_or(Err(ComponentError::Interrupted))
+            let Some(cluster) = self.cluster.clone() else { return Err(ComponentError::Missing(hash)) };
+            // In a task of its own: a shared future that nobody polls any more would keep the lock.
+            let fetched = tokio::spawn(async move {
+                let _turn = self.fetching.lock().await;
+                for node in cluster.other_nodes() {
+                    let fetched = match cluster.component_of(node, hash).await {
+                        Ok(Some(component)) => {
+                            self.keep_fetched(hash, component).await.map_err(|error| error.to_string())
+                        }
+                        Ok(None) => continue,
+                        Err(reason) => Err(reason),
+                    };
+                    match fetched {
+                        Ok(()) => {
+                            tracing::info!(component = %hash, %node, "fetched the component of a plugin from another node");
+                            return Ok(());
+                        }
+                        Err(reason) => {
+                            tracing::warn!(component = %hash, %node, reason, "a component could not be fetched")
+                        }
+                    }
+                }
+                Err(ComponentError::Missing(hash))
+            });
+            fetched.await.unwrap_or(Err(ComponentError::Interrupted))
+        })
     }
 
     /// Stores a component that another node has sent, if it has the right hash.

@@ -253,29 +253,31 @@ impl Plugins {
     }
 
     /// Fetches the components of the plugin store that this node does not have, now and after each change. Runs forever.
-    pub async fn fetch_missing(self, mut images: watch::Receiver<Arc<Image>>) {
-        let mut complete = Vec::new();
-        loop {
-            let registry = components_to_fetch(&images.borrow_and_update());
-            let mut is_complete = true;
-            if registry != complete {
-                for hash in registry.iter().filter(|hash| !self.0.components.has(**hash)) {
-                    if let Err(error) = self.0.components.plugin(*hash).await {
-                        tracing::warn!(component = %hash, %error, "the component of a plugin is not on this node yet");
-                        is_complete = false;
+    pub fn fetch_missing(self, mut images: watch::Receiver<Arc<Image>>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut complete = Vec::new();
+            loop {
+                let registry = components_to_fetch(&images.borrow_and_update());
+                let mut is_complete = true;
+                if registry != complete {
+                    for hash in registry.iter().filter(|hash| !self.0.components.has(**hash)) {
+                        if let Err(error) = self.0.components.plugin(*hash).await {
+                            tracing::warn!(component = %hash, %error, "the component of a plugin is not on this node yet");
+                            is_complete = false;
+                        }
                     }
                 }
+                let changed = if is_complete {
+                    complete = registry;
+                    images.changed().await
+                } else {
+                    tokio::time::timeout(FETCH_AGAIN, images.changed()).await.unwrap_or(Ok(()))
+                };
+                if changed.is_err() {
+                    return;
+                }
             }
-            let changed = if is_complete {
-                complete = registry;
-                images.changed().await
-            } else {
-                tokio::time::timeout(FETCH_AGAIN, images.changed()).await.unwrap_or(Ok(()))
-            };
-            if changed.is_err() {
-                return;
-            }
-        }
+        })
     }
 
     /// Checks an attachment to a topic: compiles, starts and configures the plugin once. Dropping the future cancels this.
@@ -341,9 +343,15 @@ impl Plugins {
     ///
     /// # Errors
     /// Fails if the component cannot be loaded, is no connector, or does not start.
-    pub async fn connect(&self, hash: ContentHash, options: ConnectorOptions) -> Result<ConnectorInstance, Failure> {
-        let plugin = self.0.components.plugin(hash).await.map_err(Failure::retriable)?;
-        self.0.runtime.connect(&plugin, options).await
+    pub fn connect(
+        &self,
+        hash: ContentHash,
+        options: ConnectorOptions,
+    ) -> BoxFuture<'_, Result<ConnectorInstance, Failure>> {
+        Box::pin(async move {
+            let plugin = self.0.components.plugin(hash).await.map_err(Failure::retriable)?;
+            self.0.runtime.connect(&plugin, options).await
+        })
     }
 
     /// Returns what plugins may be granted on this node.
@@ -357,16 +365,18 @@ impl Plugins {
     }
 
     /// Removes the components that neither the plugin store nor a topic uses any more, from time to time. Runs forever.
-    pub async fn remove_unused(self, images: watch::Receiver<Arc<Image>>) {
-        loop {
-            tokio::time::sleep(CHECK_UNUSED).await;
-            let (components, image) = (Arc::clone(&self.0.components), Arc::clone(&images.borrow()));
-            let remove = move |_: &_| {
-                let used = used_components(&image);
-                components.remove_unused(|hash| used.contains(&hash));
-            };
-            job::run(&*self.0.threads, &Lane::control(), remove).await;
-        }
+    pub fn remove_unused(self, images: watch::Receiver<Arc<Image>>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(CHECK_UNUSED).await;
+                let (components, image) = (Arc::clone(&self.0.components), Arc::clone(&images.borrow()));
+                let remove = move |_: &_| {
+                    let used = used_components(&image);
+                    components.remove_unused(|hash| used.contains(&hash));
+                };
+                job::run(&*self.0.threads, &Lane::control(), remove).await;
+            }
+        })
     }
 
     /// Returns what each attachment has done on this node.

@@ -16,6 +16,7 @@ use super::pipeline::{AttachmentState, BatchTypes, Pipeline, Processed};
 use super::stage::windows::wake;
 use super::typed::{Describer, Typing};
 use super::{AttachmentError, Plugins, check_support, job};
+use futures::future::BoxFuture;
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Image, Limits, Stage};
 use millrace_metrics::Metrics;
 use millrace_model::Batch;
@@ -64,31 +65,33 @@ impl Plugins {
     ///
     /// # Errors
     /// Fails with the position and the error of a plugin that does not start.
-    pub async fn sandbox(
-        &self,
-        image: &Image,
-        (topic, stage): (&str, Stage),
-        attachments: &[Attachment],
-    ) -> Result<Sandbox, (usize, AttachmentError)> {
-        let (topic, confined) = (Arc::<str>::from(topic), Vec::from_iter(attachments.iter().map(confined)));
-        attachments.iter().enumerate().try_for_each(|(at, it)| check_support(it).map_err(|error| (at, error)))?;
-        let naming = Vec::from_iter(attachments.iter().map(naming_refusals));
-        let mut states = AttachmentState::all(&Metrics::new(), &topic, &naming, &[]);
-        for state in states.iter_mut().filter_map(Arc::get_mut) {
-            (state.can_defer, state.defers_when_slow, state.late) = (false, false, Effect::DeadLettered);
-        }
-        let error = match Pipeline::start(Arc::clone(&self.0), (&topic, stage), &confined, states).await {
-            Ok(pipeline) => {
-                let typing = Typing::in_image(image, &topic, stage, &naming);
-                return Ok(Sandbox { pipeline: pipeline.into_shadow(), typing });
+    pub fn sandbox<'a>(
+        &'a self,
+        image: &'a Image,
+        (topic, stage): (&'a str, Stage),
+        attachments: &'a [Attachment],
+    ) -> BoxFuture<'a, Result<Sandbox, (usize, AttachmentError)>> {
+        Box::pin(async move {
+            let (topic, confined) = (Arc::<str>::from(topic), Vec::from_iter(attachments.iter().map(confined)));
+            attachments.iter().enumerate().try_for_each(|(at, it)| check_support(it).map_err(|error| (at, error)))?;
+            let naming = Vec::from_iter(attachments.iter().map(naming_refusals));
+            let mut states = AttachmentState::all(&Metrics::new(), &topic, &naming, &[]);
+            for state in states.iter_mut().filter_map(Arc::get_mut) {
+                (state.can_defer, state.defers_when_slow, state.late) = (false, false, Effect::DeadLettered);
             }
-            Err(error) => error,
-        };
-        // The error names the plugin, but a pipeline can have the same one several times.
-        for (at, attachment) in confined.iter().enumerate().filter(|_| confined.len() > 1) {
-            self.0.attach(Arc::clone(&topic), attachment).await.map_err(|error| (at, error))?;
-        }
-        Err((0, error))
+            let error = match Pipeline::start(Arc::clone(&self.0), (&topic, stage), &confined, states).await {
+                Ok(pipeline) => {
+                    let typing = Typing::in_image(image, &topic, stage, &naming);
+                    return Ok(Sandbox { pipeline: pipeline.into_shadow(), typing });
+                }
+                Err(error) => error,
+            };
+            // The error names the plugin, but a pipeline can have the same one several times.
+            for (at, attachment) in confined.iter().enumerate().filter(|_| confined.len() > 1) {
+                self.0.attach(Arc::clone(&topic), attachment).await.map_err(|error| (at, error))?;
+            }
+            Err((0, error))
+        })
     }
 }
 
@@ -141,39 +144,44 @@ impl Sandbox {
     ///
     /// # Errors
     /// Fails with the reason if a call fails.
-    pub async fn wake(self: &Arc<Self>, stores: Stores, until: i64) -> Result<SandboxOutput, String> {
-        let (plugins, sandbox) = (Plugins(Arc::clone(&self.pipeline.plugins)), Arc::clone(self));
-        let calls = plugins.in_background(move |cancel| wake(&sandbox.pipeline, (&stores, None), until, cancel));
-        let woken = calls.await.ok_or("the broker panicked while it ran the plugin")?;
-        let Processed { batch, routes, .. } = woken.map_err(|halt| halt.reason)?;
-        Ok(SandboxOutput { batch, routes, refusals: Vec::new() })
+    pub fn wake(self: &Arc<Self>, stores: Stores, until: i64) -> BoxFuture<'_, Result<SandboxOutput, String>> {
+        Box::pin(async move {
+            let (plugins, sandbox) = (Plugins(Arc::clone(&self.pipeline.plugins)), Arc::clone(self));
+            let calls = plugins.in_background(move |cancel| wake(&sandbox.pipeline, (&stores, None), until, cancel));
+            let woken = calls.await.ok_or("the broker panicked while it ran the plugin")?;
+            let Processed { batch, routes, .. } = woken.map_err(|halt| halt.reason)?;
+            Ok(SandboxOutput { batch, routes, refusals: Vec::new() })
+        })
     }
 
     /// Runs records through the plugins, which get typed ones as JSON.
     ///
     /// # Errors
     /// Fails with the reason if the plugins cannot run, or if a schema is missing.
-    pub async fn run(
+    pub fn run(
         self: &Arc<Self>,
         batch: Batch,
         context: StageContext,
         stores: Stores,
-    ) -> Result<SandboxOutput, String> {
-        let plugins = Plugins(Arc::clone(&self.pipeline.plugins));
-        let session = self.typing.session(plugins.catalogs()).map_err(|error| error.to_string())?;
-        let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, problems: None };
-        loop {
-            let (sandbox, input, context, stores) = (Arc::clone(self), batch.clone(), context.clone(), stores.clone());
-            let run = plugins.in_background(move |cancel| {
-                (sandbox.pipeline.run((&input, &context), &mut types, &stores, cancel), types)
-            });
-            let outcome;
-            (outcome, types) = run.await.ok_or("the broker panicked while it ran the plugins")?;
-            match types.session.as_mut().filter(|session| outcome.is_err() && session.is_pending()) {
-                Some(session) => Box::pin(session.fetch()).await.map_err(|error| error.to_string())?,
-                None => return output(&batch, outcome),
+    ) -> BoxFuture<'_, Result<SandboxOutput, String>> {
+        Box::pin(async move {
+            let plugins = Plugins(Arc::clone(&self.pipeline.plugins));
+            let session = self.typing.session(plugins.catalogs()).map_err(|error| error.to_string())?;
+            let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, problems: None };
+            loop {
+                let (sandbox, input, context, stores) =
+                    (Arc::clone(self), batch.clone(), context.clone(), stores.clone());
+                let run = plugins.in_background(move |cancel| {
+                    (sandbox.pipeline.run((&input, &context), &mut types, &stores, cancel), types)
+                });
+                let outcome;
+                (outcome, types) = run.await.ok_or("the broker panicked while it ran the plugins")?;
+                match types.session.as_mut().filter(|session| outcome.is_err() && session.is_pending()) {
+                    Some(session) => Box::pin(session.fetch()).await.map_err(|error| error.to_string())?,
+                    None => return output(&batch, outcome),
+                }
             }
-        }
+        })
     }
 }
 

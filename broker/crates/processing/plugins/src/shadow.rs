@@ -15,6 +15,7 @@ use super::pipeline::{AttachmentState, BatchTypes, INDEX_BYTES, Pipeline, Proces
 use super::typed::Typing;
 use super::{Options, Plugins, PluginsInner, job};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_cluster::PluginError;
 use millrace_metadata::{Attachment, Limits, Stage, Topic};
 use millrace_metrics::{Metrics, PluginUsage};
@@ -88,34 +89,42 @@ impl Plugins {
     ///
     /// # Errors
     /// Fails if the plugins do not start, or if too many shadows run.
-    pub async fn shadow(&self, topic: &Topic, new: &[Attachment], time: Duration) -> Result<ShadowReport, PluginError> {
-        let stage = lock(&self.0.stages).get(&topic.id).and_then(Weak::upgrade);
-        let Some(stage) = stage.filter(|_| topic.view_of.is_none()) else { return Ok(ShadowReport::default()) };
-        let busy = |_| PluginError::failed(format!("{AT_ONCE} shadows run already; try again later"));
-        let _permit = self.0.shadows.try_acquire().map_err(busy)?;
-        let shadow = Arc::new(Shadow {
-            plugins: Arc::clone(&self.0),
-            in_force: Side::start(&self.0, &topic.name, &stage.attachments).await?,
-            new: Side::start(&self.0, &topic.name, new).await?,
-            report: Mutex::default(),
-        });
-        let (tap, lane, time, mut offered) = (stage.taps.open(), Lane::new(), time.min(LONGEST_SHADOW), 0);
-        drop(stage);
-        let until = Instant::now() + time;
-        let compare = async {
-            while Instant::now() < until {
-                sleep(PAUSE).await;
-                let (taken, shadow) = (std::mem::take(&mut *lock(&tap)), Arc::clone(&shadow));
-                offered += taken.offered;
-                if !taken.batches.is_empty() && shadow.refresh_tables().await {
-                    job::run(&*self.0.threads, &lane, move |cancel| shadow.compare_all(&taken.batches, cancel)).await;
+    pub fn shadow<'a>(
+        &'a self,
+        topic: &'a Topic,
+        new: &'a [Attachment],
+        time: Duration,
+    ) -> BoxFuture<'a, Result<ShadowReport, PluginError>> {
+        Box::pin(async move {
+            let stage = lock(&self.0.stages).get(&topic.id).and_then(Weak::upgrade);
+            let Some(stage) = stage.filter(|_| topic.view_of.is_none()) else { return Ok(ShadowReport::default()) };
+            let busy = |_| PluginError::failed(format!("{AT_ONCE} shadows run already; try again later"));
+            let _permit = self.0.shadows.try_acquire().map_err(busy)?;
+            let shadow = Arc::new(Shadow {
+                plugins: Arc::clone(&self.0),
+                in_force: Side::start(&self.0, &topic.name, &stage.attachments).await?,
+                new: Side::start(&self.0, &topic.name, new).await?,
+                report: Mutex::default(),
+            });
+            let (tap, lane, time, mut offered) = (stage.taps.open(), Lane::new(), time.min(LONGEST_SHADOW), 0);
+            drop(stage);
+            let until = Instant::now() + time;
+            let compare = async {
+                while Instant::now() < until {
+                    sleep(PAUSE).await;
+                    let (taken, shadow) = (std::mem::take(&mut *lock(&tap)), Arc::clone(&shadow));
+                    offered += taken.offered;
+                    if !taken.batches.is_empty() && shadow.refresh_tables().await {
+                        job::run(&*self.0.threads, &lane, move |cancel| shadow.compare_all(&taken.batches, cancel))
+                            .await;
+                    }
                 }
-            }
-        };
-        let _ = timeout(time + LAST_JOB, compare).await;
-        let report = std::mem::take(&mut *lock(&shadow.report));
-        let skipped = offered.saturating_sub(report.records);
-        Ok(ShadowReport { skipped, in_force: shadow.in_force.totals(), new: shadow.new.totals(), ..report })
+            };
+            let _ = timeout(time + LAST_JOB, compare).await;
+            let report = std::mem::take(&mut *lock(&shadow.report));
+            let skipped = offered.saturating_sub(report.records);
+            Ok(ShadowReport { skipped, in_force: shadow.in_force.totals(), new: shadow.new.totals(), ..report })
+        })
     }
 }
 

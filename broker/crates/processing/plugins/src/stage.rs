@@ -158,16 +158,23 @@ impl TopicStage {
     /// # Errors
     /// Fails if a record is refused under the fault policy `halt`, or if the plugins cannot run. The state may then have the
     /// changes of some of the records.
-    pub async fn follow(&self, batch: Batch, context: StageContext, stores: Stores) -> Result<Processed, Halt> {
-        self.metrics.batches.inc();
-        let pipeline = self.started().await.map_err(halt)?;
-        self.submit(pipeline, batch, context, stores).await.map_err(|outcome| match outcome {
-            StageOutcome::Rejected { records, message } => {
-                Halt { record: records.first().map(|record| record.index), reason: message }
-            }
-            StageOutcome::Unavailable { message } | StageOutcome::Outgrown { message } => halt(message),
-            StageOutcome::TooLarge(error) => halt(error),
-            StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => halt(""),
+    pub fn follow(
+        &self,
+        batch: Batch,
+        context: StageContext,
+        stores: Stores,
+    ) -> BoxFuture<'_, Result<Processed, Halt>> {
+        Box::pin(async move {
+            self.metrics.batches.inc();
+            let pipeline = self.started().await.map_err(halt)?;
+            self.submit(pipeline, batch, context, stores).await.map_err(|outcome| match outcome {
+                StageOutcome::Rejected { records, message } => {
+                    Halt { record: records.first().map(|record| record.index), reason: message }
+                }
+                StageOutcome::Unavailable { message } | StageOutcome::Outgrown { message } => halt(message),
+                StageOutcome::TooLarge(error) => halt(error),
+                StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => halt(""),
+            })
         })
     }
 

@@ -11,6 +11,7 @@
 //! - The topic is the only durable copy. After a restart, a node reads all of it again.
 
 use crate::Plugins;
+use futures::future::BoxFuture;
 use millrace_client::{FetchOptions, FetchPosition, OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{LookupTable, Topic};
@@ -140,10 +141,17 @@ impl Table {
     ///
     /// # Errors
     /// Fails if the topic cannot be read. The next call continues where this one has ended.
-    pub async fn current(&self, io: &TopicIo, plugins: &Plugins, report: Report<'_>) -> Result<KeyedStore, TableError> {
-        let asked = Instant::now();
-        let mut known = self.copy.lock().await;
-        Ok(self.update(&mut known, asked, io, plugins, report).await?.0)
+    pub fn current<'a>(
+        &'a self,
+        io: &'a TopicIo,
+        plugins: &'a Plugins,
+        report: Report<'a>,
+    ) -> BoxFuture<'a, Result<KeyedStore, TableError>> {
+        Box::pin(async move {
+            let asked = Instant::now();
+            let mut known = self.copy.lock().await;
+            Ok(self.update(&mut known, asked, io, plugins, report).await?.0)
+        })
     }
 
     /// Gives [`Self::loaded`] all records that were committed before this call, and returns its version. Returns `None` if that fails, or takes

@@ -4,6 +4,7 @@ use crate::handle::Lane;
 use crate::outside::OutsideRegistries;
 use crate::relatives::relatives;
 use crate::{Registration, Registry, RegistryError};
+use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation};
 use millrace_metadata::Image;
 use millrace_metadata::schemas::{Schemas, StoredSchema, split};
@@ -51,35 +52,41 @@ impl Registry {
     ///
     /// # Errors
     /// Fails if a schema cannot be parsed.
-    pub async fn versions_in(
-        &self,
-        image: &Image,
-        subject: &str,
+    pub fn versions_in<'a>(
+        &'a self,
+        image: &'a Image,
+        subject: &'a str,
         most: usize,
-    ) -> Result<Vec<Arc<Registered>>, RegistryError> {
-        let Some(latest) = image.schemas().latest(subject) else { return Ok(Vec::new()) };
-        let versions = image.schemas().versions(subject).filter(|version| version.number <= latest.number);
-        let mut stored = Vec::from_iter(versions.map(|version| Arc::clone(&version.schema)));
-        stored.drain(..stored.len().saturating_sub(most));
-        self.parse_in(image, stored).await
+    ) -> BoxFuture<'a, Result<Vec<Arc<Registered>>, RegistryError>> {
+        Box::pin(async move {
+            let Some(latest) = image.schemas().latest(subject) else { return Ok(Vec::new()) };
+            let versions = image.schemas().versions(subject).filter(|version| version.number <= latest.number);
+            let mut stored = Vec::from_iter(versions.map(|version| Arc::clone(&version.schema)));
+            stored.drain(..stored.len().saturating_sub(most));
+            self.parse_in(image, stored).await
+        })
     }
 
     /// Returns the schemas of an image whose tags count for the latest version of a subject.
     ///
     /// # Errors
     /// Fails if a schema cannot be parsed.
-    pub async fn kin_in(&self, image: &Image, subject: &str) -> Result<Kin, RegistryError> {
-        let (schemas, name) = (image.schemas(), &subject.into());
-        let Some(latest) = schemas.latest(subject).map(|version| &version.schema) else { return Ok(Kin::default()) };
-        let Relatives { versions, others, deleted } =
-            relatives(schemas, Some(Subject { name, prefix: None }), (&latest.context, latest.id));
-        let stored =
-            |ids: Vec<i32>| ids.into_iter().filter_map(|id| schemas.schema(&latest.context, id).cloned()).collect();
-        let mut kin = Kin { versions: self.parse_in(image, stored(versions)).await?, others: Vec::new(), deleted };
-        for ids in others {
-            kin.others.push(self.parse_in(image, stored(ids)).await?);
-        }
-        Ok(kin)
+    pub fn kin_in<'a>(&'a self, image: &'a Image, subject: &'a str) -> BoxFuture<'a, Result<Kin, RegistryError>> {
+        Box::pin(async move {
+            let (schemas, name) = (image.schemas(), &subject.into());
+            let Some(latest) = schemas.latest(subject).map(|version| &version.schema) else {
+                return Ok(Kin::default());
+            };
+            let Relatives { versions, others, deleted } =
+                relatives(schemas, Some(Subject { name, prefix: None }), (&latest.context, latest.id));
+            let stored =
+                |ids: Vec<i32>| ids.into_iter().filter_map(|id| schemas.schema(&latest.context, id).cloned()).collect();
+            let mut kin = Kin { versions: self.parse_in(image, stored(versions)).await?, others: Vec::new(), deleted };
+            for ids in others {
+                kin.others.push(self.parse_in(image, stored(ids)).await?);
+            }
+            Ok(kin)
+        })
     }
 
     async fn parse_in(

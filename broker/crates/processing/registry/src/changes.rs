@@ -5,6 +5,7 @@ use crate::prepare::{CONTRACT_BYTES, check_size, check_subject, check_version};
 use crate::reader::has_defaults;
 use crate::relatives::relatives;
 use crate::{Prepared, Reader, Registration, Registry, RegistryError, contract, prepare};
+use futures::future::BoxFuture;
 use millrace_access::Operation::{AlterConfigs, Delete, Write};
 use millrace_access::{Caller, Event, Operation};
 use millrace_cluster::ProposeError;
@@ -60,48 +61,57 @@ impl Registry {
     ///
     /// # Errors
     /// Fails like [`prepare`], or if the caller lacks a right.
-    pub async fn prepare(
-        &self,
-        caller: &Caller,
-        image: &Image,
+    pub fn prepare<'a>(
+        &'a self,
+        caller: &'a Caller,
+        image: &'a Image,
         request: Registration,
-    ) -> Result<Prepared, RegistryError> {
-        let time = self.0.clock.now().get();
-        self.run(Lane::Checks, (Arc::new(image.clone()), caller), move |reader| reader.prepare(&request, time)).await
+    ) -> BoxFuture<'a, Result<Prepared, RegistryError>> {
+        Box::pin(async move {
+            let time = self.0.clock.now().get();
+            self.run(Lane::Checks, (Arc::new(image.clone()), caller), move |reader| reader.prepare(&request, time))
+                .await
+        })
     }
 
     /// Makes a schema a version of a subject, unless it is one, and returns that version.
     ///
     /// # Errors
     /// Fails like [`Self::prepare`]. After [`RegistryError::Unavailable`] the version may exist.
-    pub async fn register(&self, caller: &Caller, request: Registration) -> Result<Version, RegistryError> {
-        let (request, deadline, mut turn) = (Arc::new(request), Instant::now() + CONTENTION, None);
-        loop {
-            let (asked, time) = (Arc::clone(&request), self.0.clock.now().get());
-            let new = match self.run_current(Lane::Checks, caller, move |it| it.prepare(&asked, time)).await? {
-                Prepared::Existing(version) => return Ok(version),
-                Prepared::New(new) => new,
-            };
-            let may_repeat = || Instant::now() < deadline;
-            match self.0.cluster.propose(Command::Schemas(SchemaChange::Register(new.clone()))).await {
-                Ok(Response::SchemaVersion { id, version }) => {
-                    drop(turn);
-                    self.announce(caller, "register schema", &new.subject).await;
-                    return Ok(stored(*new, id, version));
-                }
-                Ok(response) => return Err(unexpected(&response)),
-                Err(ProposeError::Refused(ApplyError::ConfigChanged)) if may_repeat() => {
-                    if turn.is_none() {
-                        turn = Some(self.0.contended.lock().await);
+    pub fn register<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Registration,
+    ) -> BoxFuture<'a, Result<Version, RegistryError>> {
+        Box::pin(async move {
+            let (request, deadline, mut turn) = (Arc::new(request), Instant::now() + CONTENTION, None);
+            loop {
+                let (asked, time) = (Arc::clone(&request), self.0.clock.now().get());
+                let new = match self.run_current(Lane::Checks, caller, move |it| it.prepare(&asked, time)).await? {
+                    Prepared::Existing(version) => return Ok(version),
+                    Prepared::New(new) => new,
+                };
+                let may_repeat = || Instant::now() < deadline;
+                match self.0.cluster.propose(Command::Schemas(SchemaChange::Register(new.clone()))).await {
+                    Ok(Response::SchemaVersion { id, version }) => {
+                        drop(turn);
+                        self.announce(caller, "register schema", &new.subject).await;
+                        return Ok(stored(*new, id, version));
                     }
+                    Ok(response) => return Err(unexpected(&response)),
+                    Err(ProposeError::Refused(ApplyError::ConfigChanged)) if may_repeat() => {
+                        if turn.is_none() {
+                            turn = Some(self.0.contended.lock().await);
+                        }
+                    }
+                    // If it has taken effect, the next round finds the version, or is refused for its basis.
+                    Err(ProposeError::Unknown { .. }) if request.version.is_none() && may_repeat() => {
+                        self.catch_up().await?
+                    }
+                    Err(error) => return Err(error.into()),
                 }
-                // If it has taken effect, the next round finds the version, or is refused for its basis.
-                Err(ProposeError::Unknown { .. }) if request.version.is_none() && may_repeat() => {
-                    self.catch_up().await?
-                }
-                Err(error) => return Err(error.into()),
             }
-        }
+        })
     }
 
     /// Audits a change, and waits a moment for the other brokers, so that the client can read it from any of them.
@@ -135,24 +145,26 @@ impl Registry {
     ///
     /// # Errors
     /// Fails if a schema refers to one of them, or if a permanent deletion does not follow a soft one or takes a tag from another version.
-    pub async fn delete(
-        &self,
-        caller: &Caller,
-        subject: &str,
+    pub fn delete<'a>(
+        &'a self,
+        caller: &'a Caller,
+        subject: &'a str,
         version: Option<i32>,
         permanent: bool,
-    ) -> Result<Vec<i32>, RegistryError> {
-        let target = self.rights(&self.0.cluster.image(), caller).subject(subject);
-        let subject = self.authorize(caller, Delete, &target)?;
-        if let Some(number) = version.filter(|_| permanent) {
-            self.check_links(&subject, number).await?;
-        }
-        let action = if permanent { "delete schemas permanently" } else { "delete schemas" };
-        let change = SchemaChange::Delete { subject: subject.clone(), version, permanent };
-        match self.commit(caller, action, &subject, change).await? {
-            Response::DeletedVersions(numbers) => Ok(numbers),
-            response => Err(unexpected(&response)),
-        }
+    ) -> BoxFuture<'a, Result<Vec<i32>, RegistryError>> {
+        Box::pin(async move {
+            let target = self.rights(&self.0.cluster.image(), caller).subject(subject);
+            let subject = self.authorize(caller, Delete, &target)?;
+            if let Some(number) = version.filter(|_| permanent) {
+                self.check_links(&subject, number).await?;
+            }
+            let action = if permanent { "delete schemas permanently" } else { "delete schemas" };
+            let change = SchemaChange::Delete { subject: subject.clone(), version, permanent };
+            match self.commit(caller, action, &subject, change).await? {
+                Response::DeletedVersions(numbers) => Ok(numbers),
+                response => Err(unexpected(&response)),
+            }
+        })
     }
 
     /// Fails if a field has a tag only by way of this deleted version, which has the alias between its old and its new name.
@@ -206,67 +218,83 @@ impl Registry {
     ///
     /// # Errors
     /// Fails if the scope has none, or is read-only.
-    pub async fn delete_config(&self, caller: &Caller, scope: &str) -> Result<SubjectConfig, RegistryError> {
-        let scope = self.authorize(caller, AlterConfigs, scope)?;
-        self.catch_up().await?;
-        let before = self.0.cluster.image().schemas().own_config(&scope).cloned();
-        if before.is_none() && !has_defaults(&scope) {
-            return Err(SchemaRefusal::UnknownSubject { subject: scope }.into());
-        }
-        let change =
-            SchemaChange::SetConfig { scope: scope.clone(), before: before.clone().map(Arc::new), config: None };
-        self.commit(caller, "delete schema config", &scope, change).await?;
-        Ok(before.unwrap_or_default())
+    pub fn delete_config<'a>(
+        &'a self,
+        caller: &'a Caller,
+        scope: &'a str,
+    ) -> BoxFuture<'a, Result<SubjectConfig, RegistryError>> {
+        Box::pin(async move {
+            let scope = self.authorize(caller, AlterConfigs, scope)?;
+            self.catch_up().await?;
+            let before = self.0.cluster.image().schemas().own_config(&scope).cloned();
+            if before.is_none() && !has_defaults(&scope) {
+                return Err(SchemaRefusal::UnknownSubject { subject: scope }.into());
+            }
+            let change =
+                SchemaChange::SetConfig { scope: scope.clone(), before: before.clone().map(Arc::new), config: None };
+            self.commit(caller, "delete schema config", &scope, change).await?;
+            Ok(before.unwrap_or_default())
+        })
     }
 
     /// Sets or removes the mode of a subject or a context.
     ///
     /// # Errors
     /// Without `force`, [`Mode::Import`] fails if the scope has versions that are not deleted.
-    pub async fn set_mode(
-        &self,
-        caller: &Caller,
-        scope: &str,
+    pub fn set_mode<'a>(
+        &'a self,
+        caller: &'a Caller,
+        scope: &'a str,
         mode: Option<Mode>,
         force: bool,
-    ) -> Result<(), RegistryError> {
-        let scope = self.authorize(caller, AlterConfigs, scope)?;
-        self.commit(caller, "set schema mode", &scope, SchemaChange::SetMode { scope: scope.clone(), mode, force })
-            .await?;
-        Ok(())
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
+        Box::pin(async move {
+            let scope = self.authorize(caller, AlterConfigs, scope)?;
+            self.commit(caller, "set schema mode", &scope, SchemaChange::SetMode { scope: scope.clone(), mode, force })
+                .await?;
+            Ok(())
+        })
     }
 
     /// Removes the mode of a subject or a context, and returns it. With `recursive`, the subjects of a context also lose theirs.
     ///
     /// # Errors
     /// Without `recursive`, it fails if the scope has no mode.
-    pub async fn delete_mode(
-        &self,
-        caller: &Caller,
-        scope: &str,
+    pub fn delete_mode<'a>(
+        &'a self,
+        caller: &'a Caller,
+        scope: &'a str,
         recursive: bool,
-    ) -> Result<Option<Mode>, RegistryError> {
-        let scope = self.authorize(caller, AlterConfigs, scope)?;
-        self.catch_up().await?;
-        let before =
-            self.0.cluster.image().schemas().own_mode(&scope).or(has_defaults(&scope).then_some(Mode::Readwrite));
-        let change = match (recursive, before) {
-            (true, _) => SchemaChange::ClearModes { scope: scope.clone() },
-            (false, Some(_)) => SchemaChange::SetMode { scope: scope.clone(), mode: None, force: false },
-            (false, None) => return Err(SchemaRefusal::UnknownSubject { subject: scope }.into()),
-        };
-        self.commit(caller, "delete schema mode", &scope, change).await?;
-        Ok(before)
+    ) -> BoxFuture<'a, Result<Option<Mode>, RegistryError>> {
+        Box::pin(async move {
+            let scope = self.authorize(caller, AlterConfigs, scope)?;
+            self.catch_up().await?;
+            let before =
+                self.0.cluster.image().schemas().own_mode(&scope).or(has_defaults(&scope).then_some(Mode::Readwrite));
+            let change = match (recursive, before) {
+                (true, _) => SchemaChange::ClearModes { scope: scope.clone() },
+                (false, Some(_)) => SchemaChange::SetMode { scope: scope.clone(), mode: None, force: false },
+                (false, None) => return Err(SchemaRefusal::UnknownSubject { subject: scope }.into()),
+            };
+            self.commit(caller, "delete schema mode", &scope, change).await?;
+            Ok(before)
+        })
     }
 
     /// Takes a context such as `.eu` off the list.
     ///
     /// # Errors
     /// Fails if it has versions, even soft-deleted ones.
-    pub async fn delete_context(&self, caller: &Caller, context: &str) -> Result<(), RegistryError> {
-        let scope = self.authorize(caller, Delete, &qualify(context, ""))?;
-        let change = SchemaChange::DeleteContext { context: split(&scope).0.to_owned() };
-        self.commit(caller, "delete schema context", &scope, change).await?;
-        Ok(())
+    pub fn delete_context<'a>(
+        &'a self,
+        caller: &'a Caller,
+        context: &'a str,
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
+        Box::pin(async move {
+            let scope = self.authorize(caller, Delete, &qualify(context, ""))?;
+            let change = SchemaChange::DeleteContext { context: split(&scope).0.to_owned() };
+            self.commit(caller, "delete schema context", &scope, change).await?;
+            Ok(())
+        })
     }
 }

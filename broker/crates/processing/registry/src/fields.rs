@@ -2,6 +2,7 @@
 
 use crate::handle::Lane;
 use crate::{Registry, RegistryError};
+use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_metadata::Image;
 use millrace_metadata::schemas::StoredSchema;
@@ -175,18 +176,20 @@ impl Registry {
     ///
     /// # Errors
     /// Fails if one cannot be parsed.
-    pub async fn field_changes(
-        &self,
-        (image, caller): (&Image, &Caller),
+    pub fn field_changes<'a>(
+        &'a self,
+        (image, caller): (&'a Image, &'a Caller),
         old: Option<Arc<StoredSchema>>,
         new: Arc<StoredSchema>,
-    ) -> Result<Vec<FieldChange>, RegistryError> {
-        let job = self.run(Lane::Checks, (Arc::new(image.clone()), caller), move |reader| {
-            let parsed = |stored: &Arc<StoredSchema>| reader.parser.parsed(reader.rights.image.schemas(), stored);
-            let old = old.as_ref().map(parsed).transpose()?;
-            Ok(field_changes(old.as_ref().map(|old| &*old.schema), &parsed(&new)?.schema))
-        });
-        job.await
+    ) -> BoxFuture<'a, Result<Vec<FieldChange>, RegistryError>> {
+        Box::pin(async move {
+            let job = self.run(Lane::Checks, (Arc::new(image.clone()), caller), move |reader| {
+                let parsed = |stored: &Arc<StoredSchema>| reader.parser.parsed(reader.rights.image.schemas(), stored);
+                let old = old.as_ref().map(parsed).transpose()?;
+                Ok(field_changes(old.as_ref().map(|old| &*old.schema), &parsed(&new)?.schema))
+            });
+            job.await
+        })
     }
 }
 

@@ -3,16 +3,23 @@
 use crate::catch_up::CatchUp;
 use crate::rights::Rights;
 use crate::{Conflict, Deleted, Parser, Reader, Registration, RegistryError};
+use futures::future::BoxFuture;
 use millrace_access::{Authorizer, Caller};
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::Image;
 use millrace_metadata::schemas::Version;
 use millrace_model::{Clock, Offload};
+use std::any::Any;
 use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore};
 
 /// The most jobs of one [`Lane`] that run at a time.
 const JOBS: usize = 2;
+
+/// The result of a job. Its type is erased, so that the code that runs jobs is compiled once for all of them.
+type AnyAnswer = Box<dyn Any + Send>;
+type Job = Box<dyn FnOnce(&Reader<'_>) -> Result<AnyAnswer, RegistryError> + Send>;
+type RepeatableJob = Arc<dyn Fn(&Reader<'_>) -> Result<AnyAnswer, RegistryError> + Send + Sync>;
 
 /// The schema registry of the cluster. Cheap to clone.
 ///
@@ -61,8 +68,10 @@ impl Registry {
     ///
     /// # Errors
     /// Fails with [`RegistryError::Unavailable`] if no controller answers within some seconds.
-    pub async fn catch_up(&self) -> Result<(), RegistryError> {
-        if self.0.cluster.is_alone() { Ok(()) } else { self.0.catch_up.wait(&self.0.cluster).await }
+    pub fn catch_up(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
+        Box::pin(
+            async move { if self.0.cluster.is_alone() { Ok(()) } else { self.0.catch_up.wait(&self.0.cluster).await } },
+        )
     }
 
     pub(crate) fn rights<'a>(&'a self, image: &'a Image, caller: &'a Caller) -> Rights<'a> {
@@ -76,20 +85,33 @@ impl Registry {
         (image, caller): (Arc<Image>, &Caller),
         job: impl FnOnce(&Reader<'_>) -> Result<T, RegistryError> + Send + 'static,
     ) -> Result<T, RegistryError> {
+        let job: Job = Box::new(move |reader| Ok(Box::new(job(reader)?)));
+        self.run_job(lane, (image, caller), job).await.and_then(downcast)
+    }
+
+    fn run_job<'a>(
+        &'a self,
+        lane: Lane,
+        (image, caller): (Arc<Image>, &'a Caller),
+        job: Job,
+    ) -> BoxFuture<'a, Result<AnyAnswer, RegistryError>> {
         let [records, reads, checks] = &self.0.lanes;
         let lane = match lane {
             Lane::Records => records,
             Lane::Reads => reads,
             Lane::Checks => checks,
         };
-        let (permit, registry, caller) = (Arc::clone(lane).acquire_owned().await, self.clone(), caller.clone());
-        let outcome = self.0.offload.call(move || {
-            // The job goes on if its request is dropped, so it holds the permit itself.
-            let _permit = permit;
-            job(&Reader { rights: registry.rights(&image, &caller), parser: &registry.0.parser })
-        });
-        let failed = || RegistryError::Unavailable("the node shuts down, or has failed at this schema".to_owned());
-        outcome.await.ok_or_else(failed)?
+        Box::pin(async move {
+            let permit = Arc::clone(lane).acquire_owned().await;
+            let registry = self.clone();
+            let caller = caller.clone();
+            let outcome = self.0.offload.call(move || {
+                // The job goes on if its request is dropped, so it holds the permit itself.
+                let _permit = permit;
+                job(&Reader { rights: registry.rights(&image, &caller), parser: &registry.0.parser })
+            });
+            outcome.await.ok_or_else(job_failed)?
+        })
     }
 
     /// Runs a job with this node's image. If it misses something, it runs again after the node has caught up.
@@ -99,13 +121,28 @@ impl Registry {
         caller: &Caller,
         job: impl Fn(&Reader<'_>) -> Result<T, RegistryError> + Send + Sync + 'static,
     ) -> Result<T, RegistryError> {
-        let (job, cluster) = (Arc::new(job), &self.0.cluster);
-        let first = Arc::clone(&job);
-        match self.run(lane, (cluster.image(), caller), move |reader| first(reader)).await {
-            Err(error) if error.may_be_outdated() && !cluster.is_alone() => self.catch_up().await?,
-            outcome => return outcome,
-        }
-        self.run(lane, (cluster.image(), caller), move |reader| job(reader)).await
+        let job: RepeatableJob = Arc::new(move |reader| Ok(Box::new(job(reader)?)));
+        self.run_repeatable(lane, caller, job).await.and_then(downcast)
+    }
+
+    fn run_repeatable<'a>(
+        &'a self,
+        lane: Lane,
+        caller: &'a Caller,
+        job: RepeatableJob,
+    ) -> BoxFuture<'a, Result<AnyAnswer, RegistryError>> {
+        Box::pin(async move {
+            let cluster = &self.0.cluster;
+            let attempt = || {
+                let job = Arc::clone(&job);
+                self.run_job(lane, (cluster.image(), caller), Box::new(move |reader| job(reader)))
+            };
+            match attempt().await {
+                Err(error) if error.may_be_outdated() && !cluster.is_alone() => self.catch_up().await?,
+                outcome => return outcome,
+            }
+            attempt().await
+        })
     }
 
     /// Answers a question of a caller, on a thread that may block. If something is not found, `question` is asked again after this node has
@@ -125,25 +162,37 @@ impl Registry {
     ///
     /// # Errors
     /// Fails like [`Self::read`], or if the schema is invalid.
-    pub async fn look_up(
-        &self,
-        caller: &Caller,
+    pub fn look_up<'a>(
+        &'a self,
+        caller: &'a Caller,
         request: Registration,
         deleted: Deleted,
-    ) -> Result<Version, RegistryError> {
-        self.run_current(Lane::Checks, caller, move |reader| reader.look_up(&request, deleted).cloned()).await
+    ) -> BoxFuture<'a, Result<Version, RegistryError>> {
+        Box::pin(async move {
+            self.run_current(Lane::Checks, caller, move |reader| reader.look_up(&request, deleted).cloned()).await
+        })
     }
 
     /// Compares the schema of a request with one version of its subject (−1 is the latest), or else with those that its level demands.
     ///
     /// # Errors
     /// Fails like [`Self::look_up`].
-    pub async fn check(
-        &self,
-        caller: &Caller,
+    pub fn check<'a>(
+        &'a self,
+        caller: &'a Caller,
         request: Registration,
         version: Option<i32>,
-    ) -> Result<Option<Conflict>, RegistryError> {
-        self.run_current(Lane::Checks, caller, move |reader| reader.check(&request, version)).await
+    ) -> BoxFuture<'a, Result<Option<Conflict>, RegistryError>> {
+        Box::pin(
+            async move { self.run_current(Lane::Checks, caller, move |reader| reader.check(&request, version)).await },
+        )
     }
+}
+
+fn downcast<T: 'static>(answer: AnyAnswer) -> Result<T, RegistryError> {
+    answer.downcast().map(|answer| *answer).map_err(|_| job_failed())
+}
+
+fn job_failed() -> RegistryError {
+    RegistryError::Unavailable("the node shuts down, or has failed at this schema".to_owned())
 }

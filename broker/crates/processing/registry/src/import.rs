@@ -11,6 +11,7 @@ use crate::prepare::{CONTRACT_BYTES, check_size, check_subject, check_version};
 use crate::{
     ImportAnswer, ImportNote, ImportRequest, ImportStep, ImportedVersion, Registry, RegistryError, contract, format_of,
 };
+use futures::future::BoxFuture;
 use millrace_access::{Caller, Event, Operation, Resource, Right};
 use millrace_cluster::ProposeError;
 use millrace_metadata::schemas::{
@@ -49,17 +50,23 @@ impl Registry {
     ///
     /// # Errors
     /// Fails if the caller lacks ALTER on the cluster, or if the cluster takes no change. Some steps may then be applied.
-    pub async fn import(&self, caller: &Caller, request: ImportRequest) -> Result<ImportAnswer, RegistryError> {
-        let right = Right::new(Operation::Alter, Resource::CLUSTER).needed_for("importing schemas");
-        self.0.authorizer.require(&self.0.cluster.image(), caller, &[right])?;
-        check_version(&self.0.cluster.image())?;
-        let (mut answer, mut missed) = (ImportAnswer::default(), BTreeSet::new());
-        for steps in batches(request.steps, BATCH_BYTES) {
-            let batch = self.import_batch(caller, steps.into(), request.dry_run, missed).await?;
-            answer.add(batch.answer);
-            missed = batch.missed;
-        }
-        Ok(answer)
+    pub fn import<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: ImportRequest,
+    ) -> BoxFuture<'a, Result<ImportAnswer, RegistryError>> {
+        Box::pin(async move {
+            let right = Right::new(Operation::Alter, Resource::CLUSTER).needed_for("importing schemas");
+            self.0.authorizer.require(&self.0.cluster.image(), caller, &[right])?;
+            check_version(&self.0.cluster.image())?;
+            let (mut answer, mut missed) = (ImportAnswer::default(), BTreeSet::new());
+            for steps in batches(request.steps, BATCH_BYTES) {
+                let batch = self.import_batch(caller, steps.into(), request.dry_run, missed).await?;
+                answer.add(batch.answer);
+                missed = batch.missed;
+            }
+            Ok(answer)
+        })
     }
 
     async fn import_batch(

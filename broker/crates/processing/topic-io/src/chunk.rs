@@ -1,6 +1,7 @@
 //! Reads the committed records of a partition.
 
 use crate::{TopicError, TopicIo};
+use futures::future::BoxFuture;
 use millrace_client::AbortedProducers;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
@@ -57,21 +58,23 @@ impl Chunk {
 }
 
 /// Reads at most `most` committed records with offsets in `range`, whose end may be within a batch.
-pub async fn read(
-    io: &TopicIo,
-    partition: &PartitionHandle,
+pub fn read<'a>(
+    io: &'a TopicIo,
+    partition: &'a PartitionHandle,
     range: Range<Offset>,
     most: usize,
-) -> Result<Chunk, TopicError> {
-    let request = ReadRequest::new(range.start, partition.last_stable_offset(), READ);
-    let read = partition.read(ReadRequest { lists_aborted: true, ..request });
-    let Batches { slice, aborted, .. } = read.batches().await?;
-    let aborted = AbortedProducers::new(aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect());
-    let decode = move || {
-        let batches: Result<_, BatchError> = Batch::all(slice.to_bytes()?).collect();
-        merge(batches?, aborted, range, most)
-    };
-    io.compute(decode).await?
+) -> BoxFuture<'a, Result<Chunk, TopicError>> {
+    Box::pin(async move {
+        let request = ReadRequest::new(range.start, partition.last_stable_offset(), READ);
+        let read = partition.read(ReadRequest { lists_aborted: true, ..request });
+        let Batches { slice, aborted, .. } = read.batches().await?;
+        let aborted = AbortedProducers::new(aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect());
+        let decode = move || {
+            let batches: Result<_, BatchError> = Batch::all(slice.to_bytes()?).collect();
+            merge(batches?, aborted, range, most)
+        };
+        io.compute(decode).await?
+    })
 }
 
 /// Returns at most `most` committed records with offsets in `range`, from consecutive batches of a log.

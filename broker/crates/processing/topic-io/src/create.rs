@@ -1,6 +1,7 @@
 //! Creates the topics that the broker needs for itself.
 
 use crate::{TopicError, TopicIo};
+use futures::future::BoxFuture;
 use millrace_metadata::{Command, NewPartitions, NewTopic, Placement, Settings, Topic};
 use millrace_model::TopicId;
 
@@ -26,26 +27,28 @@ impl TopicIo {
     }
 
     /// Creates a topic with the partitions of `source`, or adds the missing ones. Returns false if it has them all.
-    pub async fn ensure_topic(
-        &self,
-        name: &str,
-        source: &Topic,
+    pub fn ensure_topic<'a>(
+        &'a self,
+        name: &'a str,
+        source: &'a Topic,
         factor: usize,
         config: Settings,
-    ) -> Result<bool, TopicError> {
-        let total = i32::try_from(source.partitions.len()).unwrap_or(i32::MAX);
-        let command = match self.cluster.image().topic(name) {
-            Some(topic) if topic.partitions.len() >= source.partitions.len() => return Ok(false),
-            Some(topic) => {
-                let more = NewPartitions { topic: topic.id, total, assignment: None, seed: self.random.u64() };
-                Command::CreatePartitions { topics: vec![more] }
-            }
-            None => {
-                let factor = i16::try_from(factor).unwrap_or(i16::MAX);
-                Command::CreateTopics { topics: vec![self.new_topic(name, total, factor, config)] }
-            }
-        };
-        let proposed = self.cluster.propose(Command::All(vec![command])).await;
-        proposed.map(|_| true).map_err(|source| TopicError::NotCreated { topic: name.to_owned(), source })
+    ) -> BoxFuture<'a, Result<bool, TopicError>> {
+        Box::pin(async move {
+            let total = i32::try_from(source.partitions.len()).unwrap_or(i32::MAX);
+            let command = match self.cluster.image().topic(name) {
+                Some(topic) if topic.partitions.len() >= source.partitions.len() => return Ok(false),
+                Some(topic) => {
+                    let more = NewPartitions { topic: topic.id, total, assignment: None, seed: self.random.u64() };
+                    Command::CreatePartitions { topics: vec![more] }
+                }
+                None => {
+                    let factor = i16::try_from(factor).unwrap_or(i16::MAX);
+                    Command::CreateTopics { topics: vec![self.new_topic(name, total, factor, config)] }
+                }
+            };
+            let proposed = self.cluster.propose(Command::All(vec![command])).await;
+            proposed.map(|_| true).map_err(|source| TopicError::NotCreated { topic: name.to_owned(), source })
+        })
     }
 }

@@ -5,6 +5,7 @@
 //! output.
 
 use crate::{TopicError, TopicIo};
+use futures::future::BoxFuture;
 use millrace_client::{ClientError, ErrorResponse, GroupOffset, PartitionRef, Producer, RefusedBatch};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_metadata::Image;
@@ -179,53 +180,58 @@ impl TopicIo {
 
     /// Appends batches as part of the producer's transaction, those of a partition in order. Returns the records that
     /// the partitions refuse for good. All others are appended.
-    pub async fn produce(
-        &self,
-        producer: &mut Producer,
+    pub fn produce<'a>(
+        &'a self,
+        producer: &'a mut Producer,
         mut batches: Vec<OutputBatch>,
-    ) -> Result<Vec<RecordRejection>, TopicError> {
-        let mut refused = Vec::new();
-        while !batches.is_empty() {
-            // A request has one batch for each partition.
-            let (image, mut first, mut later) = (self.cluster.image(), BTreeMap::new(), Vec::new());
-            for batch in std::mem::take(&mut batches) {
-                match first.entry(batch.at) {
-                    Entry::Vacant(entry) => drop(entry.insert(batch)),
-                    Entry::Occupied(_) => later.push(batch),
+    ) -> BoxFuture<'a, Result<Vec<RecordRejection>, TopicError>> {
+        Box::pin(async move {
+            let mut refused = Vec::new();
+            while !batches.is_empty() {
+                // A request has one batch for each partition.
+                let (image, mut first, mut later) = (self.cluster.image(), BTreeMap::new(), Vec::new());
+                for batch in std::mem::take(&mut batches) {
+                    match first.entry(batch.at) {
+                        Entry::Vacant(entry) => drop(entry.insert(batch)),
+                        Entry::Occupied(_) => later.push(batch),
+                    }
                 }
+                let (mut sent, mut origins) = (Vec::new(), Vec::new());
+                for OutputBatch { at, batch, sources } in first.into_values() {
+                    let topic = image.topic_by_id(at.topic).ok_or(TopicError::NoLeader)?;
+                    sent.push((PartitionRef::of(topic, at.partition), batch));
+                    origins.push((topic, at, sources));
+                }
+                let outcomes = producer.send(sent).await.map_err(not_accepted)?;
+                for ((topic, at, sources), outcome) in origins.into_iter().zip(outcomes) {
+                    let Err(RefusedBatch { batch, response }) = outcome else { continue };
+                    let (batch, (reason, records)) =
+                        (OutputBatch { at, batch, sources }, refusal(&topic.name, &response));
+                    let (records, others) = self.compute(move || batch.without_refused(reason, records)).await??;
+                    refused.extend(records);
+                    batches.extend(others);
+                }
+                batches.append(&mut later);
             }
-            let (mut sent, mut origins) = (Vec::new(), Vec::new());
-            for OutputBatch { at, batch, sources } in first.into_values() {
-                let topic = image.topic_by_id(at.topic).ok_or(TopicError::NoLeader)?;
-                sent.push((PartitionRef::of(topic, at.partition), batch));
-                origins.push((topic, at, sources));
-            }
-            let outcomes = producer.send(sent).await.map_err(not_accepted)?;
-            for ((topic, at, sources), outcome) in origins.into_iter().zip(outcomes) {
-                let Err(RefusedBatch { batch, response }) = outcome else { continue };
-                let (batch, (reason, records)) = (OutputBatch { at, batch, sources }, refusal(&topic.name, &response));
-                let (records, others) = self.compute(move || batch.without_refused(reason, records)).await??;
-                refused.extend(records);
-                batches.extend(others);
-            }
-            batches.append(&mut later);
-        }
-        Ok(refused)
+            Ok(refused)
+        })
     }
 
     /// Commits batches with offsets of a group. Fails with [`TopicError::Refused`] if a record is refused for good, and
     /// leaves the transaction open after any error.
-    pub async fn commit(
-        &self,
-        producer: &mut Producer,
+    pub fn commit<'a>(
+        &'a self,
+        producer: &'a mut Producer,
         batches: Vec<OutputBatch>,
-        group: &str,
-        offsets: &[GroupOffset],
-    ) -> Result<(), TopicError> {
-        match self.produce(producer, batches).await?.into_iter().next() {
-            Some(refused) => Err(TopicError::Refused(refused.reason)),
-            None => Ok(producer.commit_with(group, offsets).await?),
-        }
+        group: &'a str,
+        offsets: &'a [GroupOffset],
+    ) -> BoxFuture<'a, Result<(), TopicError>> {
+        Box::pin(async move {
+            match self.produce(producer, batches).await?.into_iter().next() {
+                Some(refused) => Err(TopicError::Refused(refused.reason)),
+                None => Ok(producer.commit_with(group, offsets).await?),
+            }
+        })
     }
 }
 

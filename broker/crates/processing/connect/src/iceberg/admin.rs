@@ -6,6 +6,7 @@ use crate::connectors::Connectors;
 use crate::error::ConnectError;
 use crate::lake::OpenCatalog;
 use crate::owner::Owner;
+use futures::future::BoxFuture;
 use millrace_client::{GroupOffset, OffsetSpec};
 use millrace_iceberg::{Doubt, Progress, Table, TableError};
 use millrace_iceberg_catalog::{LoadedTable, TableName};
@@ -40,16 +41,18 @@ impl Connectors {
     ///
     /// # Errors
     /// Fails if this node cannot reach the catalog with the grants of the connector and the rights of its owner.
-    pub async fn load_iceberg_table(
-        &self,
-        connector: &Connector,
-        name: &TableName,
-    ) -> Result<Option<LoadedTable>, ConnectError> {
-        let open = self.catalog_of(connector).await?;
-        match open.catalog.load(name).await {
-            Ok(None) => self.check_absence(connector, name).map(|()| None),
-            loaded => loaded.map_err(|error| ConnectError::Unavailable(open.shown(&error))),
-        }
+    pub fn load_iceberg_table<'a>(
+        &'a self,
+        connector: &'a Connector,
+        name: &'a TableName,
+    ) -> BoxFuture<'a, Result<Option<LoadedTable>, ConnectError>> {
+        Box::pin(async move {
+            let open = self.catalog_of(connector).await?;
+            match open.catalog.load(name).await {
+                Ok(None) => self.check_absence(connector, name).map(|()| None),
+                loaded => loaded.map_err(|error| ConnectError::Unavailable(open.shown(&error))),
+            }
+        })
     }
 
     async fn catalog_of(&self, connector: &Connector) -> Result<OpenCatalog, Failure> {

@@ -34,7 +34,8 @@ struct OverdueErasure {
 
 /// Returns the probe for a connector, unless it erases nothing.
 pub(super) fn probe(Worker { io, lake, connector, latest, .. }: &Worker) -> Option<Arc<dyn Probe>> {
-    let IcebergSettings { layout, records, .. } = IcebergSettings::read(&connector.spec.settings, lake.column_parser()).0;
+    let IcebergSettings { layout, records, .. } =
+        IcebergSettings::read(&connector.spec.settings, lake.column_parser()).0;
     if !layout.maintains || records.mode == Mode::Append {
         return None;
     }

@@ -153,7 +153,7 @@ impl Sweep {
         let versions = self.table.metadata_log.iter().map(|it| metadata_version(&it.metadata_file));
         let oldest_version = versions.min().flatten().filter(|_| deletes_metadata).unwrap_or(0);
         loop {
-            let page = patiently(&|| Box::pin(storage.files.list(&storage.location, after.as_deref()))).await?;
+            let page = patiently(&|| storage.files.list(&storage.location, after.as_deref())).await?;
             let Some(last) = page.last() else { return Ok(listing) };
             after = Some(last.uri.clone());
             let mut garbage = Vec::new();

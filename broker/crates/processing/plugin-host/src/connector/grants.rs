@@ -1,6 +1,7 @@
 //! Checks the network addresses that a connector uses against its grants.
 
 use super::descriptors::has_spare_descriptors;
+use futures::future::BoxFuture;
 use millrace_model::lock;
 use millrace_plugin_types::{Address, Grants};
 use std::collections::{BTreeMap, VecDeque};
@@ -35,20 +36,22 @@ fn is_own(ip: IpAddr) -> bool {
 ///
 /// # Errors
 /// Fails if the address, or all to which its name leads, are not granted, or if there is no connection.
-pub async fn connect_granted(grants: &Grants, address: &Address) -> io::Result<TcpStream> {
-    let (gate, mut allowed) = (Gate::new(grants), Vec::new());
-    if gate.may_request(address) {
-        let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await?;
-        allowed.extend(found.filter(|found| gate.may_resolve_to(address, *found)));
-    }
-    if let Some(denied) = gate.take_denied().filter(|_| allowed.is_empty()) {
-        return Err(io::Error::new(ErrorKind::PermissionDenied, denied));
-    }
-    if !has_spare_descriptors() {
-        return Err(io::Error::other("the broker has too few file descriptors left"));
-    }
-    let stream = TcpStream::connect(&allowed[..]).await?;
-    stream.set_nodelay(true).map(|()| stream)
+pub fn connect_granted<'a>(grants: &'a Grants, address: &'a Address) -> BoxFuture<'a, io::Result<TcpStream>> {
+    Box::pin(async move {
+        let (gate, mut allowed) = (Gate::new(grants), Vec::new());
+        if gate.may_request(address) {
+            let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await?;
+            allowed.extend(found.filter(|found| gate.may_resolve_to(address, *found)));
+        }
+        if let Some(denied) = gate.take_denied().filter(|_| allowed.is_empty()) {
+            return Err(io::Error::new(ErrorKind::PermissionDenied, denied));
+        }
+        if !has_spare_descriptors() {
+            return Err(io::Error::other("the broker has too few file descriptors left"));
+        }
+        let stream = TcpStream::connect(&allowed[..]).await?;
+        stream.set_nodelay(true).map(|()| stream)
+    })
 }
 
 /// Decides about the network requests of one instance.

@@ -12,11 +12,12 @@ use crate::instance::{BatchArgument, fault};
 use crate::plugin::{Linked, Plugin};
 use crate::records::Records;
 use crate::state::{State, nanoseconds};
+use futures::future::BoxFuture;
 use millrace_plugin_types::{ConnectorLimits, Fault, Field, FieldProblem, Grants};
 use rustix::time::ClockId;
+use std::any::Any;
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -32,7 +33,10 @@ const SINK: &str = "millrace:plugin/sink@0.1.0";
 const REASON: usize = 2048;
 
 type Settings = Vec<(String, String)>;
-type Call<'a, T> = Pin<Box<dyn Future<Output = wasmtime::Result<T>> + Send + 'a>>;
+type Call<'a, T> = BoxFuture<'a, wasmtime::Result<T>>;
+/// The answer of a call. Its type is erased, so that the task that runs calls is compiled once for all of them.
+type AnyAnswer = Box<dyn Any + Send>;
+type AnyCall = Box<dyn for<'a> FnOnce(&'a mut Guest) -> Call<'a, Result<AnyAnswer, Failure>> + Send>;
 
 /// The options of an instance.
 #[derive(Clone, Debug)]
@@ -134,6 +138,14 @@ impl ConnectorInstance {
         &mut self,
         call: impl for<'a> FnOnce(&'a mut Guest) -> Call<'a, Result<T, Failure>> + Send + 'static,
     ) -> Result<T, Failure> {
+        let call: AnyCall = Box::new(|guest| {
+            let called = call(guest);
+            Box::pin(async move { Ok(called.await?.map(|answer| Box::new(answer) as AnyAnswer)) })
+        });
+        self.run_any(call).await?.downcast().map(|answer| *answer).map_err(|_| panicked())
+    }
+
+    async fn run_any(&mut self, call: AnyCall) -> Result<AnyAnswer, Failure> {
         let mut guest = self.guest.take().ok_or_else(|| Failure::retriable("the instance has ended"))?;
         let (host, limits) = (Arc::clone(&self.host), self.limits);
         let work = async move {
@@ -152,8 +164,7 @@ impl ConnectorInstance {
         let mut running = JoinSet::new();
         running.spawn_on(work, &self.host.threads);
         let ended = running.join_next().await.and_then(Result::ok);
-        let (guest, answer) =
-            ended.ok_or_else(|| Failure::retriable("the broker panicked while it ran the connector"))??;
+        let (guest, answer) = ended.ok_or_else(panicked)??;
         self.guest = Some(guest);
         Ok(answer)
     }
@@ -170,68 +181,78 @@ impl ConnectorInstance {
     }
 
     /// Returns the definitions of the settings.
-    pub async fn fields(&mut self) -> Result<Vec<Field>, Failure> {
-        let fields: Vec<wit::Field> =
-            self.run(|guest| Box::pin(async { guest.call(CONNECTOR, "fields", ()).await.map(|(it,)| Ok(it)) })).await?;
-        Ok(fields.into_iter().map(Field::from).collect())
+    pub fn fields(&mut self) -> BoxFuture<'_, Result<Vec<Field>, Failure>> {
+        Box::pin(async move {
+            let fields: Vec<wit::Field> = self
+                .run(|guest| Box::pin(async { guest.call(CONNECTOR, "fields", ()).await.map(|(it,)| Ok(it)) }))
+                .await?;
+            Ok(fields.into_iter().map(Field::from).collect())
+        })
     }
 
     /// Returns the problems of a config.
-    pub async fn validate(&mut self, config: Settings) -> Result<Vec<FieldProblem>, Failure> {
-        self.run(|guest| {
-            Box::pin(async {
-                let (problems,): (Vec<wit::FieldProblem>,) = guest.call(CONNECTOR, "validate", (config,)).await?;
-                let shown = |it: &wit::FieldProblem| FieldProblem {
-                    field: guest.shown(&it.field),
-                    reason: guest.shown(&it.reason),
-                };
-                Ok(Ok(problems.iter().take(100).map(shown).collect()))
+    pub fn validate(&mut self, config: Settings) -> BoxFuture<'_, Result<Vec<FieldProblem>, Failure>> {
+        Box::pin(async move {
+            self.run(|guest| {
+                Box::pin(async {
+                    let (problems,): (Vec<wit::FieldProblem>,) = guest.call(CONNECTOR, "validate", (config,)).await?;
+                    let shown = |it: &wit::FieldProblem| FieldProblem {
+                        field: guest.shown(&it.field),
+                        reason: guest.shown(&it.reason),
+                    };
+                    Ok(Ok(problems.iter().take(100).map(shown).collect()))
+                })
             })
+            .await
         })
-        .await
     }
 
     /// Returns the further settings of each task.
-    pub async fn split(&mut self, config: Settings, most: u32) -> Result<Vec<Settings>, Failure> {
-        self.run(move |guest| {
-            Box::pin(async move {
-                let (tasks,): (Result<Vec<Settings>, Failure>,) =
-                    guest.call(CONNECTOR, "split", (config, most)).await?;
-                let has_secret =
-                    |(_, text): &(String, String)| guest.store.data().base.without_secrets(text.clone()) != *text;
-                match tasks.iter().flatten().flatten().any(has_secret) {
-                    true => Ok(Err(Failure::fatal("the settings of a task contain a secret, and would be shown"))),
-                    false => Ok(tasks),
-                }
+    pub fn split(&mut self, config: Settings, most: u32) -> BoxFuture<'_, Result<Vec<Settings>, Failure>> {
+        Box::pin(async move {
+            self.run(move |guest| {
+                Box::pin(async move {
+                    let (tasks,): (Result<Vec<Settings>, Failure>,) =
+                        guest.call(CONNECTOR, "split", (config, most)).await?;
+                    let has_secret =
+                        |(_, text): &(String, String)| guest.store.data().base.without_secrets(text.clone()) != *text;
+                    match tasks.iter().flatten().flatten().any(has_secret) {
+                        true => Ok(Err(Failure::fatal("the settings of a task contain a secret, and would be shown"))),
+                        false => Ok(tasks),
+                    }
+                })
             })
+            .await
         })
-        .await
     }
 
     /// Opens the task of a source.
-    pub async fn open_source(&mut self, task: TaskSetup, saved: Vec<SourceOffset>) -> Result<(), Failure> {
-        self.ask(SOURCE, "open", (task, saved)).await
+    pub fn open_source(&mut self, task: TaskSetup, saved: Vec<SourceOffset>) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move { self.ask(SOURCE, "open", (task, saved)).await })
     }
 
     /// Returns the next records of a source. They are checked.
-    pub async fn poll(&mut self, wait: Duration) -> Result<Polled, Failure> {
-        let wait = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        let call = self.run(move |guest| {
-            Box::pin(async move {
-                let mut polled = match guest.call::<_, (Result<Polled, Failure>,)>(SOURCE, "poll", (wait,)).await?.0 {
-                    Ok(polled) => polled,
-                    Err(failure) => return Ok(Err(failure)),
-                };
-                polled.check().map_err(Fault::Answer)?;
-                polled.rejected.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
-                let is_idle = polled.is_empty() && polled.offsets.is_empty() && polled.idle_ms > 0;
-                let paths = if is_idle { guest.watched_files().await? } else { Vec::new() };
-                Ok(Ok((polled, paths)))
-            })
-        });
-        let (polled, paths) = call.await?;
-        self.watch.set(&paths);
-        Ok(polled)
+    pub fn poll(&mut self, wait: Duration) -> BoxFuture<'_, Result<Polled, Failure>> {
+        Box::pin(async move {
+            let wait = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+            let call = self.run(move |guest| {
+                Box::pin(async move {
+                    let mut polled = match guest.call::<_, (Result<Polled, Failure>,)>(SOURCE, "poll", (wait,)).await?.0
+                    {
+                        Ok(polled) => polled,
+                        Err(failure) => return Ok(Err(failure)),
+                    };
+                    polled.check().map_err(Fault::Answer)?;
+                    polled.rejected.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
+                    let is_idle = polled.is_empty() && polled.offsets.is_empty() && polled.idle_ms > 0;
+                    let paths = if is_idle { guest.watched_files().await? } else { Vec::new() };
+                    Ok(Ok((polled, paths)))
+                })
+            });
+            let (polled, paths) = call.await?;
+            self.watch.set(&paths);
+            Ok(polled)
+        })
     }
 
     /// Returns a future that ends when the files may have changed for which a source waits since its last poll. They are
@@ -247,52 +268,68 @@ impl ConnectorInstance {
     }
 
     /// Tells a source that its records are stored.
-    pub async fn commit(&mut self) -> Result<(), Failure> {
-        self.ask(SOURCE, "commit", ()).await
+    pub fn commit(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move { self.ask(SOURCE, "commit", ()).await })
     }
 
     /// Ends the task of a source.
-    pub async fn close_source(mut self, stored: bool) -> Result<(), Failure> {
-        self.run(move |guest| Box::pin(async move { guest.call::<_, ()>(SOURCE, "close", (stored,)).await.map(Ok) }))
+    pub fn close_source(mut self, stored: bool) -> BoxFuture<'static, Result<(), Failure>> {
+        Box::pin(async move {
+            self.run(move |guest| {
+                Box::pin(async move { guest.call::<_, ()>(SOURCE, "close", (stored,)).await.map(Ok) })
+            })
             .await
+        })
     }
 
     /// Opens the task of a sink. Returns the offsets that its target has stored.
-    pub async fn open_sink(&mut self, task: TaskSetup, assigned: Vec<Position>) -> Result<Vec<Position>, Failure> {
-        self.ask(SINK, "open", (task, assigned)).await
+    pub fn open_sink(
+        &mut self,
+        task: TaskSetup,
+        assigned: Vec<Position>,
+    ) -> BoxFuture<'_, Result<Vec<Position>, Failure>> {
+        Box::pin(async move { self.ask(SINK, "open", (task, assigned)).await })
     }
 
     /// Passes records of a partition to a sink. Returns those that it has not confirmed, in ascending order.
-    pub async fn put(
+    pub fn put(
         &mut self,
         (topic, partition): (Arc<str>, i32),
         offsets: Vec<i64>,
         records: Records,
-    ) -> Result<Vec<Unconfirmed>, Failure> {
-        self.run(move |guest| {
-            Box::pin(async move {
-                let batch = BatchArgument { data: &records.data, index: records.words.as_flattened() };
-                let (mut answer,): (Result<Vec<Unconfirmed>, Failure>,) =
-                    guest.call(SINK, "put", (&*topic, partition, &offsets[..], batch)).await?;
-                if let Ok(unconfirmed) = &mut answer {
-                    check_indexes(unconfirmed.iter().map(|it| it.index), records.len()).map_err(Fault::Answer)?;
-                    unconfirmed.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
-                }
-                Ok(answer)
+    ) -> BoxFuture<'_, Result<Vec<Unconfirmed>, Failure>> {
+        Box::pin(async move {
+            self.run(move |guest| {
+                Box::pin(async move {
+                    let batch = BatchArgument { data: &records.data, index: records.words.as_flattened() };
+                    let (mut answer,): (Result<Vec<Unconfirmed>, Failure>,) =
+                        guest.call(SINK, "put", (&*topic, partition, &offsets[..], batch)).await?;
+                    if let Ok(unconfirmed) = &mut answer {
+                        check_indexes(unconfirmed.iter().map(|it| it.index), records.len()).map_err(Fault::Answer)?;
+                        unconfirmed.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
+                    }
+                    Ok(answer)
+                })
             })
+            .await
         })
-        .await
     }
 
     /// Makes the records of a sink durable. Returns the first offsets that it still buffers.
-    pub async fn flush(&mut self, force: bool) -> Result<Vec<Position>, Failure> {
-        self.ask(SINK, "flush", (force,)).await
+    pub fn flush(&mut self, force: bool) -> BoxFuture<'_, Result<Vec<Position>, Failure>> {
+        Box::pin(async move { self.ask(SINK, "flush", (force,)).await })
     }
 
     /// Ends the task of a sink.
-    pub async fn close_sink(mut self) -> Result<(), Failure> {
-        self.run(|guest| Box::pin(async { guest.call::<_, ()>(SINK, "close", ()).await.map(Ok) })).await
+    pub fn close_sink(mut self) -> BoxFuture<'static, Result<(), Failure>> {
+        Box::pin(async move {
+            self.run(|guest| Box::pin(async { guest.call::<_, ()>(SINK, "close", ()).await.map(Ok) })).await
+        })
     }
+}
+
+fn panicked() -> Failure {
+    Failure::retriable("the broker panicked while it ran the connector")
 }
 
 /// Runs a call until it returns or exceeds a limit. A guest that computes yields at each tick, so its CPU time is known that often.

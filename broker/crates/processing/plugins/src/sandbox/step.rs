@@ -8,6 +8,7 @@ use crate::pipeline::{AttachmentState, BatchTypes, Pipeline, Processed};
 use crate::stage::windows::wake;
 use crate::typed::Typing;
 use crate::{AttachmentError, Plugins};
+use futures::future::BoxFuture;
 use millrace_metadata::{Attachment, FaultPolicy, Image};
 use millrace_metrics::Metrics;
 use millrace_model::{PartitionId, Timestamp};
@@ -42,18 +43,25 @@ impl Plugins {
     ///
     /// # Errors
     /// Fails if the plugin does not start.
-    pub async fn sandbox_step(&self, topics: &[Arc<str>], step: &Attachment) -> Result<SandboxStep, AttachmentError> {
-        let (topic, naming) = (topics.first().cloned().unwrap_or_default(), [naming_refusals(step)]);
-        let attached = self.0.start(Arc::clone(&topic), &confined(step)).await?;
-        let started = [attached].into_iter().zip(AttachmentState::all(&Metrics::new(), &topic, &naming, &[])).collect();
-        let pipeline = Pipeline::of_started(Arc::clone(&self.0), step.stage, &naming, started).into_shadow();
-        let typing = Typing::in_image(&Image::default(), &topic, step.stage, &naming);
-        let (partition, offsets) = (PartitionId::new(0), RecordOffsets::None);
-        Ok(SandboxStep {
-            sandbox: Sandbox { pipeline, typing },
-            context: StageContext { topic, partition, now: Timestamp::NONE, offsets, caller: None },
-            topics: topics.to_vec(),
-            halts: step.on_fault == FaultPolicy::Halt,
+    pub fn sandbox_step<'a>(
+        &'a self,
+        topics: &'a [Arc<str>],
+        step: &'a Attachment,
+    ) -> BoxFuture<'a, Result<SandboxStep, AttachmentError>> {
+        Box::pin(async move {
+            let (topic, naming) = (topics.first().cloned().unwrap_or_default(), [naming_refusals(step)]);
+            let attached = self.0.start(Arc::clone(&topic), &confined(step)).await?;
+            let started =
+                [attached].into_iter().zip(AttachmentState::all(&Metrics::new(), &topic, &naming, &[])).collect();
+            let pipeline = Pipeline::of_started(Arc::clone(&self.0), step.stage, &naming, started).into_shadow();
+            let typing = Typing::in_image(&Image::default(), &topic, step.stage, &naming);
+            let (partition, offsets) = (PartitionId::new(0), RecordOffsets::None);
+            Ok(SandboxStep {
+                sandbox: Sandbox { pipeline, typing },
+                context: StageContext { topic, partition, now: Timestamp::NONE, offsets, caller: None },
+                topics: topics.to_vec(),
+                halts: step.on_fault == FaultPolicy::Halt,
+            })
         })
     }
 }

@@ -4,6 +4,7 @@ use super::{Halt, TopicStage, halt};
 use crate::job;
 use crate::pipeline::{Pipeline, Processed};
 use crate::typed::{Encoded, Session, TypedError};
+use futures::future::BoxFuture;
 use millrace_model::builder::{BatchBuilder, Section};
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;
@@ -17,17 +18,21 @@ impl TopicStage {
     ///
     /// # Errors
     /// Fails if the plugin does not start.
-    pub async fn can_wake(&self) -> Result<bool, Halt> {
-        Ok(self.started().await.map_err(halt)?.attachments.iter().any(|(attached, _)| attached.can_wake()))
+    pub fn can_wake(&self) -> BoxFuture<'_, Result<bool, Halt>> {
+        Box::pin(async move {
+            Ok(self.started().await.map_err(halt)?.attachments.iter().any(|(attached, _)| attached.can_wake()))
+        })
     }
 
     /// Returns what an aggregate has declared about its results.
     ///
     /// # Errors
     /// Fails if the plugin does not start.
-    pub async fn ordering(&self) -> Result<ResultOrdering, Halt> {
-        let pipeline = self.started().await.map_err(halt)?;
-        Ok(pipeline.attachments.first().map(|(attached, _)| attached.ordering()).unwrap_or_default())
+    pub fn ordering(&self) -> BoxFuture<'_, Result<ResultOrdering, Halt>> {
+        Box::pin(async move {
+            let pipeline = self.started().await.map_err(halt)?;
+            Ok(pipeline.attachments.first().map(|(attached, _)| attached.ordering()).unwrap_or_default())
+        })
     }
 
     /// Calls an aggregate at the times up to `until` for which it has asked, or at the first ones if there are many. Returns what it emits, the routes
@@ -35,18 +40,20 @@ impl TopicStage {
     ///
     /// # Errors
     /// Fails under every fault policy if a call fails, because there is no record to leave out. The state must then be restored.
-    pub async fn wake(&self, stores: Stores, until: i64) -> Result<Processed, Halt> {
-        let pipeline = self.started().await.map_err(halt)?;
-        let mut session = self.batch_types().map_err(halt)?.session;
-        // The schema of the output is fetched first, because the calls cannot be repeated.
-        while let Some(session) = &mut session
-            && let Err(TypedError::Pending) = session.decode(&[], 0, 0)
-        {
-            session.fetch().await.map_err(halt)?;
-        }
-        let wake = move |cancel: &CancelToken| wake(&pipeline, (&stores, session), until, cancel);
-        let woken = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, wake).await;
-        woken.unwrap_or_else(|| Err(halt("the broker panicked while it ran the plugin")))
+    pub fn wake(&self, stores: Stores, until: i64) -> BoxFuture<'_, Result<Processed, Halt>> {
+        Box::pin(async move {
+            let pipeline = self.started().await.map_err(halt)?;
+            let mut session = self.batch_types().map_err(halt)?.session;
+            // The schema of the output is fetched first, because the calls cannot be repeated.
+            while let Some(session) = &mut session
+                && let Err(TypedError::Pending) = session.decode(&[], 0, 0)
+            {
+                session.fetch().await.map_err(halt)?;
+            }
+            let wake = move |cancel: &CancelToken| wake(&pipeline, (&stores, session), until, cancel);
+            let woken = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, wake).await;
+            woken.unwrap_or_else(|| Err(halt("the broker panicked while it ran the plugin")))
+        })
     }
 }
 

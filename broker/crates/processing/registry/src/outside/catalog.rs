@@ -3,6 +3,7 @@
 use super::cache::{Answer, Cache, Loaded};
 use super::rest::context_of;
 use crate::SchemaAnswer;
+use futures::future::BoxFuture;
 use millrace_model::{Offload, lock};
 use millrace_problems::Slot;
 use millrace_schema::{Cached, Catalog, CatalogError, Fetch, Format, Query, Reference, Registered, Schema, SchemaId};
@@ -87,8 +88,8 @@ impl OutsideCatalog {
     ///
     /// # Errors
     /// Fails if the registry gives no answer.
-    pub async fn texts(&self, query: &Query) -> Result<Option<SchemaAnswer>, CatalogError> {
-        Ok(self.0.answer(query).await?.map(|found| found.texts.clone()))
+    pub fn texts<'a>(&'a self, query: &'a Query) -> BoxFuture<'a, Result<Option<SchemaAnswer>, CatalogError>> {
+        Box::pin(async move { Ok(self.0.answer(query).await?.map(|found| found.texts.clone())) })
     }
 
     /// Notes how a request has ended. Returns true if the registry has answered.

@@ -2,6 +2,7 @@
 
 use super::rest::{Document, Rest};
 use crate::{ImportNote, ImportStep, ImportedVersion};
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use millrace_config::client::path_segment;
 use millrace_metadata::schemas::{
@@ -115,15 +116,17 @@ impl Export {
     ///
     /// # Errors
     /// Fails if a request fails, or if the registry is too large.
-    pub async fn read(rest: &Rest, known: &Self, with_modes: bool) -> Result<Self, CatalogError> {
-        let reading = &Reading { rest, known, with_modes, bytes: AtomicUsize::new(0) };
-        let read = |name: String| async move { (reading.scope(&name).await, name) };
-        let (mut each, mut scopes) =
-            (stream::iter(reading.scopes().await?).map(read).buffered(AT_ONCE), BTreeMap::new());
-        while let Some((scope, name)) = each.next().await {
-            scopes.insert(name, scope?);
-        }
-        Ok(Self { scopes })
+    pub fn read<'a>(rest: &'a Rest, known: &'a Self, with_modes: bool) -> BoxFuture<'a, Result<Self, CatalogError>> {
+        Box::pin(async move {
+            let reading = &Reading { rest, known, with_modes, bytes: AtomicUsize::new(0) };
+            let read = |name: String| async move { (reading.scope(&name).await, name) };
+            let (mut each, mut scopes) =
+                (stream::iter(reading.scopes().await?).map(read).buffered(AT_ONCE), BTreeMap::new());
+            while let Some((scope, name)) = each.next().await {
+                scopes.insert(name, scope?);
+            }
+            Ok(Self { scopes })
+        })
     }
 
     /// Returns the subjects of another cluster with their configs. Modes and the configs of contexts are left out.

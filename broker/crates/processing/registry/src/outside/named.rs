@@ -1,6 +1,7 @@
 //! The outside registries of a node.
 
 use super::{Network, OutsideCatalog, Rest};
+use futures::future::BoxFuture;
 use millrace_config::registries::{BUILT_IN, Registries, RegistrySettings};
 use millrace_model::Offload;
 use millrace_peer::TcpDial;
@@ -50,14 +51,16 @@ impl OutsideRegistries {
     }
 
     /// Probes the registries, so that one which does not answer is listed before a record needs it. Never returns.
-    pub async fn watch(self: Arc<Self>) {
-        let probe = |(rest, catalog): (Rest, OutsideCatalog)| async move {
-            loop {
-                let answers = catalog.note(rest.get::<Value>("/config").await.err().as_ref());
-                tokio::time::sleep(if answers { PROBES.0 } else { PROBES.1 }).await;
-            }
-        };
-        let _: Vec<()> = futures::future::join_all(self.named.values().cloned().map(probe)).await;
-        std::future::pending().await
+    pub fn watch(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let probe = |(rest, catalog): (Rest, OutsideCatalog)| async move {
+                loop {
+                    let answers = catalog.note(rest.get::<Value>("/config").await.err().as_ref());
+                    tokio::time::sleep(if answers { PROBES.0 } else { PROBES.1 }).await;
+                }
+            };
+            let _: Vec<()> = futures::future::join_all(self.named.values().cloned().map(probe)).await;
+            std::future::pending().await
+        })
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Source, references};
 use crate::SchemaAnswer;
+use futures::future::BoxFuture;
 use millrace_config::client::path_segment;
 use millrace_metadata::schemas::{qualify, split};
 use millrace_schema::{CatalogError, Fetch, Format, Query, SchemaId};
@@ -161,24 +162,36 @@ impl Rest {
     ///
     /// # Errors
     /// Fails like [`Self::get`].
-    pub async fn version(&self, subject: &str, version: i32) -> Result<Option<Document>, CatalogError> {
-        let version = if version == -1 { "latest".to_owned() } else { format!("{version}?deleted=true") };
-        self.get(&format!("/subjects/{}/versions/{version}", path_segment(subject))).await
+    pub fn version<'a>(
+        &'a self,
+        subject: &'a str,
+        version: i32,
+    ) -> BoxFuture<'a, Result<Option<Document>, CatalogError>> {
+        Box::pin(async move {
+            let version = if version == -1 { "latest".to_owned() } else { format!("{version}?deleted=true") };
+            self.get(&format!("/subjects/{}/versions/{version}", path_segment(subject))).await
+        })
     }
 
     /// Fetches the references of a schema in a context.
     ///
     /// # Errors
     /// Fails if one is missing, if they form a circle or exceed the limits, or like [`Self::get`].
-    pub async fn complete(&self, context: &str, document: Document) -> Result<SchemaAnswer, CatalogError> {
-        let tags = document.metadata.as_ref().and_then(|it| serde_json::from_value(it.get("tags")?.clone()).ok());
-        Ok(SchemaAnswer {
-            id: document.id.unwrap_or_default(),
-            references: references::resolve(self, context, document.links()).await?,
-            format: document.format().to_owned(),
-            tags: tags.unwrap_or_default(),
-            guid: document.guid,
-            text: document.schema,
+    pub fn complete<'a>(
+        &'a self,
+        context: &'a str,
+        document: Document,
+    ) -> BoxFuture<'a, Result<SchemaAnswer, CatalogError>> {
+        Box::pin(async move {
+            let tags = document.metadata.as_ref().and_then(|it| serde_json::from_value(it.get("tags")?.clone()).ok());
+            Ok(SchemaAnswer {
+                id: document.id.unwrap_or_default(),
+                references: references::resolve(self, context, document.links()).await?,
+                format: document.format().to_owned(),
+                tags: tags.unwrap_or_default(),
+                guid: document.guid,
+                text: document.schema,
+            })
         })
     }
 
