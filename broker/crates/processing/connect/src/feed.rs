@@ -13,7 +13,7 @@ use millrace_client::{FetchOptions, FetchPosition, GroupOffset, OffsetSpec, Part
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_dead_letters::inbox;
 use millrace_metadata::{Connector, Image, Topic};
-use millrace_model::{NodeId, Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, NodeId, Offset, TopicPartition};
 use millrace_plugin_host::connector::{Failure, Position};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -246,9 +246,9 @@ impl Feed {
         }
         let image = self.io.cluster.image();
         let needs = || {
-            let topics: BTreeSet<_> = self.partitions.values().map(Assigned::origin).collect();
+            let topics = self.partitions.values().map(Assigned::origin).into_set();
             let read = topics.into_iter().flat_map(|topic| origins(&image, RecordHolder::Topic(topic)));
-            let redriven: BTreeSet<_> = self.partitions.values().filter_map(|it| it.inbox_of.as_ref()).collect();
+            let redriven = self.partitions.values().filter_map(|it| it.inbox_of.as_ref()).into_set();
             let dead_letters = redriven
                 .into_iter()
                 .flat_map(|it| rights::to_see_as_owners(&image, &self.owner.caller, &self.connector, it));
@@ -263,7 +263,7 @@ impl Feed {
         let share = share_of(&image, self);
         let wanted: Vec<_> = share.iter().map(|(at, (topic, _))| (Arc::clone(topic), at.partition.get())).collect();
         let saved = self.io.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Fail).await?;
-        let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).collect();
+        let saved = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).into_map();
         (self.index, self.partitions, self.ids) = (image.index(), BTreeMap::new(), BTreeMap::new());
         for (at, (topic, inbox_of)) in share {
             // A task may have saved an offset just when its topic was deleted and created anew. One that an operator
@@ -306,7 +306,7 @@ impl Feed {
 
     /// Returns the topics of the task to which the routers give other names, with these names.
     pub fn aliases(&self, settings: &ConnectorSettings) -> Result<BTreeMap<Arc<str>, String>, Failure> {
-        let topics = BTreeSet::from_iter(self.partitions.values().map(Assigned::origin));
+        let topics = self.partitions.values().map(Assigned::origin).into_set();
         let routed = topics.into_iter().map(|topic| (Arc::clone(topic), settings.route(topic)));
         routed.filter(|(topic, alias)| **topic != *alias).map(|it| check_routed(&it.1).map(|()| it)).collect()
     }
@@ -325,7 +325,7 @@ impl Feed {
         }
         let aliases = self.aliases(settings)?;
         self.partitions.values_mut().for_each(|it| it.routed = aliases.get(it.origin()).map(|it| it.as_str().into()));
-        self.ids = self.partitions.iter().map(|(at, assigned)| (assigned.for_sink(*at), *at)).collect();
+        self.ids = self.partitions.iter().map(|(at, assigned)| (assigned.for_sink(*at), *at)).into_map();
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use crate::class::ConnectorClass;
 use crate::classes;
 use crate::worker::{Worker, fence, is_replaced, propose};
+use futures::future::BoxFuture;
 use millrace_connector_config::ConnectorSettings;
 use millrace_metadata::{ConnectorChange, RunState, TargetState};
 use millrace_plugin_host::connector::Failure;
@@ -16,28 +17,31 @@ const GRACE: Duration = Duration::from_secs(5);
 impl Worker {
     /// Works until the run is replaced, and then reports its end. The own run of a connector has nothing to do for most of its
     /// life, so the worker is freed as soon as its work is done.
-    pub async fn run(mut self: Box<Self>) {
-        let probe = if self.id.task.is_none() { classes::of(&self.connector.spec.plugin).probe(&self) } else { None };
-        probe.iter().for_each(|probe| self.io.cluster.problems().add_probe(probe));
-        let stop = self.stop();
-        let deadline = async {
-            stop.await;
-            sleep(GRACE).await;
-        };
-        Box::pin(async {
-            tokio::select! {
-                biased;
-                () = deadline => {}
-                () = self.work() => {}
+    pub fn run(mut self: Box<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let probe =
+                if self.id.task.is_none() { classes::of(&self.connector.spec.plugin).probe(&self) } else { None };
+            probe.iter().for_each(|probe| self.io.cluster.problems().add_probe(probe));
+            let stop = self.stop();
+            let deadline = async {
+                stop.await;
+                sleep(GRACE).await;
+            };
+            Box::pin(async {
+                tokio::select! {
+                    biased;
+                    () = deadline => {}
+                    () = self.work() => {}
+                }
+            })
+            .await;
+            let (io, id, mut latest) = (Arc::clone(&self.io), self.id, self.latest.clone());
+            let _problem = self.into_problem();
+            let replaced = latest.wait_for(|connector| is_replaced(connector, id)).await.map(|it| it.name.clone());
+            if let Ok(name) = replaced {
+                drop(Box::pin(propose(&io, name, ConnectorChange::Ended(id))).await);
             }
         })
-        .await;
-        let (io, id, mut latest) = (Arc::clone(&self.io), self.id, self.latest.clone());
-        let _problem = self.into_problem();
-        let replaced = latest.wait_for(|connector| is_replaced(connector, id)).await.map(|it| it.name.clone());
-        if let Ok(name) = replaced {
-            drop(Box::pin(propose(&io, name, ConnectorChange::Ended(id))).await);
-        }
     }
 
     async fn work(&mut self) {

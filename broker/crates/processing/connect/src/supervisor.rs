@@ -4,6 +4,7 @@ use crate::connectors::Connectors;
 use crate::worker::Worker;
 use futures::future::BoxFuture;
 use millrace_metadata::{Connector, Delta, Image, RunId};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -52,8 +53,7 @@ impl Connectors {
             set.spawn(Box::new(Worker::new(self, id, sender.subscribe())).run());
             set
         };
-        let running: BTreeMap<_, _> =
-            current.chain(ending).map(|id| (id, earlier.remove(&id).unwrap_or_else(|| start(id)))).collect();
+        let running = current.chain(ending).map(|id| (id, earlier.remove(&id).unwrap_or_else(|| start(id)))).into_map();
         (!running.is_empty()).then_some(Workers { connector: sender, running })
     }
 }

@@ -6,6 +6,7 @@ use crate::ledger::Ledger;
 use crate::owner::{self, Owner};
 use crate::retry::retried;
 use crate::typed::SchemaAccess;
+use futures::FutureExt as _;
 use millrace_access::Denied;
 use millrace_client::Producer;
 use millrace_cluster::ProposeError;
@@ -208,13 +209,14 @@ impl Worker {
         }
         self.has_caught_up = true;
         let (io, name, id, stop) = (Arc::clone(&self.io), self.connector.name.clone(), self.id, self.stop());
-        tokio::spawn(async move {
+        let report = async move {
             tokio::select! {
                 biased;
                 () = stop => {}
                 _ = propose(&io, name, ConnectorChange::CaughtUp(id)) => {}
             }
-        });
+        };
+        tokio::spawn(report.boxed());
     }
 
     /// Returns a producer that has fenced all earlier ones of this task, if this run is still the current one afterwards.

@@ -12,9 +12,9 @@ use crate::{FollowError, VersionHistory};
 use futures::future::BoxFuture;
 use millrace_client::{GroupOffset, PendingOffsets, Producer};
 use millrace_metadata::Command;
-use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, Timestamp};
 use millrace_topic_io::TopicIo;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The word of the offset metadata that names the group of the main step, if that is another one.
@@ -85,7 +85,7 @@ impl OffsetKeys {
         // Without this first look, each attempt of a former leader would abort a transaction of its successor.
         let first = self.committed(io, PendingOffsets::Ignore).await?;
         let replaced = self.predecessor.as_ref().filter(|_| first.iter().all(Option::is_none));
-        let mut groups = BTreeSet::from_iter(self.steps.iter().chain(replaced).map(|key| key.group.clone()));
+        let mut groups = self.steps.iter().chain(replaced).map(|key| key.group.clone()).into_set();
         groups.extend(first.iter().flatten().filter_map(main_of).map(str::to_owned));
         let mut producers = BTreeMap::new();
         let (saved, inherited) = loop {

@@ -20,6 +20,7 @@ pub use entries::{IndexEntry, IndexPage, IndexQuery, IndexedPartition};
 pub use source::IndexKind;
 
 use crate::{FollowError, StateFiles};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_model::{TopicId, lock};
 use millrace_plugins::Plugins;
@@ -154,7 +155,7 @@ impl Indexes {
         let index = running.entry(id).or_insert_with(|| {
             let ((requests, queue), progress) = (mpsc::channel(QUEUE), Arc::<ReadOffsets>::default());
             let mut task = JoinSet::new();
-            task.spawn(task::run(Arc::clone(&self.context), topic, queue, Arc::clone(&progress)));
+            task.spawn(task::run(Arc::clone(&self.context), topic, queue, Arc::clone(&progress)).boxed());
             RunningIndex { requests, progress, used: Instant::now(), _running: task }
         });
         index.used = Instant::now();

@@ -111,6 +111,7 @@ pub use upstream::SURVEY_DELAY;
 use chain::{Chain, Step};
 use changelog::StateCopy;
 use claim::{OffsetKey, OffsetKeys};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_metadata::{Attachment, Change, Delta, Follow, FollowControl, Image, Partition, Topic};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
@@ -234,7 +235,7 @@ impl FollowStage {
         let remains = |name: &String| change.after().is_some_and(|after| after.followed_since.contains_key(name));
         for (_, follow) in topic.followers().filter(|(_, it)| it.query.is_some() && !remains(&it.name)) {
             for (index, _) in topic.numbered().filter(|(_, it)| it.leader == self.io.cluster.node_id()) {
-                retiring.spawn(query::retire(Arc::clone(&self.io), follow.group(&topic.name), index));
+                retiring.spawn(query::retire(Arc::clone(&self.io), follow.group(&topic.name), index).boxed());
             }
         }
     }
@@ -329,8 +330,8 @@ impl FollowStage {
         });
         let (mut running, own) = (JoinSet::new(), Arc::clone(&task));
         match epoch.map(|_| self.task_starts.start(topic.id)) {
-            Some(starting) => running.spawn(async move { own.run(|| starting.has_offset()).await }),
-            None => running.spawn(own.stand_by()),
+            Some(starting) => running.spawn(async move { own.run(|| starting.has_offset()).await }.boxed()),
+            None => running.spawn(own.stand_by().boxed()),
         };
         RunningTask { leadership, task, _running: running }
     }

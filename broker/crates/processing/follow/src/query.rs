@@ -14,6 +14,7 @@
 use crate::FollowError;
 use crate::backoff::{Attempt, Backoff};
 use crate::task::Task;
+use futures::FutureExt as _;
 use millrace_client::{CoordinatorKind, Producer};
 use millrace_metadata::{Command, Image, QueryBuild, QueryChange, Topic};
 use millrace_model::record::NewRecord;
@@ -62,7 +63,7 @@ impl Clearing {
             return before;
         }
         let (mut running, number) = (JoinSet::new(), build.number);
-        running.spawn(OldRows { io: Arc::clone(io), topic: Arc::clone(topic), build, led: led.clone() }.run());
+        running.spawn(OldRows { io: Arc::clone(io), topic: Arc::clone(topic), build, led: led.clone() }.run().boxed());
         Some(Self { build: number, led, _running: running })
     }
 }

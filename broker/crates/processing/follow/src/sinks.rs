@@ -1,11 +1,10 @@
 //! The sinks for which `keep = false` waits. A sink reads again from its saved offsets, so it needs all later records.
 
-use futures::future::join_all;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_client::{GroupOffset, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_metadata::{Connector, ConnectorKind, ConnectorSpec, Image, Topic};
-use millrace_model::{TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, TopicId, TopicPartition, join_all};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -100,7 +99,7 @@ impl HoldingSink {
         }
         let answer = timeout(LIMIT, io.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Ignore)).await;
         let saved: Vec<GroupOffset> = answer.ok().and_then(Result::ok).unwrap_or_default();
-        let saved = BTreeMap::from_iter(saved.into_iter().map(|it| ((it.topic, it.partition), it.offset)));
+        let saved = saved.into_iter().map(|it| ((it.topic, it.partition), it.offset)).into_map();
         partitions.into_iter().zip(&wanted).map(|(at, key)| (at, saved.get(key).copied().unwrap_or(0))).collect()
     }
 }

@@ -10,9 +10,10 @@ use crate::progress::Progress;
 use crate::task::Task;
 use crate::{FollowError, VersionHistory};
 use distant::{DistantSurveys, Overdue};
+use futures::FutureExt as _;
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_metadata::{Follow, Image};
-use millrace_model::{LeaderEpoch, PartitionId, Timestamp, TopicId};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, PartitionId, Timestamp, TopicId};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
@@ -177,9 +178,9 @@ impl Watcher {
         let overdue = Arc::<Overdue>::default();
         let (shared, distant) = (Arc::clone(&read), DistantSurveys::new(topic, Arc::clone(&overdue)));
         let mut task = JoinSet::new();
-        task.spawn(async move {
-            run(&io, (topic, &follow), &sender, lists_holders.then_some(&held), &shared, distant).await
-        });
+        let surveying =
+            async move { run(&io, (topic, &follow), &sender, lists_holders.then_some(&held), &shared, distant).await };
+        task.spawn(surveying.boxed());
         Self { surveys, read, overdue, _task: task }
     }
 
@@ -258,7 +259,7 @@ async fn add(
         io.client.group_offsets(&feeder.follow.group(&topic.name), Some(&wanted), PendingOffsets::Ignore).await?;
     let since = topic.followed_since.get(&*name).copied();
     let offsets = offsets.into_iter().filter(|it| VersionHistory::parse(&it.metadata).0 == since);
-    let offsets: BTreeMap<_, _> = offsets.map(|it| (PartitionId::new(it.partition), it)).collect();
+    let offsets = offsets.map(|it| (PartitionId::new(it.partition), it)).into_map();
     // The ends are read after the offsets, so a partition that has caught up had no records left during the survey.
     let led: Vec<_> = topic.numbered().filter(|(_, it)| it.leader.get() >= 0).map(|(index, _)| index).collect();
     let ends = io.client.offsets(topic, &led, OffsetSpec::HighWatermark).await.unwrap_or_default();

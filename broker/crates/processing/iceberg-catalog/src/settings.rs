@@ -9,8 +9,8 @@ use millrace_config::client::HttpUrl;
 use millrace_config::kafka_keys::TlsSettings;
 use millrace_config::suggest::did_you_mean;
 use millrace_metadata::Settings;
+use millrace_model::IntoOrdered as _;
 use millrace_plugin_types::{Address, FieldProblem, FieldType, Grants};
-use std::collections::BTreeSet;
 use std::fmt;
 
 pub(crate) const WORKLOAD: &str = "workload.identity";
@@ -221,11 +221,11 @@ pub fn needed_grants(settings: &Settings) -> Grants {
     let root = get(&known, TABLE_ROOT).or(get(&known, WAREHOUSE)).and_then(|text| Location::parse(text).ok());
     let of_store = root.as_ref().and_then(|root| Layers(vec![&properties]).address(root));
     let named = URLS.iter().filter_map(|key| Some(url(&known, key)?.address)).chain(of_store);
-    let mut network = BTreeSet::from_iter(named.map(|it| Address::new(&it.host, it.port)));
+    let mut network = named.map(|it| Address::new(&it.host, it.port)).into_set();
     network.extend(get(&known, "adls.client-secret").map(|_| Address::new("login.microsoftonline.com", 443)));
     let tls = TlsSettings::from_properties(&properties);
     let files = tls.iter().flat_map(TlsSettings::files).filter(|file| file.is_absolute());
-    let read = BTreeSet::from_iter(files.filter_map(|file| Some(file.parent()?.to_owned())));
+    let read = files.filter_map(|file| Some(file.parent()?.to_owned())).into_set();
     Grants {
         network: network.into_iter().collect(),
         read: read.into_iter().collect(),

@@ -6,8 +6,8 @@
 use crate::names;
 use crate::shape::{Form, Member, Shape};
 use millrace_iceberg_format::{Field, FieldId, Type};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::ValueError;
-use std::collections::BTreeSet;
 
 /// The only field of the struct for a record without fields, because Parquet has no empty groups. It is always null.
 const FILLER: &str = "_empty";
@@ -15,7 +15,7 @@ const FILLER: &str = "_empty";
 /// Makes the fields of a struct hold these members. New fields have no ids yet.
 pub(crate) fn fields(columns: &mut Vec<Field>, members: &[Member], declared: &Shape) -> Result<(), ValueError> {
     let positions = names::positions(columns, members);
-    let mut folded = BTreeSet::from_iter(columns.iter().map(|it| it.name.to_lowercase()));
+    let mut folded = columns.iter().map(|it| it.name.to_lowercase()).into_set();
     for (member, position) in members.iter().zip(&positions).filter(|(it, _)| it.shape != Shape::Unknown) {
         let located = |error: ValueError| error.in_field(&member.name);
         if position.is_none() {

@@ -8,8 +8,8 @@ use crate::source::Body;
 use crate::{Mode, Options, RecordColumn, RecordError, names};
 use json_scan::{Json, Kind};
 use millrace_iceberg_format::{Cell, Field, Rows, Schema, Span, Type};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::{ValueError, json};
-use std::collections::BTreeSet;
 
 pub(crate) const fn can_identify(of: &Type) -> bool {
     of.is_primitive() && !matches!(of, Type::Float | Type::Double)
@@ -43,7 +43,7 @@ pub(crate) fn of_new_table(options: &Options, record: &OpenedRecord<'_>, columns
 pub(crate) fn of_table(options: &Options, record: &OpenedRecord<'_>, table: &Schema) -> Result<Vec<String>, String> {
     let columns = table.fields.iter().filter(|it| table.identifier_field_ids.contains(&it.id));
     let names = Vec::from_iter(columns.map(|it| it.name.clone()));
-    let folded = |names: &[String]| BTreeSet::from_iter(names.iter().map(|it| it.to_lowercase()));
+    let folded = |names: &[String]| names.iter().map(|it| it.to_lowercase()).into_set();
     Err(if names.len() < table.identifier_field_ids.len() {
         "an identifier field of the table is within a struct; use a table whose identifier fields are columns"
             .to_owned()

@@ -6,8 +6,9 @@
 
 use crate::shape::Member;
 use millrace_iceberg_format::Field;
+use millrace_model::IntoOrdered as _;
 use millrace_schema::Writer;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Query engines show a description as a comment of one line.
 const SEPARATOR: &str = " | ";
@@ -101,9 +102,9 @@ impl<'a> Version<'a> {
 /// No two members get the same column.
 pub(crate) fn positions(columns: &[Field], members: &[Member]) -> Vec<Option<usize>> {
     let all = || columns.iter().enumerate();
-    let exact = BTreeMap::from_iter(all().map(|(at, it)| (it.name.as_str(), at)));
-    let folded = BTreeMap::from_iter(all().map(|(at, it)| (it.name.to_lowercase(), at)));
-    let noted = BTreeMap::from_iter(all().flat_map(|(at, it)| notes(it, ALIAS).map(move |name| (name, at))));
+    let exact = all().map(|(at, it)| (it.name.as_str(), at)).into_map();
+    let folded = all().map(|(at, it)| (it.name.to_lowercase(), at)).into_map();
+    let noted = all().flat_map(|(at, it)| notes(it, ALIAS).map(move |name| (name, at))).into_map();
     let (mut found, mut taken) = (vec![None; members.len()], BTreeSet::new());
     let mut pass = |candidates: &dyn Fn(&Member) -> Vec<usize>| {
         for (position, member) in found.iter_mut().zip(members).filter(|(position, _)| position.is_none()) {

@@ -3,8 +3,9 @@
 use crate::names;
 use crate::shape::{Form, Member, Shape};
 use millrace_iceberg_format::{Field, Type};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::connect::ConnectSchema;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// How one value is read.
 #[derive(Debug)]
@@ -96,7 +97,7 @@ impl StructPlan {
             converter: member.converter.clone(),
         };
         let mut fields = Vec::from_iter(members.iter().zip(&positions).map(|(member, at)| field(member, *at)));
-        let taken = BTreeSet::from_iter(positions.iter().flatten().chain(reserved));
+        let taken = positions.iter().flatten().chain(reserved).into_set();
         for (at, column) in columns.iter().enumerate().filter(|(at, _)| !taken.contains(at)) {
             // The declaration has the spelling of the JSON, also if a catalog has put the column in lower case.
             let spelled = declared.members().iter().map(|it| &it.name).find(|it| it.eq_ignore_ascii_case(&column.name));

@@ -8,6 +8,7 @@ use crate::names::{self, Version};
 use crate::place::{field_of, integer};
 use crate::shape::{Member, Shape};
 use millrace_iceberg_format::{Field, Type};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::ValueError;
 use millrace_schema::connect::ConnectSchema;
 use std::collections::BTreeMap;
@@ -65,7 +66,7 @@ struct Comparison<'a> {
 
 impl Comparison<'_> {
     fn fields(&mut self, columns: &mut [Field], members: &[Member]) -> Result<(), ValueError> {
-        let mut by_position = BTreeMap::from_iter(names::positions(columns, members).into_iter().zip(members));
+        let mut by_position = names::positions(columns, members).into_iter().zip(members).into_map();
         for (position, column) in columns.iter_mut().enumerate() {
             let withheld = self.withheld.get(&column.name.to_lowercase()).copied().unwrap_or(0);
             match (by_position.remove(&Some(position)), self.version.noted_in(column)) {

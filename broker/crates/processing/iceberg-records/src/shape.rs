@@ -1,6 +1,7 @@
 //! The types of records in Iceberg's terms, from a schema of any format or from declared columns.
 
 use millrace_iceberg_format::{Schema as TableSchema, Type};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::connect::{self, ConnectSchema, Count, Evidence, Kind, Notation};
 use millrace_schema::{Schema, TimeUnit, Type as Common, TypeId, avro};
 use sql_expr::Type as Sql;
@@ -243,7 +244,7 @@ fn branches(schema: &ConnectSchema, origin: Origin<'_>, depth: usize) -> Option<
     let (model, avro::Shape::Union(union)) = (origin.schema.avro()?, origin.avro()?) else { return None };
     let simple = |id: TypeId| model[id].name().rsplit('.').next().unwrap_or_default();
     let mut seen = BTreeSet::new();
-    let shared = BTreeSet::from_iter(union.branches.iter().map(|id| simple(*id)).filter(|name| !seen.insert(*name)));
+    let shared = union.branches.iter().map(|id| simple(*id)).filter(|name| !seen.insert(*name)).into_set();
     let mut described = schema.fields.iter();
     let branch = |&id: &TypeId| {
         let name = if shared.contains(simple(id)) { model[id].name() } else { simple(id) };

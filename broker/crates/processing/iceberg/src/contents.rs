@@ -9,6 +9,7 @@ use crate::scan::Scan;
 use crate::storage::{Storage, overlapped};
 use futures::StreamExt;
 use millrace_iceberg_format::{Content, DataFile, Partition, SnapshotId, TableMetadata, position_delete_schema};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -124,7 +125,7 @@ impl Contents {
         let mut next = Self { snapshot: table.current_snapshot_id, ..Self::default() };
         let Some(snapshot) = table.current_snapshot() else { return Ok(next) };
         let (listed, now) = (storage.manifest_list(snapshot).await?, storage.environment.now());
-        let mut known = BTreeMap::from_iter(self.files.values().map(|it| (Arc::clone(&it.path), (it.id, it.seen))));
+        let mut known = self.files.values().map(|it| (Arc::clone(&it.path), (it.id, it.seen))).into_map();
         let mut manifests = overlapped(listed.iter().map(|it| storage.manifest(it, table)).collect());
         for manifest in &listed {
             let mut files = Vec::new();
@@ -162,7 +163,7 @@ impl Contents {
 
     async fn load_deletes(&mut self, storage: &Storage, since: Moment) -> Result<()> {
         let (listed, schema) = (self.clone(), position_delete_schema());
-        let data = BTreeMap::from_iter(listed.of(Content::Data).map(|it| (&*it.path, it)));
+        let data = listed.of(Content::Data).map(|it| (&*it.path, it)).into_map();
         let mut scans = Scan::all(storage, listed.of(Content::PositionDeletes).collect(), &schema);
         while let Some(mut scan) = scans.next().await.transpose()? {
             let deletes = scan.deletes(&data).await?;

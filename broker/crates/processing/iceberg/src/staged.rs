@@ -10,6 +10,7 @@ use bytes::Bytes;
 use millrace_iceberg_format::{
     Changes, DataFile, ParquetWriter, Partition, PartitionSpec, Partitioner, Rows, Schema, Span,
 };
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,7 +52,7 @@ impl Uncommitted {
     }
 
     pub fn file_ids(&self) -> BTreeSet<FileId> {
-        self.open.values().map(|it| it.id).chain(self.files.keys().copied()).collect()
+        self.open.values().map(|it| it.id).chain(self.files.keys().copied()).into_set()
     }
 }
 

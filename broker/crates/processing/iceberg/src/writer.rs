@@ -12,7 +12,8 @@ use crate::storage::{Storage, patiently};
 use crate::{Environment, RefusedChange, TableError, TableOptions, history};
 use millrace_iceberg_catalog::{Catalog, LoadedTable, NewTable, TableName};
 use millrace_iceberg_format::{Changes, Operation, PartitionSpec, PartitionTerm, Rows, Schema, TableMetadata};
-use std::collections::{BTreeSet, VecDeque};
+use millrace_model::IntoOrdered as _;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The largest [`TableOptions::file_size`], with which positions still fit into 32 bits.
@@ -124,9 +125,7 @@ impl Writer {
             return Ok(());
         }
         schema.check()?;
-        if BTreeSet::from_iter(&schema.identifier_field_ids)
-            != BTreeSet::from_iter(&self.staged.schema.identifier_field_ids)
-        {
+        if schema.identifier_field_ids.iter().into_set() != self.staged.schema.identifier_field_ids.iter().into_set() {
             return Err(TableError::Invalid("the identifier fields of a table cannot change".to_owned()));
         }
         self.settle_changes().await?;

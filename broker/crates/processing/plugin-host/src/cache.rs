@@ -4,7 +4,7 @@
 //! A file is written and synced before it gets its name, and only this module writes to the directory, so loading a file is as safe as
 //! running the broker's own binary. Components that another engine compiled have other names and are never loaded.
 
-use millrace_model::ContentHash;
+use millrace_model::{ContentHash, SharedSort as _};
 use sha2::{Digest, Sha256};
 use std::fs::{self, File};
 use std::hash::{Hash, Hasher};
@@ -110,7 +110,7 @@ impl Cache {
             Some((metadata.modified().ok()?, metadata.len(), entry.path()))
         };
         let mut files: Vec<_> = fs::read_dir(&self.dir)?.flatten().filter_map(describe).collect();
-        files.sort();
+        files.shared_sort();
         let mut size = 0;
         for (_, length, path) in files.iter().rev() {
             size += length;

@@ -5,7 +5,7 @@
 use crate::error::AttachError;
 use crate::instance::{fault, function};
 use crate::state::Mode;
-use std::collections::BTreeSet;
+use millrace_model::IntoOrdered as _;
 use wasmtime::Store;
 use wasmtime::component::{ComponentType, Instance, Lower};
 
@@ -25,7 +25,7 @@ impl CallerIdentity {
     /// Creates a client from a principal such as `User:alice`, and the principals of its groups, such as `Group:sales`.
     pub fn new(principal: &str, groups: &[String]) -> Self {
         let name = principal.split_once(':').map_or(principal, |(_, name)| name).to_owned();
-        let groups = BTreeSet::from_iter(groups.iter().map(|group| group.strip_prefix("Group:").unwrap_or(group)));
+        let groups = groups.iter().map(|group| group.strip_prefix("Group:").unwrap_or(group)).into_set();
         Self { principal: principal.to_owned(), name, groups: groups.into_iter().map(str::to_owned).collect() }
     }
 }

@@ -76,7 +76,7 @@ use millrace_metadata::{
     is_merged,
 };
 use millrace_metrics::{Metrics, PluginUsage};
-use millrace_model::{Clock, TopicId, lock};
+use millrace_model::{Clock, IntoOrdered as _, TopicId, lock};
 use millrace_partition::{BatchStage, StageProvider};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
 use millrace_plugin_host::inline::InlineBudget;
@@ -398,7 +398,7 @@ impl Plugins {
 
 /// Returns the components of the plugin store and of all attachments.
 fn used_components(image: &Image) -> BTreeSet<ContentHash> {
-    image.plugins().map(|plugin| plugin.hash).chain(attached(image)).collect()
+    image.plugins().map(|plugin| plugin.hash).chain(attached(image)).into_set()
 }
 
 /// Returns the components of all attachments and connectors.

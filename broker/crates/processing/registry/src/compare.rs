@@ -3,6 +3,7 @@
 use crate::contract::property;
 use crate::{Parser, RegistryError};
 use millrace_metadata::schemas::{Compatibility, Definition, Schemas, SubjectConfig, Version};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::{Incompatibility, Schema, Type};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -86,7 +87,7 @@ impl Candidate {
     fn reserved(&self, config: &SubjectConfig, latest: Option<&Version>) -> Vec<String> {
         fn names(definition: &Definition) -> BTreeSet<&str> {
             let all = property(definition, RESERVED).unwrap_or_default();
-            all.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
+            all.split(',').map(str::trim).filter(|name| !name.is_empty()).into_set()
         }
         if config.validate_fields != Some(true) {
             return Vec::new();

@@ -3,6 +3,7 @@
 use crate::RegistryError;
 use md5::{Digest, Md5};
 use millrace_metadata::schemas::{DataRule, Definition, RuleSet, SchemaMetadata, SubjectConfig, Version};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
@@ -72,7 +73,7 @@ fn merge_metadata(mut lower: SchemaMetadata, upper: SchemaMetadata) -> SchemaMet
 
 fn merge_rules(lower: RuleSet, upper: RuleSet) -> RuleSet {
     let merge = |mut lower: Vec<DataRule>, upper: Vec<DataRule>| {
-        let names: BTreeSet<_> = upper.iter().map(|rule| rule.name.clone()).collect();
+        let names = upper.iter().map(|rule| rule.name.clone()).into_set();
         lower.retain(|rule| !names.contains(&rule.name));
         lower.into_iter().chain(upper).collect()
     };

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_metadata::Image;
 use millrace_metadata::schemas::StoredSchema;
+use millrace_model::IntoOrdered as _;
 use millrace_schema::{Field, Format, Schema, Type, TypeId, Types, limits};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +65,7 @@ pub fn field_changes(old: Option<&Schema>, new: &Schema) -> Vec<FieldChange> {
 fn roots(schema: &Schema) -> BTreeMap<&str, TypeId> {
     let count = if schema.format() == Format::Protobuf { i32::MAX } else { 1 };
     let all = (0..count).map_while(|index| if count == 1 { schema.root(&[]).ok() } else { schema.root(&[index]).ok() });
-    all.map(|root| (schema.record_name(root).unwrap_or_default(), root)).collect()
+    all.map(|root| (schema.record_name(root).unwrap_or_default(), root)).into_map()
 }
 
 fn describe(types: &Types, id: TypeId, depth: usize) -> String {
@@ -135,7 +136,7 @@ impl<'a> Walk<'a> {
             Type::Record { name, .. } if has_names => name.as_str(),
             other => other.name(),
         };
-        let mut before: BTreeMap<_, _> = before.into_iter().rev().map(|branch| (key(branch), branch)).collect();
+        let mut before = before.into_iter().rev().map(|branch| (key(branch), branch)).into_map();
         for branch in after {
             match (before.remove(key(branch)), branch) {
                 (Some(Type::Record { fields: old, .. }), Type::Record { fields, .. }) => {
@@ -155,8 +156,7 @@ impl<'a> Walk<'a> {
         }
         let path_of =
             |name: &str| if path.is_empty() { format!("{name:.300}") } else { format!("{path:.300}.{name:.300}") };
-        let ([old_types, new_types], mut before) =
-            (self.types, BTreeMap::from_iter(old.iter().map(|it| (&it.name, it))));
+        let ([old_types, new_types], mut before) = (self.types, old.iter().map(|it| (&it.name, it)).into_map());
         for field in new {
             let after = describe_field(new_types, field);
             match before.remove(&field.name) {

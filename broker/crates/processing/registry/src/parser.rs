@@ -2,7 +2,7 @@
 
 use crate::RegistryError;
 use millrace_metadata::schemas::{SchemaReference, SchemaType, Schemas, StoredSchema};
-use millrace_model::lock;
+use millrace_model::{IntoOrdered as _, lock};
 use millrace_schema::{Format, Reference, Registered, Schema};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -105,7 +105,7 @@ impl Cache {
         let key = (Arc::clone(&entry.stored.context), entry.stored.id);
         let mut evicted = Vec::from_iter(self.remove(&key));
         if self.bytes + entry.bytes > MOST_BYTES {
-            let by_age: BTreeMap<_, _> = self.entries.iter().map(|(key, it)| (it.last_use, key.clone())).collect();
+            let by_age = self.entries.iter().map(|(key, it)| (it.last_use, key.clone())).into_map();
             for oldest in by_age.values() {
                 if self.bytes + entry.bytes > MOST_BYTES / 8 * 7 {
                     evicted.extend(self.remove(oldest));

@@ -10,6 +10,7 @@ use millrace_metadata::schemas::{
     SchemaType, Schemas, SubjectConfig, Version, qualify, split,
 };
 use millrace_metadata::{Command, Image, MetadataVersion};
+use millrace_model::SharedSort as _;
 use millrace_schema::{Format, Schema, limits};
 use std::sync::Arc;
 
@@ -262,7 +263,7 @@ fn normal_form(
     references: &[SchemaReference],
 ) -> Option<(String, Vec<SchemaReference>)> {
     let (text, mut sorted) = (schema.normalized(), references.to_vec());
-    sorted.sort_by(|one, other| (&one.subject, one.version).cmp(&(&other.subject, other.version)));
+    sorted.shared_sort_by(|one, other| (&one.subject, one.version).cmp(&(&other.subject, other.version)));
     sorted.dedup();
     let given = texts(schemas, context, references).ok()?;
     let keeps_meaning = |references: &Vec<SchemaReference>| {

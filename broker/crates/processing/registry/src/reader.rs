@@ -10,6 +10,7 @@ use millrace_metadata::schemas::{
     DEFAULT_CONTEXT, Definition, GLOBAL_SCOPE, Mode, SchemaRefusal, SchemaType, Schemas, StoredSchema, SubjectConfig,
     Version, qualify, split,
 };
+use millrace_model::IntoOrdered as _;
 use millrace_schema::Format;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -183,7 +184,7 @@ impl<'a> Reader<'a> {
     /// Returns the last version of each subject that has a schema.
     pub fn uses(&self, schema: &StoredSchema, deleted: Deleted) -> Vec<&'a Version> {
         let all = self.schemas().uses(schema).filter(|version| deleted.admits(version.is_deleted));
-        let last: BTreeMap<_, _> = all.map(|version| (&*version.subject, version)).collect();
+        let last = all.map(|version| (&*version.subject, version)).into_map();
         last.into_values().filter(|version| self.rights.may(Describe, &version.subject)).collect()
     }
 

@@ -1,6 +1,7 @@
 //! Finds the versions whose tags count for a record.
 
 use millrace_metadata::schemas::{Schemas, Version};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::{Relatives, Subject};
 use std::collections::BTreeSet;
 
@@ -27,7 +28,7 @@ pub(crate) fn relatives(schemas: &Schemas, subject: Option<Subject<'_>>, (contex
         }
     }
     let all = || versions.iter().chain(others.iter().flatten());
-    let live = BTreeSet::from_iter(all().filter(|it| !it.is_deleted).map(|it| it.schema.id));
+    let live = all().filter(|it| !it.is_deleted).map(|it| it.schema.id).into_set();
     Relatives {
         versions: ids(&versions),
         others: others.iter().filter(|it| !it.is_empty()).map(|it| ids(it)).collect(),
@@ -46,7 +47,7 @@ fn siblings<'a>(schemas: &'a Schemas, Subject { name, prefix }: Subject<'_>) -> 
         None => false,
     };
     let subjects = schemas.versions_from(prefix).map(|it| &*it.subject).take_while(|it| it.starts_with(prefix));
-    subjects.filter(is_sibling).collect()
+    subjects.filter(is_sibling).into_set()
 }
 
 fn ids(versions: &[&Version]) -> Vec<i32> {

@@ -5,6 +5,7 @@
 use crate::{Format, Schema, TimeUnit, Type, TypeId, ValueError, json};
 use json_scan::types::{Field as Described, Type as Named};
 use json_scan::{Json, Kind, Scanner};
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -96,13 +97,13 @@ impl<'a> FieldTypes<'a> {
     /// Returns the types at a path with their zeros, and with those of `texts` that do not fit them. The more special ones come first.
     pub fn described(self, path: &[String], texts: &[String]) -> Vec<Described> {
         let mut all = self.schema.described_by_rules(path, texts, &self.named(path)).unwrap_or_else(|| {
-            let fields = BTreeSet::from_iter(self.at(path));
+            let fields = self.at(path).into_set();
             let elements = self.branches(&Vec::from_iter(fields.iter().copied()), true).into_iter();
             let elements =
                 elements.filter_map(|id| if let Type::Array(element) = self.get(id) { Some(*element) } else { None });
             fields.iter().copied().chain(elements).flat_map(|of| self.described_of(path, of, texts)).collect()
         });
-        all.sort_by_key(|it| {
+        all.shared_sort_by_key(|it| {
             (it.of == Named::Unknown, it.of == Named::String, it.of == Named::Bytes, it.refuses.is_empty())
         });
         all.dedup();

@@ -5,6 +5,7 @@
 //! used.
 
 use crate::bind::{Tags, Typed};
+use millrace_model::SharedSort as _;
 use sha2::{Digest, Sha256};
 use sql_expr::json::Shape;
 use sql_expr::{Expr, Type};
@@ -134,7 +135,7 @@ impl Columns {
     /// Returns the columns in the order in which rows store them, each once.
     pub fn sorted(&self, ids: impl IntoIterator<Item = Id>) -> Vec<Id> {
         let mut ids = Vec::from_iter(ids);
-        ids.sort_by_key(|id| (self[*id].fingerprint, *id));
+        ids.shared_sort_by_key(|id| (self[*id].fingerprint, *id));
         ids.dedup();
         ids
     }

@@ -7,6 +7,7 @@ use crate::exprs::tagged_input;
 use crate::lower::{self, Sink, output_columns};
 use crate::tree::{Core, KeyedKind, Node, Op, Scan};
 use crate::{Column, Place, Plan, Planner, ResultKey, SqlError};
+use millrace_model::IntoOrdered as _;
 use sql_expr::json::{Field, Shape};
 use sql_expr::{Expr, Operation, Type};
 use sql_plan::{Encoding, Member, Output, RecordPart, ResultPart, Results};
@@ -246,7 +247,7 @@ impl Planner<'_> {
         let traits = node.traits.clone();
         let ids = match (traits.retracts, traits.unique_key, traits.record_key, node.scans()) {
             (false, _, _, Some(scans)) => {
-                let topics = BTreeSet::from_iter(scans.iter().map(|scan| scan.topic.clone()));
+                let topics = scans.iter().map(|scan| scan.topic.clone()).into_set();
                 return Ok((ResultPart::Unchanged, ResultKey::Source(topics.into_iter().collect())));
             }
             (false, _, Some(ids), _) if !self.is_ad_hoc() => ids,

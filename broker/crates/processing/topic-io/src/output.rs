@@ -13,7 +13,7 @@ use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::record::{NewRecord, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, PartitionId, TopicId, TopicPartition, partition_of_key, rewrite};
+use millrace_model::{Batch, IntoOrdered as _, PartitionId, TopicId, TopicPartition, partition_of_key, rewrite};
 use millrace_partition::RecordRejection;
 use millrace_plugin_host::{Route, RoutePartition};
 use millrace_protocol::ErrorCode;
@@ -244,8 +244,7 @@ impl OutputBatch {
         refused: Vec<RecordRejection>,
     ) -> Result<(Vec<RecordRejection>, Vec<Self>), TopicError> {
         let position = |index| usize::try_from(index).ok().filter(|at| *at < self.sources.len());
-        let mut reasons: BTreeMap<_, _> =
-            refused.into_iter().filter_map(|it| Some((position(it.index)?, it.reason))).collect();
+        let mut reasons = refused.into_iter().filter_map(|it| Some((position(it.index)?, it.reason))).into_map();
         if reasons.is_empty() && self.sources.len() > 1 {
             let middle = self.sources.len() / 2;
             return Ok((Vec::new(), vec![self.select(|at| at < middle)?, self.select(|at| at >= middle)?]));

@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, join_all};
 use futures::{StreamExt, stream};
 use millrace_client::OffsetSpec;
 use millrace_iceberg_catalog::TableName;
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Tables {
         let image = io.cluster.image();
         let all = settings.tables(&image, image.connector(&connector.name).unwrap_or(connector), owner);
         let own = all.into_iter().filter(|table| feed.has_table(table.name.name()));
-        let mut tables = BTreeMap::from_iter(own.map(|table| (table.name, Vec::new())));
+        let mut tables = own.map(|table| (table.name, Vec::new())).into_map();
         for (at, assigned) in &feed.partitions {
             tables.entry(settings.table_of(assigned.origin())?).or_default().push(*at);
         }

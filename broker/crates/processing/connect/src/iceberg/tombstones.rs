@@ -14,10 +14,9 @@ use millrace_client::{OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_config::units::show_age;
 use millrace_iceberg::{CaughtUp, Doubt};
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::{TopicError, TopicIo};
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -34,8 +33,7 @@ impl OpenTable {
         let (io, watch) = (&self.context.io, &mut self.tombstones);
         let image = io.cluster.image();
         if watch.index.replace(image.index()) != Some(image.index()) {
-            let (ids, keys) =
-                (BTreeSet::from_iter(self.ways_on.partitions.keys().map(|at| at.topic)), io.broker_keys(&image));
+            let (ids, keys) = (self.ways_on.partitions.keys().map(|at| at.topic).into_set(), io.broker_keys(&image));
             let settings = |id| TopicSettings::of(image.source(image.topic_by_id(id)?), &keys).ok();
             let compacted = ids.into_iter().filter_map(settings).filter(|it| it.compact);
             let shortest = compacted.filter_map(|it| i64::try_from(it.delete_retention.as_millis()).ok()).min();

@@ -11,6 +11,7 @@ use millrace_metadata::Command;
 use millrace_metadata::security::{
     Acl, Copied, InvalidAcl, Pattern, Permission, Quota, QuotaEntity, Security, SecurityChange,
 };
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::messages::DescribeClientQuotasRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
@@ -166,11 +167,11 @@ async fn name_users(task: &MirrorTask, logged: &mut BTreeSet<String>) -> Result<
     let all = task.source.scram_users().await?;
     let image = task.io.cluster.image();
     let Security { users, acls, .. } = image.security();
-    let lacking: BTreeSet<_> = all.into_iter().filter(|user| !users.contains_key(user)).collect();
+    let lacking = all.into_iter().filter(|user| !users.contains_key(user)).into_set();
     for user in lacking.difference(logged) {
         tracing::warn!(connector = task.connector, ?user, next = IMPORT, "a user of the source has no password here");
     }
-    let principals: BTreeSet<_> = acls.all().into_iter().map(|acl| acl.rule.principal).collect();
+    let principals = acls.all().into_iter().map(|acl| acl.rule.principal).into_set();
     let with_rights = Vec::from_iter(lacking.iter().filter(|user| principals.contains(&format!("User:{user}"))));
     let problem = format!("Kafka gives out no passwords; {IMPORT}. These users need one: {with_rights:?}");
     let problem = (!with_rights.is_empty()).then_some(problem);

@@ -17,7 +17,7 @@ use millrace_connector_config::{
 use millrace_metadata::{
     ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Settings, THROTTLED,
 };
-use millrace_model::lock;
+use millrace_model::{IntoOrdered as _, lock};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::FieldProblem;
 use std::collections::BTreeSet;
@@ -192,8 +192,7 @@ impl MirrorTask {
         let (topics, image) = (Arc::clone(&self.topics.borrow()), self.io.cluster.image());
         let known = image.connector(&self.connector).map(|connector| &connector.topics);
         let here = topics.partitions.values().map(|it| if self.settings.is_inbound { &it.target } else { &it.source });
-        let new: BTreeSet<_> =
-            here.map(|it| it.name.as_ref()).filter(|name| known.is_none_or(|it| !it.contains(*name))).collect();
+        let new = here.map(|it| it.name.as_ref()).filter(|name| known.is_none_or(|it| !it.contains(*name))).into_set();
         // The list is only shown, and it keeps deleted topics.
         match new.is_empty() || known.map_or(0, BTreeSet::len) + new.len() > MOST_CONNECTOR_TOPICS / 2 {
             true => Ok(()),

@@ -7,7 +7,7 @@ use super::verify;
 use millrace_client::{Client, Destination, check_with, text};
 use millrace_config::kafka_keys::{Rule, parse, topic_key};
 use millrace_metadata::Settings;
-use millrace_model::TopicId;
+use millrace_model::{IntoOrdered as _, TopicId};
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use millrace_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
@@ -38,7 +38,7 @@ impl Configs {
     /// Gives new copies the configs of their originals, and all copies if that is due. Retention could otherwise delete their first records.
     pub async fn copy(&mut self, task: &MirrorTask, pairs: &[Pair]) -> Result<(), MirrorError> {
         let is_due = Instant::now() >= self.due;
-        let ids: BTreeMap<_, _> = pairs.iter().map(|pair| (&pair.target.name, pair.target.id)).collect();
+        let ids = pairs.iter().map(|pair| (&pair.target.name, pair.target.id)).into_map();
         self.configured.retain(|name, (id, _)| ids.get(name) == Some(&*id));
         let wanted = pairs.iter().filter(|pair| is_due || !self.configured.contains_key(&pair.target.name));
         let (wanted, mut problem): (Vec<_>, _) = (wanted.collect(), None);

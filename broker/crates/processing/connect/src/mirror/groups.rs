@@ -5,7 +5,7 @@ use super::pair::Topics;
 use super::progress::{PartitionName, Progress};
 use super::task::{MirrorTask, Subject, pause};
 use millrace_client::{Client, ClientError, CoordinatorKind, Destination, GroupOffset, PendingOffsets, check};
-use millrace_model::{LeaderEpoch, PartitionId, lock};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, PartitionId, lock};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::ListGroupsRequest;
 use std::collections::BTreeMap;
@@ -111,7 +111,7 @@ async fn commit_ahead(
     wanted: &[GroupOffset],
     present: &[GroupOffset],
 ) -> Result<(), ClientError> {
-    let present: BTreeMap<_, _> = present.iter().map(|it| ((&it.topic, it.partition), it.offset)).collect();
+    let present = present.iter().map(|it| ((&it.topic, it.partition), it.offset)).into_map();
     let is_ahead = |it: &&GroupOffset| present.get(&(&it.topic, it.partition)).is_none_or(|before| *before < it.offset);
     let ahead: Vec<_> = wanted.iter().filter(is_ahead).cloned().collect();
     if ahead.is_empty() {

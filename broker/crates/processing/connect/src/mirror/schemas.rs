@@ -10,6 +10,7 @@ use crate::dial::GrantedDial;
 use millrace_connector_config::{CopiedSchemas, Resolved};
 use millrace_metadata::Settings;
 use millrace_metadata::schemas::split;
+use millrace_model::IntoOrdered as _;
 use millrace_plugin_host::connector::Failure;
 use millrace_registry::outside::{Export, Network, Rest};
 use millrace_registry::{ImportAnswer, ImportNote, ImportRequest, ImportStep, Registry};
@@ -86,7 +87,7 @@ async fn import(
 fn promoted(task: &MirrorTask) -> BTreeSet<String> {
     let (image, topics) = (task.io.cluster.image(), Arc::clone(&task.topics.borrow()));
     let origins = image.topics().filter_map(|topic| topic.mirror_of.as_ref());
-    origins.filter(|it| it.promoted && it.cluster == topics.source.cluster_id).map(|it| it.topic.clone()).collect()
+    origins.filter(|it| it.promoted && it.cluster == topics.source.cluster_id).map(|it| it.topic.clone()).into_set()
 }
 
 fn problem(ImportAnswer { conflicts, skipped, .. }: &ImportAnswer) -> Option<String> {

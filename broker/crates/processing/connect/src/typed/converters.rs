@@ -5,7 +5,7 @@ use crate::record_schema::RecordSchema;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, is_schema_key};
 use millrace_connector_config::{ConnectorSettings, RegistryConverter, SubjectStrategy, Typing};
 use millrace_metadata::ConnectorKind;
-use millrace_model::lock;
+use millrace_model::{IntoOrdered as _, lock};
 use millrace_schema::connect::ConnectSchema;
 use millrace_schema::{Part, Schema, TypeId, Writer};
 use millrace_topic_io::TopicIo;
@@ -129,7 +129,7 @@ impl Converters {
         let configs = [stored.map(|it| &it.config), topic.map(|it| &it.config)];
         let configs = configs.map(|config| config.unwrap_or_else(|| &self.settings.creation_of(name).config));
         let configs = configs.into_iter().flatten().filter(|(key, _)| is_schema_key(key));
-        let configs: BTreeMap<_, _> = configs.map(|(key, text)| (key.clone(), text.clone())).collect();
+        let configs = configs.map(|(key, text)| (key.clone(), text.clone())).into_map();
         if configs.is_empty() && typed.parts.iter().all(|part| part.converter().is_none()) {
             return [None, None];
         }

@@ -6,9 +6,9 @@ use crate::error::TaskError;
 use crate::record_schema::RecordSchema;
 use millrace_config::kafka_keys::SubjectName;
 use millrace_connector_config::{RegistryConverter, SchemaChoice, SchemaFormat};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::connect::{Derivation, Style};
 use millrace_schema::{Catalog, CatalogError, Format, Lookups, Query, Registered, SchemaId, Writer};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const fn format_of(converter: &RegistryConverter) -> Format {
@@ -123,7 +123,7 @@ impl Converters {
             return self.registries.wait(format!("the schema for the subject {subject} cannot be registered: {error}"));
         }
         // A change event has each column twice.
-        let all = BTreeSet::from_iter(changes.iter().map(String::as_str));
+        let all = changes.iter().map(String::as_str).into_set();
         let changes =
             all.iter().filter(|it| !it.contains(" before.") || !all.contains(&*it.replace(" before.", " after.")));
         let changes = Vec::from_iter(changes.copied()).join(", ");

@@ -12,7 +12,7 @@ use super::source::{EntryDecoder, IndexSource, KeyRules};
 use super::{IndexContext, IndexError, ReadOffsets};
 use futures::future::{try_join, try_join_all};
 use millrace_client::{Destination, FetchOptions, FetchPosition, FetchedPartition, OffsetSpec, PartitionRef};
-use millrace_model::{LeaderEpoch, Offset, PartitionId, lock};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, lock};
 use millrace_plugins::KeyedStore;
 use millrace_topic_io::{TopicError, TopicIo, chunk};
 use std::collections::BTreeMap;
@@ -255,8 +255,7 @@ impl IndexCopy {
         let Some(from) = self.sweep_at.take().or_else(|| std::mem::take(&mut self.needs_sweep).then(Vec::new)) else {
             return;
         };
-        let (store, starts) =
-            (self.store.clone(), BTreeMap::from_iter(self.partitions().map(|it| (it.partition, it.start))));
+        let (store, starts) = (self.store.clone(), self.partitions().map(|it| (it.partition, it.start)).into_map());
         match context.io.compute(move || sweep(&store, &starts, &from)).await {
             Ok(Ok(rest)) => self.sweep_at = rest,
             _ => *self = Self::new(),

@@ -24,7 +24,7 @@ use crate::writer::Writer;
 use crate::{TableError, Warning};
 use expiry::Expiry;
 use millrace_iceberg_format::{Commit, Snapshot, SnapshotId};
-use millrace_model::Timestamp;
+use millrace_model::{IntoOrdered as _, Timestamp};
 use plan::Plan;
 use rewrite::{Rewriter, Rewritten};
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,7 +170,7 @@ impl Writer {
         state
             .unreadable
             .retain(|id, it| contents.files.contains_key(id) && now.since(it.1) < self.options.sweep_interval());
-        let plan = Plan::new(contents, &BTreeSet::from_iter(state.unreadable.keys().copied()), &self.options, now);
+        let plan = Plan::new(contents, &state.unreadable.keys().copied().into_set(), &self.options, now);
         state.planned = plan.is_empty().then_some((contents.snapshot, now));
         if !plan.is_empty() {
             let (storage, schema) = (Arc::clone(&self.storage), self.table.metadata.schema().clone());
@@ -234,14 +234,14 @@ impl Writer {
         let last_erasure = self.checkpoint.as_ref().and_then(|it| it.last_erasure);
         let Expiry { snapshots, warnings } = Expiry::new(table, &self.options, last_erasure, &age);
         let covered = snapshots.iter().filter(|it| Some(it.sequence_number) <= last);
-        let expired = BTreeSet::from_iter(covered.map(|it| (it.sequence_number, it.snapshot_id)));
+        let expired = covered.map(|it| (it.sequence_number, it.snapshot_id)).into_set();
         (state.obstacles, state.awaits_cover) = (warnings, expired.len() < snapshots.len());
         state.obstacles.extend(misplacement(table));
         state.swept_at.take_if(|_| state.awaits_cover || !gone.is_empty());
         if last_erasure.is_some() {
             self.note_late_erasures(now);
         }
-        expired.into_iter().take(MOST_EXPIRED).map(|it| it.1).collect()
+        expired.into_iter().take(MOST_EXPIRED).map(|it| it.1).into_set()
     }
 
     fn note_late_erasures(&mut self, now: Moment) {
@@ -271,7 +271,7 @@ impl Writer {
             state.swept_at.take_if(|_| result.is_err() || swept.needs_fence);
             result?;
             let first_seen = |uri: String| (uri.clone(), state.leftovers.get(&uri).copied().unwrap_or(now));
-            state.leftovers = swept.leftovers.into_iter().map(first_seen).collect();
+            state.leftovers = swept.leftovers.into_iter().map(first_seen).into_map();
             if swept.needs_fence {
                 self.commit_maintenance().await?;
             }

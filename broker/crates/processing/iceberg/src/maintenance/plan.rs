@@ -4,6 +4,7 @@ use crate::TableOptions;
 use crate::contents::{Contents, LiveFile};
 use crate::environment::Moment;
 use crate::positions::FileId;
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ impl Plan {
                 plan.data.push(group.into_iter().cloned().collect());
             }
         }
-        let rewritten = BTreeSet::from_iter(plan.data.iter().flatten().map(|it| it.id));
+        let rewritten = plan.data.iter().flatten().map(|it| it.id).into_set();
         let remains = |id: FileId| contents.files.contains_key(&id) && !rewritten.contains(&id);
         let in_effect = |file: &LiveFile| file.targets.iter().filter(|it| remains(it.0)).map(|it| it.1).sum::<u64>();
         let mut rows = 0;
@@ -83,7 +84,7 @@ fn choose<'a>(chosen: &mut Chosen<'a>, file: &'a LiveFile) {
 }
 
 fn ordered<'a>(files: &[&'a LiveFile], by: &dyn Fn(&LiveFile) -> u64) -> BTreeMap<(u64, FileId), &'a LiveFile> {
-    files.iter().map(|it| ((by(it), it.id), *it)).collect()
+    files.iter().map(|it| ((by(it), it.id), *it)).into_map()
 }
 
 #[derive(Default)]

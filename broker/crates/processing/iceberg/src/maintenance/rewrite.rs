@@ -13,6 +13,7 @@ use crate::storage::Storage;
 use bytes::Bytes;
 use futures::StreamExt;
 use millrace_iceberg_format::{DataFile, ParquetWriter, Schema, position_delete_schema};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -123,7 +124,7 @@ impl Rewriter {
             indexer.flush(&environment)?;
             done.runs = Some(indexer.runs);
         }
-        done.merged = plan.deletes.iter().map(|it| it.id).collect();
+        done.merged = plan.deletes.iter().map(|it| it.id).into_set();
         done.deletes = deletes_of(&self.storage, &plan.deletes, &contents).await?;
         Ok(done)
     }
@@ -189,9 +190,9 @@ impl Rewriter {
 
 /// Returns the deletes in some delete files. It reads only those whose data files also have other delete files.
 async fn deletes_of(storage: &Storage, files: &[LiveFile], contents: &Contents) -> Result<Deletes> {
-    let merged = BTreeSet::from_iter(files.iter().map(|it| it.id));
+    let merged = files.iter().map(|it| it.id).into_set();
     let others = contents.files.values().filter(|it| !merged.contains(&it.id));
-    let shared = BTreeSet::from_iter(others.flat_map(|it| it.targets.iter().map(|it| it.0)));
+    let shared = others.flat_map(|it| it.targets.iter().map(|it| it.0)).into_set();
     let (mut deletes, mut data, mut unread) = (Deletes::new(), BTreeMap::new(), BTreeMap::new());
     for file in files {
         for target in file.targets.iter().filter_map(|it| contents.file(it.0)) {

@@ -21,7 +21,8 @@ use crate::storage::{Author, Storage, overlapped, patiently};
 use futures::stream::{BoxStream, StreamExt};
 use millrace_iceberg_catalog::CatalogError;
 use millrace_iceberg_format::{Snapshot, TableMetadata};
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_model::IntoOrdered as _;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const INVENTORY: &str = "inventory";
@@ -104,8 +105,7 @@ impl Sweep {
         uris.extend(self.contents.manifests.iter().map(|it| it.listed.path.clone()));
         uris.extend(self.contents.files.values().map(|it| it.path.to_string()));
         // The newest come first, so that one failure lets all snapshots with a lost file expire.
-        let snapshots =
-            BTreeMap::from_iter(table.snapshots.iter().map(|it| ((it.sequence_number, it.snapshot_id), it)));
+        let snapshots = table.snapshots.iter().map(|it| ((it.sequence_number, it.snapshot_id), it)).into_map();
         let mut lists = overlapped(snapshots.values().rev().map(|it| storage.manifest_list(it)).collect());
         let mut unread = Vec::new();
         for snapshot in snapshots.values().rev() {

@@ -34,6 +34,7 @@ pub(crate) use yield_point::YieldPoint;
 
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
 use millrace_metadata::{Attachment, FaultPolicy, Image, REPARTITION_PREFIX, Stage};
+use millrace_model::SharedSort as _;
 use millrace_model::record::{RecordError, RecordView};
 use millrace_schema::{Catalog, CatalogError, Catalogs, Lookups, Part, ReadError, Relatives, Subject, Writer};
 use std::collections::BTreeMap;
@@ -228,7 +229,7 @@ impl Typing {
         let (mut traits, later) = (PipelineTraits::of(attachments), LaterSteps::of(image, attachments, &chain));
         // The records can lose their schemas on the way to those steps, so their tags are found here.
         traits.tags.extend(later.with_tags.iter().flat_map(PipelineTraits::tags_in));
-        traits.tags.sort();
+        traits.tags.shared_sort();
         traits.tags.dedup();
         Arc::new(Self { stage, source, origin, targets, traits, later, tagged: Default::default() })
     }

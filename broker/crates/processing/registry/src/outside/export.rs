@@ -8,6 +8,7 @@ use millrace_config::client::path_segment;
 use millrace_metadata::schemas::{
     DEFAULT_CONTEXT, Definition, GLOBAL_SCOPE, Mode, Schemas, SubjectConfig, Version, context_scope, qualify, split,
 };
+use millrace_model::IntoOrdered as _;
 use millrace_schema::CatalogError;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +56,12 @@ impl Reading<'_> {
             all.insert(scope);
         }
         let contexts = Vec::from_iter(all.iter().map(|subject| context_scope(subject)));
-        Ok(all.iter().map(|subject| qualify(DEFAULT_CONTEXT, subject)).chain(contexts).chain([String::new()]).collect())
+        Ok(all
+            .iter()
+            .map(|subject| qualify(DEFAULT_CONTEXT, subject))
+            .chain(contexts)
+            .chain([String::new()])
+            .into_set())
     }
 
     async fn scope(&self, name: &str) -> Result<Scope, CatalogError> {

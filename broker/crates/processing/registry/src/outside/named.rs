@@ -3,7 +3,7 @@
 use super::{Network, OutsideCatalog, Rest};
 use futures::future::BoxFuture;
 use millrace_config::registries::{BUILT_IN, Registries, RegistrySettings};
-use millrace_model::Offload;
+use millrace_model::{IntoOrdered as _, Offload, join_all};
 use millrace_peer::TcpDial;
 use millrace_problems::{Code, Problems};
 use millrace_schema::CatalogError;
@@ -32,7 +32,7 @@ impl OutsideRegistries {
             let catalog = OutsideCatalog::new(Arc::new(rest.clone()), Some(Arc::clone(offload)), Some(problem));
             (name.clone(), (rest, catalog))
         };
-        Self { named: registries.named.iter().map(open).collect(), default: registries.default.clone() }
+        Self { named: registries.named.iter().map(open).into_map(), default: registries.default.clone() }
     }
 
     /// Returns the catalog for a value of `millrace.schema.registry`, or `None` if that means the registry of the cluster.
@@ -59,7 +59,7 @@ impl OutsideRegistries {
                     tokio::time::sleep(if answers { PROBES.0 } else { PROBES.1 }).await;
                 }
             };
-            let _: Vec<()> = futures::future::join_all(self.named.values().cloned().map(probe)).await;
+            let _: Vec<()> = join_all(self.named.values().cloned().map(probe)).await;
             std::future::pending().await
         })
     }

@@ -4,7 +4,7 @@ use super::binary::{write_length, write_long};
 use super::model::{Field, Model, Record, Shape};
 use super::tree::Tree;
 use crate::{SchemaError, TypeId, limits};
-use std::collections::BTreeMap;
+use millrace_model::IntoOrdered as _;
 
 /// The values and bytes in all defaults of a schema. A default of a record includes those of its fields, so a short text can mean very many.
 const STEPS: usize = limits::REFERENCED_BYTES;
@@ -130,7 +130,7 @@ impl Writer<'_> {
 
     fn record(&mut self, record: &Record, members: &[(String, Tree)], depth: usize) -> Option<()> {
         self.steps += members.iter().map(|(name, _)| VALUE + name.len()).sum::<usize>();
-        let given: BTreeMap<_, _> = members.iter().map(|(name, value)| (name, value)).collect();
+        let given = members.iter().map(|(name, value)| (name, value)).into_map();
         record.fields.iter().try_for_each(|field| {
             self.value(field.of, given.get(&field.name).copied().or(field.default.as_ref())?, depth + 1)
         })

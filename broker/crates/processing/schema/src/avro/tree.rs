@@ -2,6 +2,7 @@
 
 use crate::{SchemaError, limits};
 use json_scan::{Kind, Scanner};
+use millrace_model::SharedSort as _;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -97,7 +98,7 @@ pub(super) fn member<'a>(members: &'a [(String, Tree)], name: &str) -> Option<&'
 /// Like [`Tree::sorted`].
 pub(super) fn sorted(members: &[(String, Tree)]) -> Members {
     let mut members: Members = members.iter().map(|(name, value)| (name.clone(), value.sorted())).collect();
-    members.sort_by(|(one, _), (other, _)| java_order(one, other));
+    members.shared_sort_by(|(one, _), (other, _)| java_order(one, other));
     members
 }
 

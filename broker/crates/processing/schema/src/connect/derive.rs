@@ -3,6 +3,7 @@
 use super::{ConnectSchema, Kind, Notation, adjusted, squashed};
 use super::{DATE, NULL_OF, NUMBER, ORIGINAL_NAME, PRECISION, SCALE, TIME, TIMESTAMP, VARIABLE_DECIMAL};
 use crate::{Format, SchemaError};
+use millrace_model::IntoOrdered as _;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -211,7 +212,7 @@ impl Protobuf {
         let (mut fields, mut nested) = (String::new(), String::new());
         // A message cannot have the name of a field.
         let taken = |field: &ConnectSchema| (field.label().to_owned(), vec![ConnectSchema::default()]);
-        let mut defined = BTreeMap::from_iter(schema.fields.iter().map(taken));
+        let mut defined = schema.fields.iter().map(taken).into_map();
         for field in &schema.fields {
             let element = field.items.as_deref().unwrap_or(field);
             let is_nullable = field.optional && field.items.is_none();

@@ -2,6 +2,7 @@
 
 use super::{ConnectSchema, Count, Evidence, Kind, NUMBER, Notation, adjusted, squashed};
 use crate::{Format, TimeUnit};
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use std::collections::BTreeSet;
 
 /// The first number for a field that a transform has added to a row. A table of PostgreSQL has at most 1,600 columns.
@@ -150,7 +151,7 @@ fn labels(fields: &[Pair<'_>], format: Format) -> Vec<String> {
     // Protobuf refuses names that differ only in case and underscores.
     let key = |label: &str| if format == Format::Protobuf { squashed(label) } else { label.to_owned() };
     let mut order = Vec::from_iter(fields.iter().enumerate());
-    order.sort_by_key(|(_, (field, earlier))| (earlier.is_none(), adjusted(&field.field) != field.field));
+    order.shared_sort_by_key(|(_, (field, earlier))| (earlier.is_none(), adjusted(&field.field) != field.field));
     let mut taken = BTreeSet::new();
     let mut choose = |(field, earlier): &Pair<'_>| {
         let wanted = earlier.map_or_else(|| adjusted(&field.field), |earlier| earlier.label().to_owned());
@@ -158,14 +159,14 @@ fn labels(fields: &[Pair<'_>], format: Format) -> Vec<String> {
         [wanted.clone()].into_iter().chain(others).find(|label| taken.insert(key(label))).unwrap_or_default()
     };
     let mut chosen = Vec::from_iter(order.into_iter().map(|(at, pair)| (at, choose(pair))));
-    chosen.sort();
+    chosen.shared_sort();
     chosen.into_iter().map(|(_, label)| label).collect()
 }
 
 /// Returns the numbers for Protobuf. A new field gets the one that its source wants, which no dropped column has had, or else the next one.
 fn numbers(fields: &[Pair<'_>], latest: Option<&ConnectSchema>) -> Vec<u32> {
     let number = |field: &ConnectSchema| field.parameter::<u32>(NUMBER);
-    let mut taken = BTreeSet::from_iter(fields.iter().filter_map(|(_, earlier)| number((*earlier)?)));
+    let mut taken = fields.iter().filter_map(|(_, earlier)| number((*earlier)?)).into_set();
     let wanted = Vec::from_iter(fields.iter().filter_map(|(field, _)| number(field)));
     let former = latest.into_iter().flat_map(|latest| &latest.fields).filter_map(number);
     let mut last = former.chain(wanted.iter().map(|it| (FIRST_ADDED - 1).max(*it))).max().unwrap_or(0);

@@ -4,6 +4,7 @@ use super::{NUMBER, ORIGINAL_NAME};
 use crate::{Format, Schema};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use millrace_model::IntoOrdered as _;
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -45,7 +46,7 @@ impl Note {
             name: text(json, name),
             version: json.get("connect.version").and_then(Value::as_u64).and_then(|it| it.try_into().ok()),
             kind: text(json, "connect.type"),
-            parameters: parameters.filter_map(|(key, it)| Some((key.clone(), it.as_str()?.to_owned()))).collect(),
+            parameters: parameters.filter_map(|(key, it)| Some((key.clone(), it.as_str()?.to_owned()))).into_map(),
             ..Self::default()
         }
     }
@@ -112,7 +113,7 @@ impl Notes {
 /// Reads a `FieldDescriptorProto`, with the `params` of its option `confluent.field_meta`.
 fn field_note(field: &[u8]) -> Note {
     let params = parts(field, 8).flat_map(|options| parts(options, 1088)).flat_map(|meta| parts(meta, 2));
-    let mut parameters: BTreeMap<_, _> = params.map(|entry| (string(entry, 1), string(entry, 2))).collect();
+    let mut parameters = params.map(|entry| (string(entry, 1), string(entry, 2))).into_map();
     let [name, kind, original_name] = ["connect.name", "connect.type", ORIGINAL_NAME].map(|it| parameters.remove(it));
     let items = Note { name, kind, parameters, ..Note::default() };
     let mut note = Note { original_name, items: Some(items.clone().into()), ..items };

@@ -6,9 +6,9 @@ use super::graph::{ArrayRules, Combinator, Graph, Kind, Node, NodeId};
 use super::walk;
 use json_scan::Kind as JsonKind;
 use json_scan::types::{Field, Type};
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use regex_syntax::hir::{Class, Hir, HirKind};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
 
 /// The most guesses that are validated for one path. A large one counts for several.
 const GUESSES: usize = 5000;
@@ -211,7 +211,7 @@ impl Search<'_> {
     fn object(&mut self, nodes: &[NodeId], depth: usize) -> Option<Value> {
         let graph = self.graph;
         let rules = Vec::from_iter(nodes.iter().filter_map(|id| graph[*id].object.as_ref()));
-        let mut names = BTreeSet::from_iter(rules.iter().flat_map(|it| it.required.iter().cloned()));
+        let mut names = rules.iter().flat_map(|it| it.required.iter().cloned()).into_set();
         let mut others =
             rules.iter().flat_map(|it| it.properties.keys().cloned()).chain((0..).map(|at| format!("x{at}")));
         while names.len() < rules.iter().map(|it| bounded(it.size.min)).max()? {
@@ -241,7 +241,7 @@ fn numbers(nodes: &[&Node]) -> Vec<Value> {
         all.extend(multiples.filter_map(|it| format!("{it:.12e}").parse::<f64>().ok()));
         all.extend(bounds.iter().filter_map(|it| it.as_f64()).map(|other| f64::midpoint(bound, other)));
     }
-    all.sort_by(|one, other| one.abs().total_cmp(&other.abs()));
+    all.shared_sort_by(|one, other| one.abs().total_cmp(&other.abs()));
     all.dedup();
     let number = |it: f64| if it.fract() == 0.0 && it.abs() < 9e15 { json!(it as i64) } else { json!(it) };
     all.into_iter().map(number).chain(bounds.into_iter().map(|it| Value::Number(it.clone()))).collect()

@@ -6,6 +6,7 @@ use super::plan::{Enum, Field, Form, Kind, Message, Plan, Shape, TextForm, Visib
 use super::sources::Sources;
 use super::tree::{self, FieldType, Label};
 use crate::SchemaError;
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Compiled<T> = Result<T, SchemaError>;
@@ -29,7 +30,7 @@ pub fn library(names: &Names<'_>, sources: &Sources) -> Compiled<Plan> {
     while compiler.fill(sources).is_err() {}
     let mut plan = compiler.finish();
     let named = plan.messages.iter().enumerate().filter(|(_, message)| !message.name.is_empty());
-    plan.library.messages = named.map(|(id, message)| (message.name.clone(), id)).collect();
+    plan.library.messages = named.map(|(id, message)| (message.name.clone(), id)).into_map();
     for (id, name, field) in extensions {
         let Some(message) = plan.messages.get_mut(id).filter(|it| it.form == Form::Object) else { continue };
         message.add(Field { name: format!("[{name}]"), visibility: Visibility::IfSet, ..field.clone() });
@@ -140,7 +141,7 @@ impl<'a> Compiler<'a> {
     fn message(&mut self, scope: ScopeId, written: &tree::Message) -> Compiled<Message> {
         let name = self.names.full_name(scope);
         let mut sorted: Vec<_> = written.all_fields().collect();
-        sorted.sort_by_key(|(field, _)| field.number);
+        sorted.shared_sort_by_key(|(field, _)| field.number);
         if let Some([(one, _), (other, _)]) = sorted.array_windows().find(|[one, other]| one.0.number == other.0.number)
         {
             let fields = format!("{} and {}", one.name, other.name);

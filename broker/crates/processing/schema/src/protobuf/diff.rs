@@ -6,6 +6,7 @@
 use super::plan::{Field, Kind, Message, Plan, Shape};
 use super::tree::Label;
 use crate::Incompatibility;
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The positions of a message in the writer's and in the reader's plan. The two files are `None`.
@@ -94,7 +95,7 @@ impl Comparison<'_> {
     }
 
     fn declarations(&mut self, old: &[usize], new: &[usize]) {
-        let new: BTreeMap<_, _> = new.iter().map(|id| (self.reader.message(*id).local_name(), *id)).collect();
+        let new = new.iter().map(|id| (self.reader.message(*id).local_name(), *id)).into_map();
         for (id, message) in old.iter().map(|id| (*id, self.writer.message(*id))).collect::<Vec<_>>() {
             if let Some(other) = new.get(message.local_name()) {
                 self.compare_later(id, *other);
@@ -110,9 +111,9 @@ impl Comparison<'_> {
         self.joined_fields(old, new);
         // A oneof can be removed as a whole: with its name and all its fields.
         let survivors = old.fields.iter().filter(|field| new.numbered(field.number).is_some());
-        let remaining: BTreeSet<_> =
-            survivors.filter_map(|field| oneof(old, field)).chain(new.oneofs.iter().map(String::as_str)).collect();
-        for number in old.fields.iter().chain(&new.fields).map(|field| field.number).collect::<BTreeSet<_>>() {
+        let remaining =
+            survivors.filter_map(|field| oneof(old, field)).chain(new.oneofs.iter().map(String::as_str)).into_set();
+        for number in old.fields.iter().chain(&new.fields).map(|field| field.number).into_set() {
             let (kind, (location, name), rest) = match (old.numbered(number), new.numbered(number)) {
                 (Some((_, before)), Some((_, after))) => {
                     let (location, name) = describe(new, after);
@@ -154,7 +155,7 @@ impl Comparison<'_> {
         }
         for (oneof, members) in members {
             let single = members.iter().filter(|(_, before)| before.is_none()).count();
-            if single + members.iter().filter_map(|(_, before)| *before).collect::<BTreeSet<_>>().len() > 1 {
+            if single + members.iter().filter_map(|(_, before)| *before).into_set().len() > 1 {
                 let kind = if single > 1 { "MULTIPLE_FIELDS_MOVED_TO_ONEOF" } else { "FIELD_MOVED_TO_EXISTING_ONEOF" };
                 let oneof = new.oneofs.get(oneof).map_or("", String::as_str);
                 let fields = members.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");

@@ -6,6 +6,7 @@ use super::features::Features;
 use super::sources::{Source, Sources};
 use super::tree::{Block, Enum, Field, Message};
 use crate::{SchemaError, limits};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 
 /// The most bytes of a name, and of the full name of a type.
@@ -105,7 +106,7 @@ impl<'a> Names<'a> {
     ) -> Result<(), SchemaError> {
         let features = inherited.with(&message.options, &message.name)?;
         self.scope_mut(id).features = features;
-        self.scope_mut(id).oneofs = message.all_fields().filter_map(|(field, at)| Some((&*field.name, at?))).collect();
+        self.scope_mut(id).oneofs = message.all_fields().filter_map(|(field, at)| Some((&*field.name, at?))).into_map();
         self.scope_mut(id).extends.extend(message.extends.iter().map(|extend| (extend, features)));
         let fields = || message.all_fields().map(|(field, _)| field);
         let extensions = || message.extends.iter().flat_map(|extend| &extend.fields);

@@ -8,6 +8,7 @@ use super::{ANY, ProtobufSchema, types, value};
 use crate::tagged::identity::{FieldOutline, Outline, RecordOutline};
 use crate::tagged::marks::FieldTags;
 use crate::{Type, TypeId, Types, Unseen};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -196,7 +197,7 @@ fn outline(plan: &Plan) -> Outline {
     let named = plan.messages.iter().enumerate().filter(|(_, message)| !message.name.is_empty());
     let roots = plan.roots.iter().copied().map(TypeId).collect();
     Outline {
-        records: named.map(|(id, message)| (TypeId(id), record(message))).collect(),
+        records: named.map(|(id, message)| (TypeId(id), record(message))).into_map(),
         roots,
         is_numbered: true,
         ..Outline::default()

@@ -6,6 +6,7 @@ use super::pattern::matches;
 use crate::protobuf::{ANY, Widened};
 use crate::{Field, Registered, Type, TypeId, Types, json};
 use json_scan::{Json, Kind};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most fields that are visited to list the paths for all values, and the most names of such a path. A recursive type exceeds them.
@@ -22,7 +23,7 @@ type FieldsByName<'a> = BTreeMap<&'a str, Vec<(TypeId, &'a Field)>>;
 pub(super) fn field_tags(versions: &[&Registered], outlines: &[Outline], own: usize, tags: &[String]) -> FieldTags {
     let declared = versions.iter().zip(outlines).enumerate().map(|(at, (version, outline))| {
         let sources = versions.iter().zip(outlines).filter(|(it, _)| at == own || it.id == version.id);
-        let patterns = BTreeSet::from_iter(sources.filter(|(_, it)| !it.is_deleted).flat_map(|(it, _)| &it.tags));
+        let patterns = sources.filter(|(_, it)| !it.is_deleted).flat_map(|(it, _)| &it.tags).into_set();
         let mut marks = BTreeSet::new();
         for (id, record) in outline.records.iter().filter(|_| !outline.is_deleted) {
             for (position, field) in record.fields.iter().enumerate() {
@@ -144,7 +145,7 @@ impl<'a> Listing<'a> {
         }
         let (fields, mut is_complete) = self.fields(of);
         for (name, fields) in fields {
-            let tags = BTreeSet::from_iter(fields.iter().map(|(id, _)| Vec::from_iter(self.marks.tags(*id, name))));
+            let tags = fields.iter().map(|(id, _)| Vec::from_iter(self.marks.tags(*id, name))).into_set();
             let inner = Vec::from_iter(fields.iter().map(|(_, field)| field.of));
             if tags.iter().all(Vec::is_empty) && !inner.iter().any(|id| self.marks.leads_to_tag(*id)) {
                 continue;

@@ -23,6 +23,7 @@ use cursor::{Paths, TagCursor};
 use identity::Outline;
 use json_scan::Json;
 use marks::Marks;
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -140,7 +141,7 @@ impl TaggedFields {
     /// Returns the paths of the schema's tagged fields that are in no map and not deep in a recursive type.
     pub fn common_paths(&self) -> Vec<Vec<String>> {
         let mut paths = Vec::from_iter(self.listed.values().flatten().cloned());
-        paths.sort();
+        paths.shared_sort();
         paths.dedup();
         paths
     }
@@ -263,7 +264,7 @@ impl Kin {
         let (before, after) = (outlines(&all), outlines(&rest));
         let fields = after.iter().flat_map(|it| it.records.values()).flat_map(|it| &it.fields);
         let of_patterns = rest.iter().flat_map(|it| &it.tags).flat_map(|(_, tags)| tags);
-        let tags = Vec::from_iter(BTreeSet::from_iter(fields.flat_map(|it| &it.tags).chain(of_patterns).cloned()));
+        let tags = Vec::from_iter(fields.flat_map(|it| &it.tags).chain(of_patterns).cloned().into_set());
         // A tag that no longer crosses the gap is missing beside it, or at an end.
         let gap = all.iter().position(|it| it.id == id).filter(|_| !tags.is_empty())?;
         BTreeSet::from([0, gap.saturating_sub(1), gap, rest.len().saturating_sub(1)]).into_iter().find_map(|own| {

@@ -9,6 +9,7 @@ use crate::bind::{Tags, Typed};
 use crate::columns::{Columns, Id};
 use crate::exprs::{TRUE, used};
 use crate::tree::{Call, KeyedKind, Node, Op};
+use millrace_model::SharedSort as _;
 use serde_json::to_string;
 use sql_expr::json::Shape;
 use sql_expr::{Expr, Operation, Type, Value};
@@ -235,7 +236,7 @@ impl Frame<'_> {
     pub fn add_over(&self, node: &mut Node, ids: &BTreeSet<Id>, columns: &mut Columns) {
         let mut rest = Vec::from_iter(self.deferred.iter().filter(|(id, _)| ids.contains(id)));
         // A row number comes last, where a filter can make it a top-N.
-        rest.sort_by_key(|(id, call)| (call.shared_window().is_some(), std::cmp::Reverse(**id)));
+        rest.shared_sort_by_key(|(id, call)| (call.shared_window().is_some(), std::cmp::Reverse(**id)));
         while let Some((id, first)) = rest.pop() {
             let DeferredKind::Over { keys, order, .. } = &first.kind else { continue };
             let skipped = keys + order.len();

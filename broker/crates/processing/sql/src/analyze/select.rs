@@ -11,11 +11,11 @@ use crate::exprs::{TRUE, used};
 use crate::syntax::{SubqueryTest, conjuncts};
 use crate::tree::{Core, Join, KeyedKind, Method, Node, Op};
 use crate::{OPERATOR_COST, Planner, SqlError};
+use millrace_model::IntoOrdered as _;
 use sql_expr::{Expr, Operation};
 use sql_plan::{JoinKind, SortKey};
 use sqlparser::ast::{self, Distinct, GroupByExpr};
 use sqlparser::tokenizer::Span;
-use std::collections::BTreeSet;
 
 /// The expressions that follow `GROUP BY`.
 struct Outputs {
@@ -291,7 +291,7 @@ impl<'a> Planner<'a> {
 
     fn project(&mut self, frame: Frame<'a>, mut node: Node, mut outputs: Outputs) -> Relation {
         let columns = &mut self.columns;
-        let inputs = BTreeSet::from_iter(outputs.exprs().flat_map(|expr| frame.inputs(expr)));
+        let inputs = outputs.exprs().flat_map(|expr| frame.inputs(expr)).into_set();
         outputs.having.into_iter().for_each(|condition| frame.filter(&mut node, condition, columns));
         frame.add_over(&mut node, &inputs, columns);
         outputs

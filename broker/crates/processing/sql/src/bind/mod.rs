@@ -23,6 +23,7 @@ pub use aggregate::NAMES as AGGREGATE_NAMES;
 pub(crate) use aggregate::{aggregate, is_aggregate};
 use builder::Builder;
 pub(crate) use coercion::common_type;
+use millrace_model::IntoOrdered as _;
 pub(crate) use order::{sort_value, without_sort_value};
 use sql_expr::{Expr, Type, Value};
 use sqlparser::ast;
@@ -72,7 +73,7 @@ impl Typed {
 
 /// Returns the tags of a value that is computed from others. All their tags apply to the whole of it.
 pub(crate) fn derived_tags<'a>(sources: impl IntoIterator<Item = &'a Typed>) -> Tags {
-    let all: BTreeSet<_> = sources.into_iter().flat_map(|source| source.tags.values()).flatten().cloned().collect();
+    let all = sources.into_iter().flat_map(|source| source.tags.values()).flatten().cloned().into_set();
     if all.is_empty() { Tags::new() } else { Tags::from([(Vec::new(), all)]) }
 }
 

@@ -4,6 +4,7 @@ use crate::Planner;
 use crate::columns::WindowKind;
 use crate::exprs::{comparison, flipped, is_not_null, is_timestamp, shifted, untyped, used, without_implicit_cast};
 use crate::tree::{Clock, Join, Method, Node, Op};
+use millrace_model::SharedSort as _;
 use sql_expr::{Comparison, Expr, Interval, Operation};
 
 /// Maximum number of pairs of times that are tried for a join
@@ -91,7 +92,7 @@ impl Planner<'_> {
             Expr::Column(id) => self.columns[*id].window.as_ref().is_some_and(|it| it.end == *id),
             _ => false,
         };
-        all.sort_by_key(|bounds| !bounds.times.iter().all(is_end));
+        all.shared_sort_by_key(|bounds| !bounds.times.iter().all(is_end));
         all.truncate(MAX_CANDIDATES);
         all
     }

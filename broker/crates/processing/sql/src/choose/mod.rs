@@ -8,9 +8,9 @@ use crate::columns::{Id, Window, WindowKind};
 use crate::exprs::{compare, integer, without_functions};
 use crate::tree::{Core, Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError, bind};
+use millrace_model::IntoOrdered as _;
 use sql_expr::{Comparison, Expr, Type, Value};
 use sql_plan::{OverCall, SortKey};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Maximum number of rows that a top-N keeps for a key
@@ -60,7 +60,7 @@ impl Planner<'_> {
         else {
             return;
         };
-        let mut row = BTreeMap::from_iter(calls.iter().map(|(id, it)| (*id, it.function.finish(&it.function.start()))));
+        let mut row = calls.iter().map(|(id, it)| (*id, it.function.finish(&it.function.start()))).into_map();
         for op in &node.ops {
             let (Op::Compute(_, expr) | Op::Filter(expr)) = op else { return };
             let mut expr = expr.clone();

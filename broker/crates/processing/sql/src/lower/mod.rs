@@ -11,6 +11,7 @@ mod steps;
 use crate::columns::{Columns, Id};
 use crate::tree::{Call, Core, LookUp, Node, Op, Scan};
 use crate::{Request, SqlError, StepRows, StepState, Task, TaskInput, TaskOutput};
+use millrace_model::IntoOrdered as _;
 pub(crate) use operators::{output_columns, part_columns};
 use sql_plan::{Input, Operator, Output, Stateful};
 use sqlparser::tokenizer::Span;
@@ -93,7 +94,7 @@ impl Lowering<'_> {
     /// Returns the tasks that together yield the rows of `node` with at least the `wanted` columns.
     fn node(&mut self, mut node: Node, wanted: &[Id], is_timed: bool) -> Result<Vec<OpenTask>, SqlError> {
         node.distribute();
-        let mut needed = BTreeSet::from_iter(wanted.iter().copied());
+        let mut needed = wanted.iter().copied().into_set();
         let mut ops = Vec::new();
         for mut op in node.ops.into_iter().rev() {
             if matches!(&op, Op::Compute(result, _) | Op::Call(Call { result, .. }) if !needed.contains(result)) {
@@ -148,7 +149,7 @@ impl Lowering<'_> {
     /// Returns the columns from which `ops` yield the `wanted` ones. Those that pass through come first, in their
     /// order.
     fn needs(&self, ops: &[Op], wanted: &[Id]) -> Vec<Id> {
-        let mut needed = BTreeSet::from_iter(wanted.iter().copied());
+        let mut needed = wanted.iter().copied().into_set();
         for op in ops.iter().rev() {
             needed.extend(op.uses());
             self.remove_results(op, &mut needed);

@@ -7,6 +7,7 @@ use crate::columns::{Id, Window};
 use crate::exprs::used;
 use crate::tree::{Join, Keyed, KeyedKind, Method, Node, Op};
 use crate::{Place, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
+use millrace_model::SharedSort as _;
 use sql_plan::{self as plan, AggregateCall, Input, JoinKind, Output, OverCall, Stateful};
 
 impl Lowering<'_> {
@@ -68,7 +69,7 @@ impl Lowering<'_> {
 
     fn prune_calls<T>(&self, calls: &mut Vec<(Id, T)>, needed: &[Id]) {
         calls.retain(|(id, _)| needed.contains(id));
-        calls.sort_by_key(|(id, _)| self.columns[*id].fingerprint);
+        calls.shared_sort_by_key(|(id, _)| self.columns[*id].fingerprint);
     }
 
     fn row(&self, keys: &[Id], others: impl Iterator<Item = Id>) -> Vec<Id> {

@@ -3,6 +3,7 @@
 use super::shape::{Branches, Shape};
 use super::{Comparison, Finding, Pair, Segment};
 use crate::json_schema::graph::Combinator::{All, Any, One};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The index of the writer's branch that each of the reader's branches has as its partner.
@@ -61,7 +62,7 @@ impl Comparison<'_> {
 
     /// Pairs as many branches as possible. Also returns the first of the writer's that has no partner.
     fn matching(&mut self, old: &Branches, new: &Branches) -> (Partners, Option<Shape>) {
-        let by_key = BTreeMap::from_iter(new.distinct.iter().enumerate().map(|(index, (it, key))| (key, (index, *it))));
+        let by_key = new.distinct.iter().enumerate().map(|(index, (it, key))| (key, (index, *it))).into_map();
         let (mut partners, mut changed, mut single) = (Partners::new(), Vec::new(), None);
         for (index, (branch, key)) in old.distinct.iter().enumerate() {
             match by_key.get(key) {

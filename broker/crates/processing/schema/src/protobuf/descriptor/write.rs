@@ -11,6 +11,7 @@ use crate::protobuf::tree::{
 };
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use millrace_model::IntoOrdered as _;
 use prost_reflect::DynamicMessage;
 use prost_reflect::prost::Message as _;
 use std::collections::BTreeSet;
@@ -29,9 +30,9 @@ pub fn write(names: &Names<'_>, sources: &Sources) -> String {
     };
 
     // A client refuses a file that imports what does not exist, or that uses what it does not import.
-    let mut known: BTreeSet<_> = sources.all().map(|source| source.name.as_str()).collect();
-    let passed_on: BTreeSet<_> = sources.all().flat_map(|it| &it.file.public_imports).map(String::as_str).collect();
-    let public: BTreeSet<_> = file.public_imports.iter().map(String::as_str).collect();
+    let mut known = sources.all().map(|source| source.name.as_str()).into_set();
+    let passed_on = sources.all().flat_map(|it| &it.file.public_imports).map(String::as_str).into_set();
+    let public = file.public_imports.iter().map(String::as_str).into_set();
     let used = writer.used.into_iter().filter(|path| !path.is_empty() && !passed_on.contains(path));
     for (at, path) in file.all_imports().map(String::as_str).chain(used).filter(|path| known.remove(path)).enumerate() {
         out = out.text("dependency", path).optional("public_dependency", public.contains(path).then_some(at));
@@ -126,7 +127,7 @@ impl Writer<'_> {
         let (mut out, mut oneofs, mut last_oneof) = (Entries::default(), Vec::new(), None);
         let mut optionals = Vec::new();
         let taken = message.all_fields().map(|(field, _)| &field.name).chain(message.oneofs.iter().map(|it| &it.name));
-        let mut taken: BTreeSet<_> = taken.cloned().collect();
+        let mut taken = taken.cloned().into_set();
         let written_oneofs = message.oneofs.iter().filter(|oneof| !oneof.fields.is_empty()).count();
         for (field, oneof) in message.all_fields() {
             let mut entries = self.field(scope, field, &mut messages);
