@@ -298,6 +298,23 @@ fn the_pipeline_does_not_know_the_types_of_the_http_port() {
     assert!(!crates()["plugins"].contains("api"));
 }
 
+/// Otherwise a change in one subject, or in the SQL planner, would rebuild the others.
+#[test]
+fn the_subjects_of_the_http_port_build_side_by_side() {
+    let shared = ["control-plan", "control-query-plan"];
+    let is_subject = |name: &str| name.starts_with("control-") && !shared.contains(&name);
+    let mut links = Vec::new();
+    let mut planners = Vec::new();
+    for (name, used) in crates().into_iter().filter(|(name, _)| name.starts_with("control") || name == "http") {
+        links.extend(used.iter().filter(|other| is_subject(other)).map(|other| format!("{name} uses {other}")));
+        if used.contains("sql") || used.contains("control-query-plan") {
+            planners.push(name);
+        }
+    }
+    assert_eq!(links, ["control-files uses control-access", "control-queries uses control-records"]);
+    assert_eq!(planners, ["control-files", "control-queries", "control-query-plan"]);
+}
+
 /// A module depends on its submodules, and on the modules that it names after `crate::` or `super::`. Any other name
 /// there is an item of the root or of the parent.
 #[test]

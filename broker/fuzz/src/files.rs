@@ -3,7 +3,8 @@
 use millrace_api::{ApplyRequest, Upload};
 use millrace_config::{Problems, credential};
 use millrace_connector_config::{CLASS, ConnectorPolicy, ConnectorSettings, has_password_in_url};
-use millrace_control::plan::{Defaults, Plan, resolve};
+use millrace_control::Defaults;
+use millrace_control_plan::{Plan, resolve};
 use millrace_files::access::{Password, parse_access};
 use millrace_files::connector::parse_connectors;
 use millrace_files::follow::StateLimits;

@@ -4,8 +4,8 @@
 //! hash of their bytes, and need not compile the new build. If anything is unknown, the request stays as it is.
 
 use super::client::Client;
+use millrace_api::bundle::Bundle;
 use millrace_api::{TopicInfo, Upload};
-use millrace_control::bundle::Bundle;
 use millrace_files::TopicFile;
 use millrace_files::topic::{Component, parse_all};
 use millrace_model::ContentHash;

@@ -9,12 +9,12 @@ use super::topics::ListOptions;
 use super::{preview, problems, rebuilt};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use millrace_api::bundle::Bundle;
 use millrace_api::{
     ApplyRequest, BrokerInfo, ErrorKind, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo,
 };
 use millrace_config::Problems;
 use millrace_config::units::{show_age, show_bytes};
-use millrace_control::bundle::Bundle;
 use millrace_files::component::read_component;
 use millrace_files::directory::near_misses;
 use millrace_files::oci::OciReference;

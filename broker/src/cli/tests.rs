@@ -2,8 +2,8 @@ use super::consume::StartOffset;
 use super::output::Output;
 use super::{Arguments, Command, run};
 use clap::{CommandFactory, Parser};
+use millrace_control_testing::Port;
 use millrace_files::NodeOptions;
-use millrace_http::testing::Port;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -28,6 +28,11 @@ impl Buffer {
     fn text(&self) -> String {
         String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
     }
+}
+
+/// Opens an HTTP port with all routes, and the metadata in memory.
+async fn open_port(token: Option<&'static str>) -> Port {
+    Port::open(token, |options, _| millrace_node::Control::new(options, None).routes).await
 }
 
 /// Runs a command against an HTTP port. Returns its output, and whether it succeeded.
@@ -85,7 +90,7 @@ fn the_version_and_completions_for_all_shells_are_printed() {
 
 #[tokio::test]
 async fn several_paths_are_planned_and_applied_together_or_not_at_all() {
-    let port = Port::open(None).await;
+    let port = open_port(None).await;
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("topics")).unwrap();
     write(dir.path(), "topics/a.toml", "[topic]\nname = \"a\"\n");
@@ -104,7 +109,7 @@ async fn several_paths_are_planned_and_applied_together_or_not_at_all() {
 
 #[tokio::test]
 async fn a_directory_is_planned_applied_and_then_as_it_should_be() {
-    let port = Port::open(None).await;
+    let port = open_port(None).await;
     port.push("mask", "1.2.0").await;
     let dir = tempfile::tempdir().unwrap();
     let text = "[topic]\nname = \"orders\"\npartitions = 2\n[[plugin]]\nuse = \"mask@1\"\nstage = \"produce\"\n";
@@ -151,7 +156,7 @@ async fn a_directory_is_planned_applied_and_then_as_it_should_be() {
 
 #[tokio::test]
 async fn an_error_is_shown_with_its_place_whether_the_file_or_the_broker_refuses() {
-    let port = Port::open(None).await;
+    let port = open_port(None).await;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
     let (said, done) = millrace(&port, &["apply", path]).await;
@@ -171,7 +176,7 @@ async fn an_error_is_shown_with_its_place_whether_the_file_or_the_broker_refuses
 
 #[tokio::test]
 async fn a_component_is_pushed_under_the_name_of_its_file() {
-    let port = Port::open(None).await;
+    let port = open_port(None).await;
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), "mask_cards.wasm", "\0asm component");
     write(dir.path(), "text.wasm", "text");
@@ -190,7 +195,7 @@ async fn a_component_is_pushed_under_the_name_of_its_file() {
 
 #[tokio::test]
 async fn a_broker_that_does_not_answer_is_an_error_with_advice() {
-    let mut port = Port::open(None).await;
+    let mut port = open_port(None).await;
     port.base = "127.0.0.1:1".to_owned();
     let (said, done) = millrace(&port, &["status"]).await;
     assert!(!done && said.starts_with("error: no broker answers at 127.0.0.1:1: "), "{said}");
@@ -199,7 +204,7 @@ async fn a_broker_that_does_not_answer_is_an_error_with_advice() {
 
 #[tokio::test]
 async fn a_token_is_asked_for_by_name() {
-    let mut port = Port::open(Some("secret")).await;
+    let mut port = open_port(Some("secret")).await;
     port.base = port.base.replace("http://", "");
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), "token", "secret\n");
@@ -223,7 +228,7 @@ async fn a_token_is_asked_for_by_name() {
 
 #[tokio::test]
 async fn topics_without_a_file_are_named_in_one_line() {
-    let port = Port::open(None).await;
+    let port = open_port(None).await;
     port.push("mask", "1.2.0").await;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
@@ -241,7 +246,7 @@ async fn topics_without_a_file_are_named_in_one_line() {
 
 #[tokio::test]
 async fn the_error_for_deleting_an_attached_plugin_names_its_topics_and_the_way() {
-    let port = Port::open(None).await;
+    let port = open_port(None).await;
     port.push("mask", "1.2.0").await;
     let dir = tempfile::tempdir().unwrap();
     let text = "[topic]\nname = \"orders\"\n[[plugin]]\nuse = \"mask@1\"\nstage = \"produce\"\n";
@@ -254,7 +259,7 @@ async fn the_error_for_deleting_an_attached_plugin_names_its_topics_and_the_way(
 
 #[tokio::test]
 async fn refusals_are_listed_and_brokers_that_do_not_answer_are_named() {
-    let port = Port::open(None).await;
+    let port = open_port(None).await;
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), "orders.toml", "[topic]\nname = \"orders\"\n");
     assert!(millrace(&port, &["apply", dir.path().to_str().unwrap()]).await.1);

@@ -9,7 +9,7 @@ use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
 use crate::cli::typed::Reader;
 use clap::Subcommand;
-use millrace_control::dead_letter_rows;
+use millrace_control_records::dead_letter_rows;
 use millrace_dead_letter_format::QueryHeaders;
 use millrace_dead_letter_format::headers::{CONNECTOR_HEADERS, PLUGIN_HEADERS, QUEUE_HEADERS};
 use millrace_dead_letter_format::times::Header;

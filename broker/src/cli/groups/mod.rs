@@ -13,7 +13,7 @@ use millrace_api::{Backlog, GroupMember, GroupPosition, GroupState, GroupSummary
 use millrace_client::{Client, ClientError};
 use millrace_config::client::path_segment;
 use millrace_config::units::show_age;
-use millrace_control::groups::read;
+use millrace_control_topics::groups::read;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cmp::Reverse;

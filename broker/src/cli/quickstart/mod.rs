@@ -15,7 +15,7 @@ pub use story::run;
 
 use super::output::Output;
 use millrace_api::ApplyRequest;
-use millrace_control::bundle::Bundle;
+use millrace_api::bundle::Bundle;
 use millrace_files::topic::SourceFile;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! The lag of a plugin at the follow stage in offsets, and the problem of a task that has stopped. The leader of a
 //! partition reports both, because it knows the offset and the end. Whether the lag grows is judged like that of any
-//! other reader (`control/readers/watch.rs`).
+//! other reader (`control-topics/readers/watch.rs`).
 //!
 //! The offset is watched from outside, so a task that waits without an error is noticed, too.
 

@@ -5,6 +5,7 @@
 mod access;
 mod attachments;
 mod bucket;
+pub mod bundle;
 mod bytes;
 mod cluster;
 pub mod connect;

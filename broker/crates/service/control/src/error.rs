@@ -1,6 +1,5 @@
 //! The errors of operations, and their kinds and texts for clients.
 
-use crate::records::IngestError;
 use millrace_access::Denied;
 use millrace_api::{ErrorAnswer, ErrorKind, IndexProgress};
 use millrace_client::RelayError;
@@ -8,7 +7,9 @@ use millrace_cluster::{PluginError, PluginErrorKind, ProposeError};
 use millrace_config::{Problem, Problems};
 use millrace_connect::ConnectError;
 use millrace_metadata::{ApplyError, ContentHash};
+use millrace_partition::RecordRejection;
 use millrace_plugins::ComponentError;
+use millrace_registry::RegistryError;
 use thiserror::Error;
 
 /// The reason why an operation failed.
@@ -108,7 +109,8 @@ impl From<ConnectError> for ControlError {
 }
 
 impl ControlError {
-    pub(crate) fn unavailable(error: impl ToString) -> Self {
+    /// Returns the error for a leader or a coordinator that does not answer.
+    pub fn unavailable(error: impl ToString) -> Self {
         Self::Unavailable(error.to_string())
     }
 
@@ -176,5 +178,35 @@ impl From<ControlError> for ErrorAnswer {
             _ => {}
         }
         answer
+    }
+}
+
+/// The reason why records were not acknowledged.
+#[derive(Debug, Error)]
+pub enum IngestError {
+    /// There is no such topic or partition, or nothing can be written to it.
+    #[error("{0}; nothing is stored")]
+    NotFound(String),
+    /// The topic refuses them for this reason, because of these records.
+    #[error("{0}")]
+    Refused(String, Vec<RecordRejection>),
+    /// The topic accepts no records from clients until somebody changes it. The text says how.
+    #[error("{0}; nothing is stored")]
+    Closed(String),
+    /// They cannot be stored now, and none is.
+    #[error("{0}; try again later; nothing is stored")]
+    NotNow(String),
+    /// They were not acknowledged, but may be stored nevertheless.
+    #[error("{0}; the records may be stored")]
+    Unavailable(String),
+}
+
+impl From<RegistryError> for ControlError {
+    fn from(error: RegistryError) -> Self {
+        match error {
+            RegistryError::Forbidden(denied) | RegistryError::Hidden(denied) => Self::Forbidden(denied),
+            RegistryError::Unavailable(reason) => Self::Unavailable(reason),
+            error => Self::Access { kind: ErrorKind::Conflict, reason: error.to_string() },
+        }
     }
 }

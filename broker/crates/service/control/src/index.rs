@@ -1,7 +1,7 @@
 //! What the look-ups in states and in compacted topics share: their queries, their cursors and their errors.
 
 use crate::ControlError;
-use crate::records::read::invalid;
+use crate::requests::invalid;
 use millrace_api::{IndexProgress, ReflectedOffset, StateQuery, from_hex, to_hex};
 use millrace_follow::{IndexEntry, IndexError, IndexPage, IndexQuery, IndexedPartition};
 use millrace_metadata::Topic;
@@ -11,7 +11,7 @@ use millrace_model::PartitionId;
 const MOST: usize = 1000;
 
 /// Returns the query for the index of `stored`, which has the partitions of the topic `name`.
-pub(crate) fn query_of(query: &StateQuery, name: &str, stored: &Topic) -> Result<IndexQuery, ControlError> {
+pub fn query_of(query: &StateQuery, name: &str, stored: &Topic) -> Result<IndexQuery, ControlError> {
     let partition = query.partition.map(PartitionId::new);
     if partition.is_some_and(|partition| stored.numbered().all(|(index, _)| index != partition)) {
         return Err(ControlError::UnknownPartition(name.to_owned()));
@@ -42,12 +42,13 @@ fn parse_next(next: &str) -> Option<(PartitionId, Vec<u8>)> {
 }
 
 /// Returns the cursor after the last entry of a page, unless the page is complete.
-pub(crate) fn next_of(page: &IndexPage) -> Option<String> {
+pub fn next_of(page: &IndexPage) -> Option<String> {
     let last: &IndexEntry = page.entries.last().filter(|_| !page.is_complete)?;
     Some(format!("{}:{}", last.partition.get(), to_hex(&last.key)))
 }
 
-pub(crate) fn offsets_of(page: &IndexPage) -> Vec<ReflectedOffset> {
+/// Returns the offsets that a page reflects in each partition.
+pub fn offsets_of(page: &IndexPage) -> Vec<ReflectedOffset> {
     let reflected = |it: &IndexedPartition| ReflectedOffset {
         partition: it.partition.get(),
         offset: it.end.get(),
@@ -57,7 +58,7 @@ pub(crate) fn offsets_of(page: &IndexPage) -> Vec<ReflectedOffset> {
 }
 
 /// Returns the error for the index of something, such as `the topic orders`.
-pub(crate) fn failure(subject: &str, error: IndexError) -> ControlError {
+pub fn failure(subject: &str, error: IndexError) -> ControlError {
     let reason = format!("{subject} cannot be read yet: {error}; try again");
     match error {
         IndexError::Building { read, total } => {

@@ -1,6 +1,7 @@
 //! The log lines of one topic's plugins, or of one connector. The topic that stores them has those of all, so only administrators read it.
 
 use crate::ControlError;
+use futures::future::BoxFuture;
 use millrace_api::{LogsAnswer, LogsQuery};
 use millrace_client::{OffsetSpec, Retry};
 use millrace_metadata::PLUGIN_LOGS;
@@ -15,8 +16,12 @@ const MOST: usize = 10_000;
 const WHILE_OPENING: Retry<TopicError> = Retry::within(Duration::from_secs(3));
 
 /// Returns the last lines that a topic or a connector has logged. The caller must be authorized.
-pub(crate) async fn read_log(io: &TopicIo, subject: &str, query: LogsQuery) -> Result<LogsAnswer, ControlError> {
-    WHILE_OPENING.run(|| read(io, subject, query)).await.map_err(ControlError::unavailable)
+pub fn read_log<'a>(
+    io: &'a TopicIo,
+    subject: &'a str,
+    query: LogsQuery,
+) -> BoxFuture<'a, Result<LogsAnswer, ControlError>> {
+    Box::pin(async move { WHILE_OPENING.run(|| read(io, subject, query)).await.map_err(ControlError::unavailable) })
 }
 
 async fn read(io: &TopicIo, subject: &str, LogsQuery { from, last }: LogsQuery) -> Result<LogsAnswer, TopicError> {

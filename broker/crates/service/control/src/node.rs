@@ -43,7 +43,7 @@ pub trait ClusterMetadata: Send + Sync + fmt::Debug {
 
 impl dyn ClusterMetadata {
     /// Returns a topic of the current metadata.
-    pub(crate) fn topic(&self, name: &str) -> Result<Arc<Topic>, ControlError> {
+    pub fn topic(&self, name: &str) -> Result<Arc<Topic>, ControlError> {
         self.image().topic(name).cloned().ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))
     }
 }

@@ -1,12 +1,11 @@
 //! What the operations on topics and groups share: they send Kafka's requests with the rights of their caller, so that the rules
 //! and the errors stand only in the handlers of these requests.
 
-use crate::guard::Guard;
-use crate::{ControlError, Operation, Resource, required};
-use futures::future::join_all;
-use millrace_access::Caller;
+use crate::{ControlError, Guard, required};
+use futures::future::{BoxFuture, join_all};
+use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ConfigInfo, ConfigSource, ErrorKind};
-use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef, TransportError};
+use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef, Retry, TransportError};
 use millrace_config::kafka_keys::{Source, broker_key, describe_group, describe_topic, schema_keys};
 use millrace_metadata::{Image, Topic};
 use millrace_model::PartitionId;
@@ -18,14 +17,16 @@ use std::time::Duration;
 
 /// The time in which the leaders must name the offsets that a change needs.
 const OFFSETS_LIMIT: Duration = Duration::from_secs(10);
+/// How long requests are repeated while leaders or coordinators change.
+pub const RETRY: Duration = Duration::from_secs(15);
 
 /// Returns the error of a request that cannot be carried out.
-pub(crate) fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {
+pub fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {
     ControlError::Admin { kind, reason: format!("{:.1000}", reason.to_string()) }
 }
 
 /// Converts the error of a Kafka request about a subject such as `the topic orders`.
-pub(crate) fn failure(subject: &str, error: &ClientError) -> ControlError {
+pub fn failure(subject: &str, error: &ClientError) -> ControlError {
     use ErrorCode::{
         GroupIdNotFound, InvalidConfig, InvalidGroupId, InvalidPartitions, InvalidReplicationFactor, InvalidRequest,
         InvalidTopicException, NonEmptyGroup, OffsetOutOfRange, PolicyViolation, RequestTimedOut, TopicAlreadyExists,
@@ -57,12 +58,12 @@ pub(crate) fn failure(subject: &str, error: &ClientError) -> ControlError {
 }
 
 /// Returns a partition of a topic or a view for a request. The client finds the leader by the id, which is that of the source.
-pub(crate) fn partition_of(image: &Image, topic: &Topic, index: i32) -> PartitionRef {
+pub fn partition_of(image: &Image, topic: &Topic, index: i32) -> PartitionRef {
     PartitionRef { topic: topic.name.as_str().into(), topic_id: image.source(topic).id, index: PartitionId::new(index) }
 }
 
 /// Returns the chosen partitions of a topic in order, or all.
-pub(crate) fn chosen(image: &Image, topic: &Topic, chosen: Option<&[i32]>) -> Result<Vec<PartitionRef>, ControlError> {
+pub fn chosen(image: &Image, topic: &Topic, chosen: Option<&[i32]>) -> Result<Vec<PartitionRef>, ControlError> {
     let all = 0..i32::try_from(image.source(topic).partitions.len()).unwrap_or(i32::MAX);
     let indexes = chosen.map_or_else(|| BTreeSet::from_iter(all.clone()), |it| it.iter().copied().collect());
     if let Some(other) = indexes.iter().find(|index| !all.contains(index)) {
@@ -76,90 +77,97 @@ pub(crate) fn chosen(image: &Image, topic: &Topic, chosen: Option<&[i32]>) -> Re
 }
 
 /// Asks all leaders at once for an offset of each partition. Returns those that have come in time, and the first error.
-pub(crate) async fn known_offsets(
-    client: &Client,
-    partitions: &[PartitionRef],
+pub fn known_offsets<'a>(
+    client: &'a Client,
+    partitions: &'a [PartitionRef],
     spec: OffsetSpec,
     limit: Duration,
-) -> (Vec<Option<i64>>, Option<ClientError>) {
-    let (mut found, mut first_error) = (vec![None; partitions.len()], None);
-    let mut leaders = BTreeMap::<_, (Vec<usize>, Vec<PartitionRef>)>::new();
-    for (place, partition) in partitions.iter().enumerate() {
-        match client.leader(partition).await {
-            Ok(leader) => leaders.entry(leader).or_default().extend([(place, partition.clone())]),
-            Err(error) => first_error = first_error.or(Some(error)),
-        }
-    }
-    let ask = |(leader, (places, led)): (_, (Vec<usize>, Vec<PartitionRef>))| async move {
-        (places, tokio::time::timeout(limit, client.list_offsets(leader, &led, spec)).await)
-    };
-    let late = || ClientError::NoResponse { broker: "a leader".to_owned(), source: TransportError::Timeout };
-    for (places, answer) in join_all(leaders.into_iter().map(ask)).await {
-        let results = answer.unwrap_or_else(|_| Err(late())).unwrap_or_else(|error| vec![Err(error)]);
-        for (place, result) in places.into_iter().zip(results) {
-            match (result, found.get_mut(place)) {
-                (Ok(offset), Some(slot)) => *slot = Some(offset.get()),
-                (result, _) => first_error = first_error.or(result.err()),
+) -> BoxFuture<'a, (Vec<Option<i64>>, Option<ClientError>)> {
+    Box::pin(async move {
+        let (mut found, mut first_error) = (vec![None; partitions.len()], None);
+        let mut leaders = BTreeMap::<_, (Vec<usize>, Vec<PartitionRef>)>::new();
+        for (place, partition) in partitions.iter().enumerate() {
+            match client.leader(partition).await {
+                Ok(leader) => leaders.entry(leader).or_default().extend([(place, partition.clone())]),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-    }
-    (found, first_error)
+        let ask = |(leader, (places, led)): (_, (Vec<usize>, Vec<PartitionRef>))| async move {
+            (places, tokio::time::timeout(limit, client.list_offsets(leader, &led, spec)).await)
+        };
+        let late = || ClientError::NoResponse { broker: "a leader".to_owned(), source: TransportError::Timeout };
+        for (places, answer) in join_all(leaders.into_iter().map(ask)).await {
+            let results = answer.unwrap_or_else(|_| Err(late())).unwrap_or_else(|error| vec![Err(error)]);
+            for (place, result) in places.into_iter().zip(results) {
+                match (result, found.get_mut(place)) {
+                    (Ok(offset), Some(slot)) => *slot = Some(offset.get()),
+                    (result, _) => first_error = first_error.or(result.err()),
+                }
+            }
+        }
+        (found, first_error)
+    })
 }
 
 /// Like [`known_offsets`], for a change, which needs all of them.
-pub(crate) async fn offsets(
-    client: &Client,
-    partitions: &[PartitionRef],
+pub fn offsets<'a>(
+    client: &'a Client,
+    partitions: &'a [PartitionRef],
     spec: OffsetSpec,
-) -> Result<Vec<i64>, ControlError> {
-    match known_offsets(client, partitions, spec, OFFSETS_LIMIT).await {
-        (_, Some(error)) => Err(failure("nothing has changed, because offsets are not known", &error)),
-        (found, None) => Ok(found.into_iter().flatten().collect()),
-    }
+) -> BoxFuture<'a, Result<Vec<i64>, ControlError>> {
+    Box::pin(async move {
+        match known_offsets(client, partitions, spec, OFFSETS_LIMIT).await {
+            (_, Some(error)) => Err(failure("nothing has changed, because offsets are not known", &error)),
+            (found, None) => Ok(found.into_iter().flatten().collect()),
+        }
+    })
 }
 
 /// Returns a Kafka client with the rights of a caller.
-pub(crate) fn client_for(io: &Option<Arc<TopicIo>>, caller: &Caller) -> Result<Client, ControlError> {
+pub fn client_for(io: &Option<Arc<TopicIo>>, caller: &Caller) -> Result<Client, ControlError> {
     Ok(required(io)?.client.acting_for(caller))
 }
 
 /// Returns all configs of a topic, a group or a broker, or none if the caller may not describe them.
-pub(crate) async fn configs(
-    guard: &Guard,
-    (io, image): (&TopicIo, &Image),
-    caller: &Caller,
+pub fn configs<'a>(
+    guard: &'a Guard,
+    (io, image): (&'a TopicIo, &'a Image),
+    caller: &'a Caller,
     owner: ConfigOwner,
-    name: &str,
-) -> Result<Vec<ConfigInfo>, ControlError> {
-    let (keys, none) = (io.broker_keys(image), BTreeMap::new());
-    let (resource, defaults, unlisted) = match owner {
-        ConfigOwner::Topic => (Resource::topic(name), describe_topic(&none, &keys), schema_keys()),
-        ConfigOwner::Group => (Resource::group(name), describe_group(&none, &keys), &[][..]),
-        ConfigOwner::Broker => (Resource::CLUSTER, Ok(Vec::new()), &[][..]),
-    };
-    if !guard.may(caller, Operation::DescribeConfigs, resource) {
-        return Ok(Vec::new());
-    }
-    let described = io.client.acting_for(caller).describe_configs(owner, name).await;
-    let described = described.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
-    // Kafka's response has the keys that Kafka does not know only if they are set.
-    let unlisted = unlisted.iter().map(|key| (key.name, key.default.map(str::to_owned), key.documentation()));
-    let defaults = defaults.unwrap_or_default().into_iter().map(|it| (it.name, it.value, it.documentation));
-    let mut all = BTreeMap::new();
-    for (name, default, description) in defaults.chain(unlisted) {
-        let (value, source, description) = (default.clone(), ConfigSource::Default, description.to_owned());
-        all.insert(name.to_owned(), ConfigInfo { name: name.to_owned(), value, source, default, description });
-    }
-    for config in described {
-        let (name, description) = (config.name.to_string(), config.documentation.as_deref().unwrap_or_default().into());
-        let (value, source) = (config.value.as_deref().map(str::to_owned), source(config.config_source));
-        let default = match owner {
-            ConfigOwner::Broker => broker_key(&name).and_then(|key| key.default).map(str::to_owned),
-            _ => all.remove(&name).and_then(|it| it.default),
+    name: &'a str,
+) -> BoxFuture<'a, Result<Vec<ConfigInfo>, ControlError>> {
+    Box::pin(async move {
+        let (keys, none) = (io.broker_keys(image), BTreeMap::new());
+        let (resource, defaults, unlisted) = match owner {
+            ConfigOwner::Topic => (Resource::topic(name), describe_topic(&none, &keys), schema_keys()),
+            ConfigOwner::Group => (Resource::group(name), describe_group(&none, &keys), &[][..]),
+            ConfigOwner::Broker => (Resource::CLUSTER, Ok(Vec::new()), &[][..]),
         };
-        all.insert(name.clone(), ConfigInfo { name, value, source, default, description });
-    }
-    Ok(all.into_values().collect())
+        if !guard.may(caller, Operation::DescribeConfigs, resource) {
+            return Ok(Vec::new());
+        }
+        let described = io.client.acting_for(caller).describe_configs(owner, name).await;
+        let described = described.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
+        // Kafka's response has the keys that Kafka does not know only if they are set.
+        let unlisted = unlisted.iter().map(|key| (key.name, key.default.map(str::to_owned), key.documentation()));
+        let defaults = defaults.unwrap_or_default().into_iter().map(|it| (it.name, it.value, it.documentation));
+        let mut all = BTreeMap::new();
+        for (name, default, description) in defaults.chain(unlisted) {
+            let (value, source, description) = (default.clone(), ConfigSource::Default, description.to_owned());
+            all.insert(name.to_owned(), ConfigInfo { name: name.to_owned(), value, source, default, description });
+        }
+        for config in described {
+            let (name, description) =
+                (config.name.to_string(), config.documentation.as_deref().unwrap_or_default().into());
+            let (value, source) = (config.value.as_deref().map(str::to_owned), source(config.config_source));
+            let default = match owner {
+                ConfigOwner::Broker => broker_key(&name).and_then(|key| key.default).map(str::to_owned),
+                _ => all.remove(&name).and_then(|it| it.default),
+            };
+            all.insert(name.clone(), ConfigInfo { name, value, source, default, description });
+        }
+        Ok(all.into_values().collect())
+    })
 }
 
 fn source(wire: i8) -> ConfigSource {
@@ -171,4 +179,24 @@ fn source(wire: i8) -> ConfigSource {
         (Source::StaticBroker, ConfigSource::NodeFile),
     ];
     all.into_iter().find(|(source, _)| source.wire() == wire).map_or(ConfigSource::Default, |(_, source)| source)
+}
+
+/// Returns the error of a request that is wrong in itself.
+pub fn invalid(reason: impl Into<String>) -> ControlError {
+    ControlError::Access { kind: ErrorKind::InvalidRequest, reason: reason.into() }
+}
+
+/// Returns the topic with this name.
+pub fn existing<'a>(image: &'a Image, name: &str) -> Result<&'a Topic, ControlError> {
+    image.topic(name).map(|topic| &**topic).ok_or_else(|| unknown_topic(name))
+}
+
+/// Returns the error for a topic that does not exist.
+pub fn unknown_topic(name: &str) -> ControlError {
+    ControlError::UnknownTopic(format!("{name:.250}"))
+}
+
+/// Repeats a request until it succeeds or [`RETRY`] is over.
+pub async fn retried<T, E, F: Future<Output = Result<T, E>>>(request: impl Fn() -> F) -> Result<T, E> {
+    Retry::within(RETRY).run(request).await
 }

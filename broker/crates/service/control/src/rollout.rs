@@ -1,7 +1,7 @@
 //! Brings components to all brokers before a change, and waits until the change is in force on them.
 
 use crate::{ClusterMetadata, ControlError, PluginStore};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use millrace_cluster::PluginError;
 use millrace_metadata::{Command, ContentHash, Follow, StartAt, Topic};
 use millrace_model::TopicId;
@@ -11,47 +11,53 @@ use std::collections::BTreeSet;
 const CONFIRMATIONS: usize = 4;
 
 /// Returns when all running brokers have stored and compiled these components.
-pub(crate) async fn share(store: &dyn PluginStore, components: BTreeSet<ContentHash>) -> Result<(), ControlError> {
-    let shared = components.into_iter().map(|hash| store.share(hash));
-    try_join_all(shared).await.map(drop).map_err(ControlError::NotShared)
+pub fn share(store: &dyn PluginStore, components: BTreeSet<ContentHash>) -> BoxFuture<'_, Result<(), ControlError>> {
+    Box::pin(async move {
+        let shared = components.into_iter().map(|hash| store.share(hash));
+        try_join_all(shared).await.map(drop).map_err(ControlError::NotShared)
+    })
 }
 
 /// Waits until the change of one topic is in force.
-pub(crate) async fn confirm(
-    metadata: &dyn ClusterMetadata,
-    store: &dyn PluginStore,
-    topic: &Topic,
-) -> Result<(), ControlError> {
-    let failed = in_force(metadata, store, vec![topic.id]).await.pop();
-    failed.map_or(Ok(()), |(_, error)| Err(ControlError::Unconfirmed(error)))
+pub fn confirm<'a>(
+    metadata: &'a dyn ClusterMetadata,
+    store: &'a dyn PluginStore,
+    topic: &'a Topic,
+) -> BoxFuture<'a, Result<(), ControlError>> {
+    Box::pin(async move {
+        let failed = in_force(metadata, store, vec![topic.id]).await.pop();
+        failed.map_or(Ok(()), |(_, error)| Err(ControlError::Unconfirmed(error)))
+    })
 }
 
 /// Like [`PluginStore::in_force`]. A leader finds the start of a plugin at the follow stage when it first runs it. If
 /// it is replaced before that, its successor may already have answered, so all are asked again.
-pub(crate) async fn in_force(
-    metadata: &dyn ClusterMetadata,
-    store: &dyn PluginStore,
+pub fn in_force<'a>(
+    metadata: &'a dyn ClusterMetadata,
+    store: &'a dyn PluginStore,
     topics: Vec<TopicId>,
-) -> Vec<(TopicId, PluginError)> {
-    if topics.is_empty() {
-        return Vec::new();
-    }
-    let leaders = || {
-        let image = metadata.image();
-        let all = topics.iter().filter_map(|topic| image.topic_by_id(*topic));
-        let partitions = all.filter(|topic| has_late_start(topic)).flat_map(|topic| topic.partitions.iter());
-        partitions.map(|partition| partition.leader_epoch).collect::<Vec<_>>()
-    };
-    for _ in 1..CONFIRMATIONS {
-        let (asked, failed) = (leaders(), store.in_force(topics.clone()).await);
-        if asked.is_empty() || !failed.is_empty() {
-            return failed;
+) -> BoxFuture<'a, Vec<(TopicId, PluginError)>> {
+    Box::pin(async move {
+        if topics.is_empty() {
+            return Vec::new();
         }
-        if metadata.propose(Command::BARRIER).await.is_err() || leaders() == asked {
-            return failed;
+        let leaders = || {
+            let image = metadata.image();
+            let all = topics.iter().filter_map(|topic| image.topic_by_id(*topic));
+            let partitions = all.filter(|topic| has_late_start(topic)).flat_map(|topic| topic.partitions.iter());
+            partitions.map(|partition| partition.leader_epoch).collect::<Vec<_>>()
+        };
+        for _ in 1..CONFIRMATIONS {
+            let (asked, failed) = (leaders(), store.in_force(topics.clone()).await);
+            if asked.is_empty() || !failed.is_empty() {
+                return failed;
+            }
+            if metadata.propose(Command::BARRIER).await.is_err() || leaders() == asked {
+                return failed;
+            }
         }
-    }
-    store.in_force(topics).await
+        store.in_force(topics).await
+    })
 }
 
 /// Returns true if a plugin of the topic would skip the records that are produced before it has started.

@@ -1,7 +1,7 @@
 //! Reads the files that describe a node and a cluster: node, topic, connector, access, schema and client files.
 //!
 //! TOML is parsed in this crate and nowhere else. Every error names the file, the line, the key and the reason. This
-//! crate opens no socket, starts no task and applies nothing: `millrace-control` compares the files with the cluster.
+//! crate opens no socket, starts no task and applies nothing: `control-plan` compares the files with the cluster.
 
 pub mod access;
 mod bucket;

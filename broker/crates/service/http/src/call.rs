@@ -1,6 +1,7 @@
 //! The one argument of all handlers, and their responses.
 //!
-//! axum compiles its code for extraction and routing once for each type of handler. [`to`] gives all the same type.
+//! axum compiles its code for extraction and routing once for each type of handler. An [`Endpoint`] gives all the
+//! same type. The generic functions here are compiled again for each handler or body, so they only call plain ones.
 
 use crate::error::ApiError;
 use crate::rule::Rule;
@@ -10,18 +11,17 @@ use axum::Json;
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::extract::rejection::{BytesRejection, JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request};
-use axum::handler::Handler;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
 use millrace_access::Caller;
-use millrace_api::{ErrorKind, Page, PageQuery};
-use millrace_control::{Control, ControlError};
+use millrace_api::{ErrorKind, Page, PageQuery, PlanAnswer, UnansweredBroker};
+use millrace_control::{ControlError, PartialPage};
 use millrace_model::lock;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,9 +30,11 @@ use std::time::Duration;
 const DISCARDING: Duration = Duration::from_secs(5);
 
 /// A request that the guard has let in, with its caller.
-pub(crate) struct Call {
-    pub(crate) context: Arc<HttpContext>,
-    pub(crate) caller: Caller,
+pub struct Call {
+    /// The state of the port.
+    pub context: Arc<HttpContext>,
+    /// The sender of the request.
+    pub caller: Caller,
     segments: BTreeMap<String, String>,
     head: Parts,
     /// A body is not `Sync`, and handlers borrow the call while they wait.
@@ -54,20 +56,20 @@ impl Call {
     }
 
     /// Reads the rest of the body and drops it, because a client that is still sending would miss the response.
-    pub(crate) async fn discard(&self, mut chunks: BodyDataStream) {
-        self.counted().into_iter().for_each(Counted::discard);
-        drop(tokio::time::timeout(DISCARDING, async { while let Some(Ok(_)) = chunks.next().await {} }).await);
+    pub fn discard(&self, mut chunks: BodyDataStream) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.counted().into_iter().for_each(Counted::discard);
+            drop(tokio::time::timeout(DISCARDING, async { while let Some(Ok(_)) = chunks.next().await {} }).await);
+        })
     }
 
-    pub(crate) fn control(&self) -> &Control {
-        &self.context.control
-    }
-
-    pub(crate) fn method(&self) -> &Method {
+    /// Returns the method of the request.
+    pub fn method(&self) -> &Method {
         &self.head.method
     }
 
-    pub(crate) fn headers(&self) -> &HeaderMap {
+    /// Returns the headers of the request.
+    pub fn headers(&self) -> &HeaderMap {
         &self.head.headers
     }
 
@@ -77,48 +79,71 @@ impl Call {
     }
 
     /// Returns the decoded segment of the path that its route calls `{key}`.
-    pub(crate) fn segment(&self, key: &str) -> &str {
+    pub fn segment(&self, key: &str) -> &str {
         self.segments.get(key).map_or("", String::as_str)
     }
 
     /// Returns the segment `{name}`: the topic, plugin, connector or logger that the path is about.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.segment("name")
     }
 
-    pub(crate) fn query<T: DeserializeOwned>(&self) -> Result<T, QueryRejection> {
+    /// Reads the parameters of the query.
+    pub fn query<T: DeserializeOwned>(&self) -> Result<T, QueryRejection> {
         Ok(Query::try_from_uri(&self.head.uri)?.0)
     }
 
+    /// Reads the parameters that choose a part of a list.
+    pub fn page_query(&self) -> Result<PageQuery, QueryRejection> {
+        self.query()
+    }
+
+    /// Returns the id of the cluster, which a caller with any right may know.
+    pub fn cluster_id(&self) -> Result<Option<String>, ControlError> {
+        self.context.guard.admit(&self.caller)?;
+        Ok(self.context.metadata.image().cluster_id().map(str::to_owned))
+    }
+
     /// Returns all values of a parameter of the query.
-    pub(crate) fn parameter(&self, name: &str) -> Vec<String> {
+    pub fn parameter(&self, name: &str) -> Vec<String> {
         let all: Vec<(String, String)> = self.query().unwrap_or_default();
         all.into_iter().filter(|(key, _)| key == name).map(|(_, value)| value).collect()
     }
 
     /// Reads the body, within the limit of the route.
-    pub(crate) async fn bytes(&self) -> Result<Bytes, BytesRejection> {
-        Bytes::from_request(self.take_request(), &()).await
+    pub fn bytes(&self) -> BoxFuture<'static, Result<Bytes, BytesRejection>> {
+        Box::pin(Bytes::from_request(self.take_request(), &()))
     }
 
     /// Returns the body, without a limit.
-    pub(crate) fn chunks(&self) -> BodyDataStream {
+    pub fn chunks(&self) -> BodyDataStream {
         self.take_body().into_data_stream()
     }
 
     /// Returns the share of the body in the memory of all uploads.
-    pub(crate) fn counted(&self) -> Option<&Counted> {
+    pub fn counted(&self) -> Option<&Counted> {
         self.extension()
     }
 
     /// Returns the connection, for a response that lasts.
-    pub(crate) fn lasting(&self) -> crate::connections::Lasting {
+    pub fn lasting(&self) -> crate::connections::Lasting {
         self.head.extensions.get().cloned().unwrap_or_default()
     }
 
     /// Reads a body that is declared as JSON.
-    pub(crate) async fn json<T: DeserializeOwned>(&self) -> Result<T, JsonRejection> {
-        Ok(Json::from_request(self.take_request(), &()).await?.0)
+    pub async fn json<T: DeserializeOwned>(&self) -> Result<T, JsonRejection> {
+        Ok(Json::from_bytes(&self.json_bytes().await?)?.0)
+    }
+
+    fn json_bytes(&self) -> BoxFuture<'static, Result<Bytes, JsonRejection>> {
+        let request = self.take_request();
+        // axum checks the media type only when it also parses a body, so it gets a stand-in.
+        let mut stand_in = Request::new(Body::from("0"));
+        stand_in.headers_mut().clone_from(request.headers());
+        Box::pin(async move {
+            let Json(IgnoredAny) = Json::from_request(stand_in, &()).await?;
+            Ok(Bytes::from_request(request, &()).await?)
+        })
     }
 
     fn take_body(&self) -> Body {
@@ -138,7 +163,7 @@ impl Call {
 
 /// A handler of any route.
 #[derive(Clone)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     handler: Arc<dyn Fn(Call) -> BoxFuture<'static, Response> + Send + Sync>,
     rule: Rule,
     /// Makes the response to a caller that the rule refuses, in the form of the handler's errors.
@@ -149,41 +174,63 @@ pub(crate) struct Endpoint {
     limit: usize,
 }
 
-/// Makes an endpoint of a handler. Only an endpoint gets a [`Call`], so no route is without a rule.
-pub(crate) fn to<F, E>(rule: Rule, handler: fn(Call) -> F) -> Endpoint
+/// A handler whose errors have the form `E`.
+pub type Handler<E> = Box<dyn Fn(Call) -> BoxFuture<'static, Result<Response, E>> + Send + Sync>;
+
+/// Makes an endpoint of a handler that needs no service.
+pub fn to<F, E>(rule: Rule, handler: fn(Call) -> F) -> Endpoint
 where
     F: Future<Output = Result<Response, E>> + Send + 'static,
     E: From<ControlError> + IntoResponse + 'static,
 {
-    Endpoint {
-        handler: Arc::new(move |call| handler(call).map(IntoResponse::into_response).boxed()),
-        rule,
-        refuse: |error| E::from(error).into_response(),
-        invalid_path: |rejection| {
-            let reason = format!("the path is invalid: {}", rejection.body_text());
-            E::from(ControlError::Access { kind: ErrorKind::InvalidRequest, reason }).into_response()
-        },
-        limit: MAX_REQUEST,
-    }
+    Endpoint::new(rule, Box::new(move |call| Box::pin(handler(call))))
+}
+
+/// Makes an endpoint of a handler and its service. The handler can reach no other service.
+pub fn to_service<S, F, E>(rule: Rule, service: &Arc<S>, handler: fn(Arc<S>, Call) -> F) -> Endpoint
+where
+    S: Send + Sync + 'static,
+    F: Future<Output = Result<Response, E>> + Send + 'static,
+    E: From<ControlError> + IntoResponse + 'static,
+{
+    let service = Arc::clone(service);
+    Endpoint::new(rule, Box::new(move |call| Box::pin(handler(Arc::clone(&service), call))))
 }
 
 impl Endpoint {
+    /// Puts a handler behind a rule. Only an endpoint gets a [`Call`], so no route is without a rule.
+    pub fn new<E: From<ControlError> + IntoResponse + 'static>(rule: Rule, handler: Handler<E>) -> Self {
+        Self {
+            handler: Arc::new(move |call| {
+                let answer = handler(call);
+                Box::pin(async move { answer.await.into_response() })
+            }),
+            rule,
+            refuse: |error| E::from(error).into_response(),
+            invalid_path: |rejection| {
+                let reason = format!("the path is invalid: {}", rejection.body_text());
+                E::from(ControlError::Access { kind: ErrorKind::InvalidRequest, reason }).into_response()
+            },
+            limit: MAX_REQUEST,
+        }
+    }
+
     pub(crate) const fn rule(&self) -> Rule {
         self.rule
     }
 
     /// Replaces the most bytes of a body.
-    pub(crate) fn limit(self, limit: usize) -> Self {
+    pub fn limit(self, limit: usize) -> Self {
         Self { limit, ..self }
     }
 
     /// Replaces the response to a path that cannot be decoded.
-    pub(crate) fn on_invalid_path(self, invalid_path: fn(PathRejection) -> Response) -> Self {
+    pub fn on_invalid_path(self, invalid_path: fn(PathRejection) -> Response) -> Self {
         Self { invalid_path, ..self }
     }
 }
 
-impl Handler<(), Arc<HttpContext>> for Endpoint {
+impl axum::handler::Handler<(), Arc<HttpContext>> for Endpoint {
     type Future = BoxFuture<'static, Response>;
 
     fn call(self, request: Request, context: Arc<HttpContext>) -> Self::Future {
@@ -205,28 +252,47 @@ impl Handler<(), Arc<HttpContext>> for Endpoint {
 }
 
 /// Returns a response with the status 200 and a body of JSON.
-pub(crate) fn json(body: &impl Serialize) -> Response {
+pub fn json(body: &impl Serialize) -> Response {
     json_with(StatusCode::OK, body)
 }
 
 /// Returns a part of a list.
-pub(crate) fn paged(page: &Page<impl Serialize>) -> Response {
+pub fn paged(page: &Page<impl Serialize>) -> Response {
     counted(page.total, &page.entries)
 }
 
 /// Returns a body that has a part of a list with so many entries.
-pub(crate) fn counted(total: usize, body: &impl Serialize) -> Response {
-    ([("x-total-count", total.to_string())], json(body)).into_response()
+pub fn counted(total: usize, body: &impl Serialize) -> Response {
+    with_total(total, json(body))
+}
+
+fn with_total(total: usize, response: Response) -> Response {
+    ([("x-total-count", total.to_string())], response).into_response()
+}
+
+/// Returns a part of a list. If brokers have not answered, the header `X-Unanswered` has their ids.
+pub fn partial((page, unanswered): &PartialPage<impl Serialize>) -> Response {
+    with_unanswered(unanswered, paged(page))
+}
+
+fn with_unanswered(unanswered: &[UnansweredBroker], response: Response) -> Response {
+    let ids: Vec<_> = unanswered.iter().map(|broker| broker.id.to_string()).collect();
+    ((!ids.is_empty()).then(|| [("x-unanswered", ids.join(","))]), response).into_response()
+}
+
+/// Returns the response to a change that was made.
+pub fn applied(plan: PlanAnswer) -> Response {
+    json(&PlanAnswer { applied: true, ..plan })
 }
 
 /// Returns a part of a list whose entries have no single name. `search` looks at all that `names` returns.
-pub(crate) fn select_by<T>(page: &PageQuery, all: Vec<T>, names: impl Fn(&T) -> Vec<&str>) -> Page<T> {
+pub fn select_by<T>(page: &PageQuery, all: Vec<T>, names: impl Fn(&T) -> Vec<&str>) -> Page<T> {
     let named = all.into_iter().map(|entry| (names(&entry).join("\n"), entry));
     page.select(named, |(names, _)| names).map(|(_, entry)| entry)
 }
 
 /// Returns a response with a body of JSON.
-pub(crate) fn json_with(status: StatusCode, body: &impl Serialize) -> Response {
+pub fn json_with(status: StatusCode, body: &impl Serialize) -> Response {
     encoded(status, serde_json::to_vec(body))
 }
 

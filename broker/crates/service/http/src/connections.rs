@@ -104,7 +104,7 @@ impl Connection {
 
 /// The connection of a response that lasts, such as a stream of events. The handler must limit the number of those.
 #[derive(Clone, Default)]
-pub(crate) struct Lasting(Option<(Connection, Stop)>);
+pub struct Lasting(Option<(Connection, Stop)>);
 
 impl Lasting {
     /// Keeps new connections from replacing this one.
@@ -118,7 +118,7 @@ impl Lasting {
     }
 
     /// Completes when the port is closed.
-    pub(crate) async fn stopped(&self) {
+    pub async fn stopped(&self) {
         match &self.0 {
             Some((_, stop)) => stop.clone().await,
             None => std::future::pending().await,
@@ -150,7 +150,7 @@ impl HttpPort {
 
     /// Begins to serve all paths.
     pub fn open(&self, context: HttpContext) {
-        self.authorizer.get_or_init(|| Arc::clone(context.control.guard.authorizer()));
+        self.authorizer.get_or_init(|| Arc::clone(context.guard.authorizer()));
         self.started.send_replace(Some(routes::router(context)));
     }
 
@@ -345,7 +345,7 @@ fn unless_silent(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Port;
+    use millrace_control_testing::Port;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::{Instant, timeout};
 
@@ -392,8 +392,8 @@ mod tests {
     /// Time is paused and advances when all tasks wait.
     #[tokio::test(start_paused = true)]
     async fn connections_on_which_the_client_is_silent_are_closed() {
-        let port = Port::open(None).await;
-        let body = b"POST /v1/plan HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{";
+        let port = Port::with_echo().await;
+        let body = b"POST /v1/echo HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{";
         for (what, sent) in
             [("no request", &b""[..]), ("half a header", &REQUEST[..30]), ("a request", REQUEST), ("half a body", body)]
         {
@@ -408,7 +408,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_new_connection_replaces_the_one_that_has_been_idle_for_the_longest_time() {
-        let port = Port::open(None).await;
+        let port = Port::with_echo().await;
         let began = Instant::now();
         let mut silent = Vec::new();
         for _ in 0..MOST_CONNECTIONS {
@@ -429,10 +429,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn half_sent_requests_do_not_delay_others() {
-        let port = Port::open(None).await;
+        let port = Port::with_echo().await;
         let mut half_sent = Vec::new();
         for _ in 0..MOST_CONNECTIONS {
-            let half = b"POST /v1/plan HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{";
+            let half = b"POST /v1/echo HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{";
             half_sent.push(connect(&port, half).await);
         }
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -10,10 +10,11 @@ use millrace_login::Refused;
 
 /// The error response of all paths but those of Kafka Connect.
 #[derive(Debug)]
-pub(crate) struct ApiError(pub(crate) ErrorAnswer);
+pub struct ApiError(pub ErrorAnswer);
 
 impl ApiError {
-    pub(crate) fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
+    /// Returns an error whose kind decides the status.
+    pub fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
         Self(ErrorAnswer::new(kind, error))
     }
 
@@ -34,7 +35,7 @@ impl IntoResponse for ApiError {
 }
 
 /// Returns the response with the body of an error. If the same request can succeed soon, it says when to send it again.
-pub(crate) fn failure(kind: ErrorKind, body: &impl serde::Serialize) -> Response {
+pub fn failure(kind: ErrorKind, body: &impl serde::Serialize) -> Response {
     let mut response = crate::call::json_with(status(kind), body);
     if matches!(kind, ErrorKind::Unavailable) {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
@@ -42,7 +43,8 @@ pub(crate) fn failure(kind: ErrorKind, body: &impl serde::Serialize) -> Response
     response
 }
 
-pub(crate) const fn status(kind: ErrorKind) -> StatusCode {
+/// Returns the status of a kind of error.
+pub const fn status(kind: ErrorKind) -> StatusCode {
     match kind {
         ErrorKind::InvalidRequest | ErrorKind::InvalidPluginName => StatusCode::BAD_REQUEST,
         ErrorKind::Unauthorized => StatusCode::UNAUTHORIZED,

@@ -11,24 +11,22 @@ use axum::response::IntoResponse;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use millrace_api::{ErrorAnswer, ErrorKind};
-use millrace_control::StreamSlot;
 use serde::Serialize;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-pub(crate) const MEDIA_TYPE: &str = "text/event-stream";
+/// The type of such a response.
+pub const MEDIA_TYPE: &str = "text/event-stream";
 /// The time without events after which a comment is sent, so that proxies keep the connection and a lost client is noticed.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
+/// Makes the future that sends the events of a response.
+pub type Writer = Box<dyn FnOnce(mpsc::Sender<Bytes>) -> BoxFuture<'static, ()>>;
+
 /// Returns the response that sends the events of `write`. Dropping its body ends that future, and so do credentials that are
-/// no longer valid. `at_shutdown` tells the client what to do if the node stops.
-pub(crate) fn response(
-    call: &Call,
-    slot: StreamSlot,
-    at_shutdown: &'static str,
-    write: impl FnOnce(mpsc::Sender<Bytes>) -> BoxFuture<'static, ()>,
-) -> Answer {
+/// no longer valid. `at_shutdown` tells the client what to do if the node stops. `slot` is dropped with the body.
+pub fn response(call: &Call, slot: Box<dyn Send>, at_shutdown: &'static str, write: Writer) -> Answer {
     let (connection, credentials) = (call.lasting(), KeptCredentials::of(call)?);
     let (send, receive) = mpsc::channel(1);
     let writing = write(send.clone());
@@ -80,7 +78,7 @@ fn failure(error: &ErrorAnswer) -> Bytes {
 }
 
 /// Appends an event. JSON has no line breaks, so it is one line of data.
-pub(crate) fn event(out: &mut Vec<u8>, name: &str, id: Option<&str>, data: &impl Serialize) {
+pub fn event(out: &mut Vec<u8>, name: &str, id: Option<&str>, data: &impl Serialize) {
     let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
     out.extend_from_slice(format!("event: {name}\n{id}data: ").as_bytes());
     // These types have only texts as keys, and a vector takes all bytes.

@@ -187,7 +187,7 @@ impl Guard {
             None => unauthorized(format!("the request needs {}", self.wanted())),
         })?;
         peer.log_in(connections, visitor.caller.clone(), basis);
-        if !DIAGNOSIS.contains(&path) && !self.context.control.guard.has_current_acls(&visitor.caller).await {
+        if !DIAGNOSIS.contains(&path) && !self.context.guard.has_current_acls(&visitor.caller).await {
             let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
             return Err(ApiError::new(ErrorKind::Unavailable, reason));
         }
@@ -221,7 +221,7 @@ impl Guard {
             (Some(credentials), ..) => Ok(without_session(self.verify(&credentials, peer.host).await?.into())),
             (None, Some(identity), _) => Ok(Some(Visitor { caller: identity.into(), has_session: true })),
             (None, None, Some(caller)) => {
-                let audit = self.context.control.guard.authorizer().audit();
+                let audit = self.context.guard.authorizer().audit();
                 let event = caller.client().map(|identity| Event::Login { identity, listener: HTTP, mechanism: "SSL" });
                 peer.login.call_once(|| event.into_iter().for_each(|event| audit.record(event)));
                 Ok(without_session(caller.clone()))
@@ -286,7 +286,7 @@ impl Guard {
     /// Audits and delays credentials for which the port has no mechanism.
     async fn refuse_unchecked(&self, mechanism: &str, reason: &str, host: IpAddr) {
         let failure = Event::FailedLogin { user: None, host, listener: HTTP, mechanism, reason };
-        self.context.control.guard.authorizer().audit().record(failure);
+        self.context.guard.authorizer().audit().record(failure);
         tokio::time::sleep(FAILURE_DELAY).await;
     }
 

@@ -1,4 +1,4 @@
-//! The HTTP port: health, metrics, the API, and the files of the console.
+//! The HTTP port: its connections, its guard, sessions, probes, and the files of the console.
 //!
 //! Every route is an entry of one `table`, from which the router and the OpenAPI description are made.
 //! `broker/docs/reference/http-api.md` lists them.
@@ -15,74 +15,76 @@
 //! - The port has no anonymous clients where the Kafka listeners have none, unless the node file asks for that
 //!   (`files/http_port.rs`).
 //!
-//! This crate only translates: a handler passes the caller to a service of [`Control`], and turns the result into a
-//! response. `millrace_api` has the types of the bodies.
+//! The port knows no service. It is given the routes, each of which holds its own service ([`to_service`]). A handler
+//! only translates: it passes the caller to that service, and turns the result into a response. `millrace_api` has the
+//! types of the bodies. Of the foreign APIs, the port knows the paths and the errors, because it must also answer the
+//! requests that reach no route.
 
-mod access;
-mod attached;
 mod call;
-mod cluster;
-mod components;
-mod connect;
+pub mod connect;
 mod connections;
 mod console;
 mod cookies;
 mod credentials;
 mod error;
-mod events;
-mod groups;
+pub mod events;
 mod guard;
-mod iceberg_catalog;
-mod iceberg_tables;
-mod ingest;
-mod jobs;
-mod json_lines;
-mod kafka;
+pub mod iceberg_catalog;
 mod log_targets;
 mod openapi;
 mod origin;
-mod overview;
 mod peer;
 mod probes;
-mod records;
 mod routes;
 mod rule;
 mod sandbox;
-mod schemas;
+pub mod schemas;
 mod session;
-mod sql;
 mod table;
-#[cfg(any(test, feature = "testing"))]
-pub mod testing;
-#[cfg(test)]
-mod tests;
-mod topics;
-mod transactions;
 mod uploads;
 
+pub use call::{Call, Endpoint, Handler, applied, counted, json, json_with, paged, partial, select_by, to, to_service};
 pub use connect::LogLevels;
-pub use connections::{HttpPort, serve, serve_with};
+pub use connections::{HttpPort, Lasting, serve, serve_with};
 pub use console::ConsoleFiles;
 pub use credentials::Credentials;
+pub use error::{ApiError, failure, status};
 pub use guard::{Admission, CLOSED};
-pub use kafka::KafkaGate;
 pub use log_targets::log_filter;
+pub use routes::{Answer, within_limit};
+pub use rule::Rule;
 pub use sandbox::{ControlRequest, serve_control};
+pub use table::{Api, Content, Describe, Parameter, Route};
+pub use uploads::Counted;
+
+// What handlers need of axum, so that no other crate depends on it.
+pub use axum::body::{Body, BodyDataStream};
+pub use axum::extract::rejection::{BytesRejection, PathRejection};
+pub use axum::http::{HeaderMap, Method, StatusCode, header};
+pub use axum::response::{IntoResponse, Response};
 
 use futures::future::BoxFuture;
 use millrace_api::{Scope, UsageAnswer};
-use millrace_control::Control;
+use millrace_control::{ClusterMetadata, Guard};
 use millrace_login::{CodeFlow, Environment, Login, Sessions};
+use millrace_model::NodeId;
 use millrace_problems::Problem;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// The largest body of a plan or an apply, in bytes.
-const MAX_REQUEST: usize = 8 << 20;
+pub const MAX_REQUEST: usize = 8 << 20;
 
 /// The state that the handlers share.
 pub struct HttpContext {
-    /// The operations.
-    pub control: Arc<Control>,
+    /// The routes of the services. The port adds its own.
+    pub routes: Vec<Route>,
+    /// Checks the rules of the routes.
+    pub guard: Arc<Guard>,
+    /// The id of this node.
+    pub node_id: NodeId,
+    /// The cluster metadata, by which the probes answer.
+    pub metadata: Arc<dyn ClusterMetadata>,
     /// Returns the text of `/metrics`.
     pub metrics: Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>,
     /// Returns what each attachment has done on all brokers.
@@ -105,4 +107,13 @@ pub struct HttpContext {
     pub code_flow: Option<Arc<CodeFlow>>,
     /// The files that are served below `/ui`.
     pub console: ConsoleFiles,
+}
+
+/// The time in which the node serves Kafka clients.
+#[derive(Clone, Debug)]
+pub struct KafkaGate {
+    /// Becomes true when its topic files are applied. An earlier client could create a topic without its plugins.
+    pub opened: watch::Receiver<bool>,
+    /// Becomes true when it begins to stop.
+    pub stopped: watch::Receiver<bool>,
 }

@@ -24,17 +24,31 @@ const MOVED: [(&str, &[&str]); 9] = [
 
 /// The targets that earlier releases have written, each with a target that its lines have now. A file that logs needs
 /// an entry when it moves, because operators copy targets from the log into their filters.
-const RENAMED: [(&str, &str); 14] = [
+const RENAMED: [(&str, &str); 28] = [
     ("millrace_config::secret_file", "millrace_secrets::secret_file"),
     ("millrace_connect::topics", "millrace_connect::tolerance"),
-    ("millrace_control::apply", "millrace_control::files::apply"),
+    ("millrace_control::access::commands", "millrace_control_access::commands"),
+    ("millrace_control::access::start", "millrace_control_access::start"),
+    ("millrace_control::apply", "millrace_control_files::apply"),
     ("millrace_control::authorize", "millrace_control::guard"),
-    ("millrace_control::moves", "millrace_control::cluster::moves"),
-    ("millrace_control::operate", "millrace_control::plugins::operate"),
-    ("millrace_control::operate", "millrace_control::topics::promote"),
-    ("millrace_control::records", "millrace_control::redrive"),
-    ("millrace_control::registry", "millrace_control::plugins::store"),
-    ("millrace_control::start", "millrace_control::files::start"),
+    ("millrace_control::cluster::bucket", "millrace_control_backup::bucket"),
+    ("millrace_control::cluster::moves", "millrace_control_cluster::moves"),
+    ("millrace_control::connectors", "millrace_control_connectors"),
+    ("millrace_control::files::apply", "millrace_control_files::apply"),
+    ("millrace_control::files::start", "millrace_control_files::start"),
+    ("millrace_control::moves", "millrace_control_cluster::moves"),
+    ("millrace_control::operate", "millrace_control_plugins::operate"),
+    ("millrace_control::operate", "millrace_control_topics::topics::promote"),
+    ("millrace_control::plugins::operate", "millrace_control_plugins::operate"),
+    ("millrace_control::plugins::store", "millrace_control_plugins::store"),
+    ("millrace_control::records", "millrace_control_redrive"),
+    ("millrace_control::records::jobs::receive", "millrace_control_records::jobs::receive"),
+    ("millrace_control::redrive", "millrace_control_redrive"),
+    ("millrace_control::registry", "millrace_control_plugins::store"),
+    ("millrace_control::restore", "millrace_control_backup::restore"),
+    ("millrace_control::start", "millrace_control_files::start"),
+    ("millrace_control::topics::promote", "millrace_control_topics::topics::promote"),
+    ("millrace_control::transactions", "millrace_control_topics::transactions"),
     ("millrace_partition::registry", "millrace_partition::partitions"),
     ("millrace_share::letters", "millrace_share::dead_letters"),
     ("millrace_writers::audit::topic", "millrace_topic_io::audit"),
@@ -105,7 +119,7 @@ mod tests {
             "millrace_cluster::elections",
             "millrace_cluster::links",
             "millrace_connect::worker",
-            "millrace_control::files::apply",
+            "millrace_control_files::apply",
             "millrace_follow::task",
             "openraft"
         )
@@ -116,14 +130,15 @@ mod tests {
             directives,
             "millrace_audit",
             "millrace_connect::tolerance",
-            "millrace_control::cluster::moves",
-            "millrace_control::files::apply",
-            "millrace_control::files::start",
+            "millrace_control_backup::restore",
+            "millrace_control_cluster::moves",
+            "millrace_control_files::apply",
+            "millrace_control_files::start",
             "millrace_control::guard",
-            "millrace_control::plugins::operate",
-            "millrace_control::plugins::store",
-            "millrace_control::redrive",
-            "millrace_control::topics::promote",
+            "millrace_control_plugins::operate",
+            "millrace_control_plugins::store",
+            "millrace_control_redrive",
+            "millrace_control_topics::topics::promote",
             "millrace_node::plugin_logs",
             "millrace_partition::partitions",
             "millrace_secrets::secret_file",
@@ -142,9 +157,9 @@ mod tests {
         assert_eq!(selected("millrace::processor::connect::worker=debug"), ["millrace_connect::worker"]);
         let others = ["millrace_client", "millrace_follow::task"];
         assert_eq!(selected("millrace::processor::connect=off,millrace::processor=debug"), others);
-        assert_eq!(selected("millrace::control::apply=debug"), ["millrace_control::files::apply"]);
-        assert_eq!(selected("millrace_control::apply=debug"), ["millrace_control::files::apply"]);
-        assert_eq!(selected("millrace::http=debug"), ["millrace_control::files::apply"]);
+        assert_eq!(selected("millrace::control::apply=debug"), ["millrace_control_files::apply"]);
+        assert_eq!(selected("millrace_control::apply=debug"), ["millrace_control_files::apply"]);
+        assert_eq!(selected("millrace::http=debug"), ["millrace_control_files::apply"]);
         assert_eq!(selected("millrace::processor::task=debug"), ["millrace_follow::task"]);
         assert_eq!(selected("millrace::cli=debug"), ["millrace::cli::run"]);
         assert_eq!(selected("millrace_follow=debug,openraft=debug"), ["millrace_follow::task", "openraft"]);
@@ -153,8 +168,8 @@ mod tests {
     #[test]
     fn a_name_of_an_earlier_release_selects_the_lines_that_have_moved() {
         let (logs, audit) = ("millrace_node::plugin_logs", "millrace_topic_io::audit");
-        let (operate, promote) = ("millrace_control::plugins::operate", "millrace_control::topics::promote");
-        let cases: [(&str, &[&str]); 16] = [
+        let (operate, promote) = ("millrace_control_plugins::operate", "millrace_control_topics::topics::promote");
+        let cases: [(&str, &[&str]); 17] = [
             ("writers", &[logs, audit]),
             ("writers::audit", &[audit]),
             ("writers::audit::topic", &[audit]),
@@ -162,13 +177,14 @@ mod tests {
             ("audit", &["millrace_audit"]),
             ("config", &["millrace_secrets::secret_file"]),
             ("connect::topics", &["millrace_connect::tolerance"]),
-            ("control::apply", &["millrace_control::files::apply"]),
+            ("control::apply", &["millrace_control_files::apply"]),
             ("control::authorize", &["millrace_control::guard"]),
-            ("control::moves", &["millrace_control::cluster::moves"]),
+            ("control::moves", &["millrace_control_cluster::moves"]),
             ("control::operate", &[operate, promote]),
-            ("control::records", &["millrace_control::redrive"]),
-            ("control::registry", &["millrace_control::plugins::store"]),
-            ("control::start", &["millrace_control::files::start"]),
+            ("control::records", &["millrace_control_redrive"]),
+            ("control::restore", &["millrace_control_backup::restore"]),
+            ("control::registry", &["millrace_control_plugins::store"]),
+            ("control::start", &["millrace_control_files::start"]),
             ("partition::registry", &["millrace_partition::partitions"]),
             ("share::letters", &["millrace_share::dead_letters"]),
         ];
@@ -178,7 +194,7 @@ mod tests {
             }
         }
         assert_eq!(selected_renamed("millrace::processor=debug"), ["millrace_connect::tolerance", logs, audit]);
-        assert_eq!(selected_renamed("millrace::http::routes"), [operate, "millrace_control::plugins::store", promote]);
+        assert_eq!(selected_renamed("millrace::http::routes"), [operate, "millrace_control_plugins::store", promote]);
         assert_eq!(selected_renamed("millrace_writers::audit=off,millrace::writers=debug"), [logs]);
         assert_eq!(selected_renamed("millrace_control::files,millrace::control=off").len(), 2);
     }

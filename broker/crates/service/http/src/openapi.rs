@@ -2,33 +2,39 @@
 
 mod schemas;
 
-use crate::call::{Call, to};
+use crate::call::{Call, to_service};
+use crate::guard;
 use crate::routes::Answer;
 use crate::rule::Rule;
 use crate::table::{Api, Content, Parameter, Route};
-use crate::{guard, routes};
 use axum::http::{Method, StatusCode, header};
 use axum::response::IntoResponse;
+use bytes::Bytes;
 use millrace_api::ErrorAnswer;
 use millrace_api::connect::ErrorBody;
 use schemas::Schemas;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 const ABOUT: &str = "The HTTP port of a Millrace node. Every node answers for the whole cluster. A node without \
                      authentication serves only its own machine, and needs no credentials. The routes of the schema \
                      registry also exist below `/contexts/{context}`.";
 
 pub(crate) fn routes() -> Vec<Route> {
-    let route = Route::new(Method::GET, "/v1/openapi.json", to(Rule::Identified, serve), "Returns this description");
+    let route = Route::new(
+        Method::GET,
+        "/v1/openapi.json",
+        to_service(Rule::Identified, &Arc::default(), serve),
+        "Returns this description",
+    );
     vec![route.returns(Content::json::<Map<String, Value>>())]
 }
 
-async fn serve(_: Call) -> Answer {
-    static TEXT: OnceLock<String> = OnceLock::new();
-    let text = TEXT.get_or_init(|| describe(&routes::of_all_apis()).to_string());
-    Ok(([(header::CONTENT_TYPE, "application/json")], text.as_str()).into_response())
+/// `text` keeps the description, which is made for the first request.
+async fn serve(text: Arc<OnceLock<Bytes>>, call: Call) -> Answer {
+    let text = text.get_or_init(|| describe(&call.context.routes).to_string().into());
+    Ok(([(header::CONTENT_TYPE, "application/json")], text.clone()).into_response())
 }
 
 fn describe(routes: &[Route]) -> Value {

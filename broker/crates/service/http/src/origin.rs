@@ -69,7 +69,7 @@ impl Admission {
     }
 
     /// Returns the origin by which a browser reaches this port. A proxy may have replaced `Host`.
-    pub(crate) fn own_origin(&self, headers: &HeaderMap) -> Option<String> {
+    pub fn own_origin(&self, headers: &HeaderMap) -> Option<String> {
         let host = host(headers).filter(|host| host.len() <= 300 && host.bytes().all(|it| it.is_ascii_graphic()));
         let listed = host.and_then(|host| self.listed(host)).or(self.origins.first()).cloned();
         listed.or_else(|| Some(format!("{}://{}", if self.has_tls { "https" } else { "http" }, host?)))

@@ -1,5 +1,6 @@
 //! The paths that orchestrators poll, and the answers of a node that starts.
 
+use crate::HttpContext;
 use crate::call::{Call, to};
 use crate::error::ApiError;
 use crate::guard::Admission;
@@ -59,7 +60,7 @@ async fn health(call: Call) -> Answer {
 }
 
 async fn ready(call: Call) -> Answer {
-    Ok(match ((call.context.ready)(), call.control().cluster.is_drained()) {
+    Ok(match ((call.context.ready)(), is_drained(&call.context)) {
         (true, false) => line(StatusCode::OK, "ready"),
         (true, true) => line(StatusCode::SERVICE_UNAVAILABLE, "drained"),
         (false, _) => line(StatusCode::SERVICE_UNAVAILABLE, "not ready"),
@@ -68,7 +69,7 @@ async fn ready(call: Call) -> Answer {
 
 /// Tells an orchestrator whether this node's replicas count, so that it may stop another node.
 async fn in_sync(call: Call) -> Answer {
-    Ok(match ((call.context.ready)(), call.control().cluster.replicas_out_of_sync()) {
+    Ok(match ((call.context.ready)(), replicas_out_of_sync(&call.context)) {
         (true, 0) => line(StatusCode::OK, "in sync"),
         (true, behind) => line(StatusCode::SERVICE_UNAVAILABLE, &format!("{behind} replicas are not in sync")),
         (false, _) => line(StatusCode::SERVICE_UNAVAILABLE, "not ready"),
@@ -77,4 +78,17 @@ async fn in_sync(call: Call) -> Answer {
 
 fn line(status: StatusCode, text: &str) -> Response {
     (status, format!("{text}\n")).into_response()
+}
+
+/// Returns true if this node is a broker that is drained.
+fn is_drained(context: &HttpContext) -> bool {
+    context.metadata.image().broker(context.node_id).is_some_and(|broker| broker.drained)
+}
+
+/// Returns the number of this node's replicas that are neither in sync nor being added.
+fn replicas_out_of_sync(context: &HttpContext) -> usize {
+    let image = context.metadata.image();
+    let node = &context.node_id;
+    let own = image.topics().flat_map(|topic| &topic.partitions).filter(|it| it.replicas.contains(node));
+    own.filter(|it| !it.isr.contains(node) && !it.adding.contains(node)).count()
 }

@@ -1,6 +1,7 @@
 //! Puts the routes, the guard and the console together.
 
 use crate::error::ApiError;
+use crate::table::{Api, Route};
 use crate::{HttpContext, connect, connections, console, guard, iceberg_catalog, schemas, table, uploads};
 use axum::extract::{Request, State};
 use axum::http::{Method, Uri};
@@ -14,45 +15,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-pub(crate) type Answer = Result<Response, ApiError>;
+/// The result of a route of Millrace's own API.
+pub type Answer = Result<Response, ApiError>;
 
 /// The time after which a request that compiles or starts plugins fails. `millrace plan` and the other commands wait
 /// for 600 s, so their users get the cause and not a timeout of the connection.
 const PLUGIN_LIMIT: Duration = Duration::from_secs(580);
 
-fn all() -> Vec<table::Route> {
+/// Returns the routes that are about the port itself.
+fn own_routes() -> Vec<Route> {
     let mut all = crate::probes::routes();
     all.extend(crate::session::routes());
     all.extend(crate::openapi::routes());
-    all.extend(crate::cluster::routes());
-    all.extend(crate::attached::routes());
-    all.extend(crate::components::routes());
-    all.extend(crate::ingest::routes());
-    all.extend(crate::access::routes());
-    all.extend(crate::kafka::routes());
-    all.extend(crate::topics::routes());
-    all.extend(crate::groups::routes());
-    all.extend(crate::transactions::routes());
-    all.extend(crate::overview::routes());
-    all.extend(crate::records::routes());
-    all.extend(crate::sql::routes());
-    all.extend(crate::jobs::routes());
-    all.extend(crate::iceberg_tables::routes());
+    all.extend(connect::routes());
+    all.push(iceberg_catalog::route());
     all
 }
 
-/// Returns the whole table: Millrace's own routes, and those of the foreign APIs.
-pub(crate) fn of_all_apis() -> Vec<table::Route> {
-    [all(), connect::routes(), schemas::routes(), iceberg_catalog::routes()].into_iter().flatten().collect()
-}
-
-pub(super) fn router(context: HttpContext) -> Router {
+pub(super) fn router(mut context: HttpContext) -> Router {
+    context.routes.extend(own_routes());
     let context = Arc::new(context);
     let state = (console::assets(context.console), guard::Guard::new(Arc::clone(&context)), uploads::budget());
-    table::router(&all(), |path| vec![path.to_owned()])
-        .merge(connect::router())
-        .merge(schemas::router())
-        .merge(table::router(&iceberg_catalog::routes(), |path| vec![path.to_owned()]))
+    table::router(&context.routes, Api::Millrace, |path| vec![path.to_owned()])
+        .merge(connect::router(&context.routes))
+        .merge(schemas::router(&context.routes))
+        .merge(table::router(&context.routes, Api::Iceberg, |path| vec![path.to_owned()]))
         .fallback(nothing_here)
         .method_not_allowed_fallback(other_method)
         .layer(middleware::from_fn_with_state(state, before_route))
@@ -99,18 +86,20 @@ async fn other_method(method: Method, uri: Uri) -> Response {
 ///
 /// # Errors
 /// Fails like the request, or with [`ErrorKind::TimedOut`] after [`PLUGIN_LIMIT`].
-pub(crate) async fn within_limit<T>(request: BoxFuture<'_, Result<T, ControlError>>) -> Result<T, ApiError> {
+pub async fn within_limit<T>(request: BoxFuture<'_, Result<T, ControlError>>) -> Result<T, ApiError> {
     match tokio::time::timeout(PLUGIN_LIMIT, request).await {
         Ok(outcome) => outcome.map_err(Into::into),
-        Err(_) => {
-            let limit = PLUGIN_LIMIT.as_secs();
-            let error = format!(
-                "the request was not completed within {limit} s, because plugins keep the broker's processors busy: a plugin was \
-                 still being compiled or started, or another change was under way; the request may still take effect"
-            );
-            Err(ApiError::new(ErrorKind::TimedOut, error))
-        }
+        Err(_) => Err(timed_out()),
     }
+}
+
+fn timed_out() -> ApiError {
+    let limit = PLUGIN_LIMIT.as_secs();
+    let error = format!(
+        "the request was not completed within {limit} s, because plugins keep the broker's processors busy: a plugin was \
+                 still being compiled or started, or another change was under way; the request may still take effect"
+    );
+    ApiError::new(ErrorKind::TimedOut, error)
 }
 
 #[cfg(test)]

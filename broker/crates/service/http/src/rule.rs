@@ -6,7 +6,7 @@ use millrace_control::ControlError;
 
 /// The least that a route requires.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Rule {
+pub enum Rule {
     /// Nothing: it is a probe or a login.
     Open,
     /// Credentials, but no right.
@@ -32,7 +32,7 @@ pub(crate) enum Rule {
 impl Rule {
     /// Fails with the missing right.
     pub(crate) fn check(self, call: &Call) -> Result<(), ControlError> {
-        let (guard, caller, name) = (&call.control().guard, &call.caller, call.name());
+        let (guard, caller, name) = (&call.context.guard, &call.caller, call.name());
         let (operation, resource) = match self {
             Self::Open | Self::Identified => return Ok(()),
             Self::Each => return guard.admit(caller),

@@ -7,32 +7,37 @@ use axum::http::{Method, StatusCode};
 use axum::routing::{MethodFilter, on};
 use millrace_api::PageQuery;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
+use std::fmt;
 use std::sync::Arc;
 
 /// Describes a type as JSON Schema.
-pub(crate) type Describe = fn(&mut SchemaGenerator) -> Schema;
+pub type Describe = fn(&mut SchemaGenerator) -> Schema;
 
 /// A form of the body of a request or a response.
 #[derive(Clone, Copy)]
-pub(crate) struct Content {
-    pub(crate) media_type: &'static str,
+pub struct Content {
+    /// The value of `Content-Type`.
+    pub media_type: &'static str,
     /// Bytes and texts have none.
-    pub(crate) schema: Option<Describe>,
+    pub schema: Option<Describe>,
 }
 
 impl Content {
-    pub(crate) fn json<T: JsonSchema>() -> Self {
+    /// Returns the JSON of a type.
+    pub fn json<T: JsonSchema>() -> Self {
         Self { media_type: "application/json", schema: Some(SchemaGenerator::subschema_for::<T>) }
     }
 
-    pub(crate) const fn of(media_type: &'static str) -> Self {
+    /// Returns bytes or a text without a schema.
+    pub const fn of(media_type: &'static str) -> Self {
         Self { media_type, schema: None }
     }
 }
 
 /// The API that a route belongs to. Each has its own form of errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Api {
+pub enum Api {
+    /// Millrace's own routes.
     Millrace,
     /// The REST API of Kafka Connect.
     Connect,
@@ -52,20 +57,22 @@ impl Api {
 
 /// A header, or a parameter of the query that a handler reads by its name, because a foreign API has its own rules for the values.
 #[derive(Clone, Copy)]
-pub(crate) struct Parameter {
+pub struct Parameter {
     pub(crate) name: &'static str,
     pub(crate) description: &'static str,
     pub(crate) schema: Describe,
 }
 
 impl Parameter {
-    pub(crate) const fn of<T: JsonSchema>(name: &'static str, description: &'static str) -> Self {
+    /// Returns a parameter whose values have a type.
+    pub const fn of<T: JsonSchema>(name: &'static str, description: &'static str) -> Self {
         Self { name, description, schema: T::json_schema }
     }
 }
 
 /// One method of one path.
-pub(crate) struct Route {
+#[derive(Clone)]
+pub struct Route {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
     pub(crate) summary: &'static str,
@@ -87,8 +94,15 @@ pub(crate) struct Route {
     pub(crate) api: Api,
 }
 
+impl fmt::Debug for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.method, self.path)
+    }
+}
+
 impl Route {
-    pub(crate) const fn new(method: Method, path: &'static str, endpoint: Endpoint, summary: &'static str) -> Self {
+    /// Returns a route of Millrace's own API, without parameters and bodies.
+    pub const fn new(method: Method, path: &'static str, endpoint: Endpoint, summary: &'static str) -> Self {
         Self {
             method,
             path,
@@ -107,68 +121,68 @@ impl Route {
     }
 
     /// Makes it a route of a foreign API.
-    pub(crate) fn of(self, api: Api) -> Self {
+    pub fn of(self, api: Api) -> Self {
         Self { api, ..self }
     }
 
     /// Adds the fields of a type to the parameters of the query.
-    pub(crate) fn query<T: JsonSchema>(mut self) -> Self {
+    pub fn query<T: JsonSchema>(mut self) -> Self {
         self.queries.push(T::json_schema);
         self.is_paged |= T::schema_id() == PageQuery::schema_id();
         self
     }
 
     /// Adds single parameters of the query.
-    pub(crate) fn parameters(mut self, parameters: impl IntoIterator<Item = Parameter>) -> Self {
+    pub fn parameters(mut self, parameters: impl IntoIterator<Item = Parameter>) -> Self {
         self.parameters.extend(parameters);
         self
     }
 
     /// Adds a header of the request.
-    pub(crate) fn header(mut self, header: Parameter) -> Self {
+    pub fn header(mut self, header: Parameter) -> Self {
         self.headers.push(header);
         self
     }
 
     /// Gives it the header `X-Unanswered`.
-    pub(crate) fn partial(self) -> Self {
+    pub fn partial(self) -> Self {
         Self { is_partial: true, ..self }
     }
 
     /// Gives it the header `X-Total-Count`, although it takes no [`PageQuery`].
-    pub(crate) fn counted(self) -> Self {
+    pub fn counted(self) -> Self {
         Self { is_paged: true, ..self }
     }
 
     /// Adds a form of the request's body.
-    pub(crate) fn takes(mut self, body: Content) -> Self {
+    pub fn takes(mut self, body: Content) -> Self {
         self.bodies.push(body);
         self
     }
 
     /// Adds a form of the response.
-    pub(crate) fn returns(mut self, response: Content) -> Self {
+    pub fn returns(mut self, response: Content) -> Self {
         self.responses.push(response);
         self
     }
 
     /// Adds a response with another status than 200.
-    pub(crate) fn answers(mut self, status: StatusCode, response: Content) -> Self {
+    pub fn answers(mut self, status: StatusCode, response: Content) -> Self {
         self.others.push((status, Some(response)));
         self
     }
 
     /// Adds a response without a body.
-    pub(crate) fn empty(mut self, status: StatusCode) -> Self {
+    pub fn empty(mut self, status: StatusCode) -> Self {
         self.others.push((status, None));
         self
     }
 }
 
-/// Returns a router that serves each route under the paths that `paths` makes of its own.
-pub(crate) fn router(routes: &[Route], paths: fn(&str) -> Vec<String>) -> Router<Arc<HttpContext>> {
+/// Returns a router that serves each route of an API under the paths that `paths` makes of its own.
+pub(crate) fn router(routes: &[Route], api: Api, paths: fn(&str) -> Vec<String>) -> Router<Arc<HttpContext>> {
     let mut router = Router::new();
-    for route in routes {
+    for route in routes.iter().filter(|route| route.api == api) {
         let method = MethodFilter::try_from(route.method.clone()).unwrap_or(MethodFilter::GET);
         for path in paths(route.path) {
             router = router.route(&path, on(method, route.endpoint.clone()));

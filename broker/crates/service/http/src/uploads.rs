@@ -32,7 +32,7 @@ struct Taken {
 
 /// An extension of a request whose body is counted.
 #[derive(Clone, Debug)]
-pub(super) struct Counted(Arc<Mutex<Taken>>);
+pub struct Counted(Arc<Mutex<Taken>>);
 
 impl Counted {
     /// Stops counting, because the rest of the body is not kept. Otherwise a caller without any right could use up the budget.
@@ -41,14 +41,14 @@ impl Counted {
     }
 
     /// Returns all but so many bytes to the budget, because the handler has dropped the others.
-    pub(super) fn keep_only(&self, bytes: usize) {
+    pub fn keep_only(&self, bytes: usize) {
         if let Some(permit) = &mut lock(&self.0).permit {
             drop(permit.split(permit.num_permits().saturating_sub(bytes)));
         }
     }
 
     /// Returns the error if the budget has ended the body. The handler must then report it.
-    pub(super) fn take_refusal(&self) -> Option<ApiError> {
+    pub fn take_refusal(&self) -> Option<ApiError> {
         let error = "the broker is receiving too many uploads at the same time; try again later";
         std::mem::take(&mut lock(&self.0).is_refused).then(|| ApiError::new(ErrorKind::Unavailable, error))
     }
@@ -85,31 +85,4 @@ where
     });
     let response = next(Request::from_parts(parts, Body::from_stream(chunks))).await;
     Counted(taken).take_refusal().map_or(response, IntoResponse::into_response)
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::testing::Port;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
-
-    #[tokio::test]
-    async fn uploads_that_wait_for_their_last_bytes_do_not_add_up() {
-        let port = Port::open(None).await;
-        let mut open = Vec::new();
-        for upload in 0..3 {
-            let mut stream = TcpStream::connect(port.base.trim_start_matches("http://")).await.unwrap();
-            let head = "PUT /v1/plugins/x/1.0.0 HTTP/1.1\r\nhost: localhost\r\ncontent-length: 60000001\r\n\r\n";
-            stream.write_all(head.as_bytes()).await.unwrap();
-            // The broker may answer and close the connection before it has read everything.
-            let sent = stream.write_all(&vec![0; 60_000_000]).await;
-            assert!(sent.is_ok() || upload == 2, "{sent:?}");
-            open.push(stream);
-        }
-        let mut answer = Vec::new();
-        let ended = tokio::time::timeout(std::time::Duration::from_secs(30), open[2].read_to_end(&mut answer)).await;
-        assert!(ended.is_ok(), "the third upload is refused");
-        drop(open);
-        port.push("mask", "1.2.0").await;
-    }
 }

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_api::Scope;
 use millrace_cluster::ClusterHandle;
 use millrace_config::HostPort;
-use millrace_control::FileService;
+use millrace_control_files::FileService;
 use millrace_files::NodeOptions;
 use millrace_files::http_port::HttpLogin;
 use millrace_http::{Admission, ConsoleFiles, HttpContext, HttpPort};
@@ -249,7 +249,10 @@ fn context(
     };
     HttpContext {
         problems: Arc::new(problems),
-        control: Arc::clone(node.control()),
+        routes: node.control().routes.clone(),
+        guard: Arc::clone(&node.control().guard),
+        node_id,
+        metadata: Arc::clone(&node.control().metadata),
         metrics: Arc::new(move || Box::pin(scraper.clone().scrape())),
         plugin_usage: Arc::new(move || Box::pin(for_usage.clone().plugin_usage())),
         kafka: millrace_http::KafkaGate { opened: opened.clone(), stopped: stopped.clone() },

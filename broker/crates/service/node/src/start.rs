@@ -20,9 +20,8 @@ use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, Reporter};
 use millrace_config::HostPort;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_connect::{Connectors, LakeOptions, SchemaAccess};
-use millrace_control::plan::Defaults;
-use millrace_control::queries::check_schema;
-use millrace_control::{Control, ControlOptions, NodeHandles};
+use millrace_control::{ControlOptions, Defaults, NodeHandles};
+use millrace_control_query_plan::check_schema;
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
@@ -304,7 +303,7 @@ impl Node {
             backup: bucket.as_ref().map(|it| it.backup()),
             clients_clock: seams.sandbox.as_ref().map(|_| Arc::<millrace_model::SystemClock>::default() as _),
         };
-        let control = Arc::new(Control::new(&control_options, Some(&handles)));
+        let control = Arc::new(crate::Control::new(&control_options, Some(&handles)));
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");
         cluster.unfence().await;

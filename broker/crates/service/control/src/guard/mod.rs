@@ -1,12 +1,9 @@
 //! The one place at which every operation meets its caller. `broker/docs/security/http.md` lists the rights.
 
 mod feeds;
-mod files;
-mod owners;
-mod queries;
 mod visible;
 
-pub(crate) use visible::WITHHELD;
+pub use visible::WITHHELD;
 
 use crate::{ClusterMetadata, ControlError, ControlOptions, NodeHandles};
 use millrace_access::{
@@ -16,6 +13,9 @@ use millrace_cluster::ClusterHandle;
 use millrace_metadata::Image;
 use std::sync::Arc;
 use tracing::Span;
+
+/// What READ is needed for when a plugin or a sink is set back.
+pub const BEFORE_START: &str = "records before the start that its owner has chosen";
 
 /// Decides what a caller may do and see, and audits its changes. All services share it.
 #[derive(Debug)]
@@ -27,7 +27,8 @@ pub struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(options: &ControlOptions, node: Option<&NodeHandles>) -> Self {
+    /// Returns the guard of a node.
+    pub fn new(options: &ControlOptions, node: Option<&NodeHandles>) -> Self {
         Self {
             authorizer: Arc::clone(&options.authorizer),
             metadata: Arc::clone(&options.metadata),
@@ -94,11 +95,13 @@ impl Guard {
         tracing::info_span!("change", ?caller)
     }
 
-    pub(crate) fn require(&self, caller: &Caller, rights: &[Right]) -> Result<(), ControlError> {
+    /// Like [`Self::authorize`], for several rights.
+    pub fn require(&self, caller: &Caller, rights: &[Right]) -> Result<(), ControlError> {
         Ok(self.authorizer.require(&self.metadata.image(), caller, rights)?)
     }
 
-    pub(crate) fn has(&self, caller: &Caller, rights: &[Right]) -> bool {
+    /// Like [`Self::may`], for several rights.
+    pub fn has(&self, caller: &Caller, rights: &[Right]) -> bool {
         rights.iter().all(|right| self.may(caller, right.operation, right.resource()))
     }
 
@@ -116,7 +119,7 @@ impl Guard {
     }
 
     /// Requires a right on the source, if the topic is a view. The refusal names the source only to those who may know it.
-    pub(crate) fn authorize_source(
+    pub fn authorize_source(
         &self,
         caller: &Caller,
         operation: Operation,
@@ -135,12 +138,7 @@ impl Guard {
     }
 
     /// Requires the rights to see what the plugins of a topic have in a place. Those of a view get its records unmasked.
-    pub(crate) fn authorize_records(
-        &self,
-        caller: &Caller,
-        topic: &str,
-        place: RecordHolder<'_>,
-    ) -> Result<(), ControlError> {
+    pub fn authorize_records(&self, caller: &Caller, topic: &str, place: RecordHolder<'_>) -> Result<(), ControlError> {
         let image = self.metadata.image();
         self.authorize_topic(caller, Operation::Read, topic)?;
         self.authorize_source(caller, Operation::Read, (&image, topic))?;
@@ -148,7 +146,7 @@ impl Guard {
     }
 
     /// Requires an operation on the config of a connector, or CREATE if there is none. The refusal does not show a stranger whether there is.
-    pub(crate) fn authorize_config(
+    pub fn authorize_config(
         &self,
         caller: &Caller,
         image: &Image,

@@ -12,7 +12,7 @@ use millrace_problems::{Code, Problem};
 use millrace_secrets::HIDDEN;
 
 /// What is shown in place of a text that can have parts of records.
-pub(crate) const WITHHELD: &str = "(hidden, because it can show records that the caller may not read)";
+pub const WITHHELD: &str = "(hidden, because it can show records that the caller may not read)";
 
 fn is_owner(caller: &Caller, owner: Option<&Owner>) -> bool {
     owner.zip(caller.client()).is_some_and(|(owner, client)| owner.principal == client.principal)
@@ -20,7 +20,7 @@ fn is_owner(caller: &Caller, owner: Option<&Owner>) -> bool {
 
 impl Guard {
     /// Describes a topic. As over Kafka's protocol, its configs need a right of their own. So does the source of a view.
-    pub(crate) fn visible_topic(&self, caller: &Caller, image: &Image, topic: &Topic) -> Option<TopicInfo> {
+    pub fn visible_topic(&self, caller: &Caller, image: &Image, topic: &Topic) -> Option<TopicInfo> {
         let has_configs = self.may_topic(caller, Operation::DescribeConfigs, &topic.name);
         if !has_configs && !self.may_topic(caller, Operation::Describe, &topic.name) {
             return None;
@@ -42,7 +42,8 @@ impl Guard {
         Some(info)
     }
 
-    pub(crate) fn visible_plugin(&self, caller: &Caller, image: &Image, plugin: &Plugin) -> PluginInfo {
+    /// Describes a plugin of the store, with the uses that the caller may see.
+    pub fn visible_plugin(&self, caller: &Caller, image: &Image, plugin: &Plugin) -> PluginInfo {
         let mut info = PluginInfo::new(plugin, image);
         info.built_in = builtins().iter().any(|it| it.name == plugin.name && it.version == plugin.version);
         info.topics.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
@@ -51,7 +52,7 @@ impl Guard {
 
     /// Returns true if the caller may see the errors of a connector, which can quote records. The owner of a source has chosen where they
     /// come from. That of a sink may have lost a right since, and then only learns which.
-    pub(crate) fn may_see_errors(&self, caller: &Caller, connector: &Connector) -> bool {
+    pub fn may_see_errors(&self, caller: &Caller, connector: &Connector) -> bool {
         let may_read = || self.has(caller, &rights::to_see_quotes(&self.metadata.image(), caller, connector));
         match is_owner(caller, connector.spec.owner.as_ref()) {
             true => connector.spec.kind == ConnectorKind::Source || only_waits_for_right(connector) || may_read(),
@@ -72,7 +73,7 @@ impl Guard {
     }
 
     /// Returns true if the caller may see a transaction. One without an id is a matter of the cluster.
-    pub(crate) fn may_describe_transaction(&self, caller: &Caller, id: Option<&str>) -> bool {
+    pub fn may_describe_transaction(&self, caller: &Caller, id: Option<&str>) -> bool {
         self.may(caller, Operation::Describe, id.map_or(Resource::CLUSTER, Resource::transactional_id))
     }
 
@@ -85,7 +86,7 @@ impl Guard {
     }
 
     /// Applies [`Self::visible_transaction`] to the holds of a backlog.
-    pub(crate) fn visible_backlog(&self, caller: &Caller, mut backlog: Backlog) -> Backlog {
+    pub fn visible_backlog(&self, caller: &Caller, mut backlog: Backlog) -> Backlog {
         for hold in &mut backlog.holds {
             if let Hold::OpenTransaction { transaction } = hold {
                 *transaction = self.visible_transaction(caller, std::mem::take(transaction));

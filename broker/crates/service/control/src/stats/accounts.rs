@@ -9,8 +9,7 @@
 
 use super::groups::GroupStats;
 use super::{ClusterStats, answering, brokers, count, merged, owner_of_group, step_of_group};
-use crate::groups::read::lag_in;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use millrace_api::reports::{
     BacklogQuery, BacklogReport, ConsumerReport, GroupReport, QueueReport, Report, ReportRequest,
 };
@@ -20,6 +19,7 @@ use millrace_metadata::{Image, TargetState, Topic};
 use millrace_model::{NodeId, Offset, PartitionId};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The most queries of one request. Only the watch sends a leader several; otherwise the other readers have their lag as an upper bound.
@@ -30,7 +30,7 @@ const STOPPING: [Code; 6] =
 
 /// The groups of which accounts are taken.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum AccountScope<'a> {
+pub enum AccountScope<'a> {
     All,
     Group(&'a str),
     /// Those that this node coordinates.
@@ -39,12 +39,14 @@ pub(crate) enum AccountScope<'a> {
 
 /// The account of a reader in one partition.
 #[derive(Clone, Debug)]
-pub(crate) struct PartitionAccount {
+pub struct PartitionAccount {
+    /// The number of the partition.
     pub partition: i32,
     /// The high watermark.
     pub end: i64,
     /// The offsets that the reader has not finished, with or without records. For a queue, those that are due.
     pub lag: i64,
+    /// The records that wait for the reader.
     pub backlog: Backlog,
     /// True if it is not known yet whether any of these offsets has a record for the reader.
     pub is_undecided: bool,
@@ -58,7 +60,8 @@ pub(crate) struct PartitionAccount {
 
 /// The accounts of some groups.
 #[derive(Debug)]
-pub(crate) struct Accounts {
+pub struct Accounts {
+    /// The groups of the readers.
     pub groups: GroupStats,
     /// By group and topic. A partition is missing if its leader has not answered.
     partitions: BTreeMap<String, BTreeMap<String, Vec<PartitionAccount>>>,
@@ -148,52 +151,57 @@ fn requests(queries: BTreeSet<BacklogQuery>, is_patient: bool) -> Vec<ReportRequ
 
 impl ClusterStats {
     /// Returns the accounts of all groups. The result can be some seconds old.
-    pub(crate) async fn accounts(&self) -> Arc<Accounts> {
-        let take = |_| async move {
-            let accounts = self.take_accounts(AccountScope::All).await;
-            let entries = accounts.groups.entries;
-            (accounts, entries)
-        };
-        self.accounts.get(take).await
+    pub fn accounts(&self) -> BoxFuture<'_, Arc<Accounts>> {
+        Box::pin(async move {
+            let take = |_| async move {
+                let accounts = self.take_accounts(AccountScope::All).await;
+                let entries = accounts.groups.entries;
+                (accounts, entries)
+            };
+            self.accounts.get(take).await
+        })
     }
 
     /// Asks the nodes for the accounts of some groups.
-    pub(crate) async fn take_accounts(&self, scope: AccountScope<'_>) -> Accounts {
-        let image = self.metadata.image();
-        let (coordinators, group) = match scope {
-            AccountScope::All => (brokers(&image), None),
-            AccountScope::Group(name) => (brokers(&image), Some(name.to_owned())),
-            AccountScope::Coordinated => (BTreeSet::from([self.cluster.node_id()]), None),
-        };
-        let is_patient = matches!(scope, AccountScope::Coordinated);
-        let request = ReportRequest { groups: true, consumers: true, group, is_patient, ..ReportRequest::default() };
-        let mut groups = self.take_groups(&image, coordinators, request).await;
-        let positions = positions(&image, &groups);
-        let (facts, silent) = self.ask_leaders(&positions, is_patient).await;
-        let unanswered = merged(&[&groups.unanswered, &silent]);
-        let (mut open, mut pending) = (BTreeMap::new(), BTreeMap::new());
-        if facts.values().any(|leader| leader.backlogs.values().any(|it| it.transaction_at.is_some()))
-            || positions.iter().any(|it| it.pending_producer().is_some())
-        {
-            let transactions = self.transactions(answering(&image, &unanswered)).await;
-            (open, pending) = (transactions.by_partition(), transactions.holds_of_offsets());
-        }
-        let (none, mut partitions) =
-            (LeaderFacts::default(), BTreeMap::<String, BTreeMap<String, Vec<PartitionAccount>>>::new());
-        for position in positions {
-            let mut account = position.account(&image, facts.get(&position.leader).unwrap_or(&none), &open);
-            let hold = position.pending_producer().and_then(|producer| pending.get(&producer));
-            if account.backlog.records > 0 {
-                account.backlog.holds.extend(hold.cloned());
+    pub fn take_accounts<'a>(&'a self, scope: AccountScope<'a>) -> BoxFuture<'a, Accounts> {
+        Box::pin(async move {
+            let image = self.metadata.image();
+            let (coordinators, group) = match scope {
+                AccountScope::All => (brokers(&image), None),
+                AccountScope::Group(name) => (brokers(&image), Some(name.to_owned())),
+                AccountScope::Coordinated => (BTreeSet::from([self.cluster.node_id()]), None),
+            };
+            let is_patient = matches!(scope, AccountScope::Coordinated);
+            let request =
+                ReportRequest { groups: true, consumers: true, group, is_patient, ..ReportRequest::default() };
+            let mut groups = self.take_groups(&image, coordinators, request).await;
+            let positions = positions(&image, &groups);
+            let (facts, silent) = self.ask_leaders(&positions, is_patient).await;
+            let unanswered = merged(&[&groups.unanswered, &silent]);
+            let (mut open, mut pending) = (BTreeMap::new(), BTreeMap::new());
+            if facts.values().any(|leader| leader.backlogs.values().any(|it| it.transaction_at.is_some()))
+                || positions.iter().any(|it| it.pending_producer().is_some())
+            {
+                let transactions = self.transactions(answering(&image, &unanswered)).await;
+                (open, pending) = (transactions.by_partition(), transactions.holds_of_offsets());
             }
-            let topics = partitions.entry(position.group.group.name.clone()).or_default();
-            topics.entry(position.topic.name.clone()).or_default().push(account);
-        }
-        for accounts in partitions.values_mut().flat_map(BTreeMap::values_mut) {
-            accounts.sort_by_key(|it| it.partition);
-        }
-        groups.unanswered = unanswered;
-        Accounts { groups, partitions }
+            let (none, mut partitions) =
+                (LeaderFacts::default(), BTreeMap::<String, BTreeMap<String, Vec<PartitionAccount>>>::new());
+            for position in positions {
+                let mut account = position.account(&image, facts.get(&position.leader).unwrap_or(&none), &open);
+                let hold = position.pending_producer().and_then(|producer| pending.get(&producer));
+                if account.backlog.records > 0 {
+                    account.backlog.holds.extend(hold.cloned());
+                }
+                let topics = partitions.entry(position.group.group.name.clone()).or_default();
+                topics.entry(position.topic.name.clone()).or_default().push(account);
+            }
+            for accounts in partitions.values_mut().flat_map(BTreeMap::values_mut) {
+                accounts.sort_by_key(|it| it.partition);
+            }
+            groups.unanswered = unanswered;
+            Accounts { groups, partitions }
+        })
     }
 
     async fn ask_leaders(
@@ -386,6 +394,12 @@ impl ReaderPosition<'_> {
         holds.extend(self.group.consumers.iter().find(is_throttled).map(|it| Hold::Quota { client: it.id.clone() }));
         holds
     }
+}
+
+/// Returns how many offsets of a partition follow an offset. Deleted ones do not count, because no consumer can read
+/// them.
+pub fn lag_in(offsets: &Range<i64>, offset: i64) -> i64 {
+    offsets.end.saturating_sub(offset.max(offsets.start)).max(0)
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ const LONGEST: Duration = Duration::from_secs(30);
 
 /// The last result, and when it expires.
 #[derive(Debug)]
-pub(crate) struct Cache<T>(Mutex<Option<(Instant, Arc<T>)>>);
+pub struct Cache<T>(Mutex<Option<(Instant, Arc<T>)>>);
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {

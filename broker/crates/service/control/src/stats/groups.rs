@@ -3,7 +3,8 @@
 
 use super::sinks::SinkTopics;
 use super::{ClusterStats, Reports, answering, brokers, count, merged};
-use crate::groups::read::lag_in;
+use crate::stats::lag_in;
+use futures::future::BoxFuture;
 use millrace_api::reports::{GroupReport, ReportRequest, TopicOffsetsReport};
 use millrace_api::{GroupOwner, UnansweredBroker};
 use millrace_metadata::{Image, Topic, redrive_group};
@@ -15,12 +16,14 @@ use tokio::time::Instant;
 
 /// The groups of the cluster.
 #[derive(Debug)]
-pub(crate) struct GroupStats {
+pub struct GroupStats {
     /// The groups by name, with their lag in each topic whose leaders have answered.
     pub by_name: BTreeMap<String, GroupReport>,
     /// Empty unless the groups were taken for accounts.
     pub sinks: Arc<SinkTopics>,
+    /// The nodes that have not answered.
     pub unanswered: Vec<UnansweredBroker>,
+    /// When the nodes were asked.
     pub time_ms: i64,
     pub(super) ends: Ends,
     /// The cost of making it, for a cache.
@@ -32,27 +35,32 @@ type Ends = BTreeMap<TopicId, BTreeMap<i32, Range<i64>>>;
 
 impl GroupStats {
     /// Returns the first offset of a partition of a topic that stores its records, if its leader has answered.
-    pub(crate) fn log_start(&self, topic: TopicId, partition: i32) -> Option<i64> {
+    pub fn log_start(&self, topic: TopicId, partition: i32) -> Option<i64> {
         Some(self.ends.get(&topic)?.get(&partition)?.start)
     }
 }
 
 impl ClusterStats {
     /// Returns all groups with their lag. The result can be some seconds old.
-    pub(crate) async fn groups(&self) -> Arc<GroupStats> {
-        let take = |_| async move {
-            let (image, request) = (self.metadata.image(), ReportRequest { groups: true, ..ReportRequest::default() });
-            let groups = self.take_groups(&image, brokers(&image), request).await;
-            let entries = groups.entries;
-            (groups, entries)
-        };
-        self.groups.get(take).await
+    pub fn groups(&self) -> BoxFuture<'_, Arc<GroupStats>> {
+        Box::pin(async move {
+            let take = |_| async move {
+                let (image, request) =
+                    (self.metadata.image(), ReportRequest { groups: true, ..ReportRequest::default() });
+                let groups = self.take_groups(&image, brokers(&image), request).await;
+                let entries = groups.entries;
+                (groups, entries)
+            };
+            self.groups.get(take).await
+        })
     }
 
     /// Makes the next calls of [`Self::groups`] and [`Self::accounts`] ask the nodes again.
-    pub(crate) async fn expire_groups(&self) {
-        self.groups.expire().await;
-        self.accounts.expire().await;
+    pub fn expire_groups(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.groups.expire().await;
+            self.accounts.expire().await;
+        })
     }
 
     /// Asks these coordinators for their groups, and then the leaders for the ends of the topics that those read.
@@ -117,14 +125,14 @@ fn topic_of_group<'a>(image: &'a Image, group: &str) -> Option<&'a Arc<Topic>> {
 
 /// Returns the topic and the name of the step that keeps its offsets in a group. Unlike [`owner_of_group`], it returns a feed itself and not
 /// its aggregate, because the problems of a feed have its own name.
-pub(crate) fn step_of_group<'a>(image: &'a Image, group: &str) -> Option<(&'a Topic, &'a str)> {
+pub fn step_of_group<'a>(image: &'a Image, group: &str) -> Option<(&'a Topic, &'a str)> {
     let topic: &Topic = topic_of_group(image, group)?;
     let (_, follow) = topic.followers().find(|(_, follow)| follow.group(&topic.name) == group)?;
     Some((topic, follow.name.as_str()))
 }
 
 /// Returns the part of the brokers that keeps its offsets in a group, if there is one.
-pub(crate) fn owner_of_group(image: &Image, group: &str) -> Option<GroupOwner> {
+pub fn owner_of_group(image: &Image, group: &str) -> Option<GroupOwner> {
     if let Some(sink) = image.sink_of_group(group) {
         return Some(GroupOwner::Connector { name: sink.name.clone() });
     }

@@ -8,19 +8,20 @@
 mod accounts;
 mod cache;
 mod groups;
+mod plugins;
 mod readers;
 mod sinks;
 mod transactions;
 
-pub(crate) use accounts::{AccountScope, Accounts, PartitionAccount};
-pub(crate) use cache::Cache;
-pub(crate) use groups::{GroupStats, owner_of_group, step_of_group};
-pub(crate) use readers::kind_of;
-pub(crate) use transactions::{HANGING, Transactions};
+pub use accounts::{AccountScope, Accounts, PartitionAccount, lag_in};
+pub use cache::Cache;
+pub use groups::{GroupStats, owner_of_group, step_of_group};
+pub use plugins::{halts, usage_of};
+pub use readers::kind_of;
+pub use transactions::{HANGING, Transactions};
 
-use crate::plugins::halts;
 use crate::{ClusterMetadata, NodeHandles};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use millrace_api::UnansweredBroker;
 use millrace_api::reports::{ReplicaReport, Report, ReportRequest};
 use millrace_cluster::{ClusterHandle, Reporter};
@@ -32,13 +33,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The time in which a node must answer.
-pub(crate) const REPORT_LIMIT: Duration = Duration::from_millis(800);
+pub const REPORT_LIMIT: Duration = Duration::from_millis(800);
 /// The same for a fenced broker, which is probably down.
 const FENCED_LIMIT: Duration = Duration::from_millis(200);
 
 /// Collects the figures from all nodes. The services for topics, groups, access and the cluster share it.
 #[derive(Debug)]
-pub(crate) struct ClusterStats {
+pub struct ClusterStats {
     metadata: Arc<dyn ClusterMetadata>,
     io: Arc<TopicIo>,
     cluster: ClusterHandle,
@@ -52,8 +53,10 @@ pub(crate) struct ClusterStats {
 
 /// The responses of several nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Reports {
+pub struct Reports {
+    /// The report of each node that has answered.
     pub of_nodes: BTreeMap<NodeId, Report>,
+    /// The nodes that have not answered.
     pub unanswered: Vec<UnansweredBroker>,
     /// When they were asked for.
     pub time_ms: i64,
@@ -61,17 +64,20 @@ pub(crate) struct Reports {
 
 /// The replicas of some topics.
 #[derive(Debug, Default)]
-pub(crate) struct Logs {
+pub struct Logs {
     replicas: BTreeMap<(TopicId, i32, NodeId), ReplicaReport>,
     /// The bytes that clients have produced and fetched.
     traffic: BTreeMap<TopicId, (u64, u64)>,
     /// The topics whose files have a halted plugin.
     halted: BTreeSet<String>,
+    /// The nodes that have not answered.
     pub unanswered: Vec<UnansweredBroker>,
+    /// When the nodes were asked.
     pub time_ms: i64,
 }
 
 impl Logs {
+    /// Returns what a node has reported about its replica of a partition.
     pub fn replica(&self, topic: &Topic, partition: i32, node: NodeId) -> Option<ReplicaReport> {
         self.replicas.get(&(topic.id, partition, node)).copied()
     }
@@ -87,23 +93,25 @@ impl Logs {
         self.halted.contains(topic_of_file(&topic.name))
     }
 
+    /// Returns the bytes that clients have produced to a topic, and those that they have fetched.
     pub fn traffic(&self, topic: &Topic) -> (u64, u64) {
         self.traffic.get(&topic.id).copied().unwrap_or_default()
     }
 }
 
 /// Returns an offset or a difference of offsets as a number that can be added up.
-pub(crate) fn count(offsets: i64) -> u64 {
+pub fn count(offsets: i64) -> u64 {
     offsets.max(0).unsigned_abs()
 }
 
 /// Returns the nodes of several lists, each once.
-pub(crate) fn merged(lists: &[&[UnansweredBroker]]) -> Vec<UnansweredBroker> {
+pub fn merged(lists: &[&[UnansweredBroker]]) -> Vec<UnansweredBroker> {
     let by_id: BTreeMap<_, _> = lists.iter().copied().flatten().map(|node| (node.id, node)).collect();
     by_id.into_values().cloned().collect()
 }
 
-pub(crate) fn brokers(image: &Image) -> BTreeSet<NodeId> {
+/// Returns the ids of all brokers.
+pub fn brokers(image: &Image) -> BTreeSet<NodeId> {
     image.brokers().map(|broker| broker.id()).collect()
 }
 
@@ -113,7 +121,8 @@ fn answering(image: &Image, unanswered: &[UnansweredBroker]) -> BTreeSet<NodeId>
 }
 
 impl ClusterStats {
-    pub(crate) fn new(metadata: &Arc<dyn ClusterMetadata>, NodeHandles { io, reporter, .. }: &NodeHandles) -> Self {
+    /// Returns the collector of a node.
+    pub fn new(metadata: &Arc<dyn ClusterMetadata>, NodeHandles { io, reporter, .. }: &NodeHandles) -> Self {
         Self {
             metadata: Arc::clone(metadata),
             io: Arc::clone(io),
@@ -127,16 +136,18 @@ impl ClusterStats {
     }
 
     /// Asks these nodes at the same time.
-    pub(crate) async fn reports(&self, nodes: BTreeSet<NodeId>, request: ReportRequest) -> Reports {
-        let mut reports = Reports { time_ms: self.clock.now().get(), ..Reports::default() };
-        let asked: Vec<_> = nodes.iter().map(|node| self.report_of(*node, &request)).collect();
-        for (node, report) in nodes.iter().zip(join_all(asked).await) {
-            match report {
-                Ok(report) => drop(reports.of_nodes.insert(*node, report)),
-                Err(reason) => reports.unanswered.push(UnansweredBroker { id: node.get(), reason }),
+    pub fn reports(&self, nodes: BTreeSet<NodeId>, request: ReportRequest) -> BoxFuture<'_, Reports> {
+        Box::pin(async move {
+            let mut reports = Reports { time_ms: self.clock.now().get(), ..Reports::default() };
+            let asked: Vec<_> = nodes.iter().map(|node| self.report_of(*node, &request)).collect();
+            for (node, report) in nodes.iter().zip(join_all(asked).await) {
+                match report {
+                    Ok(report) => drop(reports.of_nodes.insert(*node, report)),
+                    Err(reason) => reports.unanswered.push(UnansweredBroker { id: node.get(), reason }),
+                }
             }
-        }
-        reports
+            reports
+        })
     }
 
     async fn report_of(&self, node: NodeId, request: &ReportRequest) -> Result<Report, String> {
@@ -150,26 +161,28 @@ impl ClusterStats {
     }
 
     /// Asks the brokers with replicas of these topics or views for their offsets and sizes.
-    pub(crate) async fn logs(&self, image: &Image, topics: &[&Topic]) -> Logs {
-        let (mut ids, mut nodes) = (BTreeSet::new(), BTreeSet::new());
-        for topic in topics {
-            let source = image.source(topic);
-            ids.extend([topic.id, source.id]);
-            nodes.extend(source.partitions.iter().flat_map(|it| it.replicas.iter().copied()));
-        }
-        let request = ReportRequest { logs: ids.into_iter().collect(), problems: true, ..ReportRequest::default() };
-        let Reports { of_nodes, unanswered, time_ms } = self.reports(nodes, request).await;
-        let mut logs = Logs { unanswered, time_ms, ..Logs::default() };
-        for (node, report) in of_nodes {
-            let subjects =
-                report.problems.iter().filter(|it| halts(it)).filter_map(|it| it.subject.strip_prefix("topic "));
-            logs.halted.extend(subjects.filter_map(|rest| Some(topic_of_file(rest.split(',').next()?).to_owned())));
-            for log in report.logs {
-                let (bytes_in, bytes_out) = logs.traffic.entry(log.topic).or_default();
-                (*bytes_in, *bytes_out) = (*bytes_in + log.bytes_in, *bytes_out + log.bytes_out);
-                logs.replicas.extend(log.replicas.iter().map(|it| ((log.topic, it.partition, node), *it)));
+    pub fn logs<'a>(&'a self, image: &'a Image, topics: &'a [&'a Topic]) -> BoxFuture<'a, Logs> {
+        Box::pin(async move {
+            let (mut ids, mut nodes) = (BTreeSet::new(), BTreeSet::new());
+            for topic in topics {
+                let source = image.source(topic);
+                ids.extend([topic.id, source.id]);
+                nodes.extend(source.partitions.iter().flat_map(|it| it.replicas.iter().copied()));
             }
-        }
-        logs
+            let request = ReportRequest { logs: ids.into_iter().collect(), problems: true, ..ReportRequest::default() };
+            let Reports { of_nodes, unanswered, time_ms } = self.reports(nodes, request).await;
+            let mut logs = Logs { unanswered, time_ms, ..Logs::default() };
+            for (node, report) in of_nodes {
+                let subjects =
+                    report.problems.iter().filter(|it| halts(it)).filter_map(|it| it.subject.strip_prefix("topic "));
+                logs.halted.extend(subjects.filter_map(|rest| Some(topic_of_file(rest.split(',').next()?).to_owned())));
+                for log in report.logs {
+                    let (bytes_in, bytes_out) = logs.traffic.entry(log.topic).or_default();
+                    (*bytes_in, *bytes_out) = (*bytes_in + log.bytes_in, *bytes_out + log.bytes_out);
+                    logs.replicas.extend(log.replicas.iter().map(|it| ((log.topic, it.partition, node), *it)));
+                }
+            }
+            logs
+        })
     }
 }

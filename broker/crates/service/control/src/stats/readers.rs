@@ -2,6 +2,7 @@
 
 use super::sinks::SinkTopics;
 use super::{ClusterStats, Reports, brokers, owner_of_group};
+use futures::future::BoxFuture;
 use millrace_api::reports::{GroupReport, ReportRequest};
 use millrace_api::{GroupOwner, ReaderKind, TopicReader, UnansweredBroker};
 use millrace_config::kafka_keys::declared_topics;
@@ -12,36 +13,45 @@ use std::sync::Arc;
 impl ClusterStats {
     /// Returns all readers of a topic and of its views, by group, with the offsets that their coordinators have now. Plugins, sinks and
     /// declared queues are included before they have an offset. The other groups of an unanswered broker are missing.
-    pub(crate) async fn readers_of(&self, image: &Image, topic: &Topic) -> (Vec<TopicReader>, Vec<UnansweredBroker>) {
-        let all = self.all_readers(image).await;
-        (all.of(image, topic), all.unanswered)
+    pub fn readers_of<'a>(
+        &'a self,
+        image: &'a Image,
+        topic: &'a Topic,
+    ) -> BoxFuture<'a, (Vec<TopicReader>, Vec<UnansweredBroker>)> {
+        Box::pin(async move {
+            let all = self.all_readers(image).await;
+            (all.of(image, topic), all.unanswered)
+        })
     }
 
     /// Asks the coordinators once, for the readers of any number of topics.
-    pub(crate) async fn all_readers(&self, image: &Image) -> AllReaders {
-        let request = ReportRequest { groups: true, ..ReportRequest::default() };
-        let Reports { of_nodes, unanswered, .. } = self.reports(brokers(image), request).await;
-        let groups = of_nodes.into_values().flat_map(|report| report.groups).collect();
-        AllReaders { groups, sinks: self.sink_topics(image), unanswered }
+    pub fn all_readers<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, AllReaders> {
+        Box::pin(async move {
+            let request = ReportRequest { groups: true, ..ReportRequest::default() };
+            let Reports { of_nodes, unanswered, .. } = self.reports(brokers(image), request).await;
+            let groups = of_nodes.into_values().flat_map(|report| report.groups).collect();
+            AllReaders { groups, sinks: self.sink_topics(image), unanswered }
+        })
     }
 }
 
 /// The groups of the cluster with their offsets.
 #[derive(Debug)]
-pub(crate) struct AllReaders {
+pub struct AllReaders {
     groups: Vec<GroupReport>,
     sinks: Arc<SinkTopics>,
+    /// The nodes that have not answered.
     pub unanswered: Vec<UnansweredBroker>,
 }
 
 impl AllReaders {
     /// See [`ClusterStats::readers_of`].
-    pub(crate) fn of(&self, image: &Image, topic: &Topic) -> Vec<TopicReader> {
+    pub fn of(&self, image: &Image, topic: &Topic) -> Vec<TopicReader> {
         readers(image, topic, &self.groups, &self.sinks)
     }
 
     /// Returns the topics and views in which a group has offsets.
-    pub(crate) fn topics_of(&self, group: &str) -> Vec<&str> {
+    pub fn topics_of(&self, group: &str) -> Vec<&str> {
         let found = self.groups.iter().find(|it| it.group.name == group);
         found.into_iter().flat_map(|it| &it.topics).map(|it| it.topic.as_str()).collect()
     }
@@ -82,7 +92,7 @@ fn readers(image: &Image, topic: &Topic, groups: &[GroupReport], sinks: &SinkTop
 }
 
 /// Returns what has its offsets in a group.
-pub(crate) fn kind_of(image: &Image, group: &GroupReport) -> ReaderKind {
+pub fn kind_of(image: &Image, group: &GroupReport) -> ReaderKind {
     match owner_of_group(image, &group.group.name) {
         _ if group.group.is_share() => ReaderKind::Queue,
         Some(GroupOwner::Plugin { .. }) => ReaderKind::Plugin,

@@ -42,7 +42,7 @@ impl ClusterStats {
 }
 
 impl SinkTopics {
-    pub(crate) fn contains(&self, group: &str, topic: &str) -> bool {
+    pub fn contains(&self, group: &str, topic: &str) -> bool {
         self.0.get(group).is_some_and(|topics| topics.contains(topic))
     }
 

@@ -2,6 +2,7 @@
 //! its offsets and its client.
 
 use super::{ClusterStats, Reports};
+use futures::future::BoxFuture;
 use millrace_api::reports::{OpenTransactionReport, ReportRequest};
 use millrace_api::{Hold, OpenTransaction, TransactionInfo, TransactionPartition, UnansweredBroker};
 use millrace_metadata::TRANSACTION_STATE;
@@ -10,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of a transaction that is open in a partition, and that no coordinator knows.
-pub(crate) const HANGING: &str = "Hanging";
+pub const HANGING: &str = "Hanging";
 /// The same while a coordinator does not answer.
 const UNKNOWN: &str = "Unknown";
 
@@ -19,8 +20,10 @@ const HOLDING_AGE_MS: i64 = 1000;
 
 /// Unfinished transactions, the oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Transactions {
+pub struct Transactions {
+    /// The transactions.
     pub all: Vec<TransactionInfo>,
+    /// The nodes that have not answered.
     pub unanswered: Vec<UnansweredBroker>,
 }
 
@@ -60,24 +63,29 @@ impl Transactions {
 
 impl ClusterStats {
     /// Returns the unfinished transactions that these nodes know.
-    pub(crate) async fn transactions(&self, mut nodes: BTreeSet<NodeId>) -> Transactions {
-        let first = self.transactions_once(nodes.clone()).await;
-        if first.all.iter().all(|it| it.id.is_some()) {
-            return first;
-        }
-        // A transaction that begins or ends between the responses of its leader and its coordinator only seems to hang.
-        nodes.retain(|node| first.unanswered.iter().all(|it| it.id != node.get()));
-        let mut second = self.transactions_once(nodes).await;
-        let has_lasted = |it: &TransactionInfo| {
-            first.all.iter().any(|before| before.producer_id == it.producer_id && before.partitions == it.partitions)
-        };
-        second.all.retain(|it| it.id.is_some() || has_lasted(it));
-        second.unanswered.extend(first.unanswered);
-        second
+    pub fn transactions(&self, mut nodes: BTreeSet<NodeId>) -> BoxFuture<'_, Transactions> {
+        Box::pin(async move {
+            let first = self.transactions_once(nodes.clone()).await;
+            if first.all.iter().all(|it| it.id.is_some()) {
+                return first;
+            }
+            // A transaction that begins or ends between the responses of its leader and its coordinator only seems to hang.
+            nodes.retain(|node| first.unanswered.iter().all(|it| it.id != node.get()));
+            let mut second = self.transactions_once(nodes).await;
+            let has_lasted = |it: &TransactionInfo| {
+                first
+                    .all
+                    .iter()
+                    .any(|before| before.producer_id == it.producer_id && before.partitions == it.partitions)
+            };
+            second.all.retain(|it| it.id.is_some() || has_lasted(it));
+            second.unanswered.extend(first.unanswered);
+            second
+        })
     }
 
     /// Returns the names of the topics with open transactions in the partitions that these nodes lead.
-    pub(crate) async fn topics_with_transactions(&self, nodes: BTreeSet<NodeId>) -> BTreeSet<String> {
+    pub async fn topics_with_transactions(&self, nodes: BTreeSet<NodeId>) -> BTreeSet<String> {
         let reports = self.reports(nodes, ReportRequest { open_transactions: true, ..ReportRequest::default() }).await;
         reports.of_nodes.into_values().flat_map(|report| report.open_transactions).map(|it| it.topic).collect()
     }

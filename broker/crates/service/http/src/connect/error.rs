@@ -13,21 +13,23 @@ use millrace_plugin_types::FieldProblem;
 pub struct RestError(StatusCode, String);
 
 impl RestError {
-    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+    /// Returns an error with any status.
+    pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self(status, message.into())
     }
 
-    pub(super) fn invalid(message: impl Into<String>) -> Self {
+    /// Returns an error with the status 400.
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
     /// Returns an error whose message only repeats the status.
-    pub(super) fn plain(status: StatusCode) -> Self {
+    pub fn plain(status: StatusCode) -> Self {
         Self::new(status, format!("HTTP {status}"))
     }
 
     /// Converts an error. Kafka has other words for an unknown connector on many paths: `words`, followed by the name.
-    pub(super) fn unknown_as(words: &'static str) -> impl Fn(ControlError) -> Self {
+    pub fn unknown_as(words: &'static str) -> impl Fn(ControlError) -> Self {
         move |error| match error {
             ControlError::Connect(ConnectError::Unknown(name)) => {
                 Self::new(StatusCode::NOT_FOUND, format!("{words} {name}"))

@@ -10,7 +10,7 @@ use crate::rule::Rule::Cluster;
 use crate::table::{Content, Parameter, Route};
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use millrace_control::{Operation, Resource};
+use millrace_access::{Operation, Resource};
 use millrace_model::{Clock, SystemClock, lock};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -142,7 +142,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list(call: Call) -> Answer {
-    call.control().guard.authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
+    call.context.guard.authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
     Ok(json(
         &LogLevels::lock()?
             .loggers
@@ -153,14 +153,14 @@ async fn list(call: Call) -> Answer {
 }
 
 async fn level(call: Call) -> Answer {
-    call.control().guard.authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
+    call.context.guard.authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
     let name = call.name();
     let logger = LogLevels::lock()?.loggers.get(&name.replace("::", ".")).map(Logger::shown);
     logger.as_ref().map(json).ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Logger {name} not found.")))
 }
 
 async fn set_level(call: Call) -> Answer {
-    call.control().guard.authorize(&call.caller, Operation::AlterConfigs, Resource::CLUSTER)?;
+    call.context.guard.authorize(&call.caller, Operation::AlterConfigs, Resource::CLUSTER)?;
     let NewLevel { level } = call.json().await?;
     let text = level.ok_or_else(|| RestError::invalid("Desired 'level' parameter was not specified in request."))?;
     let level = find_level(&text)
@@ -168,14 +168,14 @@ async fn set_level(call: Call) -> Answer {
     let name = logger_name(call.name())
         .ok_or_else(|| RestError::invalid("A logger is root or the path of a module, such as millrace.processor."))?;
     let of_cluster = call.parameter("scope").pop().is_some_and(|scope| scope.eq_ignore_ascii_case("cluster"));
-    let status = call.control().cluster.status(&call.caller, (call.context.ready)())?;
-    if of_cluster && (status.brokers.len() > 1 || status.voters.len() > 1) {
+    let metadata = &call.context.metadata;
+    if of_cluster && (metadata.image().brokers().count() > 1 || metadata.voters().len() > 1) {
         return Err(RestError::invalid(
             "scope=cluster is not supported with several nodes. Send the request to each node without it.",
         ));
     }
     let changed = LogLevels::lock()?.set(&name, level)?;
-    let change = call.control().guard.changed(&call.caller, "set-log-level", &name);
+    let change = call.context.guard.changed(&call.caller, "set-log-level", &name);
     tracing::info!(parent: &change, logger = name, level = level.0, "log level set");
     Ok(if of_cluster { StatusCode::NO_CONTENT.into_response() } else { json(&changed) })
 }

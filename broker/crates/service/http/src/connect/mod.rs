@@ -1,14 +1,15 @@
 //! Kafka Connect's REST API, with its paths, bodies and status codes.
 //!
+//! The port has its errors, its root and its loggers. The routes for connectors are in `control-connectors/routes/`.
+//!
 //! Messages have Kafka's words where these are of use, because scripts look for them. `tests/connectors/rest-differences.md` lists the
 //! answers that differ.
 
 mod bodies;
-mod connectors;
 mod error;
 mod loggers;
-mod plugins;
 
+pub use error::RestError;
 pub use loggers::LogLevels;
 
 use crate::HttpContext;
@@ -19,23 +20,21 @@ use axum::Router;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use bodies::ServerInfo;
-use error::RestError;
 use std::sync::Arc;
 
 type Answer<T = Response> = Result<T, RestError>;
 
 pub(crate) fn routes() -> Vec<Route> {
     let root = Route::new(Method::GET, "/", to(Each, server), "Returns the version of Kafka Connect's API");
-    let all =
-        [vec![root.returns(Content::json::<ServerInfo>())], connectors::routes(), plugins::routes(), loggers::routes()];
+    let all = [vec![root.returns(Content::json::<ServerInfo>())], loggers::routes()];
     all.into_iter().flatten().map(|route| route.of(Api::Connect)).collect()
 }
 
-pub(super) fn router() -> Router<Arc<HttpContext>> {
+pub(super) fn router(routes: &[Route]) -> Router<Arc<HttpContext>> {
     // Kafka ignores a slash at the end, and its documentation has such paths.
     let paths =
         |path: &str| if path == "/" { vec![path.to_owned()] } else { vec![path.to_owned(), format!("{path}/")] };
-    let router = table::router(&routes(), paths);
+    let router = table::router(routes, Api::Connect, paths);
     router.method_not_allowed_fallback(async || RestError::plain(StatusCode::METHOD_NOT_ALLOWED))
 }
 
@@ -48,6 +47,6 @@ pub(super) fn not_found(path: &str) -> Option<RestError> {
 /// The version is that of the API, because tools such as `kcctl` refuse the commands that it is too old for.
 async fn server(call: Call) -> Answer {
     let commit = concat!("millrace-", env!("CARGO_PKG_VERSION"));
-    let cluster_id = call.control().cluster.status(&call.caller, (call.context.ready)())?.cluster_id;
+    let cluster_id = call.cluster_id()?;
     Ok(json(&ServerInfo { commit, kafka_cluster_id: cluster_id, version: "4.3.1" }))
 }

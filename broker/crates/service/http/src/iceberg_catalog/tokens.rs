@@ -7,7 +7,7 @@ use crate::call::{Call, json, json_with, to};
 use crate::credentials::Credentials;
 use crate::guard::{credentials, entrance};
 use crate::rule::Rule::Open;
-use crate::table::{Content, Route};
+use crate::table::{Api, Content, Route};
 use axum::extract::Query;
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -47,8 +47,9 @@ struct IcebergTokenError {
     error_description: String,
 }
 
-pub(super) fn route() -> Route {
+pub(crate) fn route() -> Route {
     Route::new(Method::POST, TOKENS, to(Open, issue).limit(LARGEST_FORM), "Returns a token for a user and a password")
+        .of(Api::Iceberg)
         .takes(Content { media_type: "application/x-www-form-urlencoded", ..Content::json::<IcebergTokenRequest>() })
         .returns(Content::json::<IcebergToken>())
         .answers(StatusCode::BAD_REQUEST, Content::json::<IcebergTokenError>())

@@ -12,30 +12,32 @@ use serde_json::json;
 
 /// A response with the fields `error_code` and `message`.
 #[derive(Debug)]
-pub(crate) struct RestError(StatusCode, u32, String);
+pub struct RestError(StatusCode, u32, String);
 
 impl RestError {
-    pub(super) fn new(status: StatusCode, code: u32, message: impl Into<String>) -> Self {
+    /// Returns an error with any status and code.
+    pub fn new(status: StatusCode, code: u32, message: impl Into<String>) -> Self {
         Self(status, code, message.into())
     }
 
     /// Returns the error with a code of five digits.
-    pub(super) fn coded(code: u32, message: impl Into<String>) -> Self {
+    pub fn coded(code: u32, message: impl Into<String>) -> Self {
         let status = u16::try_from(code / 100).ok().and_then(|status| StatusCode::from_u16(status).ok());
         Self::new(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), code, message)
     }
 
-    pub(super) fn invalid(message: impl Into<String>) -> Self {
+    /// Returns an error with the status 400.
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, 400, message)
     }
 
     /// Returns an error whose message only repeats the status.
-    pub(super) fn plain(status: StatusCode) -> Self {
+    pub fn plain(status: StatusCode) -> Self {
         Self::new(status, status.as_u16().into(), format!("HTTP {status}"))
     }
 
     /// Returns the error for an option that would have another meaning here.
-    pub(super) fn not_served(what: &str) -> Self {
+    pub fn not_served(what: &str) -> Self {
         Self::coded(42205, format!("this registry does not have {what}; leave that out"))
     }
 }
@@ -109,7 +111,7 @@ const fn code(refusal: &SchemaRefusal) -> u32 {
 }
 
 /// Returns the `messages` of a check, in the notation that tools for Confluent's registry read.
-pub(super) fn messages(conflict: &Conflict) -> Vec<String> {
+pub fn messages(conflict: &Conflict) -> Vec<String> {
     let line = |reader: &str, Incompatibility { kind, location, description }: &Incompatibility| {
         let place = if location.is_empty() { String::new() } else { format!(", at {location}") };
         format!(

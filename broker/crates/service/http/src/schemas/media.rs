@@ -42,7 +42,7 @@ fn accepted(headers: &HeaderMap) -> Option<&'static str> {
 
 /// Returns true if a body can be JSON. No form of a web page can have one of these types, or none. A script of a page can send a body
 /// without a type, but only with the header `Origin`, which the guard checks.
-pub(super) fn is_json(headers: &HeaderMap) -> bool {
+pub fn is_json(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_none_or(|value| {
         let kind = essence(value.to_str().unwrap_or_default());
         TYPES.contains(&&*kind) || kind == "application/octet-stream"

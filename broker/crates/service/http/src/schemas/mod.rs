@@ -1,46 +1,37 @@
-//! The REST API of Confluent's schema registry, with its paths, bodies and error codes.
-//!
-//! Every route admits a caller that has some right, and the registry decides about each subject. `broker/docs/schemas/registry.md` lists the
-//! answers that differ from Confluent's.
+//! What the port knows of the REST API of Confluent's schema registry: its paths, its media types and its errors. The
+//! routes are in `control-schemas/routes/`.
 
-mod bodies;
 mod error;
-mod ids;
 mod media;
-mod request;
-mod routes;
-mod settings;
-mod subjects;
 
-pub(crate) use error::RestError;
+pub use error::{RestError, messages};
 pub(crate) use media::TYPES;
-pub(crate) use routes::routes;
+pub use media::is_json;
 
-use crate::HttpContext;
-use crate::call::{Call, json};
-use crate::table;
+use crate::table::{Api, Route};
+use crate::{HttpContext, table};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Router, middleware};
-use bodies::{ClusterScope, RegistryRelease, ScopeParts};
-use millrace_schema::Format;
 use std::sync::Arc;
-
-type Answer<T = Response> = Result<T, RestError>;
 
 /// The first segments of the paths of functions that this registry does not have.
 const NOT_SERVED: [&str; 4] = ["exporters", "dek-registry", "catalog", "keks"];
 /// The prefix with which every path is about one context.
-const IN_CONTEXT: &str = "/contexts/{context}";
+pub const IN_CONTEXT: &str = "/contexts/{context}";
 
-pub(super) fn router() -> Router<Arc<HttpContext>> {
+pub(super) fn router(routes: &[Route]) -> Router<Arc<HttpContext>> {
+    // axum refuses a layer for routes if there are none.
+    if routes.iter().all(|route| route.api != Api::Registry) {
+        return Router::new();
+    }
     let paths = |path: &str| match path {
         IN_CONTEXT => vec![path.to_owned()],
         _ => {
             ["", IN_CONTEXT].iter().flat_map(|prefix| [format!("{prefix}{path}"), format!("{prefix}{path}/")]).collect()
         }
     };
-    table::router(&routes(), paths)
+    table::router(routes, Api::Registry, paths)
         .method_not_allowed_fallback(async || RestError::plain(StatusCode::METHOD_NOT_ALLOWED))
         .route_layer(middleware::from_fn(media::negotiate))
 }
@@ -64,19 +55,4 @@ pub(super) fn not_found(path: &str) -> Response {
         _ => RestError::plain(StatusCode::NOT_FOUND),
     }
     .into_response()
-}
-
-async fn types(_: Call) -> Answer {
-    Ok(json(&[Format::Json, Format::Protobuf, Format::Avro].map(Format::name)))
-}
-
-async fn cluster_id(call: Call) -> Answer {
-    let id = call.control().cluster.status(&call.caller, (call.context.ready)())?.cluster_id;
-    let clusters = [("kafka-cluster", id), ("schema-registry-cluster", Some("schema-registry".to_owned()))].into();
-    Ok(json(&ClusterScope { scope: ScopeParts { clusters, path: Vec::new() } }))
-}
-
-/// The version is that of the API, because tools choose their requests by it.
-async fn release(_: Call) -> Answer {
-    Ok(json(&RegistryRelease { commit_id: concat!("millrace-", env!("CARGO_PKG_VERSION")), version: "8.1.0" }))
 }

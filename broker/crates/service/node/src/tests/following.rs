@@ -5,7 +5,7 @@ use bytes::Bytes;
 use millrace_api::ApplyRequest;
 use millrace_config::HostPort;
 use millrace_control::ControlError;
-use millrace_control::plan::Plan;
+use millrace_control_plan::Plan;
 use millrace_files::topic::SourceFile;
 use millrace_files::{NodeOptions, Overrides};
 use millrace_follow::{FollowError, commit_as_leader};

@@ -1,0 +1,204 @@
+//! Single changes of users, ACLs and quotas, as the commands `user`, `acl` and `quota` ask for them.
+
+use super::files::of_credentials;
+use super::{AccessService, audited, check_version, refusal};
+use millrace_access::{Caller, Operation, Resource};
+use millrace_api::{AccessRequest, ErrorKind};
+use millrace_cluster::ProposeError;
+use millrace_config::{credential, quota};
+use millrace_control::ControlError;
+use millrace_control_plan::Plan;
+use millrace_files::access::{check_name, role};
+use millrace_metadata::security::{
+    Acl, AclFilter, Permission, Quota, QuotaEntity, QuotaName, Security, SecurityChange, Subject,
+};
+use millrace_metadata::{ApplyError, Command, Image, MetadataVersion};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How often a change is planned while other requests change the same, at most.
+const ATTEMPTS: usize = 20;
+/// The most filters of a request. Each can take a pass over all ACLs.
+const MOST_FILTERS: usize = 1000;
+
+type Changes = Result<Vec<SecurityChange>, ControlError>;
+
+impl AccessService {
+    /// Makes a change. Returns when all running brokers act on it.
+    ///
+    /// # Errors
+    /// With [`ProposeError::TimedOut`], the change may take effect. With any other error nothing has changed.
+    pub async fn change_access(&self, caller: &Caller, request: &AccessRequest) -> Result<Plan, ControlError> {
+        let is_quota = matches!(request, AccessRequest::SetQuotas { .. });
+        self.guard.authorize(
+            caller,
+            if is_quota { Operation::AlterConfigs } else { Operation::Alter },
+            Resource::CLUSTER,
+        )?;
+        if let (AccessRequest::RemoveUser(name), Some(own)) = (request, caller.client())
+            && own.proof == millrace_access::Proof::Password
+            && own.name() == name
+        {
+            return Err(invalid(format!(
+                "you have logged in as {name}, and would lock yourself out; remove it as another administrator"
+            )));
+        }
+        // This node may not know yet what the request is about.
+        self.metadata.propose(Command::BARRIER).await?;
+        let mut attempts = 1..ATTEMPTS;
+        let mut plan = loop {
+            let image = self.metadata.image();
+            check_version(&image).map_err(|reason| refusal(ErrorKind::Conflict, reason))?;
+            let mut plan = self.review(caller, &image, changes(request, &image)?)?;
+            plan.warnings.extend(warnings(request, image.security(), &plan));
+            match self.metadata.propose(Command::All(plan.commands.clone())).await {
+                Err(ProposeError::Refused(ApplyError::Request { .. })) if attempts.next().is_some() => {}
+                proposed => break proposed.map(|()| plan)?,
+            }
+        };
+        plan.differences.iter().for_each(|it| drop(self.guard.changed(caller, request.name(), &audited(it))));
+        tracing::info!(?caller, change = request.name(), differences = plan.differences.len(), "access changed");
+        self.spread_access(&plan).await;
+        if let AccessRequest::RemoveUser(name) = request
+            && !plan.commands.iter().any(|it| matches!(it, Command::Security(SecurityChange::EndLogins(_))))
+        {
+            plan.warnings.extend(self.end_connections_of(name).await);
+        }
+        Ok(plan)
+    }
+}
+
+fn changes(request: &AccessRequest, image: &Image) -> Changes {
+    let security = image.security();
+    match request {
+        AccessRequest::AddUser { name, credentials, roles, acls } => {
+            let principal = user(name)?;
+            if security.users.contains_key(name) {
+                let advice = "`millrace user password` changes its password, and `millrace acl allow` its rights";
+                return Err(refusal(ErrorKind::Conflict, format!("the user {name} exists; {advice}")));
+            }
+            let mut changes = of_credentials(name, &credential::parse_all(credentials).map_err(invalid)?, security);
+            changes.extend([change_roles(principal, roles, &[], security)?, add_acls(acls)?]);
+            Ok(changes)
+        }
+        AccessRequest::SetPassword { name, credentials } => {
+            known_user(name, security)?;
+            Ok(of_credentials(name, &credential::parse_all(credentials).map_err(invalid)?, security))
+        }
+        AccessRequest::ChangeRoles { name, add, remove } => Ok(vec![change_roles(user(name)?, add, remove, security)?]),
+        AccessRequest::RemoveUser(name) => remove_user(name, image),
+        AccessRequest::AddAcls(acls) => Ok(vec![add_acls(acls)?]),
+        AccessRequest::RemoveAcls(filters) if filters.len() > MOST_FILTERS => {
+            Err(invalid(format!("a request removes ACLs by at most {MOST_FILTERS} filters")))
+        }
+        AccessRequest::RemoveAcls(filters) if filters.iter().all(|it| security.acls.matching(it).is_empty()) => Err(
+            refusal(ErrorKind::NotFound, "there is no such ACL; `millrace acl check` shows where a right comes from"),
+        ),
+        AccessRequest::RemoveAcls(filters) => {
+            // A node of an earlier release cannot decode a filter with a resource type that it does not know.
+            let matching = filters.iter().filter(|it| !security.acls.matching(it).is_empty());
+            Ok(vec![SecurityChange::DeleteAcls(matching.cloned().collect())])
+        }
+        AccessRequest::SetQuotas { entity, set } => Ok(vec![set_quotas(entity, set, security)?]),
+    }
+}
+
+/// Returns the principal of a single user.
+fn user(name: &str) -> Result<String, ControlError> {
+    check_name(name).map_err(invalid)?;
+    if name == "*" {
+        return Err(invalid("the name * stands for all users, and has only rights: see `millrace acl`"));
+    }
+    Ok(format!("User:{name}"))
+}
+
+fn known_user(name: &str, security: &Security) -> Result<(), ControlError> {
+    let is_known = name != "*" && security.knows(&Subject::User(name.to_owned()));
+    let unknown = || format!("there is no user {:?}; `millrace user list` shows all", format!("{name:.250}"));
+    is_known.then_some(()).ok_or_else(|| refusal(ErrorKind::NotFound, unknown()))
+}
+
+fn change_roles(
+    principal: String,
+    add: &[String],
+    remove: &[String],
+    security: &Security,
+) -> Result<SecurityChange, ControlError> {
+    let mut roles: BTreeSet<_> = security.roles_of(&principal).map(str::to_owned).collect();
+    for name in remove {
+        if !roles.remove(&role(name).map_err(invalid)?) {
+            return Err(refusal(ErrorKind::NotFound, format!("{principal} does not have the role {name}")));
+        }
+    }
+    for name in add {
+        roles.insert(role(name).map_err(invalid)?);
+    }
+    Ok(SecurityChange::SetRoles { principal, roles })
+}
+
+fn add_acls(acls: &[Acl]) -> Result<SecurityChange, ControlError> {
+    acls.iter().try_for_each(Acl::check).map_err(invalid)?;
+    Ok(SecurityChange::CreateAcls(acls.to_vec()))
+}
+
+fn remove_user(name: &str, image: &Image) -> Changes {
+    let (security, principal) = (image.security(), format!("User:{name}"));
+    let tokens = security.tokens_of(&principal);
+    // A user of an identity provider may have nothing here but delegation tokens.
+    if tokens.is_empty() {
+        known_user(name, security)?;
+    }
+    let mut changes = of_credentials(name, &BTreeMap::new(), security);
+    changes.extend((image.version() >= MetadataVersion::V12).then(|| SecurityChange::EndLogins(principal.clone())));
+    changes.extend([
+        SecurityChange::DeleteAcls(security.acls_of(&principal).iter().map(AclFilter::exactly).collect()),
+        SecurityChange::RemoveTokens(tokens),
+        SecurityChange::SetDescribed(Subject::User(name.to_owned()), false),
+        SecurityChange::SetRoles { principal, roles: BTreeSet::new() },
+    ]);
+    let own = Some(QuotaName::Named(name.to_owned()));
+    for (entity, quotas) in security.quotas.iter().filter(|(entity, _)| entity.user == own) {
+        let set = quotas.keys().map(|key| (key.clone(), None)).collect();
+        changes.push(SecurityChange::SetQuotas { entity: entity.clone(), set });
+    }
+    Ok(changes)
+}
+
+fn set_quotas(
+    entity: &QuotaEntity,
+    values: &BTreeMap<String, Option<f64>>,
+    security: &Security,
+) -> Result<SecurityChange, ControlError> {
+    let is_stored = |key| security.quotas.get(entity).is_some_and(|stored| stored.contains_key(key));
+    if values.iter().all(|(key, value)| value.is_none() && !is_stored(key)) {
+        return Err(refusal(ErrorKind::NotFound, "there is no such quota; `millrace quota list` shows all"));
+    }
+    for (key, value) in values {
+        value.map_or(Ok(()), |value| quota::check(entity, key, value)).map_err(invalid)?;
+    }
+    let set = values.iter().map(|(key, value)| (key.clone(), value.map(Quota::new))).collect();
+    Ok(SecurityChange::SetQuotas { entity: entity.clone(), set })
+}
+
+/// Returns the consequences that the differences of a command do not show.
+fn warnings(request: &AccessRequest, before: &Security, plan: &Plan) -> Vec<String> {
+    let changed: BTreeSet<_> = plan.differences.iter().map(|difference| &difference.topic).collect();
+    let described = before.described.iter().map(Subject::to_string).filter(|subject| changed.contains(subject));
+    let undone = |subject| format!("a file describes the {subject}; change it too, or the next apply may undo this");
+    let mut warnings: Vec<_> = described.map(undone).collect();
+    match request {
+        AccessRequest::AddUser { name, .. } if before.knows(&Subject::User(name.clone())) => {
+            warnings.push(format!("{name} keeps the rights and quotas that it had; see `millrace user show`"));
+        }
+        AccessRequest::RemoveUser(name)
+            if before.acls_of(&format!("User:{name}")).iter().any(|acl| acl.rule.permission == Permission::Deny) =>
+        {
+            warnings.push(format!("what was denied to {name} is not any more, if it can log in without a password"));
+        }
+        _ => {}
+    }
+    warnings
+}
+
+fn invalid(reason: impl ToString) -> ControlError {
+    refusal(ErrorKind::InvalidRequest, reason)
+}

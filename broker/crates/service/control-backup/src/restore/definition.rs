@@ -1,0 +1,186 @@
+//! What a restored topic takes over from the deleted one, and the command that creates it.
+//!
+//! It gets the plugins of the produce stage, so that it stores nothing which they would have masked or refused. It does not get
+//! those of the follow stage, because they would write their results a second time.
+
+use millrace_api::{ErrorKind, RestoreTopicAnswer};
+use millrace_backup::StoredTopic;
+use millrace_control::ControlError;
+use millrace_control::requests::refusal;
+use millrace_control_plan::Plan;
+use millrace_files::follow::StateLimits;
+use millrace_metadata::{
+    Archive, ArchiveChange, ArchiveStep, Attachment, BucketChange, Command, Image, InternalTopic, NewTopic, Placement,
+    Plugin, Stage, Topic,
+};
+use millrace_model::{LeaderEpoch, PartitionId, Random, TopicId, TopicPartition};
+
+/// The new topic.
+#[derive(Clone, Debug)]
+pub(super) struct Definition {
+    pub topic: NewTopic,
+    /// Its plugins that were deleted from the store.
+    pub missing_plugins: Vec<Plugin>,
+    warnings: Vec<String>,
+}
+
+impl Definition {
+    /// Defines a topic with this name for the cluster of `image`, after one in the metadata of a restore point.
+    pub fn new(
+        (stored, former): (&Image, &Topic),
+        name: &str,
+        image: &Image,
+        random: &dyn Random,
+    ) -> Result<Self, ControlError> {
+        if let Some(internal) = [former.name.as_str(), name].into_iter().find(|it| InternalTopic::of(it).is_some()) {
+            let reason =
+                format!("{internal} is the name of an internal topic, which is restored only with its cluster");
+            return Err(refusal(ErrorKind::InvalidRequest, reason));
+        }
+        let (attachments, followers): (Vec<Attachment>, Vec<Attachment>) =
+            former.attachments.iter().cloned().partition(|attachment| attachment.stage == Stage::Produce);
+        let plugins = attachments.iter().map(|attachment| &attachment.plugin);
+        let missing =
+            plugins.filter(|it| image.plugin(&it.name, &it.version).is_none_or(|known| known.hash != it.hash));
+        let missing_plugins =
+            missing.filter_map(|it| Some(Plugin::clone(stored.plugin(&it.name, &it.version)?))).collect();
+
+        let mut warnings = Vec::from_iter(followers.iter().map(|attachment| {
+            let plugin = &attachment.plugin.name;
+            format!("the plugin {plugin} at the follow stage is not attached, because it would repeat its results")
+        }));
+        warnings.extend(former.query().map(|_| "its query is not restored; its file would build it anew".to_owned()));
+        let views = stored.topics().filter(|topic| topic.view_of == Some(former.id));
+        warnings.extend(views.map(|view| format!("the view {} is not restored; apply its file", view.name)));
+        if former.is_mirror() {
+            warnings.push("it was a mirror topic, and is now an ordinary one".to_owned());
+        }
+        if name != former.name {
+            warnings.push(format!("the ACLs and the subjects of {} do not apply to {name}", former.name));
+        }
+        let (wanted, brokers) = (stored.intended_factor(former), image.brokers().filter(|it| !it.cordoned).count());
+        if brokers < wanted {
+            warnings.push(format!("it had {wanted} replicas, but only {brokers} brokers can take one"));
+        }
+
+        let placement = Placement::Spread {
+            partitions: i32::try_from(former.partitions.len()).unwrap_or(i32::MAX),
+            factor: i16::try_from(wanted.min(brokers).max(1)).unwrap_or(i16::MAX),
+            seed: random.u64(),
+        };
+        let (id, name, config) = (TopicId::random(random), name.to_owned(), former.config.clone());
+        Ok(Self { topic: NewTopic { id, name, placement, config, attachments }, missing_plugins, warnings })
+    }
+
+    /// Returns the command that creates the topic with the archives of its partitions, if its plugins can run.
+    pub fn command(&self, image: &Image, state_limits: StateLimits, archives: &[Archive]) -> Command {
+        let mut commands = Vec::from_iter(self.missing_plugins.iter().cloned().map(Command::RegisterPlugin));
+        commands.push(Command::CreateTopics { topics: vec![self.topic.clone()] });
+        let changes = (0..).map(PartitionId::new).zip(archives).map(|(partition, archive)| ArchiveChange {
+            at: TopicPartition { topic: self.topic.id, partition },
+            leader_epoch: LeaderEpoch::new(0),
+            step: ArchiveStep::Restore(*archive),
+        });
+        commands.push(Command::Bucket(BucketChange::Archives(changes.collect())));
+        Plan { commands, ..Plan::default() }.command(image, state_limits)
+    }
+
+    /// Describes the restore before anything is copied.
+    pub fn answer(&self, stored: &StoredTopic) -> RestoreTopicAnswer {
+        RestoreTopicAnswer {
+            topic: self.topic.name.clone(),
+            point: stored.loaded.reference.number,
+            time_ms: stored.loaded.reference.time.get(),
+            partitions: stored.topic.partitions.len(),
+            plugins: self.topic.attachments.iter().map(|attachment| attachment.plugin.to_string()).collect(),
+            copied_bytes: 0,
+            done: false,
+            warnings: self.warnings.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_metadata::{
+        BrokerRegistration, BucketAccess, ClusterBucket, ContentHash, FaultPolicy, Grants, Limits, MetadataVersion,
+    };
+    use millrace_model::{NodeId, Offset, SystemRandom};
+    use std::collections::BTreeMap;
+
+    const LIMITS: StateLimits = StateLimits { of_partition: 1 << 20, budget: 1 << 30 };
+
+    fn after(image: &Image, command: &Command) -> Image {
+        let (next, result) = image.apply(image.index() + 1, command);
+        assert!(result.is_ok(), "{result:?}");
+        next
+    }
+
+    /// Returns a cluster before and after it had the topic `orders` and its plugin.
+    fn images() -> (Image, Image) {
+        let broker = BrokerRegistration {
+            id: NodeId::new(1),
+            host: "localhost".to_owned(),
+            port: 9092,
+            listeners: BTreeMap::new(),
+            rack: None,
+            incarnation: uuid::Uuid::from_u128(1),
+            node_address: None,
+            lost_unsynced: false,
+        };
+        let bucket = ClusterBucket { url: "s3://backups".to_owned(), incarnation: 1, access: BucketAccess::Owner };
+        let begin = Command::Bucket(BucketChange::Begin(bucket));
+        let commands = vec![Command::Upgrade(MetadataVersion::V12), Command::RegisterBroker(broker), begin];
+        let empty = after(&Image::default(), &Command::All(commands));
+        let plugin =
+            Plugin { name: "mask".to_owned(), version: "1.0.0".to_owned(), hash: ContentHash::of(b""), size: 0 };
+        let attachment = |stage| Attachment {
+            plugin: plugin.reference(),
+            stage,
+            config: "{}".to_owned(),
+            limits: Limits { memory_bytes: 16 << 20, time_ms: 20, failures: None },
+            on_fault: FaultPolicy::Reject,
+            grants: Grants::default(),
+            outputs: Vec::new(),
+            follow: None,
+            dead_letter_topic: None,
+            table: None,
+            host_grants: None,
+            owner: None,
+        };
+        let topics = vec![NewTopic {
+            id: TopicId::random(&SystemRandom),
+            name: "orders".to_owned(),
+            placement: Placement::Spread { partitions: 2, factor: 1, seed: 0 },
+            config: BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]),
+            attachments: vec![attachment(Stage::Produce), attachment(Stage::Follow)],
+        }];
+        let commands = vec![Command::RegisterPlugin(plugin.clone()), Command::CreateTopics { topics }];
+        (after(&empty, &Command::All(commands)), empty)
+    }
+
+    #[test]
+    fn a_copy_does_not_outlast_the_incarnation_in_which_it_began() {
+        let (_, image) = images();
+        let next = ClusterBucket { incarnation: 2, ..image.bucket().unwrap().clone() };
+        assert!(crate::restore::check_incarnation(&image, 1).is_ok());
+        for change in [BucketChange::Fence { incarnation: 1 }, BucketChange::Continue(next)] {
+            assert!(crate::restore::check_incarnation(&after(&image, &Command::Bucket(change)), 1).is_err());
+        }
+    }
+
+    #[test]
+    fn a_restored_topic_begins_with_its_configs_its_archives_and_its_plugins_of_the_produce_stage() {
+        let (stored, image) = images();
+        let former: &Topic = stored.topic("orders").unwrap();
+        let definition = Definition::new((&stored, former), "again", &image, &SystemRandom).unwrap();
+        assert!(definition.warnings[0].contains("follow stage"), "{:?}", definition.warnings);
+        let archives = [Archive::EMPTY, Archive::EMPTY.trimmed(Offset::new(9), None)];
+        let image = after(&image, &definition.command(&image, LIMITS, &archives));
+        let topic = image.topic("again").unwrap();
+        assert_eq!((&topic.config, &topic.attachments[..]), (&former.config, &former.attachments[..1]));
+        assert_eq!(image.archive(topic.at(PartitionId::new(1))), archives[1]);
+        assert!(Definition::new((&stored, former), "__consumer_offsets", &image, &SystemRandom).is_err());
+    }
+}

@@ -1,0 +1,322 @@
+//! Brings a deleted topic back from a restore point, while the cluster runs.
+//!
+//! The records are copied first. One command then creates the topic with its configs, its plugins and its archives, so no client
+//! ever finds it empty or without its plugins. A copy can take longer than a request, so it is a job of this node.
+
+mod definition;
+
+use definition::Definition;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use millrace_access::{Caller, Operation, Resource};
+use millrace_api::{ErrorAnswer, ErrorKind, RestorePoint, RestoreTopicAnswer, RestoreTopicRequest};
+use millrace_backup::{Backup, PointChoice, RestoreError, StoredTopic, TopicCopy};
+use millrace_client::{Destination, OffsetSpec, PartitionRef};
+use millrace_cluster::ProposeError;
+use millrace_control::requests::refusal;
+use millrace_control::rollout::{confirm, share};
+use millrace_control::{
+    ChangeLock, ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PluginStore, required,
+};
+use millrace_control_plan::FileGuard;
+use millrace_files::follow::StateLimits;
+use millrace_metadata::{Archive, Command, Image, RestoreChange};
+use millrace_model::{NodeId, PartitionId, Random, Timestamp, TopicId, lock};
+use millrace_topic_io::TopicIo;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The time for which a request waits for its job.
+const WAIT: Duration = Duration::from_secs(5);
+/// The time for which a job waits until its topic serves clients. The problem `leader-catching-up` names a partition that is late.
+const CATCH_UP: Duration = Duration::from_mins(1);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+/// The most jobs that a node keeps. Those that have ended are forgotten first.
+const MOST_JOBS: usize = 100;
+/// How often a node tries to give up a copy that has failed. Otherwise the node's next start does that.
+const ATTEMPTS: usize = 10;
+
+/// The restore of one topic.
+#[derive(Clone, Debug)]
+struct Job {
+    /// The former name of the topic, and the restore point that was asked for.
+    source: (String, Option<RestorePoint>),
+    id: TopicId,
+    answer: RestoreTopicAnswer,
+    copied: Arc<AtomicU64>,
+    outcome: watch::Receiver<Option<Result<(), ErrorAnswer>>>,
+}
+
+/// Brings deleted topics back from the bucket.
+#[derive(Debug)]
+pub struct RestoreService {
+    node: NodeId,
+    guard: Arc<Guard>,
+    metadata: Arc<dyn ClusterMetadata>,
+    store: Arc<dyn PluginStore>,
+    random: Arc<dyn Random>,
+    state_limits: StateLimits,
+    change_lock: ChangeLock,
+    io: Option<Arc<TopicIo>>,
+    backup: Option<Backup>,
+    /// The jobs whose outcome nobody has got yet, by the names of their new topics.
+    jobs: Mutex<BTreeMap<String, Job>>,
+    /// One topic is copied at a time, which limits the memory.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl From<RestoreError> for ControlError {
+    fn from(error: RestoreError) -> Self {
+        let kind = match error {
+            RestoreError::NotFound(_) => ErrorKind::NotFound,
+            _ if error.is_outage() => ErrorKind::Unavailable,
+            _ => ErrorKind::Conflict,
+        };
+        refusal(kind, error)
+    }
+}
+
+/// Fails unless the cluster has owned its bucket under this incarnation until now. A fenced cluster would create the topic without
+/// its records, and the sweeps of another incarnation delete the parts of the copy.
+fn check_incarnation(image: &Image, incarnation: u64) -> Result<(), ControlError> {
+    if image.owned_incarnation() == Some(incarnation) {
+        return Ok(());
+    }
+    let reason = "the cluster has lost its bucket, or claimed it again, during the restore of the topic; run it again";
+    Err(refusal(ErrorKind::Conflict, reason))
+}
+
+impl RestoreService {
+    /// Returns the service of a node.
+    pub fn new(
+        options: &ControlOptions,
+        node: Option<&NodeHandles>,
+        guard: Arc<Guard>,
+        change_lock: ChangeLock,
+    ) -> Self {
+        Self {
+            node: options.node_id,
+            guard,
+            metadata: Arc::clone(&options.metadata),
+            store: Arc::clone(&options.store),
+            random: Arc::clone(&options.random),
+            state_limits: options.state_limits,
+            change_lock,
+            io: node.map(|node| Arc::clone(&node.io)),
+            backup: node.and_then(|node| node.backup.clone()),
+            jobs: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Begins to restore the topic that had this name, or returns the progress of the same request. Waits a few seconds for the end.
+    ///
+    /// # Errors
+    /// Fails if no restore point has the topic, if the new name is taken, if a plugin lacks a topic that it uses, or if the bucket
+    /// fails. The topic is not created then, unless the error is of the kind [`ErrorKind::NotInForce`].
+    pub fn restore_topic<'a>(
+        self: &'a Arc<Self>,
+        caller: &'a Caller,
+        former: &'a str,
+        RestoreTopicRequest { name, point, dry_run }: RestoreTopicRequest,
+    ) -> BoxFuture<'a, Result<RestoreTopicAnswer, ControlError>> {
+        async move {
+            let name = name.unwrap_or_else(|| former.to_owned());
+            self.guard.authorize(caller, Operation::Alter, Resource::CLUSTER)?;
+            // Other ACLs can apply to the new name.
+            self.guard.authorize(caller, Operation::Read, Resource::topic(former))?;
+            self.guard.authorizer().require_creation(&self.metadata.image(), caller, &name)?;
+            let source = (former.to_owned(), point);
+            if let Some(job) = self.job(&name, &source).filter(|_| !dry_run) {
+                return self.progress(job).await;
+            }
+            let (stored, definition) = self.prepare(caller, &source, &name).await?;
+            if dry_run {
+                return Ok(definition.answer(&stored));
+            }
+            let job = self.begin(caller, source, stored, definition)?;
+            self.progress(job).await
+        }
+        .boxed()
+    }
+
+    fn backup(&self) -> Result<(&Backup, u64), ControlError> {
+        let owned = self.backup.as_ref().zip(self.metadata.image().owned_incarnation());
+        let reason = "a topic is restored within the bucket of its cluster, and this cluster owns none";
+        owned.ok_or_else(|| refusal(ErrorKind::Conflict, reason))
+    }
+
+    /// Returns the job of an earlier request for the same restore, unless its topic has been deleted again.
+    fn job(&self, name: &str, source: &(String, Option<RestorePoint>)) -> Option<Job> {
+        let job = lock(&self.jobs).get(name).filter(|job| job.source == *source).cloned()?;
+        let has_succeeded = matches!(*job.outcome.borrow(), Some(Ok(())));
+        (!has_succeeded || self.metadata.image().topic_by_id(job.id).is_some()).then_some(job)
+    }
+
+    /// Finds the topic, and makes all checks that need no copy.
+    async fn prepare(
+        &self,
+        caller: &Caller,
+        (former, point): &(String, Option<RestorePoint>),
+        name: &str,
+    ) -> Result<(StoredTopic, Definition), ControlError> {
+        let choice = point.map(|point| match point {
+            RestorePoint::Number(number) => PointChoice::Number(number),
+            RestorePoint::Time(ms) => PointChoice::Time(Timestamp::new(ms)),
+        });
+        let (backup, _) = self.backup()?;
+        let stored = backup.find_topic(former, choice, &self.metadata.image()).await?;
+        let image = self.metadata.image();
+        let former = (&stored.loaded.image, &*stored.topic);
+        let mut definition = Definition::new(former, name, &image, &*self.random)?;
+        FileGuard(&self.guard).authorize_attachments(
+            caller,
+            &image,
+            (name, name),
+            &mut definition.topic.attachments,
+        )?;
+        for plugin in &definition.missing_plugins {
+            self.guard.authorize(caller, Operation::Write, Resource::plugin(&plugin.name))?;
+        }
+        let command = definition.command(&image, self.state_limits, &[]);
+        image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
+        Ok((stored, definition))
+    }
+
+    fn begin(
+        self: &Arc<Self>,
+        caller: &Caller,
+        source: (String, Option<RestorePoint>),
+        stored: StoredTopic,
+        definition: Definition,
+    ) -> Result<Job, ControlError> {
+        let (name, is_running) = (definition.topic.name.clone(), |job: &Job| job.outcome.borrow().is_none());
+        let mut jobs = lock(&self.jobs);
+        if jobs.len() >= MOST_JOBS {
+            jobs.retain(|_, job| is_running(job));
+        }
+        if jobs.len() >= MOST_JOBS || jobs.get(&name).is_some_and(is_running) {
+            let reason = format!("this node is still restoring {name} or too many other topics; wait for that");
+            return Err(refusal(ErrorKind::Conflict, reason));
+        }
+        let ((ended, outcome), copied) = (watch::channel(None), Arc::<AtomicU64>::default());
+        let (id, answer) = (definition.topic.id, definition.answer(&stored));
+        let job = Job { source, id, answer, copied: Arc::clone(&copied), outcome };
+        jobs.insert(name, job.clone());
+        let (service, caller) = (Arc::clone(self), caller.clone());
+        tokio::spawn(async move {
+            let result = service.run(&caller, &stored, &definition, &copied).await.map_err(ErrorAnswer::from);
+            if let Err(ErrorAnswer { error, .. }) = &result {
+                tracing::warn!(topic = %definition.topic.name, %error, "the restore of a topic has failed");
+                service.give_up(id).await;
+            }
+            ended.send_replace(Some(result));
+        });
+        Ok(job)
+    }
+
+    async fn progress(
+        &self,
+        Job { id, answer, copied, mut outcome, .. }: Job,
+    ) -> Result<RestoreTopicAnswer, ControlError> {
+        if outcome.borrow_and_update().is_none() {
+            drop(tokio::time::timeout(WAIT, outcome.changed()).await);
+        }
+        let is_gone = outcome.has_changed().is_err();
+        let lost = || Err(ErrorAnswer::new(ErrorKind::Internal, "the restore has ended without a result"));
+        let ended = outcome.borrow().clone().or_else(|| is_gone.then(lost));
+        let (copied_bytes, done) = (copied.load(Ordering::Relaxed), ended.is_some());
+        if done {
+            lock(&self.jobs).retain(|_, job| job.id != id);
+        }
+        ended.transpose().map_err(|error| refusal(error.kind, error.error))?;
+        Ok(RestoreTopicAnswer { copied_bytes, done, ..answer })
+    }
+
+    async fn run(
+        &self,
+        caller: &Caller,
+        stored: &StoredTopic,
+        definition: &Definition,
+        copied: &AtomicU64,
+    ) -> Result<(), ControlError> {
+        let turn = self.turn.lock().await;
+        let (id, name) = (definition.topic.id, &definition.topic.name);
+        let (_, incarnation) = self.backup()?;
+        let begin = RestoreChange::BeginCopy { topic: id, name: name.clone(), broker: self.node };
+        self.metadata.propose(Command::Restore(begin)).await?;
+        let archives = self.copy(stored, id, copied).await?;
+        self.provide_components(stored, definition).await?;
+        let one = self.change_lock.lock().await;
+        let image = self.metadata.image();
+        check_incarnation(&image, incarnation)?;
+        let create = definition.command(&image, self.state_limits, &archives);
+        self.metadata.propose(Command::All(vec![Command::Restore(RestoreChange::EndCopy(id)), create])).await?;
+        drop((one, turn));
+        let (former, point) = (&stored.topic.name, stored.loaded.reference.number);
+        let change = self.guard.changed(caller, "restore-topic", &format!("{name} from {former} at point {point}"));
+        tracing::info!(parent: &change, topic = %name, %former, point, "topic restored");
+        // The user's next request may go to another node.
+        self.store.metadata_propagated().await;
+        let topic = self.metadata.topic(name)?;
+        confirm(&*self.metadata, &*self.store, &topic).await?;
+        drop(tokio::time::timeout(CATCH_UP, self.until_served(required(&self.io)?, id)).await);
+        Ok(())
+    }
+
+    /// Waits until the leaders of a new topic have caught up with its archives, or the topic is deleted.
+    async fn until_served(&self, io: &TopicIo, id: TopicId) {
+        let mut served = BTreeSet::<PartitionId>::new();
+        while let Some(topic) = self.metadata.image().topic_by_id(id).cloned() {
+            let mut led = BTreeMap::<_, Vec<_>>::new();
+            for (index, partition) in topic.numbered().filter(|(index, _)| !served.contains(index)) {
+                led.entry(partition.leader).or_default().push(PartitionRef::of(&topic, index));
+            }
+            for (leader, partitions) in led {
+                let ends =
+                    io.client.list_offsets(Destination::Broker(leader), &partitions, OffsetSpec::HighWatermark).await;
+                let known = partitions.iter().zip(ends.unwrap_or_default()).filter(|(_, end)| end.is_ok());
+                served.extend(known.map(|(partition, _)| partition.index));
+            }
+            if served.len() == topic.partitions.len() {
+                return;
+            }
+            tokio::time::sleep(CATCH_UP_PAUSE).await;
+        }
+    }
+
+    async fn copy(&self, stored: &StoredTopic, id: TopicId, copied: &AtomicU64) -> Result<Vec<Archive>, ControlError> {
+        let (io, (backup, incarnation), image) = (required(&self.io)?, self.backup()?, self.metadata.image());
+        let keys = io.keys.with_dynamic(image.cluster_config(), image.broker_config(self.node));
+        let (index, now, random) = (image.index(), io.clock.now(), &*self.random);
+        let copy = TopicCopy { id, incarnation, index, keys: &keys, now, random, copied };
+        Ok(backup.copy_topic(stored, &copy).await?)
+    }
+
+    /// Brings the components of the topic's plugins to all brokers. Those that were deleted from the store come from the bucket.
+    async fn provide_components(&self, stored: &StoredTopic, definition: &Definition) -> Result<(), ControlError> {
+        let (backup, _) = self.backup()?;
+        for (hash, key) in &stored.loaded.point.plugins {
+            if definition.missing_plugins.iter().any(|plugin| plugin.hash == *hash) {
+                let component = backup.component(*hash, key).await.map_err(RestoreError::from)?;
+                self.store.store(*hash, component).await?;
+            }
+        }
+        let components = definition.topic.attachments.iter().map(|attachment| attachment.plugin.hash).collect();
+        share(&*self.store, components).await
+    }
+
+    /// Ends a copy that has failed, so that its parts are deleted.
+    async fn give_up(&self, id: TopicId) {
+        for _ in 0..ATTEMPTS {
+            let ended = self.metadata.propose(Command::Restore(RestoreChange::EndCopy(id))).await;
+            if matches!(ended, Ok(()) | Err(ProposeError::Refused(_) | ProposeError::Stopped { .. })) {
+                return;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! The routes for the bucket and for restores.
+
+mod bucket;
+mod restore;

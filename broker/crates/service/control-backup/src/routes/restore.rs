@@ -1,0 +1,29 @@
+//! The route that restores a topic.
+
+use crate::RestoreService;
+use millrace_access::Operation::Alter;
+use millrace_api::{RestoreTopicAnswer, RestoreTopicRequest};
+use millrace_http::Rule::Cluster;
+use millrace_http::{Answer, Call, Content, Method, Route, json, to_service};
+use std::sync::Arc;
+
+impl RestoreService {
+    /// Returns the routes of this service.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        vec![
+            Route::new(
+                Method::POST,
+                "/v1/topics/{name}/restore",
+                to_service(Cluster(Alter), self, restore),
+                "Brings a deleted topic back from the bucket",
+            )
+            .takes(Content::json::<RestoreTopicRequest>())
+            .returns(Content::json::<RestoreTopicAnswer>()),
+        ]
+    }
+}
+
+async fn restore(service: Arc<RestoreService>, call: Call) -> Answer {
+    let request = call.json().await?;
+    Ok(json(&service.restore_topic(&call.caller, call.name(), request).await?))
+}

@@ -1,0 +1,331 @@
+//! Makes the parts and the edges of the flow from the metadata and the reports of the nodes.
+
+use super::graph::{Edge, Graph, Part};
+use millrace_api::reports::ProducerReport;
+use millrace_api::{EdgeKind, FlowEdge, FlowPart, PartKind, PartState, is_topic_of_brokers};
+use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
+use millrace_control::stats::{GroupStats, Logs, Reports, count, owner_of_group, usage_of};
+use millrace_metadata::{
+    Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, TargetState, Topic, query_of_internal,
+};
+use millrace_metrics::{PluginUsage, RecordBalance};
+use millrace_plugins::connector_subject;
+use millrace_problems::{Code, Problem};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The problems with which no records pass.
+const HALTING: [Code; 6] = [
+    Code::PartitionOffline,
+    Code::UnderMinIsr,
+    Code::RightMissing,
+    Code::PluginHalted,
+    Code::TaskFailed,
+    Code::QueueStalled,
+];
+
+/// A topic or a view in the graph.
+#[derive(Clone, Copy)]
+struct TopicParts {
+    /// The topic itself.
+    own: usize,
+    /// The part that gets its records first: a plugin before it, or else the topic.
+    entry: usize,
+}
+
+struct Builder<'a> {
+    image: &'a Image,
+    graph: Graph,
+    topics: BTreeMap<&'a str, TopicParts>,
+    /// The other parts by the subjects of their problems.
+    subjects: BTreeMap<String, usize>,
+    /// What the plugins and connectors have done, by their topics and subjects.
+    usage: &'a BTreeMap<String, Vec<PluginUsage>>,
+    time_ms: i64,
+}
+
+/// Returns the topics of the routers and the sources that have several. These count their records only for all together.
+pub(super) fn uncounted_targets(image: &Image) -> Vec<&Topic> {
+    let routers = image.topics().flat_map(|topic| &topic.attachments).filter(|it| it.outputs.len() > 1);
+    let sources = image.connectors().filter(|it| it.spec.kind == ConnectorKind::Source && it.topics.len() > 1);
+    let names = routers.flat_map(|it| &it.outputs).chain(sources.flat_map(|it| &it.topics));
+    BTreeSet::from_iter(names).into_iter().filter_map(|name| Some(&**image.topic(name)?)).collect()
+}
+
+pub(super) fn build(image: &Image, reports: Reports, groups: &GroupStats, logs: &Logs) -> Graph {
+    let (mut producers, mut plugins, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+    for report in reports.of_nodes.into_values() {
+        producers.extend(report.producers);
+        plugins.extend(report.plugins);
+        problems.extend(report.problems);
+    }
+    let mut usage = BTreeMap::<_, Vec<_>>::new();
+    PluginUsage::total(plugins).into_iter().for_each(|it| usage.entry(it.topic.clone()).or_default().push(it));
+    let (graph, topics, subjects) = (Graph::default(), BTreeMap::new(), BTreeMap::new());
+    let mut builder = Builder { image, graph, topics, subjects, usage: &usage, time_ms: reports.time_ms };
+    let is_between_plugins = |name: &str| name.starts_with(REPARTITION_PREFIX) && query_of_internal(name).is_none();
+    let shown = || image.topics().filter(move |it| !is_topic_of_brokers(&it.name) || is_between_plugins(&it.name));
+    shown().for_each(|topic| builder.add_topic(topic));
+    shown().for_each(|topic| builder.link_plugins(topic));
+    shown().for_each(|topic| builder.add_query(topic));
+    image.connectors().for_each(|connector| builder.add_connector(connector, groups));
+    builder.add_groups(groups);
+    builder.add_producers(producers);
+    builder.count_sole_writers(logs);
+    problems.into_iter().for_each(|problem| builder.mark(problem));
+    builder.graph
+}
+
+fn part(id: String, kind: PartKind, name: &str) -> FlowPart {
+    let (name, state) = (name.to_owned(), PartState::Ok);
+    FlowPart { id, kind, name, state, problem: None, topic: None, stage: None, plugin: None, principal: None }
+}
+
+fn paused_if(is_paused: bool) -> PartState {
+    if is_paused { PartState::Paused } else { PartState::Ok }
+}
+
+impl<'a> Builder<'a> {
+    fn add(&mut self, shown: FlowPart, before: Option<usize>) -> usize {
+        self.graph.parts.push(Part { shown, before });
+        self.graph.parts.len() - 1
+    }
+
+    /// Adds an edge, unless one of its ends is not in the graph.
+    fn link(
+        &mut self,
+        from: Option<usize>,
+        to: Option<usize>,
+        kind: EdgeKind,
+        records: Option<u64>,
+    ) -> Option<&mut FlowEdge> {
+        let ((from, to), time_ms) = (from.zip(to)?, self.time_ms);
+        let id = |part: usize| Some(self.graph.parts.get(part)?.shown.id.clone());
+        let (records_per_second, bytes, lag) = (None, None, None);
+        let shown = FlowEdge { from: id(from)?, to: id(to)?, kind, records, records_per_second, bytes, lag, time_ms };
+        self.graph.edges.push(Edge { from, to, shown });
+        self.graph.edges.last_mut().map(|edge| &mut edge.shown)
+    }
+
+    fn topic(&self, name: &str) -> Option<usize> {
+        self.topics.get(name).map(|it| it.own)
+    }
+
+    fn entry(&self, name: &str) -> Option<usize> {
+        self.topics.get(name).map(|it| it.entry)
+    }
+
+    /// Adds a topic, and right after it its plugins in their order.
+    fn add_topic(&mut self, topic: &'a Topic) {
+        let kind = if topic.view_of.is_some() { PartKind::View } else { PartKind::Topic };
+        let (own, mut entry) = (self.add(part(format!("topic {}", topic.name), kind, &topic.name), None), None);
+        for (at, Attachment { plugin, stage, follow, .. }) in topic.attachments.iter().enumerate() {
+            let name = follow.as_ref().map_or(&plugin.name, |follow| &follow.name);
+            let subject = format!("topic {}, plugin {name}", topic.name);
+            let shown = FlowPart {
+                state: paused_if(follow.is_some() && topic.control(name).paused),
+                topic: Some(topic.name.clone()),
+                stage: Some(*stage),
+                plugin: Some(plugin.to_string()),
+                ..part(
+                    if follow.is_some() { subject.clone() } else { format!("{subject} #{at}") },
+                    PartKind::Plugin,
+                    name,
+                )
+            };
+            let added = self.add(shown, follow.is_none().then_some(own));
+            entry = entry.or(follow.is_none().then_some(added));
+            if follow.is_some() || !self.subjects.contains_key(&subject) {
+                self.subjects.insert(subject, added);
+            }
+        }
+        self.topics.insert(&topic.name, TopicParts { own, entry: entry.unwrap_or(own) });
+    }
+
+    fn link_plugins(&mut self, topic: &Topic) {
+        let (Some(own), all, image) = (self.topic(&topic.name), self.usage, self.image) else { return };
+        // The part from which the next plugin before the topic gets its records, with their number.
+        let mut last = topic.view_of.and_then(|_| Some((self.topic(&image.source(topic).name)?, None)));
+        // The part from which the next plugin at the follow stage gets them.
+        let mut source = own;
+        for (at, attachment) in topic.attachments.iter().enumerate() {
+            let usage = usage_of(topic, at, all.get(&topic.name).into_iter().flatten()).cloned().unwrap_or_default();
+            let part = own + 1 + at;
+            if let Some(follow) = &attachment.follow {
+                for input in follow.open_inputs() {
+                    self.link(self.topic(&input.topic), Some(own), EdgeKind::Records, None);
+                }
+                self.link_follower(source, part, attachment, &usage);
+                source = if attachment.passes_on() { part } else { own };
+            } else {
+                self.link(last.map(|(from, _)| from), Some(part), EdgeKind::Records, Some(usage.records));
+                last = Some((part, Some(usage.kept)));
+            }
+            let table = attachment.lookup_table().and_then(|table| self.topic(&table.topic));
+            self.link(table, Some(part), EdgeKind::Table, None);
+            self.link_dead_letters(part, attachment, &usage);
+        }
+        if let Some((from, records)) = last {
+            self.link(Some(from), Some(own), EdgeKind::Records, records);
+        }
+    }
+
+    fn link_dead_letters(&mut self, part: usize, attachment: &Attachment, usage: &PluginUsage) {
+        let keeps_late = attachment.follow.as_ref().is_some_and(|it| it.time.keeps_late);
+        let dead_letters = usage.balance.dead_letters + if keeps_late { usage.balance.late } else { 0 };
+        let target = attachment.dead_letters().and_then(|name| self.entry(name));
+        self.link(Some(part), target, EdgeKind::DeadLetters, Some(dead_letters));
+    }
+
+    /// Adds the steps of the query of a topic. Its internal topics are only edges.
+    fn add_query(&mut self, topic: &Topic) {
+        // The parts that write to each internal topic, or to the next step, with the numbers of their results.
+        let (mut writers, mut passing) = (BTreeMap::<&str, Vec<(usize, u64)>>::new(), None);
+        for (at, (input, step, follow)) in self.image.query_steps(topic).into_iter().enumerate() {
+            let (_, name) = follow.known_as(&input.name);
+            let subject = format!("topic {}, plugin {name}", topic.name);
+            let shown = FlowPart {
+                state: paused_if(input.control(&follow.name).paused),
+                topic: Some(topic.name.clone()),
+                stage: Some(step.stage),
+                plugin: Some(step.plugin.to_string()),
+                ..part(subject.clone(), PartKind::Plugin, name)
+            };
+            let (own, figures) = (self.add(shown, None), self.usage.get(&topic.name).into_iter().flatten());
+            self.subjects.insert(subject, own);
+            let usage = usage_of(topic, topic.attachments.len() + at, figures).cloned().unwrap_or_default();
+            let single = passing.take().or_else(|| Some((self.topic(&input.name)?, usage.balance.read)));
+            let from = single.map(|it| vec![it]).or_else(|| writers.remove(input.name.as_str())).unwrap_or_default();
+            for (from, records) in from {
+                self.link(Some(from), Some(own), EdgeKind::Records, Some(records))
+                    .into_iter()
+                    .for_each(|it| it.lag = usage.lag);
+            }
+            for (from, _) in step.lookup_table().and_then(|it| writers.get(it.topic.as_str())).into_iter().flatten() {
+                self.link(Some(*from), Some(own), EdgeKind::Table, None);
+            }
+            self.link_dead_letters(own, step, &usage);
+            passing = step.passes_on().then_some((own, usage.balance.results));
+            for output in &step.outputs {
+                writers.entry(output).or_default().push((own, usage.balance.results));
+                self.link(Some(own), self.entry(output), EdgeKind::Records, Some(usage.balance.results));
+            }
+        }
+    }
+
+    fn link_follower(&mut self, topic: usize, plugin: usize, attachment: &Attachment, usage: &PluginUsage) {
+        if let Some(edge) = self.link(Some(topic), Some(plugin), EdgeKind::Records, Some(usage.balance.read)) {
+            edge.lag = usage.lag;
+        }
+        let records = (attachment.outputs.len() == 1).then_some(usage.balance.results);
+        for output in &attachment.outputs {
+            self.link(Some(plugin), self.entry(output), EdgeKind::Records, records);
+        }
+    }
+
+    fn add_connector(&mut self, connector: &Connector, groups: &GroupStats) {
+        let Connector { name, spec, topics, .. } = connector;
+        let kind = if spec.kind == ConnectorKind::Source { PartKind::Source } else { PartKind::Sink };
+        let (id, state) = (format!("connector {name}"), paused_if(connector.target != TargetState::Running));
+        let own =
+            self.add(FlowPart { state, plugin: Some(spec.plugin.to_string()), ..part(id.clone(), kind, name) }, None);
+        self.subjects.insert(id, own);
+        let mut balance = RecordBalance::default();
+        let tasks = self.usage.get(&connector_subject(name)).into_iter().flatten().filter(|it| it.task.is_some());
+        tasks.for_each(|task| balance += task.balance);
+        let dead_letters = spec.settings.get(DEAD_LETTER_TOPIC).and_then(|name| self.entry(name.trim()));
+        self.link(Some(own), dead_letters, EdgeKind::DeadLetters, Some(balance.dead_letters));
+        // A connector that has never run has used no topic yet.
+        let named =
+            spec.settings.get(if kind == PartKind::Source { "topic" } else { "topics" }).filter(|_| topics.is_empty());
+        let named = named.into_iter().flat_map(|list| list.split(',')).map(str::trim);
+        let committed = groups.by_name.get(&connector.group()).map_or(&[][..], |it| &it.topics);
+        for topic in BTreeSet::from_iter(topics.iter().map(String::as_str).chain(named)) {
+            if kind == PartKind::Source {
+                self.link(
+                    Some(own),
+                    self.entry(topic),
+                    EdgeKind::Records,
+                    (topics.len() <= 1).then_some(balance.results),
+                );
+                continue;
+            }
+            let committed = committed.iter().find(|it| it.topic == topic);
+            let records = committed.map_or(0, |it| it.sum());
+            if let Some(edge) = self.link(self.topic(topic), Some(own), EdgeKind::Records, Some(records)) {
+                (edge.lag, edge.time_ms) = (committed.and_then(|it| it.lag), groups.time_ms);
+            }
+        }
+    }
+
+    /// Adds the groups of applications. Those of plugins and sinks are shown as these.
+    fn add_groups(&mut self, groups: &GroupStats) {
+        for (name, group) in &groups.by_name {
+            if owner_of_group(self.image, name).is_some() {
+                continue;
+            }
+            let (kind, id) = match group.group.is_share() {
+                true => (PartKind::Queue, format!("share group {name}")),
+                false => (PartKind::Group, format!("group {name}")),
+            };
+            let own = self.add(part(id.clone(), kind, name), None);
+            self.subjects.insert(id, own);
+            for committed in &group.topics {
+                if let Some(edge) =
+                    self.link(self.topic(&committed.topic), Some(own), EdgeKind::Records, Some(committed.sum()))
+                {
+                    (edge.lag, edge.time_ms) = (committed.lag, groups.time_ms);
+                }
+            }
+            let dead_letters =
+                self.image.group_config(name).and_then(|configs| self.entry(configs.get(DEAD_LETTER_TOPIC)?));
+            let dead = group.topics.iter().map(|it| it.dead).sum();
+            if let Some(edge) = self.link(Some(own), dead_letters, EdgeKind::DeadLetters, Some(dead)) {
+                edge.time_ms = groups.time_ms;
+            }
+        }
+    }
+
+    fn add_producers(&mut self, reports: Vec<ProducerReport>) {
+        let mut producers = BTreeMap::<_, BTreeMap<usize, (u64, u64)>>::new();
+        for ProducerReport { client, principal, topic, records, bytes } in reports {
+            let Some(entry) = self.image.topic_by_id(topic).and_then(|it| self.entry(&it.name)) else { continue };
+            let sums = producers.entry((client, principal)).or_default().entry(entry).or_default();
+            *sums = (sums.0.saturating_add(records), sums.1.saturating_add(bytes));
+        }
+        for ((client, principal), topics) in producers {
+            let name = if principal.is_empty() { "other clients" } else { &client };
+            let shown = part(format!("producer {client:?} {principal:?}"), PartKind::Producer, name);
+            let own = self.add(FlowPart { principal: Some(principal).filter(|it| !it.is_empty()), ..shown }, None);
+            for (entry, (records, bytes)) in topics {
+                if let Some(edge) = self.link(Some(own), Some(entry), EdgeKind::Records, Some(records)) {
+                    edge.bytes = Some(bytes);
+                }
+            }
+        }
+    }
+
+    /// Gives an edge without a counter the end offsets of its topic, if nothing else leads there.
+    fn count_sole_writers(&mut self, logs: &Logs) {
+        let mut inputs = BTreeMap::<usize, usize>::new();
+        self.graph.edges.iter().for_each(|edge| *inputs.entry(edge.to).or_default() += 1);
+        for Edge { to, shown, .. } in self.graph.edges.iter_mut().filter(|it| it.shown.records.is_none()) {
+            let target =
+                self.graph.parts.get(*to).filter(|it| it.shown.kind == PartKind::Topic && inputs.get(to) == Some(&1));
+            shown.records = target.and_then(|it| logs.sum(self.image.topic(&it.shown.name)?, |log| count(log.end)));
+        }
+    }
+
+    /// Marks the part that has a problem. A subject such as `connector shop, task 0` goes from the whole to its details.
+    fn mark(&mut self, problem: Problem) {
+        let subject = problem.subject.as_str();
+        let fronts = subject.rmatch_indices(", ").filter_map(|(at, _)| subject.get(..at));
+        let find =
+            |subject: &str| self.subjects.get(subject).copied().or_else(|| self.topic(subject.strip_prefix("topic ")?));
+        let found = std::iter::once(subject).chain(fronts).find_map(find);
+        let state =
+            if HALTING.iter().any(|it| it.name() == problem.code) { PartState::Halted } else { PartState::Warning };
+        if let Some(part) = found.and_then(|it| self.graph.parts.get_mut(it)).filter(|it| it.shown.state < state) {
+            (part.shown.state, part.shown.problem) = (state, Some(problem));
+        }
+    }
+}

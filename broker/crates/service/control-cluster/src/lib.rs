@@ -1,0 +1,59 @@
+//! The operations on the cluster as a whole: its state, its problems and metrics, the flow of its records, and moves of
+//! replicas. It also passes on the Kafka requests of clients that can reach only the HTTP port.
+//!
+//! Invariants:
+//! - The overview and the flow cost more the larger the cluster is, so all callers share them for a while.
+//! - The broker that gets a relayed request decides about it by its caller.
+
+mod configs;
+mod describe;
+mod flow;
+mod moves;
+mod overview;
+mod relay;
+mod routes;
+#[cfg(test)]
+mod tests;
+
+pub use relay::RelayedResponse;
+
+use millrace_api::Overview;
+use millrace_control::stats::{Cache, ClusterStats};
+use millrace_control::{ClusterMetadata, ControlOptions, Guard, NodeHandles};
+use millrace_model::NodeId;
+use millrace_topic_io::TopicIo;
+use std::sync::Arc;
+
+/// Describes the cluster and its nodes, moves replicas, and passes Kafka requests on to the brokers.
+#[derive(Debug)]
+pub struct ClusterService {
+    node_id: NodeId,
+    guard: Arc<Guard>,
+    metadata: Arc<dyn ClusterMetadata>,
+    io: Option<Arc<TopicIo>>,
+    stats: Option<Arc<ClusterStats>>,
+    overview: Cache<Overview>,
+    flow: Cache<flow::Graph>,
+    unread: relay::ResponseMemory,
+}
+
+impl ClusterService {
+    /// Returns the service of a node.
+    pub fn new(
+        options: &ControlOptions,
+        node: Option<&NodeHandles>,
+        guard: Arc<Guard>,
+        stats: Option<Arc<ClusterStats>>,
+    ) -> Self {
+        Self {
+            node_id: options.node_id,
+            guard,
+            metadata: Arc::clone(&options.metadata),
+            io: node.map(|node| Arc::clone(&node.io)),
+            stats,
+            overview: Cache::default(),
+            flow: Cache::default(),
+            unread: relay::ResponseMemory::default(),
+        }
+    }
+}

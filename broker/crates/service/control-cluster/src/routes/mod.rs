@@ -1,0 +1,16 @@
+//! The routes for the cluster as a whole, and for Kafka's requests.
+
+mod kafka;
+mod overview;
+mod state;
+
+use crate::ClusterService;
+use millrace_http::Route;
+use std::sync::Arc;
+
+impl ClusterService {
+    /// Returns the routes of this service.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        [state::routes(self), kafka::routes(self), overview::routes(self)].into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,97 @@
+//! The routes for the state of the cluster.
+
+use crate::ClusterService;
+use millrace_access::Operation::{Alter, Describe};
+use millrace_access::Resource;
+use millrace_api::{
+    ErrorKind, MovesAnswer, MovesRequest, Page, PageQuery, ProblemsAnswer, Scope, StatusAnswer, VersionsAnswer,
+};
+use millrace_http::Rule::{Cluster, Each};
+use millrace_http::{
+    Answer, ApiError, Call, Content, IntoResponse, Method, Route, counted, header, json, select_by, to, to_service,
+};
+use serde_json::{Map, Value};
+use std::sync::Arc;
+
+pub(super) fn routes(service: &Arc<ClusterService>) -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/metrics", to(Cluster(Describe), metrics), "Returns the metrics of the node")
+            .returns(Content::of("application/openmetrics-text")),
+        Route::new(Method::GET, "/v1/status", to_service(Each, service, status), "Describes the node and its cluster")
+            .returns(Content::json::<StatusAnswer>()),
+        Route::new(
+            Method::GET,
+            "/v1/problems",
+            to(Each, problems),
+            "Lists the problems that need an operator's attention",
+        )
+        .query::<ProblemsQuery>()
+        .query::<PageQuery>()
+        .returns(Content::json::<ProblemsAnswer>()),
+        Route::new(
+            Method::GET,
+            "/v1/versions",
+            to_service(Cluster(Describe), service, versions),
+            "Returns the versions of all nodes",
+        )
+        .returns(Content::json::<VersionsAnswer>()),
+        Route::new(
+            Method::GET,
+            "/v1/metadata",
+            to_service(Cluster(Alter), service, metadata),
+            "Returns all metadata in its internal form",
+        )
+        .returns(Content::json::<Map<String, Value>>()),
+        Route::new(
+            Method::POST,
+            "/v1/moves",
+            to_service(Cluster(Describe), service, moves),
+            "Begins or lists moves of replicas",
+        )
+        .takes(Content::json::<MovesRequest>())
+        .returns(Content::json::<MovesAnswer>()),
+    ]
+}
+
+async fn metrics(call: Call) -> Answer {
+    call.context.guard.authorize(&call.caller, Describe, Resource::CLUSTER)?;
+    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    Ok(([(header::CONTENT_TYPE, kind)], (call.context.metrics)().await).into_response())
+}
+
+async fn status(service: Arc<ClusterService>, call: Call) -> Answer {
+    Ok(json(&service.status(&call.caller, (call.context.ready)())?))
+}
+
+async fn problems(call: Call) -> Answer {
+    let (known, given) = (["scope", "search", "offset", "limit"], call.query::<Vec<(String, String)>>()?);
+    if let Some((name, _)) = given.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+        let error = format!("the parameter `{name:.100}` is unknown; use {}", known.join(", "));
+        return Err(ApiError::new(ErrorKind::InvalidRequest, error));
+    }
+    let ProblemsQuery { scope } = call.query()?;
+    let page = call.page_query()?;
+    let all = call.context.guard.visible_problems(&call.caller, (call.context.problems)(scope).await);
+    let Page { entries, total } = select_by(&page, all, |it| vec![it.subject.as_str(), it.code.as_str()]);
+    Ok(counted(total, &ProblemsAnswer { problems: entries }))
+}
+
+async fn versions(service: Arc<ClusterService>, call: Call) -> Answer {
+    Ok(json(&service.versions(&call.caller).await?))
+}
+
+async fn metadata(service: Arc<ClusterService>, call: Call) -> Answer {
+    Ok(json(&service.metadata(&call.caller)?))
+}
+
+async fn moves(service: Arc<ClusterService>, call: Call) -> Answer {
+    let request = call.json().await?;
+    Ok(json(&service.move_replicas(&call.caller, &request).await?))
+}
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+struct ProblemsQuery {
+    /// The nodes whose problems are listed.
+    #[serde(default)]
+    scope: Scope,
+}

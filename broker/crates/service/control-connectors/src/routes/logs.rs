@@ -1,0 +1,26 @@
+//! The route for the logs of connectors.
+
+use crate::ConnectorService;
+use millrace_access::Operation::Read;
+use millrace_api::{LogsAnswer, LogsQuery};
+use millrace_http::Rule::Connector;
+use millrace_http::{Answer, Call, Content, Method, Route, json, to_service};
+use std::sync::Arc;
+
+pub(super) fn routes(service: &Arc<ConnectorService>) -> Vec<Route> {
+    vec![
+        Route::new(
+            Method::GET,
+            "/v1/connectors/{name}/logs",
+            to_service(Connector(Read), service, connector_logs),
+            "Returns what a connector has logged",
+        )
+        .query::<LogsQuery>()
+        .returns(Content::json::<LogsAnswer>()),
+    ]
+}
+
+async fn connector_logs(service: Arc<ConnectorService>, call: Call) -> Answer {
+    let query = call.query()?;
+    Ok(json(&service.connector_logs(&call.caller, call.name(), query).await?))
+}

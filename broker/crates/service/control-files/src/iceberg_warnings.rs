@@ -1,0 +1,185 @@
+//! Warns of plans after which an Iceberg sink would stop at its next record, or its table would not be what the files suggest.
+//! These are no errors, because a plan asks no catalog, and so does not know whether a table exists or which columns it has.
+
+use super::iceberg::{COLUMNS, columns_of_query, is_directory, is_plain, query_of};
+use millrace_connect::{Connectors, IcebergTable};
+use millrace_control_query_plan::StoredTypes;
+use millrace_files::iceberg::{CATALOG, WAREHOUSE};
+use millrace_metadata::{Attachment, Connector, Image, Topic};
+use serde_json::Value;
+use sql_expr::Type;
+use std::collections::{BTreeMap, BTreeSet};
+
+const KEY: &str = "key.columns";
+/// The settings that say which catalog has a table.
+const PLACE: [&str; 3] = [CATALOG, "catalog.prefix", WAREHOUSE];
+const FORMER_TABLE: &str = "if this is another table, the former one keeps its files, but is no longer maintained, and \
+    deleted rows are not erased from it; drop it when nobody reads it";
+const NEW_TABLE: &str = "to fill a new table, give it another name with the setting table";
+
+/// Returns the warnings for a change of the metadata. They are only about the connectors and the topics that change.
+pub(super) fn warnings(runtime: &Connectors, before: &Image, after: &Image) -> BTreeSet<String> {
+    let sinks = after.connectors().filter(|it| it.spec.plugin.is_iceberg());
+    let sinks = Vec::from_iter(sinks.map(|sink| (&**sink, runtime.iceberg_tables(after, sink))));
+    let mut all = BTreeSet::new();
+    for (sink, tables) in &sinks {
+        let old = before.connector(&sink.name);
+        let kept = old.filter(|old| agree(old, sink, &PLACE) && agree(old, sink, &["namespace", "table"]));
+        let topics = Vec::from_iter(tables.iter().flat_map(|it| &it.topics).filter_map(|name| after.topic(name)));
+        if kept.is_some() {
+            all.extend(topics.iter().filter_map(|topic| changed_view(topic, before)));
+            all.extend(topics.iter().filter_map(|topic| newly_compacted(sink, topic, before, after)));
+        }
+        let is_unchanged = old.is_some_and(|old| old.spec == sink.spec);
+        for topic in &topics {
+            let is_known = is_unchanged && outdated_rows(sink, &topic.name, before).is_some();
+            all.extend(outdated_rows(sink, &topic.name, after).filter(|_| !is_known));
+            if !is_unchanged || before.topic(&topic.name).and_then(|old| query_of(old)) != query_of(topic) {
+                all.extend(key_of_updates(sink, topic).into_iter().chain(other_fields(sink, topic, before, after)));
+            }
+        }
+        if is_unchanged {
+            continue;
+        }
+        let is_plain = !topics.is_empty() && topics.iter().all(|topic| is_plain(topic, after));
+        let of_place = kept.map_or_else(|| unshared_directory(sink, after), |old| changed_layout(old, sink));
+        let of_former = old.filter(|_| kept.is_none()).map(|_| FORMER_TABLE.to_owned());
+        let found =
+            [of_former, of_place, second_writer(sink, tables, &sinks), missing_columns(sink).filter(|_| is_plain)];
+        all.extend(found.into_iter().flatten().map(|reason| format!("connector {}: {reason}", sink.name)));
+    }
+    all
+}
+
+fn setting<'a>(sink: &'a Connector, key: &str) -> &'a str {
+    sink.spec.settings.get(key).map_or("", |text| text.trim())
+}
+
+fn agree(one: &Connector, other: &Connector, keys: &[&str]) -> bool {
+    keys.iter().all(|key| setting(one, key) == setting(other, key))
+}
+
+fn columns(sink: &Connector) -> BTreeMap<String, Type> {
+    let declared = millrace_sql::parse_columns(setting(sink, COLUMNS)).unwrap_or_default();
+    declared.into_iter().map(|it| (it.field.name, it.field.shape.sql_type())).collect()
+}
+
+fn appends(sink: &Connector) -> bool {
+    setting(sink, "mode").eq_ignore_ascii_case("append")
+}
+
+fn newly_compacted(sink: &Connector, topic: &Topic, before: &Image, after: &Image) -> Option<String> {
+    let name = &topic.name;
+    let is_compacted = |image: &Image| Some(image.source(image.topic(name)?).has_policy("compact") == Some(true));
+    if is_compacted(before)? || !is_compacted(after)? || appends(sink) {
+        return None;
+    }
+    let effect = match setting(sink, KEY) {
+        "" => "stops if it exists without a key; to keep appending, set mode = \"append\"",
+        _ => "refuses each record whose key does not have the fields of key.columns",
+    };
+    Some(format!("{name} becomes compacted, so its Iceberg table {effect}; {NEW_TABLE}"))
+}
+
+fn key_of_updates(sink: &Connector, topic: &Topic) -> Option<String> {
+    (topic.query()?.is_updating && !matches!(setting(sink, KEY), "" | "_key")).then(|| {
+        format!(
+            "the query of {} updates its results, so its Iceberg table refuses each one whose key has a null in {KEY}, \
+             or consists of other columns; remove {KEY} to identify rows by _key",
+            topic.name
+        )
+    })
+}
+
+/// Warns if the records of a query can have fields for which the table has no column.
+fn other_fields(sink: &Connector, topic: &Topic, before: &Image, after: &Image) -> Option<String> {
+    let takes_all = setting(sink, "ignore.other.fields").eq_ignore_ascii_case("true")
+        || setting(sink, "record.columns").contains("value");
+    let query = query_of(topic).filter(|_| !takes_all && is_plain(topic, after))?;
+    let (name, is_view, declared) = (&topic.name, topic.view_of.is_some(), columns(sink));
+    let former = before.topic(name).filter(|_| !is_view).and_then(|old| columns_of_query(old, before));
+    let is_removed = |(old, _): &(String, Type)| !declared.keys().any(|it| it.eq_ignore_ascii_case(old));
+    let text = Vec::from_iter(query.text.split_whitespace()).join(" ").to_lowercase();
+    // The query of a topic copies undeclared fields only if it selects nothing else.
+    let has_star = text.starts_with(if is_view { "select *" } else { "select * from" }) && !text.contains("from (");
+    let has_open_source = !query.columns.is_empty() || query.keys.contains_key(COLUMNS);
+    let cause = match former.unwrap_or_default().into_iter().find(is_removed) {
+        Some((field, _)) => format!("earlier results in {name} can have the field {field}"),
+        None if has_open_source && (has_star || StoredTypes::of(&query).keeps_values) => {
+            format!("with *, the query of {name} passes on fields that are not declared")
+        }
+        None => return None,
+    };
+    Some(format!(
+        "{cause}, and its Iceberg table refuses a record with a field that has no column; set ignore.other.fields = \
+         true to leave such fields out, or declare all with the setting columns"
+    ))
+}
+
+fn changed_view(view: &Topic, before: &Image) -> Option<String> {
+    before.topic(&view.name).filter(|old| old.view_of.is_some() && old.attachments != view.attachments)?;
+    Some(format!("the Iceberg table of {} keeps its rows, also what the view now hides; {NEW_TABLE}", view.name))
+}
+
+/// Warns of a view that filters a compacted topic, because a view cannot retract a key.
+fn outdated_rows(sink: &Connector, name: &str, image: &Image) -> Option<String> {
+    let view = image.topic(name).filter(|it| it.view_of.is_some() && !appends(sink))?;
+    let source = image.source(view);
+    (source.has_policy("compact") == Some(true) && view.attachments.iter().any(may_hide_changes)).then(|| {
+        format!(
+            "the Iceberg table of {name} keeps the old row of a key whose new record or tombstone the view drops; to \
+             have such rows deleted, give the table to a topic with query = \"SELECT … FROM {} WHERE …\" instead",
+            source.name
+        )
+    })
+}
+
+/// Returns true if a first-party plugin can drop some records of a key and keep others.
+fn may_hide_changes(attachment: &Attachment) -> bool {
+    let config = serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
+    let is = |key: &str, value: &str| config.get(key).and_then(Value::as_str) == Some(value);
+    let has = |list: &str, variant: &str| {
+        config.pointer(list).and_then(Value::as_array).is_some_and(|all| all.iter().any(|it| it.get(variant).is_some()))
+    };
+    let filters = match attachment.plugin.name.as_str() {
+        "filter-fields" => true,
+        "sample" => !is("by", "$key"),
+        "sql" => has("/step/before", "Filter") && ["Field", "Value"].iter().any(|it| has("/step/input/Record", it)),
+        _ => false,
+    };
+    filters || is("tombstones", "drop") || is("deletes", "drop")
+}
+
+fn unshared_directory(sink: &Connector, image: &Image) -> Option<String> {
+    let directory = Some(setting(sink, WAREHOUSE)).filter(|it| is_directory(it))?;
+    let can_move = sink.spec.node.is_none() && BTreeSet::from_iter(image.brokers().map(|it| it.host())).len() > 1;
+    (setting(sink, CATALOG).is_empty() && can_move).then(|| {
+        format!(
+            "any broker can run it, so all must share the directory {directory}; otherwise use a bucket, or choose one \
+             broker with the setting node"
+        )
+    })
+}
+
+fn changed_layout(old: &Connector, new: &Connector) -> Option<String> {
+    if !agree(old, new, &[KEY, "mode"]) {
+        return Some(format!("if its table exists, it stops unless that has the key of the new settings; {NEW_TABLE}"));
+    }
+    let former = columns(old);
+    let (name, of) = columns(new).into_iter().find(|(name, of)| former.get(name).is_some_and(|old| old != of))?;
+    Some(format!("if its table exists, it stops unless {of} only widens the column {name}; {NEW_TABLE}"))
+}
+
+fn second_writer(sink: &Connector, own: &[IcebergTable], all: &[(&Connector, Vec<IcebergTable>)]) -> Option<String> {
+    let others = all.iter().filter(|(other, _)| other.name != sink.name && agree(other, sink, &PLACE));
+    let taken = BTreeSet::from_iter(others.flat_map(|(_, tables)| tables).map(|table| &table.name));
+    let table = own.iter().find(|table| taken.contains(&table.name))?;
+    Some(format!("another connector also writes {}, so one of them stops; {NEW_TABLE}", table.name))
+}
+
+fn missing_columns(sink: &Connector) -> Option<String> {
+    let reason =
+        "its records have no schema, so it cannot create a table; declare their fields with the setting columns";
+    let has_none = setting(sink, "value.converter").is_empty() && columns(sink).is_empty();
+    (has_none && !setting(sink, "record.columns").contains("value")).then(|| reason.to_owned())
+}

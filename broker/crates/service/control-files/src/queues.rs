@@ -1,0 +1,288 @@
+//! Plans the queues of topic files: the configs of their share groups, and their dead-letter topics.
+
+use super::FileService;
+use millrace_access::queues::of_dead_letters;
+use millrace_access::{Caller, Operation, Resource};
+use millrace_api::ApplyRequest;
+use millrace_config::kafka_keys::{
+    BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, DeadLetterSettings, KeyError, QueueSettings, declared_topics,
+    validate_group,
+};
+use millrace_config::{Problem, Problems};
+use millrace_control::{ControlError, Guard};
+use millrace_control_plan::{Desired, Differences, FileGuard, Plan};
+use millrace_dead_letter_format::topic::missing_configs;
+use millrace_files::queue::Queue;
+use millrace_files::topic::{TopicFile, parse_all};
+use millrace_metadata::{Command, Feature, Image, MetadataVersion, QUEUE_CONFIGS_OF_V12, QueueChange, Topic};
+use millrace_model::Random;
+use millrace_share::{StateKey, dead_letters};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long an apply waits until its queues run.
+const START_LIMIT: Duration = Duration::from_secs(10);
+
+type Changes = BTreeMap<String, Option<String>>;
+
+/// The plan for the queues so far.
+struct Planner<'a> {
+    guard: &'a Guard,
+    random: &'a dyn Random,
+    caller: &'a Caller,
+    keys: BrokerKeys,
+    before: &'a Image,
+    /// The metadata after the commands of the plan.
+    image: Image,
+    plan: &'a mut Plan,
+}
+
+impl FileService {
+    pub(super) fn plan_queues(
+        &self,
+        caller: &Caller,
+        desired: &[Desired],
+        before: &Image,
+        plan: &mut Plan,
+    ) -> Result<(), ControlError> {
+        if before.group_configs().next().is_none() && desired.iter().all(|topic| topic.file.queues.is_empty()) {
+            return Ok(());
+        }
+        let keys = self.queues.as_ref().map_or_else(BrokerKeys::default, |it| it.broker_keys(before));
+        let image = before.apply(before.index() + 1, &Command::All(plan.commands.clone())).0;
+        let (mut planner, mut seen) =
+            (Planner { guard: &self.guard, random: &*self.random, caller, keys, before, image, plan }, BTreeMap::new());
+        for Desired { file, .. } in desired {
+            for queue in &file.queues {
+                let first: &Queue = seen.entry(&queue.group.value).or_insert(queue);
+                if first.changes() != queue.changes() {
+                    let reason = format!(
+                        "{} gives this group other settings; they hold for all its topics",
+                        first.group.place.file
+                    );
+                    return Err(refused(queue.group.place.problem(reason)));
+                }
+                planner.declare(file, queue, desired)?;
+            }
+            planner.remove_others(file)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the queues of files run, so that they get the records that are produced next. Returns warnings about the others.
+    pub(super) async fn wait_for_queues(&self, request: &ApplyRequest) -> Vec<String> {
+        let (image, until, mut warnings) =
+            (self.metadata.image(), tokio::time::Instant::now() + START_LIMIT, Vec::new());
+        let Some(queues) = self.queues.as_ref().filter(|_| image.group_configs().next().is_some()) else {
+            return warnings;
+        };
+        for file in parse_all(&request.files).unwrap_or_default() {
+            let Some(topic) = image.topic(&file.name.value) else { continue };
+            for group in file.queues.iter().map(|queue| &queue.group.value) {
+                let all_run = async {
+                    for (index, _) in image.source(topic).numbered() {
+                        while queues
+                            .counts(&StateKey { group: group.as_str().into(), at: topic.at(index) })
+                            .await
+                            .is_err()
+                        {
+                            tokio::time::sleep(Duration::from_millis(20)).await;
+                        }
+                    }
+                };
+                if tokio::time::timeout_at(until, all_run).await.is_err() {
+                    warnings.push(format!(
+                        "the queue {group} of {} does not run yet; `millrace status` shows why",
+                        topic.name
+                    ));
+                }
+            }
+        }
+        warnings
+    }
+}
+
+fn refused(problem: Problem) -> ControlError {
+    Problems::from(problem).into()
+}
+
+impl Planner<'_> {
+    fn push(&mut self, command: Command) {
+        self.image = self.image.apply(self.image.index() + 1, &command).0;
+        self.plan.commands.push(command);
+    }
+
+    /// Returns the topics for which files have described a group.
+    fn topics_of(&self, group: &str) -> BTreeSet<String> {
+        self.image.group_config(group).into_iter().flat_map(declared_topics).map(str::to_owned).collect()
+    }
+
+    /// Changes the configs of a group for the file of a topic. Returns the names of those that differ.
+    fn set(
+        &mut self,
+        topic: &str,
+        group: &str,
+        mut set: Changes,
+        topics: &BTreeSet<String>,
+    ) -> Result<Vec<String>, ControlError> {
+        set.insert(
+            DECLARED_TOPICS.to_owned(),
+            Some(Vec::from_iter(topics.iter().cloned()).join(",")).filter(|it| !it.is_empty()),
+        );
+        let (present, mut differences) =
+            (self.image.group_config(group).cloned().unwrap_or_default(), Differences::of(topic));
+        set.retain(|name, value| present.get(name) != value.as_ref());
+        for (name, value) in &set {
+            differences.push(
+                format!("queue[{group}].{name}"),
+                present.get(name).cloned().map(Into::into),
+                value.clone().map(Into::into),
+            );
+        }
+        let names = Vec::from_iter(set.keys().cloned());
+        if !set.is_empty() {
+            self.guard.authorize(self.caller, Operation::AlterConfigs, Resource::group(group))?;
+            if self.before.topic(topic).is_some() {
+                self.guard.authorize_topic(self.caller, Operation::AlterConfigs, topic)?;
+            }
+            self.plan.differences.extend(differences.all);
+            let before = self.image.clone();
+            self.push(Command::SetGroupConfig { group: group.to_owned(), set, replace: false });
+            let configs = self.image.group_config(group).cloned().unwrap_or_default();
+            if let Some(owner) = self.guard.authorizer().require_queue(&before, self.caller, group, &configs)? {
+                self.push(owner);
+            }
+        }
+        Ok(names)
+    }
+
+    fn declare(&mut self, file: &TopicFile, queue: &Queue, desired: &[Desired]) -> Result<(), ControlError> {
+        let has_file = |topic: &str| desired.iter().any(|it| it.file.name.value == topic);
+        let (topic, group) = (&file.name.value, &queue.group.value);
+        let problem = |config: &str, reason: String| {
+            refused(queue.configs.get(config).map_or(&queue.group.place, |it| &it.place).problem(reason))
+        };
+        self.guard.authorize(self.caller, Operation::DescribeConfigs, Resource::group(group))?;
+        if self.image.level(Feature::Share) == 0 {
+            let reason = "this cluster has no share groups; `kafka-features.sh describe` shows millrace.metadata.version, which must be 11, \
+                          and share.version";
+            return Err(problem("", reason.to_owned()));
+        }
+        if let Some(config) = QUEUE_CONFIGS_OF_V12.into_iter().find(|it| queue.configs.contains_key(it))
+            && self.image.version() < MetadataVersion::V12
+        {
+            return Err(problem(config, "it needs metadata version 12; upgrade the cluster first".to_owned()));
+        }
+        let mut topics = self.topics_of(group);
+        topics.insert(topic.clone());
+        let changed = self.set(topic, group, queue.changes(), &topics)?;
+        if let Some(other) =
+            topics.iter().find(|it| !has_file(it)).filter(|_| changed.iter().any(|name| name != DECLARED_TOPICS))
+        {
+            self.plan.warnings.push(format!(
+                "the settings of the queue {group} also change for {other}, whose file is not among these"
+            ));
+        }
+        let configs = self.image.group_config(group).cloned().unwrap_or_default();
+        let settings = validate_group(&configs, &self.keys).and_then(|()| QueueSettings::resolve(&configs, &self.keys));
+        let settings = settings.map_err(|error| problem(error.key(), with_hint(&error)))?;
+        let Some((dead_letters, source)) = settings.dead_letters.zip(self.image.topic(topic).cloned()) else {
+            return Ok(());
+        };
+        self.name_owner(topic, queue, &dead_letters)?;
+        let existing = self.image.topic(&dead_letters.topic);
+        dead_letters::check(&dead_letters, topic, existing.map(|it| &**it))
+            .map_err(|it| problem(DEAD_LETTER_TOPIC, format!("{}; {}", it.cause, it.next_step)))?;
+        if let Some(existing) = existing {
+            self.plan.warnings.extend(weakness(existing, self.image.source(&source), &self.keys));
+            return Ok(());
+        }
+        self.guard.authorizer().require_creation(self.before, self.caller, &dead_letters.topic)?;
+        let new = dead_letters::new_topic(
+            &dead_letters.topic,
+            &self.sources_of(&dead_letters.topic, desired),
+            &self.keys,
+            self.random,
+        );
+        let new = new.map_err(|error| problem(DEAD_LETTER_TOPIC, error.to_string()))?;
+        let mut differences = Differences::of(&dead_letters.topic);
+        differences.push("partitions", None, Some(1.into()));
+        differences.configs(&BTreeMap::new(), &new.config);
+        self.plan.differences.extend(differences.all);
+        self.push(Command::CreateTopics { topics: vec![new] });
+        Ok(())
+    }
+
+    /// Returns the topics that have the records of all queues in the files with this dead-letter topic.
+    fn sources_of(&self, dead_letter_topic: &str, desired: &[Desired]) -> Vec<&Topic> {
+        let names_it = |it: &Queue| it.configs.get(DEAD_LETTER_TOPIC).is_some_and(|it| it.value == dead_letter_topic);
+        let files = desired.iter().filter(|it| it.file.queues.iter().any(names_it));
+        let topics = files.filter_map(|it| self.image.topic(&it.file.name.value));
+        topics.map(|topic| self.image.source(topic)).collect()
+    }
+
+    /// Gives the dead letters of a queue the owner that its file names.
+    fn name_owner(
+        &mut self,
+        topic: &str,
+        queue: &Queue,
+        dead_letters: &DeadLetterSettings,
+    ) -> Result<(), ControlError> {
+        let (group, guard, caller) = (&queue.group.value, self.guard, self.caller);
+        let present = self.image.queue_owner(group).cloned();
+        let Some(named) = queue.owner.as_ref().filter(|named| !named.describes(present.as_ref())) else {
+            return Ok(());
+        };
+        let owner = FileGuard(guard).named_owner(caller, self.before, named)?;
+        if owner == present {
+            return Ok(());
+        }
+        guard.authorize(caller, Operation::AlterConfigs, Resource::group(group))?;
+        guard.require(caller, &of_dead_letters(&dead_letters.topic, dead_letters.copies_record.then_some(topic)))?;
+        if self.image.version() < MetadataVersion::V12 {
+            let reason = "the owner of a queue needs metadata version 12; upgrade the cluster first";
+            return Err(refused(queue.group.place.problem(reason)));
+        }
+        let mut differences = Differences::of(topic);
+        let [old, new] = [self.before.queue_owner(group), owner.as_ref()].map(|it| Some(it?.principal.as_str().into()));
+        differences.push(format!("queue[{group}].owner"), old, new);
+        self.plan.differences.extend(differences.all);
+        self.push(Command::Queue { group: group.clone(), change: QueueChange::SetOwner(owner) });
+        Ok(())
+    }
+
+    /// Ends the declarations that a file no longer has. The groups keep their settings and their states.
+    fn remove_others(&mut self, file: &TopicFile) -> Result<(), ControlError> {
+        let (topic, before) = (&file.name.value, self.before);
+        for (group, _) in
+            before.group_configs().filter(|(group, _)| file.queues.iter().all(|it| it.group.value != **group))
+        {
+            let mut topics = self.topics_of(group);
+            if topics.remove(topic) {
+                self.set(topic, group, Changes::new(), &topics)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns a warning if a dead-letter topic that exists already could lose dead letters before their records are lost.
+fn weakness(topic: &Topic, source: &Topic, keys: &BrokerKeys) -> Option<String> {
+    let missing = missing_configs(&topic.config, &[source], keys).ok().filter(|it| !it.is_empty())?;
+    let configs = Vec::from_iter(missing.iter().map(|(key, value)| format!("{key}={value}"))).join(", ");
+    Some(format!(
+        "the dead-letter topic {} does not keep dead letters as long or as safely as {} keeps records; give it the \
+         configs {configs}",
+        topic.name, source.name
+    ))
+}
+
+/// Adds the configs of the broker that determine a range.
+fn with_hint(error: &KeyError) -> String {
+    match error.key().strip_prefix("share.").filter(|_| error.to_string().contains("in the range")) {
+        Some(rest) => {
+            format!("{error} The broker's group.share.min.{rest} and group.share.max.{rest} change that range")
+        }
+        None => error.to_string(),
+    }
+}

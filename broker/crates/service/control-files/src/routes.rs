@@ -1,0 +1,56 @@
+//! The routes that plan, apply and export files.
+
+use crate::FileService;
+use futures::FutureExt;
+use millrace_access::Operation::DescribeConfigs;
+use millrace_api::{ApplyRequest, Export, PlanAnswer};
+use millrace_http::Rule::{Each, Topic};
+use millrace_http::{Answer, Call, Content, Method, Route, applied, json, to_service, within_limit};
+use std::sync::Arc;
+
+impl FileService {
+    /// Returns the routes of this service.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        vec![
+            Route::new(Method::POST, "/v1/plan", to_service(Each, self, plan), "Compares files with the cluster")
+                .takes(Content::json::<ApplyRequest>())
+                .returns(Content::json::<PlanAnswer>()),
+            Route::new(Method::POST, "/v1/apply", to_service(Each, self, apply), "Applies all files, or none")
+                .takes(Content::json::<ApplyRequest>())
+                .returns(Content::json::<PlanAnswer>()),
+            Route::new(
+                Method::GET,
+                "/v1/topics/{name}/file",
+                to_service(Topic(DescribeConfigs), self, file),
+                "Writes a topic's file",
+            )
+            .returns(Content::json::<Export>()),
+            Route::new(
+                Method::GET,
+                "/v1/export",
+                to_service(Each, self, export),
+                "Writes the files that describe the cluster",
+            )
+            .returns(Content::json::<Export>()),
+        ]
+    }
+}
+
+async fn plan(service: Arc<FileService>, call: Call) -> Answer {
+    let request = call.json().await?;
+    Ok(json(&within_limit(service.plan(&call.caller, &request).boxed()).await?))
+}
+
+async fn apply(service: Arc<FileService>, call: Call) -> Answer {
+    let request = call.json().await?;
+    let plan = within_limit(service.apply(&call.caller, &request).boxed()).await?;
+    Ok(applied(plan.into()))
+}
+
+async fn file(service: Arc<FileService>, call: Call) -> Answer {
+    Ok(json(&service.topic_file(&call.caller, call.name())?))
+}
+
+async fn export(service: Arc<FileService>, call: Call) -> Answer {
+    Ok(json(&service.export(&call.caller).await?))
+}

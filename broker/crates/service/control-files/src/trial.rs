@@ -1,0 +1,51 @@
+//! Plans the files of a trial or a shadow, which are not applied.
+
+use super::FileService;
+use super::schemas::SchemaPlan;
+use futures::future::BoxFuture;
+use millrace_access::{Caller, rights};
+use millrace_api::ApplyRequest;
+use millrace_control::ControlError;
+use millrace_control::requests::invalid;
+use millrace_control_plan::{Desired, FileGuard, FilePlanner, Plan, settle_grants};
+use millrace_files::topic::parse_all;
+use millrace_metadata::{Command, Image};
+
+impl FilePlanner for FileService {
+    fn desired_topics<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: &'a ApplyRequest,
+        image: &'a Image,
+    ) -> BoxFuture<'a, Result<Vec<Desired>, ControlError>> {
+        Box::pin(async move { Ok(self.desired(caller, request, image).await?.0) })
+    }
+
+    fn plan_trial<'a>(
+        &'a self,
+        caller: &'a Caller,
+        name: &'a str,
+        request: &'a ApplyRequest,
+    ) -> BoxFuture<'a, Result<(Vec<Desired>, Image), ControlError>> {
+        Box::pin(async move {
+            let (image, files) = (self.metadata.image(), parse_all(&request.files)?);
+            if files.iter().all(|file| file.name.value != name) {
+                return Err(invalid(format!("no file describes the topic {name}; give its [topic] this name")));
+            }
+            let (mut desired, SchemaPlan { image: with_schemas, .. }) = self.desired(caller, request, &image).await?;
+            settle_grants(&*self.store, &mut desired, &image).await;
+            desired.iter_mut().try_for_each(|topic| FileGuard(&self.guard).authorize_changes(caller, &image, topic))?;
+            let mut plan = Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, &*self.random)?;
+            self.schemas.check_types(&desired, &with_schemas, &mut plan).await?;
+            desired.retain(|topic| rights::topic_of_file(&topic.file.name.value) == name);
+            // The caller sees the results, so it needs the rights of the plugins that are in force, too.
+            for topic in &desired {
+                let of = |attachment| {
+                    rights::of_attachment(&image, &topic.file.name.value, rights::input(&image, name), attachment)
+                };
+                topic.attachments.iter().try_for_each(|attachment| self.guard.require(caller, &of(attachment)))?;
+            }
+            Ok((desired, with_schemas.apply(with_schemas.index() + 1, &Command::All(plan.commands)).0))
+        })
+    }
+}

@@ -1,0 +1,354 @@
+//! The records that a deletion takes from the readers of a topic. Trims, stricter retention, `keep = false` and the
+//! deletion of topics and groups all count here. The numbers are offsets, and so upper bounds.
+
+use super::LIMIT;
+use futures::future::BoxFuture;
+use millrace_access::{Caller, Operation, Resource};
+use millrace_api::reports::ReplicaReport;
+use millrace_api::{Impact, ReaderKind, TopicReader, UnansweredBroker};
+use millrace_client::{Isolation, OffsetSpec};
+use millrace_config::kafka_keys::{TopicSettings, declared_topics, held_bytes};
+use millrace_control::Guard;
+use millrace_control::stats::{ClusterStats, Logs, count};
+use millrace_metadata::{Command, DEAD_LETTER_TOPIC, Image, Topic, redrive_group};
+use millrace_model::{NodeId, PartitionId};
+use millrace_topic_io::TopicIo;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use tokio::time::{Instant, timeout_at};
+
+/// The most readers of a topic that are named.
+const MOST_NAMED: usize = 20;
+
+/// The offsets that are deleted, by partition.
+pub type DeletedOffsets = BTreeMap<i32, Range<i64>>;
+/// Readers with their unread offsets, if these are known.
+type Unread = Vec<(TopicReader, Option<u64>)>;
+
+/// How a change of the metadata deletes records of a topic.
+#[derive(Debug)]
+enum Deletion {
+    Topic,
+    /// A plugin gets `keep = false`.
+    Processed,
+    /// The topic gets these settings, which keep less.
+    Retention(Box<TopicSettings>),
+    /// The hold of a queue ends or shrinks, so these settings apply to its records.
+    Hold(Box<TopicSettings>),
+    /// The topic is no longer tiered, and loses the records that only the bucket has.
+    History,
+}
+
+impl Deletion {
+    fn reason(&self, topic: &str) -> String {
+        match self {
+            Self::Topic => format!("{topic} is deleted"),
+            Self::Processed => format!("with keep = false, {topic} keeps no records that its plugins have processed"),
+            Self::Retention(_) => format!("with its new configs, {topic} no longer keeps these records"),
+            Self::Hold(_) => format!("the queue no longer holds back the retention of {topic} for these records"),
+            Self::History => format!("with remote.log.delete.on.disable, {topic} loses its history in the bucket"),
+        }
+    }
+
+    /// Returns true if a reader can lose records, and has no other impact that says so.
+    fn concerns(&self, reader: &TopicReader, before: &Image, after: &Image) -> bool {
+        match self {
+            Self::Topic if reader.kind == ReaderKind::Redrive => !has_letters_of_connector(before, &reader.topic),
+            Self::Topic => matches!(reader.kind, ReaderKind::Group | ReaderKind::Queue),
+            Self::Processed => !matches!(reader.kind, ReaderKind::Plugin | ReaderKind::Sink),
+            Self::Retention(_) | Self::History => true,
+            Self::Hold(_) => hold(after, &reader.group, &reader.topic) < hold(before, &reader.group, &reader.topic),
+        }
+    }
+}
+
+/// Counts for one change, and names only the readers that its caller may describe.
+pub struct Deletions<'a> {
+    /// Decides which readers the caller may see.
+    pub guard: &'a Guard,
+    /// Who asks for the deletion.
+    pub caller: &'a Caller,
+    /// Reads the topics.
+    pub io: &'a TopicIo,
+    /// Knows the readers and their offsets.
+    pub stats: &'a ClusterStats,
+    /// The metadata in force.
+    pub image: &'a Image,
+}
+
+impl Deletions<'_> {
+    /// Returns a warning for each reader that has not read all offsets of a trim.
+    pub fn of_trim<'a>(&'a self, topic: &'a Topic, deleted: &'a DeletedOffsets) -> BoxFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let (readers, unanswered) = self.stats.readers_of(self.image, topic).await;
+            let counted = with_redrive(readers, self.image, topic).into_iter().map(|reader| {
+                let offsets = unread(&reader, deleted);
+                (reader, Some(offsets))
+            });
+            let named = self.named(topic, counted.collect()).into_iter();
+            let warnings = named.map(|(subject, offsets)| match offsets {
+                Some(offsets) => format!("{subject} has not read {offsets} of these offsets"),
+                None => format!("{subject} has not read all of these offsets"),
+            });
+            let unknown = unanswered
+                .iter()
+                .filter(|it| may_coordinate(self.image, it))
+                .map(|it| format!("the groups of broker {} are not known: {}", it.id, it.reason));
+            warnings.chain(unknown).collect()
+        })
+    }
+
+    /// Returns what the readers of topics would lose by these commands.
+    pub fn of_commands<'a>(&'a self, commands: &'a [Command]) -> BoxFuture<'a, Vec<Impact>> {
+        Box::pin(async move {
+            let (after, _) = self.image.apply(self.image.index() + 1, &Command::All(commands.to_vec()));
+            let deletions = self.deletions(&after);
+            if deletions.is_empty() {
+                return Vec::new();
+            }
+            let topics = Vec::from_iter(deletions.iter().map(|(topic, _)| *topic));
+            let (readers, logs) =
+                (self.stats.all_readers(self.image).await, self.stats.logs(self.image, &topics).await);
+            let (until, mut impacts) = (Instant::now() + LIMIT, Vec::new());
+            for (topic, deletion) in &deletions {
+                let mut concerned = with_redrive(readers.of(self.image, topic), self.image, topic);
+                // A view that is deleted with its source has an entry of its own.
+                concerned.retain(|it| !matches!(deletion, Deletion::Topic) || it.topic == topic.name);
+                concerned.retain(|it| deletion.concerns(it, self.image, &after));
+                if concerned.is_empty() {
+                    continue;
+                }
+                let counted = self.count(topic, deletion, concerned, (&logs, &after), until).await;
+                let named = self.named(topic, counted).into_iter();
+                impacts
+                    .extend(named.map(|(subject, skipped)| skipping(subject, skipped, deletion.reason(&topic.name))));
+            }
+            for broker in readers.unanswered.iter().filter(|it| may_coordinate(self.image, it)) {
+                let reason = format!("that broker has not answered: {}", broker.reason);
+                impacts.push(skipping(format!("any group that broker {} coordinates", broker.id), None, reason));
+            }
+            impacts
+        })
+    }
+
+    /// Returns what the consumers of a group would repeat or skip without its offsets.
+    pub fn of_group<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Vec<Impact>> {
+        Box::pin(async move {
+            let readers = self.stats.all_readers(self.image).await;
+            let names = readers
+                .topics_of(group)
+                .into_iter()
+                .filter(|name| self.guard.may_topic(self.caller, Operation::Describe, name));
+            let topics = Vec::from_iter(names.filter_map(|name| self.image.topic(name)).map(|topic| &**topic));
+            let (logs, mut impacts) = (self.stats.logs(self.image, &topics).await, Vec::new());
+            for topic in topics {
+                let is_it = |it: &TopicReader| it.group == group && it.topic == topic.name;
+                let Some(reader) = readers.of(self.image, topic).into_iter().find(is_it) else { continue };
+                let offsets = self.leaders(topic, &logs).map(|leaders| stored(&leaders));
+                let skipped = offsets.as_ref().map(|offsets| unread(&reader, offsets));
+                let all = offsets.map(|offsets| offsets.values().map(|it| count(it.end - it.start)).sum::<u64>());
+                let repeated = all.zip(skipped).map(|(all, skipped)| all - skipped);
+                let reason = format!(
+                    "its offsets in {} are deleted, so its next consumers either begin at the start and repeat records, or \
+                 at the end and skip those that wait",
+                    topic.name
+                );
+                impacts.push(Impact { repeated, ..skipping(subject(&reader, topic), skipped, reason) });
+            }
+            impacts.retain(|it| !it.is_nothing());
+            impacts
+        })
+    }
+
+    /// Returns the topics from which the metadata after a change deletes further records.
+    fn deletions(&self, after: &Image) -> Vec<(&Topic, Deletion)> {
+        let keys = self.io.broker_keys(self.image);
+        let deletes_processed = |topic: &Topic| topic.followers().any(|(_, follow)| follow.deletes_processed);
+        let mut released = Vec::new();
+        for (group, configs) in self.image.group_configs().filter(|(_, configs)| held_bytes(configs) > 0) {
+            let names = declared_topics(configs).filter(|name| hold(after, group, name) < held_bytes(configs));
+            released.extend(names.filter_map(|name| Some(self.image.source(self.image.topic(name)?).id)));
+        }
+        let deletion = |old: &Topic| {
+            let Some(new) = after.topic_by_id(old.id) else { return Some(Deletion::Topic) };
+            // The original decides what a read replica deletes.
+            if new.replica_of().is_some() {
+                return None;
+            }
+            let is_released = released.contains(&old.id);
+            if deletes_processed(new) && (is_released || !deletes_processed(old)) {
+                return Some(Deletion::Processed);
+            } else if old.config == new.config && !is_released {
+                return None;
+            }
+            let (old, new) = (TopicSettings::of(old, &keys).ok()?, Box::new(TopicSettings::of(new, &keys).ok()?));
+            if keeps_less(&old, &new) {
+                Some(Deletion::Retention(new))
+            } else if deletes_history(&new) && !deletes_history(&old) {
+                Some(Deletion::History)
+            } else {
+                is_released.then_some(Deletion::Hold(new))
+            }
+        };
+        self.image.topics().map(|topic| &**topic).filter_map(|topic| Some((topic, deletion(topic)?))).collect()
+    }
+
+    /// Counts the offsets that each reader loses. A queue loses none in a partition that fits into its hold.
+    async fn count(
+        &self,
+        topic: &Topic,
+        deletion: &Deletion,
+        readers: Vec<TopicReader>,
+        (logs, after): (&Logs, &Image),
+        until: Instant,
+    ) -> Unread {
+        let Some(leaders) = self.leaders(topic, logs) else {
+            return readers.into_iter().map(|it| (it, None)).collect();
+        };
+        let (deleted, can_hold) = match deletion {
+            Deletion::Topic => (stored(&leaders), false),
+            Deletion::Processed => (stored(&leaders), true),
+            Deletion::History => {
+                (leaders.iter().map(|log| (log.partition, log.start..log.local_start)).collect(), false)
+            }
+            Deletion::Retention(new) | Deletion::Hold(new) => {
+                (self.expired(topic, new, &leaders, until).await, !new.compact)
+            }
+        };
+        let counted = readers.into_iter().map(|reader| {
+            let (bytes, mut lost) = (hold(after, &reader.group, &reader.topic), deleted.clone());
+            for held in leaders.iter().filter(|it| can_hold && it.total_bytes() <= bytes) {
+                lost.remove(&held.partition);
+            }
+            let offsets = unread(&reader, &lost);
+            (reader, Some(offsets))
+        });
+        counted.collect()
+    }
+
+    /// Returns the offsets that these settings can delete now. All offsets of a partition count if it is compacted, if it is
+    /// too large, or if its leader does not find the time.
+    async fn expired(
+        &self,
+        topic: &Topic,
+        settings: &TopicSettings,
+        leaders: &[ReplicaReport],
+        until: Instant,
+    ) -> DeletedOffsets {
+        let mut kept = None;
+        if let Some(age) = settings.deleted_after_ms() {
+            let oldest = self.io.clock.now().get().saturating_sub(age).max(0);
+            let found = self.io.offsets(topic, OffsetSpec::Time(oldest, Isolation::ReadUncommitted));
+            kept = Some(timeout_at(until, found).await.ok().and_then(Result::ok).unwrap_or_default());
+        }
+        let expired = |log: &ReplicaReport| {
+            let end = match &kept {
+                _ if settings.compact || log.total_bytes() > size_limit(settings) => log.end,
+                None => log.start,
+                Some(kept) => {
+                    let first = kept.get(&PartitionId::new(log.partition)).map(|offset| offset.get());
+                    first.filter(|offset| *offset >= 0).unwrap_or(log.end)
+                }
+            };
+            (log.partition, log.start..if deletes_history(settings) { end.max(log.local_start) } else { end })
+        };
+        leaders.iter().map(expired).collect()
+    }
+
+    /// Returns the logs of the leaders of a topic or a view, if all have answered.
+    fn leaders(&self, topic: &Topic, logs: &Logs) -> Option<Vec<ReplicaReport>> {
+        let source = self.image.source(topic);
+        source.numbered().map(|(index, partition)| logs.replica(source, index.get(), partition.leader)).collect()
+    }
+
+    /// Returns the names of the readers that lose offsets, those that lose most first. One entry without a number stands
+    /// for those that are too many, or that the caller may not describe.
+    fn named(&self, topic: &Topic, mut readers: Unread) -> Vec<(String, Option<u64>)> {
+        readers.retain(|(_, offsets)| *offsets != Some(0));
+        readers.sort_by_key(|(_, offsets)| std::cmp::Reverse(*offsets));
+        let visible = readers.iter().filter(|(reader, _)| {
+            self.guard.may(self.caller, Operation::Describe, Resource::group(&reader.group))
+                && self.guard.may_topic(self.caller, Operation::Describe, &reader.topic)
+        });
+        let mut named = Vec::from_iter(visible.take(MOST_NAMED).map(|(it, offsets)| (subject(it, topic), *offsets)));
+        if named.len() < readers.len() {
+            named.push(("at least one reader that is not named here".to_owned(), None));
+        }
+        named
+    }
+}
+
+/// Adds the redrive to the readers of a dead-letter topic. Dead letters wait for it even before its group exists.
+fn with_redrive(mut readers: Vec<TopicReader>, image: &Image, topic: &Topic) -> Vec<TopicReader> {
+    let name = topic.name.as_str();
+    let has_letters = image.topics().any(|of| of.plugins().any(|it| it.dead_letters() == Some(name)))
+        || image.group_configs().any(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(|it| it.trim() == name))
+        || has_letters_of_connector(image, name);
+    let group = redrive_group(name);
+    if has_letters && readers.iter().all(|it| it.group != group) {
+        readers.push(TopicReader { group, kind: ReaderKind::Redrive, topic: name.to_owned(), offsets: Vec::new() });
+    }
+    readers
+}
+
+fn has_letters_of_connector(image: &Image, topic: &str) -> bool {
+    image.connectors().any(|of| of.spec.settings.get(DEAD_LETTER_TOPIC).is_some_and(|it| it.trim() == topic))
+}
+
+/// Returns false for a fenced broker, whose groups have other coordinators.
+fn may_coordinate(image: &Image, broker: &UnansweredBroker) -> bool {
+    image.broker(NodeId::new(broker.id)).is_some_and(|it| !it.fenced)
+}
+
+fn skipping(subject: String, skipped: Option<u64>, reason: String) -> Impact {
+    Impact { subject, repeated: Some(0), skipped, exact: false, reason }
+}
+
+fn subject(reader: &TopicReader, topic: &Topic) -> String {
+    let step = topic.followers().find(|(_, follow)| follow.group(&topic.name) == reader.group);
+    if let Some(mark) = step.and_then(|(step, _)| step.query_mark()) {
+        return format!("the step {} of the query of {}", mark.step, mark.topic);
+    }
+    let noun = match reader.kind {
+        ReaderKind::Group => "group",
+        ReaderKind::Queue => "queue",
+        ReaderKind::Plugin => "plugin with the group",
+        ReaderKind::Sink => "sink with the group",
+        ReaderKind::Redrive => "next redrive of dead letters with the group",
+    };
+    let view = if reader.topic == topic.name { String::new() } else { format!(" on the view {}", reader.topic) };
+    format!("the {noun} {:.250}{view}", reader.group)
+}
+
+/// Returns the size up to which a group holds back the retention for a topic or a view, or 0.
+fn hold(image: &Image, group: &str, topic: &str) -> u64 {
+    image.group_config(group).filter(|configs| declared_topics(configs).any(|it| it == topic)).map_or(0, held_bytes)
+}
+
+fn size_limit(settings: &TopicSettings) -> u64 {
+    settings.retention_bytes.filter(|_| settings.delete).unwrap_or(u64::MAX)
+}
+
+const fn deletes_history(settings: &TopicSettings) -> bool {
+    !settings.remote_storage && settings.remote_delete_on_disable
+}
+
+fn keeps_less(old: &TopicSettings, new: &TopicSettings) -> bool {
+    let age_limit = |settings: &TopicSettings| settings.deleted_after_ms().unwrap_or(i64::MAX);
+    age_limit(new) < age_limit(old) || size_limit(new) < size_limit(old) || (new.compact && !old.compact)
+}
+
+fn stored(leaders: &[ReplicaReport]) -> DeletedOffsets {
+    leaders.iter().map(|log| (log.partition, log.start..log.end)).collect()
+}
+
+/// Returns how many of these offsets a reader has not finished. A consumer group reads only the partitions in which it has
+/// an offset. All other readers read the whole topic.
+fn unread(reader: &TopicReader, deleted: &DeletedOffsets) -> u64 {
+    let default = if reader.kind == ReaderKind::Group { i64::MAX } else { 0 };
+    let in_partition = |(partition, range): (&i32, &Range<i64>)| {
+        let next = usize::try_from(*partition).ok().and_then(|at| *reader.offsets.get(at)?).unwrap_or(default);
+        count(range.end.saturating_sub(range.start.max(next)))
+    };
+    deleted.iter().map(in_partition).sum()
+}

@@ -1,0 +1,376 @@
+//! Compares topic files with the cluster metadata, and returns the commands that bring the metadata in line with the
+//! files.
+//!
+//! The comparison does no I/O. A topic file describes its topic completely: configs and plugins that it does not
+//! contain are removed. Topics without a file do not change. No plan deletes a topic or removes partitions.
+//!
+//! The checks of the planner are also preconditions of its command. If another node has changed what a plan relies on, the
+//! state machine refuses the command, and the files are planned again (`control-plan/preconditions.rs`,
+//! `metadata/links.rs`).
+//!
+//! To count what a command would repeat or skip, [`impact`] applies it to a copy of the metadata, and compares both images
+//! with the committed offsets.
+//!
+//! Most subjects use this crate, so it does not depend on the SQL planner. A query arrives here already planned.
+
+mod connectors;
+mod differences;
+mod grants;
+mod guard;
+pub mod impact;
+mod links;
+pub mod planner;
+mod preconditions;
+mod queries;
+mod resolve;
+mod rollback;
+mod state_budget;
+mod state_loss;
+mod successors;
+#[cfg(test)]
+mod tests;
+mod unsorted;
+mod warnings;
+
+pub use connectors::{takes_durations, with_durations};
+pub use differences::Differences;
+pub use grants::{settle_grants, unusable_grants};
+pub use guard::FileGuard;
+pub use planner::FilePlanner;
+pub use queries::{DesiredQuery, QueryReport};
+pub use resolve::{Desired, component, resolve, resolved};
+pub use rollback::Rollback;
+pub use warnings::{lost_history, reordered_keys};
+
+use millrace_api::{Difference, PlanAnswer, PlannedQuery};
+use millrace_config::{Problem, Problems};
+use millrace_control::{ControlError, Defaults};
+use millrace_files::Located;
+use millrace_files::follow::StateLimits;
+use millrace_files::topic::{Component, TopicFile};
+use millrace_metadata::{
+    ApplyError, Attachment, Command, Follow, Image, MirrorSource, NewPartitions, NewTopic, Placement, Plugin,
+    QueryChange, REPARTITION_PREFIX, StartAt, Topic, chains, is_merged, topic_of_file,
+};
+use millrace_model::{NodeId, PartitionId, Random, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The differences, and the commands that remove them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The differences in the order of the files, those of views last.
+    pub differences: Vec<Difference>,
+    /// The commands. They must be proposed as one, so that all take effect or none.
+    pub commands: Vec<Command>,
+    /// Topics that have plugins but no topic file. They keep their plugins.
+    pub unnamed: Vec<String>,
+    /// Users, roles and quotas that had an access file and have none now.
+    pub unnamed_access: Vec<String>,
+    /// The new plugins at the follow stage of topics that exist, each with its topic.
+    pub new_followers: Vec<(Arc<Topic>, Follow)>,
+    /// Consequences that the differences do not show.
+    pub warnings: Vec<String>,
+    /// The queries that are new or changed.
+    pub queries: Vec<PlannedQuery>,
+}
+
+impl Plan {
+    /// Compares the files with an image. Every command is applied to a copy of the image, so the cluster accepts the
+    /// plan unless its metadata changes in between.
+    ///
+    /// # Errors
+    /// Fails with a problem for each change that is impossible, with its place in the file.
+    pub fn new(
+        desired: &[Desired],
+        image: &Image,
+        defaults: Defaults,
+        state_limits: StateLimits,
+        random: &dyn Random,
+    ) -> Result<Self, Problems> {
+        let mut plan = Self::default();
+        let mut problems = Vec::new();
+        let mut tried = image.clone();
+        // A view may be in the same files as its source.
+        let (views, topics): (Vec<_>, Vec<_>) = desired.iter().partition(|topic| topic.file.view_of.is_some());
+        for topic in topics.into_iter().chain(views) {
+            let step = check_kind(&topic.file, image).and_then(|()| match image.topic(&topic.file.name.value) {
+                None => create(topic, &tried, defaults, random),
+                Some(existing) => change(topic, existing, &tried, random),
+            });
+            let added = step.and_then(|(differences, commands)| {
+                if !commands.is_empty() {
+                    let (next, answer) = tried.apply(tried.index() + 1, &Command::All(commands.clone()));
+                    answer.map_err(|error| refused(&topic.file, &error))?;
+                    tried = next;
+                }
+                plan.differences.extend(differences);
+                plan.commands.extend(commands);
+                Ok(())
+            });
+            problems.extend(added.err());
+        }
+        for (command, warning) in successors::close_inputs(desired, image) {
+            if let Command::SetAttachments { topic, attachments } = &command
+                && let Some(topic) = image.topic_by_id(*topic)
+            {
+                let mut differences = Differences::of(&topic.name);
+                differences.attachments(&topic.attachments, attachments);
+                plan.differences.extend(differences.all);
+            }
+            tried = tried.apply(tried.index() + 1, &command).0;
+            plan.commands.push(command);
+            plan.warnings.push(warning);
+        }
+        if problems.is_empty() {
+            problems = plan.set_queries(desired, image, &mut tried);
+            problems.extend(links::check(desired, &tried));
+            problems.extend(desired.iter().filter_map(|topic| {
+                let reason = links::check_unused(&topic.file.name.value, &topic.attachments, image).err()?;
+                Some(topic.file.name.place.problem(reason))
+            }));
+            problems.extend(state_budget::check_files(state_limits, desired, image, &tried).err());
+        }
+        Problems::check(problems)?;
+        plan.unnamed = without_files(desired, image);
+        plan.warnings.extend(warnings::of_shared_outputs(desired, image));
+        plan.warnings.extend(state_loss::of_files(desired, image, &tried));
+        plan.warnings.extend(unsorted::of_aggregates(image, &tried));
+        for wanted in desired {
+            let Some(planned) = tried.topic(&wanted.file.name.value) else { continue };
+            let topic = image.topic(&planned.name);
+            plan.warnings.extend(warnings::of_change(topic.map(|topic| &**topic), planned, &tried));
+            let Some(topic) = topic else { continue };
+            let new = chains(&wanted.attachments).into_iter().filter_map(|chain| beginning(&chain, topic));
+            plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
+        }
+        Ok(plan)
+    }
+
+    /// Returns true if there are no differences.
+    pub const fn is_empty(&self) -> bool {
+        self.differences.is_empty()
+    }
+}
+
+impl From<Plan> for PlanAnswer {
+    fn from(Plan { differences, unnamed, unnamed_access, warnings, queries, .. }: Plan) -> Self {
+        Self { differences, unnamed, unnamed_access, warnings, queries, ..Self::default() }
+    }
+}
+
+/// Returns the step that says where a chain begins, unless the chain continues at offsets that the topic has.
+fn beginning(chain: &[&Attachment], topic: &Topic) -> Option<Follow> {
+    let mut steps = chain.iter().filter_map(|step| step.follow.as_ref());
+    if steps.clone().any(|step| step.continues.is_some() || topic.followed_since.contains_key(&step.name)) {
+        return None;
+    }
+    steps.clone().find(|step| step.from != StartAt::Beginning).or(steps.next()).cloned()
+}
+
+type PlannedPart = Result<(Vec<Difference>, Vec<Command>), Problem>;
+
+/// Refuses to turn a topic into a view, a view into a topic, or a view into one of another topic. Its consumers would not notice.
+fn check_kind(file: &TopicFile, image: &Image) -> Result<(), Problem> {
+    let Some(existing) = image.topic(&file.name.value) else { return Ok(()) };
+    let source = existing.view_of.map(|_| image.source(existing).name.as_str());
+    let wanted = file.view_of.as_ref();
+    if source == wanted.map(|of| of.value.as_str()) {
+        return Ok(());
+    }
+    let found = source.map_or_else(|| "a topic of its own".to_owned(), |source| format!("a view of {source}"));
+    let reason = format!("{} exists and is {found}; delete it first", existing.name);
+    Err(wanted.map_or(&file.name.place, |of| &of.place).problem(reason))
+}
+
+/// Returns the placement of a new topic.
+fn placement(
+    file: &TopicFile,
+    image: &Image,
+    defaults: Defaults,
+    random: &dyn Random,
+    differences: &mut Differences<'_>,
+) -> Result<Placement, Problem> {
+    if let Some(of) = &file.view_of {
+        let source =
+            image.topic(&of.value).ok_or_else(|| of.place.problem(format!("there is no topic {}", of.value)))?;
+        differences.push("view of", None, Some(of.value.as_str().into()));
+        return Ok(Placement::View { of: source.id });
+    }
+    if let Some(Located { value: lists, .. }) = &file.replica_assignment {
+        differences.push("replica-assignment", None, Some(lists.clone().into()));
+        return Ok(Placement::Assigned((0..).map(PartitionId::new).zip(node_ids(lists)).collect()));
+    }
+    let source = image.topic(topic_of_file(&file.name.value)).filter(|_| is_merged(&file.name.value));
+    let default = source.and_then(|it| i32::try_from(it.partitions.len()).ok()).unwrap_or(defaults.partitions);
+    let partitions = file.partitions.as_ref().map_or(default, |found| found.value);
+    let factor = file.replication_factor.as_ref().map_or(defaults.replication_factor, |found| found.value);
+    differences.push("partitions", None, Some(partitions.into()));
+    differences.push("replication-factor", None, Some(factor.into()));
+    Ok(Placement::Spread { partitions, factor, seed: random.u64() })
+}
+
+fn node_ids(lists: &[Vec<i32>]) -> Vec<Vec<NodeId>> {
+    lists.iter().map(|ids| ids.iter().copied().map(NodeId::new).collect()).collect()
+}
+
+fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Random) -> PlannedPart {
+    let name = &topic.file.name.value;
+    let mut differences = Differences::of(name);
+    let placement = placement(&topic.file, image, defaults, random, &mut differences)?;
+    differences.configs(&BTreeMap::new(), &topic.file.configs());
+    differences.query_of(None, topic);
+    differences.attachments(&[], &topic.attachments);
+    let mut commands = registrations(topic, image);
+    let (config, attachments) = (topic.file.configs(), topic.attachments.clone());
+    let new = NewTopic { id: TopicId::random(random), name: name.clone(), placement, config, attachments };
+    commands.push(Command::CreateTopics { topics: vec![new] });
+    Ok((differences.all, commands))
+}
+
+fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random) -> PlannedPart {
+    let mut differences = Differences::of(&topic.file.name.value);
+    let mut commands = registrations(topic, image);
+    if topic.query.is_none() && existing.query().is_some() {
+        commands.push(Command::Query { topic: existing.id, change: QueryChange::Remove });
+    }
+    partitions(topic, (existing, image), random, &mut differences, &mut commands)?;
+    let configs = topic.file.configs();
+    if existing.config != configs {
+        differences.configs(&existing.config, &configs);
+        let set = configs.into_iter().map(|(key, text)| (key, Some(text))).collect();
+        commands.push(Command::SetTopicConfig { topic: existing.id, set, replace: true });
+    }
+    differences.query_of(Some(existing), topic);
+    if existing.attachments != topic.attachments {
+        check_names(topic, existing)?;
+        differences.attachments(&existing.attachments, &topic.attachments);
+        let attachments = topic.attachments.clone();
+        commands.push(Command::SetAttachments { topic: existing.id, attachments });
+    }
+    // A component that no topic uses is not registered.
+    if differences.all.is_empty() {
+        commands.clear();
+    }
+    Ok((differences.all, commands))
+}
+
+/// Refuses to give a component at the follow stage another name only because of the name of its file. It would process all records again.
+fn check_names(topic: &Desired, existing: &Topic) -> Result<(), Problem> {
+    let is_kept = |name: &str| topic.attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.name == name);
+    for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
+        let (Component::File(_) | Component::Oci(_), Some(options), Some(Follow { name, .. })) =
+            (&plugin.component.value, &plugin.follow, &attachment.follow)
+        else {
+            continue;
+        };
+        if options.name.is_some() || existing.followed_since.contains_key(name) {
+            continue;
+        }
+        let mut same = existing.followers().filter(|(old, _)| old.plugin.hash == attachment.plugin.hash);
+        if let Some((_, Follow { name: old, .. })) = same.find(|(_, old)| !is_kept(&old.name)) {
+            return Err(plugin.component.place.problem(format!(
+                "this component runs as {old}; write name = \"{old}\" to continue at \
+                 its offsets, or name = \"{name}\" to start over"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn partitions(
+    topic: &Desired,
+    (existing, image): (&Topic, &Image),
+    random: &dyn Random,
+    differences: &mut Differences<'_>,
+    commands: &mut Vec<Command>,
+) -> Result<(), Problem> {
+    let there = existing.partitions.len();
+    if let Some(factor) = &topic.file.replication_factor {
+        let now = image.intended_factor(existing);
+        if usize::try_from(factor.value).ok() != Some(now) {
+            let reason = format!("the partitions have {now} replicas; change that with `millrace cluster reassign`");
+            return Err(factor.place.problem(reason));
+        }
+    }
+    let (wanted, assignment) = match (&topic.file.replica_assignment, &topic.file.partitions) {
+        (Some(Located { value: lists, place }), _) => {
+            let lists = node_ids(lists);
+            if let Some(((index, moved), _)) =
+                existing.numbered().zip(&lists).find(|((_, it), ids)| it.target() != **ids)
+            {
+                let brokers: Vec<_> = moved.target().into_iter().map(NodeId::get).collect();
+                let reason = format!(
+                    "partition {index} is on the brokers {brokers:?}; move it with `millrace cluster reassign`"
+                );
+                return Err(place.problem(reason));
+            }
+            let total = Located { value: i32::try_from(lists.len()).unwrap_or(i32::MAX), place: place.clone() };
+            (total, lists.get(there..).map(<[_]>::to_vec))
+        }
+        (None, Some(wanted)) => (wanted.clone(), None),
+        (None, None) => return Ok(()),
+    };
+    let total = usize::try_from(wanted.value).unwrap_or_default();
+    if total != there && existing.name.starts_with(REPARTITION_PREFIX) {
+        let advice = "to start over, give this plugin another name";
+        return Err(wanted.place.problem(format!("the keys and their state are in {there} partitions; {advice}")));
+    }
+    if total < there {
+        let reason = format!("the topic has {there} partitions; partitions can be added, but not removed");
+        return Err(wanted.place.problem(reason));
+    }
+    if total > there {
+        differences.push("partitions", Some(there.into()), Some(total.into()));
+        let more = NewPartitions { topic: existing.id, total: wanted.value, assignment, seed: random.u64() };
+        commands.push(Command::CreatePartitions { topics: vec![more] });
+    }
+    Ok(())
+}
+
+fn registrations(topic: &Desired, image: &Image) -> Vec<Command> {
+    let mut new: Vec<&Plugin> = Vec::new();
+    for plugin in &topic.register {
+        if image.plugin(&plugin.name, &plugin.version).is_none() && !new.contains(&plugin) {
+            new.push(plugin);
+        }
+    }
+    new.into_iter().cloned().map(Command::RegisterPlugin).collect()
+}
+
+/// Converts the error of a command to a problem at the responsible key.
+fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
+    match (error, &file.replication_factor) {
+        (ApplyError::NotEnoughBrokers { factor, brokers }, Some(asked)) => {
+            asked.place.problem(format!("{factor} replicas need {factor} brokers, but the cluster has {brokers}"))
+        }
+        (ApplyError::ReplicaAssignment { .. }, _) => {
+            file.replica_assignment.as_ref().map_or(&file.name.place, |lists| &lists.place).problem(error.to_string())
+        }
+        // The caller may have no right to know the source.
+        (ApplyError::IsView { view, .. }, _) => {
+            let problem = format!("{view} is a view, which has no records, partitions and configs of its own");
+            file.view_of.as_ref().unwrap_or(&file.name).place.problem(problem)
+        }
+        _ => file.name.place.problem(error.to_string()),
+    }
+}
+
+/// Returns the topics that have plugins but no file. The plugins of an internal topic count as those of its file's
+/// topic, unless that is gone or its file no longer leads to them.
+fn without_files(desired: &[Desired], image: &Image) -> Vec<String> {
+    let is_named = |name: &str| desired.iter().any(|it| it.file.name.value == name);
+    let mut names = BTreeSet::new();
+    for topic in image.topics().filter(|topic| topic.plugins().next().is_some() && !is_named(&topic.name)) {
+        let file = topic_of_file(&topic.name);
+        let is_left_behind = is_named(file) || image.topic(file).is_none();
+        names.insert(if is_left_behind { topic.name.clone() } else { file.to_owned() });
+    }
+    Vec::from_iter(names)
+}
+
+/// Returns the command that makes a mirror topic an ordinary topic.
+pub fn promotion(topic: &Topic) -> Result<Command, ControlError> {
+    let source = topic.mirror_of.clone().ok_or_else(|| ControlError::NoMirror(topic.name.clone()))?;
+    Ok(Command::SetMirror { topic: topic.id, source: MirrorSource { promoted: true, ..source } })
+}

@@ -1,0 +1,46 @@
+//! The part of the service for files that other services use. As a trait, it keeps the SQL planner out of their crates.
+
+use super::Desired;
+use futures::future::BoxFuture;
+use millrace_access::Caller;
+use millrace_api::ApplyRequest;
+use millrace_config::Problem;
+use millrace_control::ControlError;
+use millrace_files::serde_text;
+use millrace_files::topic::PluginUse;
+use millrace_metadata::Image;
+use millrace_plugins::{AttachmentError, AttachmentPart};
+use std::fmt;
+
+/// Plans files that are not applied.
+pub trait FilePlanner: Send + Sync + fmt::Debug {
+    /// Parses topic files, plans their queries, and resolves their plugins. It starts none, and authorizes no change.
+    fn desired_topics<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: &'a ApplyRequest,
+        image: &'a Image,
+    ) -> BoxFuture<'a, Result<Vec<Desired>, ControlError>>;
+
+    /// Checks files as a plan does, but starts no plugin. Returns the topics of the file of `name`, and the metadata
+    /// after an apply.
+    fn plan_trial<'a>(
+        &'a self,
+        caller: &'a Caller,
+        name: &'a str,
+        request: &'a ApplyRequest,
+    ) -> BoxFuture<'a, Result<(Vec<Desired>, Image), ControlError>>;
+}
+
+/// Converts the error of an attachment to a problem at the key that must change.
+pub fn refused(plugin: &PluginUse, error: &AttachmentError) -> Problem {
+    let reason = serde_text::plain(&error.to_string());
+    match error.part() {
+        AttachmentPart::Plugin => plugin.component.place.problem(reason),
+        AttachmentPart::Config => plugin.config_problem(reason),
+        AttachmentPart::Limits => plugin.limits.problem(reason),
+        AttachmentPart::Outputs => {
+            plugin.follow.as_ref().map_or(&plugin.component.place, |it| &it.outputs.place).problem(reason)
+        }
+    }
+}

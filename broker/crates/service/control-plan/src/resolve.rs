@@ -1,0 +1,200 @@
+//! Turns the plugins that topic files name into attachments, each with a stored component or an uploaded one.
+
+use super::queries::{DesiredQuery, QueryReport};
+use millrace_api::Upload;
+use millrace_builtins::{BUILTIN_SUFFIX, first_party};
+use millrace_config::component::{newest, numbers};
+use millrace_config::{Problem, Problems};
+use millrace_files::Located;
+use millrace_files::topic::{Component, PluginUse, TopicFile};
+use millrace_metadata::{Attachment, Follow, Image, Limits, MetadataVersion, Plugin, PluginReference};
+use millrace_secrets::withheld;
+
+/// The beginning of the version of a component from a file.
+pub(super) const FILE_VERSION: &str = "0.0.0+";
+
+/// The desired state of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Desired {
+    /// The topic file.
+    pub file: TopicFile,
+    /// The plugins in the order of the file, with their components resolved.
+    pub attachments: Vec<Attachment>,
+    /// Components that must be registered first.
+    pub register: Vec<Plugin>,
+    /// The query that defines the topic, once it is planned.
+    pub query: Option<DesiredQuery>,
+    /// The attached queries.
+    pub reports: Vec<QueryReport>,
+}
+
+/// Resolves the components that topic files name.
+///
+/// # Errors
+/// Fails with a problem for each plugin that does not exist.
+pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Result<Vec<Desired>, Problems> {
+    let mut problems = Vec::new();
+    let mut all = Vec::new();
+    for file in files {
+        let mut desired =
+            Desired { attachments: Vec::new(), register: Vec::new(), query: None, reports: Vec::new(), file };
+        let name = &desired.file.name.value;
+        let present = image.topic(name).map_or(&[][..], |topic| &topic.attachments);
+        for plugin in &desired.file.plugins {
+            // An older node would give the plugin the reference, which it might use as its key.
+            if image.version() < MetadataVersion::V7 && millrace_secrets::has_references(&plugin.config.value) {
+                let reason = "references to secrets need metadata version 7; raise it when all nodes are upgraded";
+                problems.push(plugin.config.place.problem(reason));
+            }
+            match resolved(name, plugin, (&desired.attachments, present), image, uploads) {
+                Ok((attachment, register)) => {
+                    desired.attachments.push(attachment);
+                    desired.register.extend(register);
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
+        all.push(desired);
+    }
+    Problems::check(problems)?;
+    let topics = all.iter_mut().map(|it| (it.file.name.value.as_str(), &mut it.attachments));
+    super::successors::name_predecessors(topics.collect(), image);
+    Ok(all)
+}
+
+/// Returns the next attachment of a topic, and the entry of its plugin for the store if that has none yet. `earlier` are the
+/// attachments before it, and `present` those that the topic has.
+pub fn resolved(
+    name: &str,
+    plugin: &PluginUse,
+    (earlier, present): (&[Attachment], &[Attachment]),
+    image: &Image,
+    uploads: &[Upload],
+) -> Result<(Attachment, Option<Plugin>), Problem> {
+    if plugin.query.is_some() {
+        return Err(plugin
+            .component
+            .place
+            .problem("this command cannot plan the query; try it with `millrace plugin test`"));
+    }
+    let (mut reference, register) = component(&plugin.component, image, uploads)?;
+    if plugin.component.value.is_uploaded() {
+        // The store can have one component under several versions.
+        let attached = present.iter().find(|it| it.plugin.hash == reference.hash && it.plugin.name == reference.name);
+        reference = attached.map_or(reference, |it| it.plugin.clone());
+    }
+    let mut attachment = attachment(name, plugin, reference, image.version());
+    if millrace_secrets::is_query_step(&attachment.config) {
+        return Ok((attachment, register));
+    }
+    withheld::restore(&mut attachment, earlier, present).map_err(|it| plugin.config.place.problem(it))?;
+    // Earlier releases took such a reference for a text, so a stored one stays.
+    if millrace_secrets::has_unknown_provider(&attachment.config)
+        && present.iter().all(|it| it.config != attachment.config)
+    {
+        return Err(plugin.config.place.problem(millrace_secrets::UNKNOWN_PROVIDER));
+    }
+    Ok((attachment, register))
+}
+
+/// Returns the newest version in the plugin store that begins with the wanted one. A name that is not reserved means a
+/// first-party plugin only if no user has pushed one with it, or if the version says so.
+fn registered<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, String> {
+    let of_builtin = |plugin: &Plugin| numbers(plugin.version.strip_suffix(BUILTIN_SUFFIX)?);
+    let all = Vec::from_iter(image.plugins().filter(|it| it.name == name && of_builtin(it).is_some()));
+    let explicit = wanted.and_then(|it| it.strip_suffix(BUILTIN_SUFFIX));
+    if all.is_empty() || explicit.is_none() && newest(image, name, None).is_ok() {
+        return newest(image, name, wanted);
+    }
+    let start = explicit.or(wanted).and_then(numbers).unwrap_or_default();
+    let fitting = all.iter().copied().filter(|it| of_builtin(it).is_some_and(|own| own.starts_with(&start)));
+    fitting.max_by_key(|it| of_builtin(it)).map(|it| &**it).ok_or_else(|| {
+        let versions = Vec::from_iter(all.iter().map(|it| it.version.as_str())).join(", ");
+        format!("the plugin store has no version {} of {name}; it has {versions}", wanted.unwrap_or_default())
+    })
+}
+
+/// Returns the built-in plugin that has replaced a version of an earlier release, which the exports of that release name.
+fn successor<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Option<&'i Plugin> {
+    let present = first_party(name, wanted?)?.version;
+    let [(series, patch), (own_series, own_patch)] = [wanted?.rsplit_once('.')?, present.rsplit_once('.')?];
+    let number = |patch: &str| patch.trim_end_matches(BUILTIN_SUFFIX).parse::<u64>().ok();
+    let is_earlier = series == own_series && number(patch)? < number(own_patch)?;
+    registered(image, name, Some(present)).ok().filter(|_| is_earlier)
+}
+
+/// Returns the plugin that a file names, and its entry for the store if that has none yet.
+///
+/// # Errors
+/// Fails if there is no such plugin.
+pub fn component(
+    component: &Located<Component>,
+    image: &Image,
+    uploads: &[Upload],
+) -> Result<(PluginReference, Option<Plugin>), Problem> {
+    let place = &component.place;
+    let (path, missing) = match &component.value {
+        Component::Registered { name, version } => {
+            let found = registered(image, name, version.as_deref());
+            let found = found.or_else(|reason| successor(image, name, version.as_deref()).ok_or(reason));
+            return Ok((found.map_err(|reason| place.problem(reason))?.reference(), None));
+        }
+        Component::File(path) => (path.clone(), format!("the component {path} was not uploaded")),
+        Component::Oci(reference) => (reference.to_string(), reference.not_pulled()),
+    };
+    let upload = uploads.iter().find(|upload| upload.file == place.file && upload.path == path);
+    let upload = upload.ok_or_else(|| place.problem(missing))?;
+    let entry = entry_for(component.value.name(), upload);
+    let same = image.plugins().filter(|known| known.hash == entry.hash);
+    match same.min_by_key(|known| known.name != entry.name) {
+        Some(known) => Ok((known.reference(), None)),
+        None => Ok((entry.reference(), Some(entry))),
+    }
+}
+
+/// A component from a file gets the name of the file, and a version made from the hash of its content.
+fn entry_for(name: String, upload: &Upload) -> Plugin {
+    let content: String = upload.hash.to_string().chars().take(12).collect();
+    Plugin { name, version: format!("{FILE_VERSION}{content}"), hash: upload.hash, size: upload.size }
+}
+
+fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, version: MetadataVersion) -> Attachment {
+    let mut dead_letter_topic = plugin.has_dead_letters().then(|| match &plugin.dead_letter_topic {
+        Some(named) => named.value.clone(),
+        None => format!("{topic}-dead-letters"),
+    });
+    let follow = plugin.follow.as_ref().map(|options| Follow {
+        name: plugin.step_name(),
+        from: options.from,
+        dead_letter_topic: dead_letter_topic.take(),
+        state_bytes: options.state.as_ref().map(|state| state.value),
+        table: options.table.as_ref().map(|table| table.value.clone()),
+        deletes_processed: options.keep.as_ref().is_some_and(|keep| !keep.value),
+        rate: options.rate,
+        standby: options.standby,
+        time: options.time,
+        retracts: options.retracts,
+        inputs: options.inputs.value.clone(),
+        feed: None,
+        query: None,
+        continues: None,
+    });
+    Attachment {
+        plugin: reference,
+        stage: plugin.stage,
+        config: plugin.config.value.clone(),
+        limits: Limits {
+            memory_bytes: plugin.memory,
+            time_ms: u32::try_from(plugin.time.as_micros().div_ceil(1000)).unwrap_or(u32::MAX),
+            failures: plugin.failures,
+        },
+        on_fault: plugin.on_fault,
+        grants: plugin.grants.clone(),
+        outputs: plugin.follow.as_ref().map(|options| options.outputs.value.clone()).unwrap_or_default(),
+        follow,
+        dead_letter_topic,
+        table: plugin.table.as_ref().map(|table| table.value.clone()),
+        host_grants: (version >= MetadataVersion::V7).then_some(plugin.host_grants),
+        owner: None,
+    }
+}

@@ -1,0 +1,150 @@
+//! Plans the rollback of a topic file, whose steps can be attached to several topics.
+//!
+//! One apply gives the same generation to all topics whose plugins it changes. A rollback restores the topics of the
+//! file that have the latest one. It treats their earlier plugins like those of a file that is applied: a chain that
+//! returns before an internal topic continues at the offsets of the chain that it replaces.
+
+use super::resolve::FILE_VERSION;
+use super::{Differences, Plan, links, state_budget, state_loss, successors, warnings};
+use millrace_files::follow::StateLimits;
+use millrace_metadata::{Attachment, Command, Image, Topic, is_merged, topic_of_file};
+
+const NO_PLUGINS: &str = "it has no earlier plugins; to remove plugins, apply a topic file without them";
+
+/// The change that a rollback undoes.
+#[derive(Clone, Debug)]
+pub struct Rollback {
+    /// The topic that the caller has named.
+    name: String,
+    /// The topics whose plugins change. They get their `previous_attachments`.
+    pub topics: Vec<Topic>,
+    /// The internal topics that the change has created.
+    created: Vec<String>,
+    /// Why a part of the change remains, if one does.
+    warning: Option<String>,
+}
+
+impl Rollback {
+    /// Finds the last change of a file's plugins. The topic of a `repartition = N` stands only for itself.
+    pub fn of(topic: &Topic, image: &Image, limits: StateLimits) -> Result<Self, String> {
+        let (name, file) = (topic.name.as_str(), topic_of_file(&topic.name));
+        if is_merged(name) {
+            return Err(format!("they belong to the file of {file}; use `millrace plugin rollback {file}`"));
+        }
+        let alone = || Self::undoing(name, &[topic], image);
+        if name != file {
+            return if topic.previous_attachments.is_empty() { Err(NO_PLUGINS.to_owned()) } else { Ok(alone()) };
+        }
+        // The reader of a new `repartition` topic may remain when its writer is gone.
+        let counts = |it: &&Topic| it.name == file || is_merged(&it.name) || !it.previous_attachments.is_empty();
+        let mut changed = Vec::from_iter(image.topics_of_file(file).map(|it| &**it).filter(counts));
+        let last = changed.iter().map(|it| it.generation).max();
+        changed.retain(|it| Some(it.generation) == last);
+        let whole = Self::undoing(name, &changed, image);
+        // The two sides of a `repartition` have offsets of their own, so the first can go back without the second.
+        let is_separable =
+            changed.len() > 1 && last == Some(topic.generation) && !changed.iter().any(|it| is_merged(&it.name));
+        let Some(Err(reason)) = is_separable.then(|| whole.plan(image, limits)) else { return Ok(whole) };
+        let warning = format!("the steps after `repartition` are not rolled back: {reason}");
+        Ok(Self { warning: Some(warning), ..alone() })
+    }
+
+    fn undoing(name: &str, changed: &[&Topic], image: &Image) -> Self {
+        let file = topic_of_file(name);
+        let earlier = |topic: &Topic| match changed.iter().any(|it| it.id == topic.id) {
+            true => (topic.name.clone(), topic.previous_attachments.clone()),
+            false => (topic.name.clone(), topic.attachments.clone()),
+        };
+        let mut all = Vec::from_iter(image.topics_of_file(file).map(|it| earlier(it)));
+        successors::name_predecessors(all.iter_mut().map(|(name, steps)| (name.as_str(), steps)).collect(), image);
+        let (mut topics, mut created) = (Vec::new(), Vec::new());
+        for (name, previous_attachments) in all {
+            match changed.iter().find(|it| it.name == name) {
+                Some(_) if name != file && previous_attachments.is_empty() => created.push(name),
+                Some(topic) => topics.push(Topic { previous_attachments, ..Topic::clone(topic) }),
+                None => {}
+            }
+        }
+        Self { name: name.to_owned(), topics, created, warning: None }
+    }
+
+    /// Returns true if both undo the same change.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let version = |topic: &Topic| (topic.id, topic.generation);
+        self.created == other.created && self.topics.iter().map(version).eq(other.topics.iter().map(version))
+    }
+
+    /// Returns the plan. Fails with the reason if there were no plugins, if a plugin at the produce or fetch stage would
+    /// be removed, or if they cannot be attached any more.
+    pub fn plan(&self, image: &Image, limits: StateLimits) -> Result<Plan, String> {
+        let file = topic_of_file(&self.name);
+        let restore = |topic: &Topic| Command::SetAttachments {
+            topic: topic.id,
+            attachments: topic.previous_attachments.clone(),
+        };
+        let mut plan = Plan { commands: self.topics.iter().map(restore).collect(), ..Plan::default() };
+        let restored = applied(image, &plan.commands)?;
+        let used = successors::in_use(&restored, file);
+        let is_left = |name: &String| is_merged(name) && (self.created.contains(name) || !used.contains(name.as_str()));
+        let left = restored.topics_of_file(file).filter(|it| is_left(&it.name));
+        for (command, warning) in left.filter_map(|it| successors::close_topic(it)) {
+            plan.commands.push(command);
+            plan.warnings.push(warning);
+        }
+        let after = applied(image, &plan.commands)?;
+        // Without its plugins, a topic or a view would show what they hide.
+        let has_plugins = after.topic(&self.name).is_some_and(|it| !it.attachments.is_empty())
+            || successors::in_use(&after, file).iter().any(|name| topic_of_file(name) == file);
+        if !has_plugins {
+            return Err(NO_PLUGINS.to_owned());
+        }
+        self.topics.iter().try_for_each(|topic| check(topic, image, &after))?;
+        state_budget::check_images(limits, image, &after)?;
+        plan.warnings.extend(state_loss::of_rollback(file, image, &after));
+        for old in image.topics_of_file(file) {
+            let Some(new) = after.topic(&old.name).filter(|new| new.attachments != old.attachments) else { continue };
+            let mut differences = Differences::of(&old.name);
+            differences.attachments(&old.attachments, &new.attachments);
+            plan.differences.extend(differences.all);
+            plan.warnings.extend(warnings::of_change(Some(&**old), new, &after));
+        }
+        plan.warnings.extend(self.warning.clone());
+        Ok(plan)
+    }
+}
+
+fn applied(image: &Image, commands: &[Command]) -> Result<Image, String> {
+    let (after, answer) = image.apply(image.index() + 1, &Command::All(commands.to_vec()));
+    answer.map_err(|error| error.to_string())?;
+    Ok(after)
+}
+
+/// Checks that a topic can get its previous attachments.
+fn check(topic: &Topic, before: &Image, after: &Image) -> Result<(), String> {
+    let earlier = topic.previous_attachments.as_slice();
+    // A topic can have the same plugin several times, for example to mask different fields. A new version in a file may have another name.
+    let is_file = |it: &Attachment| it.plugin.version.starts_with(FILE_VERSION);
+    let keeps = |is_same: &dyn Fn(&Attachment) -> bool, stage| {
+        let count = |all: &[Attachment]| all.iter().filter(|it| it.stage == stage && is_same(it)).count();
+        count(earlier) >= count(&topic.attachments)
+    };
+    let remains = |it: &Attachment| {
+        keeps(&|other| other.plugin.name == it.plugin.name, it.stage) || is_file(it) && keeps(&is_file, it.stage)
+    };
+    if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
+        let name = &removed.plugin.name;
+        return Err(format!("that would remove {name}; to remove it, apply a topic file without it"));
+    }
+    earlier.iter().try_for_each(|attachment| after.check_links(&topic.name, attachment))?;
+    links::check_unused(&topic.name, earlier, before)?;
+    // The configs of a merged topic depend on this, and the metadata does not have the earlier ones.
+    let file = topic_of_file(&topic.name);
+    let reads_others =
+        |all: &[Attachment]| all.iter().flat_map(|it| &it.follow).flat_map(|it| &it.inputs).any(|it| it.topic != file);
+    if reads_others(earlier) != reads_others(&topic.attachments) {
+        let reason = "an aggregate would get its first or lose its last other input, which changes the format of its \
+                      records; apply the earlier topic file instead";
+        return Err(reason.to_owned());
+    }
+    Ok(())
+}

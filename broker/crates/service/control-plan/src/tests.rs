@@ -1,0 +1,302 @@
+//! Tests of the checks of a plan.
+
+mod chains;
+mod rollbacks;
+
+use super::*;
+use millrace_files::topic::{SourceFile, parse_all};
+use millrace_metadata::{BrokerRegistration, Command, ContentHash, MetadataVersion, Plugin};
+use millrace_model::{NodeId, SystemRandom};
+
+/// Plans topic files for a cluster without topics. Returns the problems.
+fn problems(files: &[(&str, &str)]) -> String {
+    problems_at(MetadataVersion::NEWEST, files)
+}
+
+fn problems_at(version: MetadataVersion, files: &[(&str, &str)]) -> String {
+    plan_of(&cluster(version), files).map_or_else(|problems| problems.to_string(), |_| String::new())
+}
+
+/// Returns a cluster with one broker, some plugins and no topics.
+fn cluster(version: MetadataVersion) -> Image {
+    let broker = BrokerRegistration {
+        id: NodeId::new(1),
+        host: "localhost".to_owned(),
+        port: 9092,
+        listeners: Default::default(),
+        rack: None,
+        incarnation: uuid::Uuid::from_u128(1),
+        node_address: None,
+        lost_unsynced: false,
+    };
+    let plugin = |name: &str| {
+        let hash = ContentHash::of(name.as_bytes());
+        Command::RegisterPlugin(Plugin { name: name.into(), version: "1.0.0".into(), hash, size: 1 })
+    };
+    let plugins =
+        ["filter-fields", "route-by-field", "mask-fields", "set-key", "count-by-window", "dedupe", "join"].map(plugin);
+    let commands = [Command::Upgrade(version), Command::RegisterBroker(broker)].into_iter().chain(plugins);
+    commands.fold(Image::default(), |image, command| after(&image, &command))
+}
+
+fn after(image: &Image, command: &Command) -> Image {
+    let (next, applied) = image.apply(image.index() + 1, command);
+    applied.unwrap();
+    next
+}
+
+fn plan_of(image: &Image, files: &[(&str, &str)]) -> Result<Plan, Problems> {
+    let file = |(file, text): &(&str, &str)| SourceFile { file: (*file).into(), text: (*text).into() };
+    let files = parse_all(&files.iter().map(file).collect::<Vec<_>>()).unwrap();
+    let defaults = Defaults { partitions: 1, replication_factor: 1 };
+    Plan::new(&resolve(files, image, &[])?, image, defaults, StateLimits::DEFAULT, &SystemRandom)
+}
+
+/// Plans the topic `in` with these plugins, and the topics `out` and `other` without any.
+fn plan_of_plugins(image: &Image, plugins: &str) -> Plan {
+    let source = topic("in", &[]) + plugins;
+    plan_of(image, &[("in", &source), ("out", &topic("out", &[])), ("other", &topic("other", &[]))]).unwrap()
+}
+
+/// Returns the cluster after the topic `in` has had these plugins, one list after the other.
+fn cluster_with(lists: &[&str]) -> Image {
+    lists.iter().fold(cluster(MetadataVersion::NEWEST), |image, plugins| {
+        after(&image, &Command::All(plan_of_plugins(&image, plugins).commands))
+    })
+}
+
+fn rollback_of(image: &Image, topic: &str) -> Result<Plan, String> {
+    Rollback::of(image.topic(topic).unwrap(), image, StateLimits::DEFAULT)?.plan(image, StateLimits::DEFAULT)
+}
+
+/// Returns the warnings about a change of the plugins of the topic `in`, one in each line.
+fn warnings_of(old: &str, new: &str) -> String {
+    plan_of_plugins(&cluster_with(&[old]), new).warnings.join("\n")
+}
+
+/// Returns the table of a plugin at the follow stage.
+fn follower(plugin: &str, keys: &str) -> String {
+    format!("[[plugin]]\nuse = '{plugin}'\nstage = 'follow'\n{keys}\n")
+}
+
+/// Returns a topic file with a filter for each of these outputs.
+fn topic(name: &str, outputs: &[&str]) -> String {
+    let plugin = |(at, output): (usize, &&str)| {
+        format!("[[plugin]]\nuse = \"filter-fields\"\nname = \"f{at}\"\nstage = \"follow\"\noutputs = [\"{output}\"]\n")
+    };
+    format!("[topic]\nname = \"{name}\"\n{}", outputs.iter().enumerate().map(plugin).collect::<String>())
+}
+
+#[test]
+fn records_cannot_return_to_a_topic_from_its_outputs() {
+    let [a, b, c] = [topic("a", &["b"]), topic("b", &["c", "d"]), topic("c", &["a"])];
+    let d = topic("d", &[]);
+    assert_eq!(problems(&[("b", &b), ("c", &topic("c", &["d"])), ("d", &d)]), "");
+    let returned = problems(&[("a", &a), ("b", &b), ("c", &c), ("d", &d)]);
+    let lines: Vec<_> = returned.lines().collect();
+    assert_eq!(lines.len(), 3, "{returned}");
+    let (reason, way_out) = lines[0].split_once("; ").unwrap();
+    assert_eq!(reason, "a:7: plugin[0].outputs: records would return from b to this topic without end");
+    assert_eq!(way_out, "choose another topic, or remove the plugin that leads back");
+    assert!(problems(&[("a", &topic("a", &["a"]))]).contains("would return from a to this topic"));
+}
+
+#[test]
+fn outputs_must_exist_and_names_must_be_different() {
+    let missing = problems(&[("a", &topic("a", &["b"]))]);
+    let reason = "the topic b does not exist; create it, or apply its topic file as well";
+    assert_eq!(missing, format!("a:7: plugin[0].outputs: {reason}"));
+    let same = topic("a", &["b", "b"]).replace("f1", "f0");
+    assert!(problems(&[("a", &same), ("b", &topic("b", &[]))]).contains("plugin[1].use: two plugins"));
+}
+
+#[test]
+fn the_dead_letter_topic_is_checked_like_an_output() {
+    let file = |more: &str| format!("{}on-fault = \"dead-letter\"\n{more}", topic("a", &["b"]));
+    let b = topic("b", &[]);
+    let missing = problems(&[("a", &file("")), ("b", &b)]);
+    assert!(missing.starts_with("a:4: plugin[0].use: the topic a-dead-letters does not exist"), "{missing}");
+    assert_eq!(problems(&[("a", &file("")), ("b", &b), ("c", &topic("a-dead-letters", &[]))]), "");
+    let returned = problems(&[("a", &file("dead-letter-topic = \"a\"\n")), ("b", &b)]);
+    assert!(returned.starts_with("a:9: plugin[0].dead-letter-topic: records would return"), "{returned}");
+}
+
+#[test]
+fn a_table_is_compacted_and_a_changelog_has_a_valid_name() {
+    let (a, b) = (format!("{}table.topic = \"c\"\n", topic("a", &["b"])), topic("b", &[]));
+    assert!(problems(&[("a", &a), ("b", &b)]).starts_with("a:8: plugin[0].table.topic: the topic c does not"));
+    assert!(problems(&[("a", &a), ("b", &b), ("c", &topic("c", &[]))]).contains("a table is a compacted topic"));
+    let long = format!("{}state = \"1MiB\"\n", topic(&"a".repeat(245), &["b"]));
+    assert!(problems(&[("a", &long), ("b", &b)]).contains("would exceed 249 characters"));
+}
+
+#[test]
+fn dead_letters_of_the_stage_produce_pass_no_plugins_and_do_not_return() {
+    let filter = "[[plugin]]\nuse = 'filter-fields'\nstage = 'produce'\n";
+    let source = format!("{}{filter}on-fault = 'dead-letter'\ndead-letter-topic = 'b'\n", topic("a", &[]));
+    let with = |dead_letters: &str| problems(&[("a", &source), ("b", dead_letters)]);
+    assert_eq!(with(&topic("b", &[])), "");
+    assert!(problems(&[("a", &source)]).contains("the topic b does not exist"));
+    assert!(with(&topic("b", &["a"])).contains("records would return from b"));
+    let both = with(&(topic("b", &[]) + filter));
+    assert_eq!(both.matches("b gets dead letters of the produce stage from a").count(), 2, "{both}");
+    let old = problems_at(MetadataVersion::V6, &[("a", &source), ("b", &topic("b", &[]))]);
+    assert!(old.contains("need metadata version 7"), "{old}");
+}
+
+#[test]
+fn the_grants_of_the_stage_follow_include_the_clock() {
+    let file = topic("a", &["b"]) + "env.A = 'a'\nclock = false";
+    assert!(
+        parse_all(&[SourceFile { file: "a".to_owned(), text: file }])
+            .unwrap_err()
+            .to_string()
+            .contains("include clock")
+    );
+}
+
+#[test]
+fn options_that_older_nodes_do_not_know_need_an_upgrade() {
+    for option in ["", "state = \"1MiB\"", "keep = false", "from = \"7\"", "table.topic = \"b\""] {
+        let found = problems_at(MetadataVersion::V1, &[("a", &(topic("a", &["b"]) + option)), ("b", &topic("b", &[]))]);
+        assert_eq!(found.contains("need metadata version 2"), !option.is_empty(), "{option}: {found}");
+    }
+}
+
+#[test]
+fn a_reference_to_a_secret_needs_an_upgrade() {
+    let file = topic("a", &["b"]) + "config.key = '${file:/keys}'";
+    let files = [("a", file.as_str()), ("b", &topic("b", &[]))];
+    assert_eq!(problems(&files), "");
+    assert!(problems_at(MetadataVersion::V6, &files).contains("secrets need metadata version 7"));
+}
+
+#[test]
+fn the_example_is_valid() {
+    let files = [
+        ("orders.toml", include_str!("../../../../../examples/follow/orders.toml")),
+        ("orders-eu.toml", include_str!("../../../../../examples/follow/orders-eu.toml")),
+        ("orders-large.toml", include_str!("../../../../../examples/follow/orders-large.toml")),
+        ("orders-small.toml", include_str!("../../../../../examples/follow/orders-small.toml")),
+    ];
+    assert_eq!(plan_of(&cluster(MetadataVersion::NEWEST), &files).unwrap().warnings.join("\n"), "");
+}
+
+#[test]
+fn plugins_of_one_file_that_share_an_output_get_a_warning_when_one_of_them_changes() {
+    let [filter, mask] = ["filter-fields", "mask-fields"].map(|plugin| follower(plugin, "outputs = ['out']"));
+    let both = format!("{filter}{mask}");
+    for old in ["", filter.as_str(), mask.as_str()] {
+        let found = warnings_of(old, &both);
+        let expected = "in:10: plugin[1].outputs: filter-fields (line 6) and mask-fields both write to out, but";
+        assert!(found.starts_with(expected) && found.lines().count() == 1, "{found}");
+    }
+    assert_eq!(warnings_of(&both, &both), "");
+    let found = warnings_of("", &format!("{}{both}", follower("set-key", "repartition = 2")));
+    assert!(found.contains("filter-fields (line 10) and mask-fields both write to out"), "{found}");
+}
+
+#[test]
+fn a_sequence_a_merge_and_a_shared_dead_letter_topic_get_no_warning() {
+    let mask = follower("mask-fields", "outputs = ['out']");
+    assert_eq!(warnings_of("", &format!("{}{mask}", follower("filter-fields", "repartition = 1"))), "");
+
+    let letters = "on-fault = 'dead-letter'\ndead-letter-topic = 'letters'\n";
+    let a = format!("{}{letters}{mask}{letters}", topic("a", &["b"]));
+    let [b, out, dead] = [topic("b", &["out"]), topic("out", &[]), topic("letters", &[])];
+    let plan = plan_of(&cluster(MetadataVersion::NEWEST), &[("a", &a), ("b", &b), ("out", &out), ("letters", &dead)]);
+    assert_eq!(plan.unwrap().warnings.join("\n"), "");
+}
+
+/// Returns a count-by-window with this content of its table `window`.
+fn count(window: &str) -> String {
+    follower("count-by-window", &format!("outputs = ['out']\nstate = '1MiB'\nconfig.window = {{ {window} }}"))
+}
+
+fn dedupe(keys: &str) -> String {
+    follower("dedupe", &format!("outputs = ['out']\nstate = '1MiB'\n{keys}"))
+}
+
+#[test]
+fn an_aggregate_that_is_removed_or_renamed_loses_its_state() {
+    let (hourly, unique) = (count("tumbling = '1h'"), dedupe(""));
+    let stateless = follower("mask-fields", "outputs = ['out']\nname = 'dedupe'");
+    for (old, new, expected) in [
+        (&hourly, String::new(), "count-by-window of in loses its state and its open windows, because it is removed"),
+        (&unique, stateless, "dedupe of in loses its state, because it is removed"),
+        (&unique, hourly.clone(), "dedupe of in loses its state, because it is removed"),
+        (&unique, dedupe("name = 'new'"), "because it is renamed to new and starts with an empty state"),
+    ] {
+        let found = warnings_of(old, &new);
+        assert!(found.contains(expected) && found.contains("`millrace plugin rollback in`"), "{found}");
+        assert_eq!(found.lines().count(), 1, "{found}");
+    }
+}
+
+#[test]
+fn an_aggregate_loses_its_state_when_the_steps_before_it_change() {
+    let hourly = count("tumbling = '1h'");
+    let [key, filter] = ["set-key", "filter-fields"].map(|plugin| follower(plugin, "repartition = 2"));
+    let (short, long) = (format!("{key}{hourly}"), format!("{key}{filter}{hourly}"));
+    let renamed = format!("{key}name = 'key'\n{hourly}");
+    for (old, new, expected) in [
+        (&short, &long, "it reads __repartition.in.filter-fields instead of __repartition.in.set-key"),
+        (&long, &short, "it reads __repartition.in.set-key instead of __repartition.in.filter-fields"),
+        (&short, &renamed, "it reads __repartition.in.key instead of __repartition.in.set-key"),
+        (&short, &hourly, "it reads in instead of __repartition.in.set-key"),
+        (&hourly, &short, "it reads __repartition.in.set-key instead of in"),
+        (&long, &String::new(), "it is removed"),
+    ] {
+        let found = warnings_of(old, new);
+        let expected = format!("count-by-window of in loses its state and its open windows, because {expected}");
+        assert!(found.contains(&expected) && found.matches("loses").count() == 1, "{found}");
+    }
+    // The aggregate of the left-over topic is still attached, but its loss is in the past.
+    assert_eq!(plan_of_plugins(&cluster_with(&[&long, &short]), &short).warnings.join("\n"), "");
+}
+
+#[test]
+fn a_state_that_no_longer_fits_gets_a_warning() {
+    let (hourly, window) = (count("tumbling = '1h'"), "open windows that do not fit its new `window`");
+    for (old, new, expected) in [
+        (&hourly, count("tumbling = '2h'"), window),
+        (&hourly, count("hopping = '1h', every = '10m'"), window),
+        (&hourly, count("sliding = '1h'"), window),
+        (&hourly, count("session = '1h'"), window),
+        (&hourly, count("calendar = 'day'"), window),
+        (&count("calendar = 'week'"), count("tumbling = '7d'"), window),
+        (&count("calendar = 'month'"), count("calendar = 'year'"), window),
+        (&count("calendar = 'day'"), count("calendar = 'day', zone = 'Europe/Berlin'"), window),
+        (&hourly, dedupe("name = 'count-by-window'"), "becomes dedupe, which gets the state of count-by-window"),
+        (&dedupe(""), dedupe("config.by = 'value'"), "does not fit its new `by`"),
+    ] {
+        let found = warnings_of(old, &new);
+        assert!(found.contains(expected) && found.lines().count() == 1, "{found}");
+    }
+}
+
+#[test]
+fn a_change_that_keeps_the_state_gets_no_warning() {
+    let (hourly, key) = (count("tumbling = '1h'"), follower("set-key", "repartition = 2"));
+    let mask = follower("mask-fields", "outputs = ['other']");
+    for (old, new) in [
+        (hourly.clone(), count("tumbling = '60m', grace = '1m'")),
+        (hourly.clone(), count("hopping = '1h', every = '1h'")),
+        (hourly.clone(), hourly.replace("1MiB", "2MiB").replace("'out'", "'other'")),
+        (count("session = '1h'"), count("session = '2h'")),
+        (count("tumbling = '1d'"), count("calendar = 'day', zone = 'Etc/UTC'")),
+        (count("calendar = 'day', zone = 'Europe/Kiev'"), count("calendar = 'day', zone = 'Europe/Kyiv'")),
+        (dedupe("config.within = '1h'"), dedupe("config = { within = '2h', by = 'key' }")),
+        (format!("{mask}{key}{hourly}"), format!("{key}rate = 5\n{hourly}")),
+        (mask, hourly),
+    ] {
+        assert_eq!(warnings_of(&old, &new), "", "{new}");
+    }
+}
+
+#[test]
+fn a_rollback_warns_of_the_state_of_an_aggregate_that_it_removes() {
+    let image = cluster_with(&[&dedupe(""), &dedupe("name = 'new'")]);
+    let found = rollback_of(&image, "in").unwrap().warnings.join("\n");
+    assert!(found.starts_with("the plugin new of in loses its state, because it is removed"), "{found}");
+}

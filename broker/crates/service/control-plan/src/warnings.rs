@@ -1,0 +1,200 @@
+//! Consequences of a change of a topic that its differences do not show.
+
+use super::{Desired, links, successors};
+use millrace_config::FileLocation;
+use millrace_config::kafka_keys::declared_topics;
+use millrace_connect::is_sink_of;
+use millrace_metadata::{Attachment, DELETE_ON_DISABLE, Follow, Image, REMOTE_STORAGE, Stage, Topic, topic_of_file};
+use std::collections::BTreeMap;
+
+/// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
+pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image) -> Vec<String> {
+    let is_new = |one: &&Attachment| existing.is_none_or(|topic| !topic.attachments.contains(one));
+    let new = planned.attachments.iter().filter(is_new);
+    let of_one = |one| [dead_letters(one, image), outdated_values(one, planned, image), old_keys(one, planned, image)];
+    let of_new = new.flat_map(of_one).flatten();
+    let Some(existing) = existing else { return of_new.collect() };
+    let own = existing.followers().filter(|(attachment, _)| !attachment.is_feed());
+    let followers = own.filter_map(|(attachment, old)| follower(attachment, old, planned, image));
+    let reordered =
+        reordered_keys(existing, image).into_iter().filter(|_| planned.partitions.len() > existing.partitions.len());
+    let moved = moved_keys(existing, planned).into_iter().chain(reordered);
+    let moved = moved.chain(lost_history(existing, &planned.config, image));
+    of_new.chain(moved).chain(followers).chain(joined_chains(existing, planned)).collect()
+}
+
+/// Returns the warnings for adding partitions to a topic whose readers rely on the order of each key.
+pub fn reordered_keys(topic: &Topic, image: &Image) -> Vec<String> {
+    reordered_jobs(topic, image).into_iter().chain(reordered_rows(topic, image)).collect()
+}
+
+/// Only its catalog knows whether an Iceberg table has a key.
+fn reordered_rows(topic: &Topic, image: &Image) -> Option<String> {
+    let sinks = image.connectors().filter(|it| it.spec.plugin.is_iceberg());
+    let mut may_update = sinks.filter(|it| it.spec.settings.get("mode").is_none_or(|mode| mode != "append"));
+    let with_views = || image.topics().filter(|it| image.source(it).id == topic.id);
+    may_update.any(|sink| with_views().any(|it| is_sink_of(sink, &it.name))).then(|| {
+        format!(
+            "if an Iceberg table of {} has a key, an older record in one partition can replace a newer row from \
+             another; stop the producers until the table has no lag, and do not fill it anew from the older records",
+            topic.name
+        )
+    })
+}
+
+/// Returns the warning for adding partitions to a topic, if a queue on it or on one of its views has an order. It does
+/// not name the group, which the caller may not be allowed to describe.
+fn reordered_jobs(topic: &Topic, image: &Image) -> Option<String> {
+    let is_ordered = |configs: &&BTreeMap<String, String>| {
+        configs.get("share.delivery.order").is_some_and(|order| order.trim() == "key")
+    };
+    let ordered = image.group_configs().map(|(_, configs)| configs).filter(is_ordered);
+    let mut read = ordered.flat_map(declared_topics).filter_map(|name| image.topic(name));
+    read.any(|it| image.source(it).id == topic.id).then(|| {
+        format!(
+            "a queue keeps the order of each key of {} only within a partition, so with more partitions a new job can \
+             overtake an unfinished job of its key; stop the producers and let the queue finish its jobs first",
+            topic.name
+        )
+    })
+}
+
+/// Returns the warning for configs with which a topic deletes the records that only the bucket has.
+pub fn lost_history(topic: &Topic, configs: &BTreeMap<String, String>, image: &Image) -> Option<String> {
+    let is_set = |key: &str| configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let has_history = || topic.numbered().any(|(index, _)| image.archive(topic.at(index)).has_history);
+    (!is_set(REMOTE_STORAGE) && is_set(DELETE_ON_DISABLE) && has_history()).then(|| {
+        format!(
+            "with {DELETE_ON_DISABLE}, {name} deletes all records that are only in the bucket: those before the first local \
+             offsets in `millrace topic describe {name}`; to keep them and stop tiering new records, set \
+             {REMOTE_STORAGE}=true and remote.log.copy.disable=true instead",
+            name = topic.name
+        )
+    })
+}
+
+/// Returns a warning for each chain whose steps have had offsets of their own.
+fn joined_chains(existing: &Topic, planned: &Topic) -> Vec<String> {
+    let of_chain = |chain: Vec<&Attachment>| {
+        let steps = chain.into_iter().filter_map(|step| step.follow.as_ref());
+        let known = Vec::from_iter(steps.filter(|step| existing.followed_since.contains_key(&step.name)));
+        let main = &known.iter().find(|step| step.state_bytes.is_some()).or(known.last())?.name;
+        let other = known.iter().find(|step| !existing.chain_of(main).iter().any(|it| it.is_step(&step.name)))?;
+        Some(format!(
+            "{} and {main} of {} have read the topic independently; as one chain they continue at the offsets of {main}",
+            other.name, planned.name
+        ))
+    };
+    planned.chains().into_iter().filter_map(of_chain).collect()
+}
+
+/// A plugin at the follow stage that writes to some topic.
+struct Writer<'a> {
+    name: &'a str,
+    /// The place of its `outputs`.
+    place: &'a FileLocation,
+    is_new: bool,
+}
+
+/// Returns a warning for each plugin that has an output in common with an earlier plugin of its file, if one of the two
+/// is new or changed. Such a file reads like a sequence of steps, but is none. Plugins of different files are not
+/// compared, because they merge different records.
+pub(super) fn of_shared_outputs(desired: &[Desired], before: &Image) -> Vec<String> {
+    let mut by_output = BTreeMap::<(&str, &str), Vec<Writer<'_>>>::new();
+    for Desired { file, attachments, .. } in desired {
+        let topic = file.name.value.as_str();
+        for (plugin, attachment) in file.plugins.iter().zip(attachments) {
+            let (Some(options), Some(follow)) = (&plugin.follow, &attachment.follow) else { continue };
+            let is_new = before.topic(topic).is_none_or(|it| !it.attachments.contains(attachment));
+            for output in &attachment.outputs {
+                let writer = Writer { name: &follow.name, place: &options.outputs.place, is_new };
+                by_output.entry((topic_of_file(topic), output.as_str())).or_default().push(writer);
+            }
+        }
+    }
+    let mut warnings = Vec::new();
+    for ((_, output), mut writers) in by_output {
+        writers.sort_by_key(|it| it.place.line);
+        for (at, later) in writers.iter().enumerate() {
+            let Some(earlier) = writers.iter().take(at).rfind(|it| it.is_new || later.is_new) else { continue };
+            let (first, line, second) = (earlier.name, earlier.place.line, later.name);
+            let reason = format!(
+                "{first} (line {line}) and {second} both write to {output}, but do not get each other's results, so \
+                 what one of them masks or drops can still arrive there through the other; to run them in sequence, \
+                 remove `outputs` from {first}, and put {second} directly after it"
+            );
+            warnings.push(later.place.problem(reason).to_string());
+        }
+    }
+    warnings
+}
+
+fn dead_letters(attachment: &Attachment, image: &Image) -> Option<String> {
+    let topic = image.topic(attachment.dead_letters()?)?;
+    let reason = if attachment.outputs.contains(&topic.name) {
+        "is also an output, so its consumers get records that the plugin has not handled"
+    } else if topic.has_policy("compact") == Some(true) {
+        "is compacted, so it refuses dead letters without a key, and keeps only one for each key"
+    } else {
+        return None;
+    };
+    Some(format!("the dead-letter topic {} {reason}", topic.name))
+}
+
+/// Returns a warning if a filter or a router copies from a compacted topic to another one without retracting. The metadata does not have the
+/// kind of a plugin, so this knows only routers with several outputs, and the first-party plugins.
+fn outdated_values(attachment: &Attachment, source: &Topic, image: &Image) -> Option<String> {
+    let follow = attachment.follow.as_ref().filter(|follow| !follow.retracts)?;
+    let selects =
+        attachment.outputs.len() > 1 || ["filter-fields", "route-by-field"].contains(&&*attachment.plugin.name);
+    let is_compacted = |topic: &Topic| topic.has_policy("compact") == Some(true);
+    let output = attachment.outputs.iter().find(|name| image.topic(name).is_some_and(|topic| is_compacted(topic)))?;
+    (selects && is_compacted(source)).then(|| {
+        format!(
+            "if {} does not write the new value of a key of {} to {output}, the old value stays there; `retract = true` deletes it",
+            follow.name, source.name
+        )
+    })
+}
+
+/// Returns a warning if set-key reads a compacted topic, and its config does not say what becomes of tombstones.
+fn old_keys(attachment: &Attachment, topic: &Topic, image: &Image) -> Option<String> {
+    let is_table = attachment.stage != Stage::Produce && image.source(topic).has_policy("compact") == Some(true);
+    let config = serde_json::from_str::<serde_json::Value>(&attachment.config).unwrap_or_default();
+    (is_table && attachment.plugin.name == "set-key" && config.get("tombstones").is_none()).then(|| {
+        format!(
+            "a tombstone of {} has no fields for its new key, so it keeps the old one unless that is an object with these fields; \
+             set `tombstones` of set-key to \"keep\" or \"drop\"",
+            topic.name
+        )
+    })
+}
+
+/// Returns a warning if a plugin at the follow stage leaves an internal topic behind, or if its new start has no effect.
+fn follower(attachment: &Attachment, old: &Follow, planned: &Topic, image: &Image) -> Option<String> {
+    let (topic, name) = (&planned.name, &old.name);
+    let new = planned.followers().find(|(_, new)| new.name == old.name);
+    if let Some(internal) = links::internal_output(attachment).filter(|name| image.topic(name).is_some())
+        && !successors::in_use(image, topic_of_file(topic)).contains(internal.as_str())
+    {
+        return Some(format!(
+            "the plugin after {name} still processes the rest of {internal}; then use `millrace topic delete {internal}`"
+        ));
+    }
+    new.filter(|(_, new)| new.from != old.from).map(|_| {
+        format!("{name} continues at its offsets in {topic}, whatever `from` is; `millrace plugin reset` moves it")
+    })
+}
+
+/// Returns a warning if a topic gets more partitions while an aggregate continues with its state.
+fn moved_keys(existing: &Topic, planned: &Topic) -> Option<String> {
+    let continues =
+        |follow: &Follow| follow.state_bytes.is_some() && existing.followed_since.contains_key(&follow.name);
+    let names: Vec<_> = planned.followers().filter(|(_, it)| continues(it)).map(|(_, it)| it.name.as_str()).collect();
+    (planned.partitions.len() > existing.partitions.len() && !names.is_empty()).then(|| {
+        let (topic, names) = (&existing.name, names.join(", "));
+        format!(
+            "with more partitions, producers send keys of {topic} to partitions in which {names} has no state for them"
+        )
+    })
+}

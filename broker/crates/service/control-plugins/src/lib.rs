@@ -1,0 +1,62 @@
+//! The operations on the store of plugins and on the plugins that are attached to topics, and the previews of commands.
+//!
+//! Invariants:
+//! - The metadata names a component only when all running brokers have stored and compiled it.
+//! - A preview needs the rights of its command, and changes nothing.
+//! - A shadow can have queries. They are planned through [`FilePlanner`], so this crate does not depend on the SQL planner.
+
+mod attachments;
+mod logs;
+mod operate;
+mod pipelines;
+mod preview;
+mod queries;
+mod routes;
+mod state;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use preview::PreviewService;
+
+use millrace_control::{ChangeLock, ClusterMetadata, ControlOptions, Guard, NodeHandles, PluginStore};
+use millrace_control_plan::FilePlanner;
+use millrace_files::follow::StateLimits;
+use millrace_follow::Indexes;
+use millrace_topic_io::TopicIo;
+use std::sync::Arc;
+
+/// Stores plugins, and describes and operates those that are attached to topics.
+#[derive(Debug)]
+pub struct PluginService {
+    guard: Arc<Guard>,
+    metadata: Arc<dyn ClusterMetadata>,
+    store: Arc<dyn PluginStore>,
+    files: Arc<dyn FilePlanner>,
+    state_limits: StateLimits,
+    io: Option<Arc<TopicIo>>,
+    indexes: Option<Arc<Indexes>>,
+    change_lock: ChangeLock,
+}
+
+impl PluginService {
+    /// Returns the service of a node.
+    pub fn new(
+        options: &ControlOptions,
+        node: Option<&NodeHandles>,
+        guard: Arc<Guard>,
+        files: Arc<dyn FilePlanner>,
+        change_lock: ChangeLock,
+    ) -> Self {
+        Self {
+            guard,
+            metadata: Arc::clone(&options.metadata),
+            store: Arc::clone(&options.store),
+            files,
+            state_limits: options.state_limits,
+            io: node.map(|node| Arc::clone(&node.io)),
+            indexes: node.map(|node| Arc::clone(&node.indexes)),
+            change_lock,
+        }
+    }
+}

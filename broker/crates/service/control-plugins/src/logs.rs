@@ -1,0 +1,51 @@
+//! What the plugins of a topic have logged, and the records that they have refused.
+
+use super::PluginService;
+use millrace_access::{Caller, RecordHolder};
+use millrace_api::{LogsAnswer, LogsQuery, RefusalsAnswer};
+use millrace_control::logs::read_log;
+use millrace_control::{ControlError, required};
+
+impl PluginService {
+    /// Returns the last lines that the plugins of a topic have logged.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist, or if the lines cannot be read now.
+    pub async fn plugin_logs(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        query: LogsQuery,
+    ) -> Result<LogsAnswer, ControlError> {
+        self.guard.authorize_records(caller, topic, RecordHolder::Reports(topic))?;
+        self.guard.authorizer().audit_read_of(
+            &self.metadata.image(),
+            caller,
+            ("logs", &self.metadata.topic(topic)?.name),
+            RecordHolder::Reports(topic),
+        );
+        read_log(required(&self.io)?, &self.metadata.topic(topic)?.name, query).await
+    }
+
+    /// Returns the last records that the plugins of a topic refused, or on which they failed, on all brokers with
+    /// replicas of the topic.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist.
+    pub async fn refusals(&self, caller: &Caller, topic: &str) -> Result<RefusalsAnswer, ControlError> {
+        let place = RecordHolder::Reports(topic);
+        self.guard.authorize_records(caller, topic, place)?;
+        self.guard.authorizer().audit_read_of(
+            &self.metadata.image(),
+            caller,
+            ("refusals", &self.metadata.topic(topic)?.name),
+            place,
+        );
+        let topic = self.metadata.topic(topic)?;
+        let mut answer = self.store.refusals(&topic.name).await;
+        // The offset of a step is not one of this topic. Its reason names the record of the source.
+        let is_step = |name: &str| topic.query().is_some_and(|query| query.task_of(name).is_some());
+        answer.refusals.iter_mut().filter(|refusal| is_step(&refusal.plugin)).for_each(|refusal| refusal.offset = None);
+        Ok(answer)
+    }
+}

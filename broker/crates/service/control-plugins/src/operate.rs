@@ -1,0 +1,203 @@
+//! Changes the plugins of a topic without a file: pause, resume, reset and rollback. Each operation returns when its
+//! change is in force. A shadow changes nothing.
+
+use super::PluginService;
+use super::pipelines::resume_feeds;
+use millrace_access::{Caller, Operation, RecordHolder, rights};
+use millrace_api::ShadowRequest;
+use millrace_cluster::ProposeError;
+use millrace_control::rollout::{confirm, in_force, share};
+use millrace_control::{BEFORE_START, ControlError};
+use millrace_control_plan::impact::Counter;
+use millrace_control_plan::{FileGuard, Plan, Rollback};
+use millrace_files::topic::parse_all;
+use millrace_metadata::{Command, Follow, FollowAction, Image, Stage, StartAt, Topic};
+use millrace_model::TopicId;
+use millrace_plugin_types::ShadowReport;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+impl PluginService {
+    /// Pauses, resumes or resets a plugin at the follow stage, with its chain. A pipeline with a merged topic is reset
+    /// as a whole.
+    ///
+    /// # Errors
+    /// Fails if the topic has no such plugin. With [`ControlError::Unconfirmed`], the change was made.
+    pub async fn control_follower(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        name: &str,
+        action: FollowAction,
+    ) -> Result<(), ControlError> {
+        self.guard.authorize_topic(caller, Operation::Alter, topic)?;
+        let (topic, image) = (self.metadata.topic(topic)?, self.metadata.image());
+        let changed =
+            || self.guard.changed(caller, "control-plugin", &format!("{}, plugin {name}: {action:?}", topic.name));
+        if let Some(command) = self.query_command(caller, (&topic, name), action)? {
+            self.metadata.propose(command).await?;
+            let change = changed();
+            tracing::info!(parent: &change, topic = topic.name, ?action, "command for a query");
+            return self.confirm_query(&topic.name).await;
+        }
+        if let FollowAction::Reset(to) = action {
+            let chains = self.chains_of_reset(caller, &image, (&*topic, name), to)?;
+            if !chains.is_empty() {
+                let change = changed();
+                self.reset_together(&chains, to).await?;
+                tracing::info!(parent: &change, topic = topic.name, name, ?action, "pipeline reset");
+                return Ok(());
+            }
+        }
+        let mut command = Command::ControlFollower { topic: topic.id, name: name.to_owned(), action };
+        let feeds = if action == FollowAction::Resume { resume_feeds(&image, &topic, name) } else { Vec::new() };
+        if !feeds.is_empty() {
+            command = Command::All(feeds.into_iter().chain([command]).collect());
+        }
+        // During an upgrade, older nodes could not read the command in the log.
+        image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
+        self.metadata.propose(command).await?;
+        let change = changed();
+        confirm(&*self.metadata, &*self.store, &topic).await?;
+        tracing::info!(parent: &change, topic = topic.name, name, ?action, "command for a plugin at the follow stage");
+        Ok(())
+    }
+
+    /// Requires the right to read what a plugin gets, if a reset can make it copy records that its `from` has left out.
+    pub(crate) fn authorize_reset(
+        &self,
+        caller: &Caller,
+        topic: &Topic,
+        name: &str,
+        to: StartAt,
+    ) -> Result<(), ControlError> {
+        let mut steps = topic.chain_of(name).into_iter().filter_map(|step| step.follow.as_ref());
+        match steps.find(|it| it.from != StartAt::Beginning && to != StartAt::Now) {
+            Some(_) => self.guard.require(
+                caller,
+                &rights::to_read(&self.metadata.image(), RecordHolder::Topic(&topic.name), BEFORE_START),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    /// Gives a topic and its internal topics the plugins that they had before the last change. A second rollback undoes
+    /// the first.
+    ///
+    /// # Errors
+    /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
+    pub async fn roll_back(&self, caller: &Caller, name: &str) -> Result<Plan, ControlError> {
+        self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
+        let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
+        let checked = self.authorize_rollback(caller, name, &self.metadata.image())?;
+        // Compiling can take minutes. Other changes do not wait for it.
+        for topic in &checked.topics {
+            for attachment in &topic.previous_attachments {
+                self.store.check(&topic.name, attachment).await.map_err(|error| refused(error.to_string()))?;
+                share(&*self.store, [attachment.plugin.hash].into()).await?;
+                let started = self.store.check_elsewhere(&topic.name, attachment).await;
+                started.map_err(|error| ControlError::DoesNotStart { topic: topic.name.clone(), error })?;
+            }
+        }
+        let one = self.change_lock.lock().await;
+        let image = self.metadata.image();
+        let rollback = self.authorize_rollback(caller, name, &image)?;
+        if !rollback.is_like(&checked) {
+            return Err(refused("somebody has changed them in the meantime".to_owned()));
+        }
+        let plan = self.plan_rollback(caller, (name, &rollback), &image).await?;
+        self.metadata.propose(plan.command(&image, self.state_limits)).await?;
+        drop(one);
+        let change = self.guard.changed(caller, "rollback", name);
+        if let Some((_, error)) = in_force(&*self.metadata, &*self.store, affected(&rollback, &image)).await.pop() {
+            return Err(ControlError::Unconfirmed(error));
+        }
+        tracing::info!(parent: &change, topic = name, "plugins rolled back");
+        Ok(plan)
+    }
+
+    /// Returns the rollback of a topic, with the caller as the owner of the plugins that return.
+    pub(crate) fn authorize_rollback(
+        &self,
+        caller: &Caller,
+        name: &str,
+        image: &Image,
+    ) -> Result<Rollback, ControlError> {
+        let named = image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?;
+        let found = match named.query() {
+            Some(_) => Err("a query defines the topic, and has no rollback; apply its earlier file".to_owned()),
+            None => Rollback::of(named, image, self.state_limits),
+        };
+        let mut rollback = found.map_err(|reason| ControlError::Rollback { topic: name.to_owned(), reason })?;
+        for Topic { name, previous_attachments, .. } in &mut rollback.topics {
+            let name = name.as_str();
+            FileGuard(&self.guard).authorize_attachments(
+                caller,
+                image,
+                (name, rights::input(image, name)),
+                previous_attachments,
+            )?;
+        }
+        Ok(rollback)
+    }
+
+    /// Plans the rollback of a topic, after which the plugins that return continue at their offsets.
+    pub(crate) async fn plan_rollback(
+        &self,
+        caller: &Caller,
+        (name, rollback): (&str, &Rollback),
+        image: &Image,
+    ) -> Result<Plan, ControlError> {
+        let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
+        let mut plan = rollback.plan(image, self.state_limits).map_err(refused)?;
+        FileGuard(&self.guard).authorize_steps(caller, image, &mut plan)?;
+        let Some(io) = &self.io else { return Ok(plan) };
+        for topic in &rollback.topics {
+            let unknown = |reason| refused(format!("their offsets cannot be read now, so try again: {reason}"));
+            plan.commands.extend(Counter::new(io, image).continuations(topic).await.map_err(unknown)?);
+        }
+        Ok(plan)
+    }
+
+    /// Compares the plugins at the produce stage in the file of a topic with those in force, over the batches that producers send within a time.
+    ///
+    /// # Errors
+    /// Fails if the topic or its file is missing, or if the plugins do not start on a broker.
+    pub async fn shadow(
+        &self,
+        caller: &Caller,
+        name: &str,
+        request: &ShadowRequest,
+    ) -> Result<ShadowReport, ControlError> {
+        // A shadow gets the records before the plugins in force have masked them.
+        self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
+        self.guard.authorize_records(caller, name, RecordHolder::Topic(name))?;
+        let (topic, image, ShadowRequest { bundle, time_ms }) =
+            (self.metadata.topic(name)?, self.metadata.image(), request);
+        let desired = match parse_all(&bundle.files)? {
+            files if files.iter().flat_map(|file| &file.plugins).any(|plugin| plugin.query.is_some()) => {
+                self.files.desired_topics(caller, bundle, &image).await?
+            }
+            files => millrace_control_plan::resolve(files, &image, &bundle.components)?,
+        };
+        let file = desired.into_iter().find(|it| it.file.name.value == name);
+        let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?.attachments;
+        attachments.retain(|attachment| attachment.stage == Stage::Produce);
+        attachments
+            .iter()
+            .try_for_each(|it| self.guard.require(caller, &rights::of_attachment(&image, name, name, it)))?;
+        // Otherwise the brokers would begin at different times, each when it has compiled them.
+        share(&*self.store, attachments.iter().map(|attachment| attachment.plugin.hash).collect()).await?;
+        self.guard.authorizer().audit_read(&image, caller, "shadow", name);
+        let report = self.store.shadow(&topic, &attachments, Duration::from_millis(*time_ms)).await;
+        report.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })
+    }
+}
+
+/// Returns the topics that a rollback changes, and the inputs of their aggregates.
+fn affected(rollback: &Rollback, image: &Image) -> Vec<TopicId> {
+    let steps = rollback.topics.iter().flat_map(|it| it.attachments.iter().chain(&it.previous_attachments));
+    let inputs = steps.flat_map(|it| &it.follow).flat_map(Follow::open_inputs);
+    let inputs = inputs.filter_map(|input| image.topic(&input.topic)).map(|it| it.id);
+    BTreeSet::from_iter(rollback.topics.iter().map(|it| it.id).chain(inputs)).into_iter().collect()
+}

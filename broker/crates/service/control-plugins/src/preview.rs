@@ -1,0 +1,139 @@
+//! Says how many records a command would repeat or skip. Nothing changes.
+
+use crate::PluginService;
+use millrace_access::{Caller, Operation, Resource};
+use millrace_api::{PlanAnswer, PreviewRequest};
+use millrace_cluster::ProposeError;
+use millrace_connect::Connectors;
+use millrace_control::stats::ClusterStats;
+use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
+use millrace_control_plan::impact::{self, Counter, Deletions};
+use millrace_control_plan::{Plan, promotion};
+use millrace_metadata::{Command, ConnectorChange, FollowAction, Topic};
+use millrace_topic_io::TopicIo;
+use std::sync::Arc;
+
+/// Counts the records that a command would repeat or skip.
+#[derive(Debug)]
+pub struct PreviewService {
+    guard: Arc<Guard>,
+    metadata: Arc<dyn ClusterMetadata>,
+    plugins: Arc<PluginService>,
+    io: Option<Arc<TopicIo>>,
+    connectors: Option<Connectors>,
+    stats: Option<Arc<ClusterStats>>,
+}
+
+impl PreviewService {
+    /// Returns the service of a node.
+    pub fn new(
+        options: &ControlOptions,
+        node: Option<&NodeHandles>,
+        guard: Arc<Guard>,
+        plugins: Arc<PluginService>,
+        stats: Option<Arc<ClusterStats>>,
+    ) -> Self {
+        Self {
+            guard,
+            metadata: Arc::clone(&options.metadata),
+            plugins,
+            io: node.map(|node| Arc::clone(&node.io)),
+            connectors: node.map(|node| node.connectors.clone()),
+            stats,
+        }
+    }
+
+    /// Returns what a command would do.
+    ///
+    /// # Errors
+    /// Fails if the command would fail.
+    pub async fn run(&self, caller: &Caller, request: PreviewRequest) -> Result<PlanAnswer, ControlError> {
+        self.authorize_preview(caller, &request)?;
+        let image = self.metadata.image();
+        let topic = |name: &str| image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()));
+        let connector = |name: String| image.connector(&name).ok_or(ControlError::UnknownConnector(name));
+        let only = |command| Plan { commands: vec![command], ..Plan::default() };
+        let plan = match request {
+            PreviewRequest::Reset { topic: of, name, to } => {
+                let of: &Topic = topic(&of)?;
+                let chains = self.plugins.chains_of_reset(caller, &image, (of, name.as_str()), to)?;
+                let of_query = self.plugins.query_command(caller, (of, name.as_str()), FollowAction::Reset(to))?;
+                match chains.is_empty() {
+                    _ if let Some(command) = of_query => only(command),
+                    true => only(Command::ControlFollower { topic: of.id, name, action: FollowAction::Reset(to) }),
+                    false => Plan { commands: chains.iter().map(|it| it.reset(to)).collect(), ..Plan::default() },
+                }
+            }
+            PreviewRequest::Rollback(name) => {
+                let rollback = self.plugins.authorize_rollback(caller, &name, &image)?;
+                self.plugins.plan_rollback(caller, (name.as_str(), &rollback), &image).await?
+            }
+            PreviewRequest::DeleteConnector(name) => {
+                only(Command::Connector { name: connector(name)?.name.clone(), change: ConnectorChange::Delete })
+            }
+            PreviewRequest::DeleteTopics(names) => {
+                // A topic that does not exist does not keep the command from deleting the others.
+                let topics: Vec<_> = names.iter().filter_map(|name| Some(image.topic(name)?.id)).collect();
+                if let Some((_, used)) = image.internal_topics_in_use(&topics).pop_first() {
+                    return Err(millrace_control::requests::refusal(
+                        millrace_api::ErrorKind::Conflict,
+                        used.to_string(),
+                    ));
+                }
+                let mut warnings = Vec::from_iter(names.iter().filter_map(|name| Some(topic(name).err()?.to_string())));
+                if image.owned_incarnation().is_some() && !topics.is_empty() {
+                    let stays = "the records stay in the bucket until its restore points expire; until then, `millrace \
+                                 restore --topic NAME` brings a topic back";
+                    warnings.push(stays.to_owned());
+                }
+                Plan { warnings, ..only(Command::DeleteTopics { topics }) }
+            }
+            PreviewRequest::DeleteGroup(name) => {
+                let (io, stats) = (required(&self.io)?, required(&self.stats)?);
+                let impacts = Deletions { guard: &self.guard, caller, io, stats, image: &image }.of_group(&name).await;
+                return Ok(PlanAnswer { impacts, ..PlanAnswer::default() });
+            }
+            PreviewRequest::Promote(names) => {
+                let commands = names.iter().map(|name| promotion(topic(name)?)).collect::<Result<_, _>>()?;
+                Plan { commands, ..Plan::default() }
+            }
+            PreviewRequest::Offsets { connector: name, offsets } => {
+                let (connector, mut answer) = (connector(name)?, PlanAnswer::default());
+                if let Some(io) = &self.io {
+                    answer.impacts = Counter::new(io, &image).of_offsets(connector, offsets.as_deref()).await;
+                }
+                return Ok(answer);
+            }
+        };
+        image.apply(image.index() + 1, &Command::All(plan.commands.clone())).1.map_err(ProposeError::Refused)?;
+        let image = self.metadata.image();
+        let mut impacts = impact::of_plan(self.io.as_deref().zip(self.connectors.as_ref()), &image, &plan).await;
+        if let Some((io, stats)) = self.io.as_deref().zip(self.stats.as_deref()) {
+            let deletions = Deletions { guard: &self.guard, caller, io, stats, image: &image };
+            impacts.extend(deletions.of_commands(&plan.commands).await);
+        }
+        Ok(PlanAnswer { impacts, ..plan.into() })
+    }
+
+    /// A preview needs the rights of its command.
+    fn authorize_preview(&self, caller: &Caller, request: &PreviewRequest) -> Result<(), ControlError> {
+        self.guard.admit(caller)?;
+        let each = |operation, names: &[String]| {
+            names.iter().try_for_each(|it| self.guard.authorize_topic(caller, operation, it))
+        };
+        match request {
+            PreviewRequest::Reset { topic, .. } => self.guard.authorize_topic(caller, Operation::Alter, topic),
+            PreviewRequest::Rollback(topic) => self.guard.authorize_topic(caller, Operation::AlterConfigs, topic),
+            PreviewRequest::DeleteConnector(name) => {
+                self.guard.authorize(caller, Operation::Delete, Resource::connector(name))
+            }
+            PreviewRequest::DeleteTopics(_) if self.guard.may(caller, Operation::Delete, Resource::CLUSTER) => Ok(()),
+            PreviewRequest::DeleteTopics(names) => each(Operation::Delete, names),
+            PreviewRequest::DeleteGroup(name) => self.guard.authorize(caller, Operation::Delete, Resource::group(name)),
+            PreviewRequest::Promote(names) => each(Operation::Alter, names),
+            PreviewRequest::Offsets { connector, .. } => {
+                self.guard.authorize(caller, Operation::Alter, Resource::connector(connector))
+            }
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The store of plugins: those that users push, and the components that topic files name by path.
+
+use super::PluginService;
+use bytes::Bytes;
+use millrace_access::{Caller, Denied, Operation, Resource};
+use millrace_api::{Page, PageQuery, PluginInfo};
+use millrace_builtins::{BUILTIN_SUFFIX, OPTIONAL, builtins, first_party};
+use millrace_config::component::newest;
+use millrace_control::ControlError;
+use millrace_control::rollout::share;
+use millrace_files::topic::{check_plugin_name, check_plugin_version};
+use millrace_metadata::{Command, ContentHash, Image, Plugin};
+
+impl PluginService {
+    /// Returns a part of the stored plugins that the caller may describe.
+    pub fn list(&self, caller: &Caller, page: &PageQuery) -> Result<Page<PluginInfo>, ControlError> {
+        self.guard.admit(caller)?;
+        let image = self.metadata.image();
+        let visible =
+            image.plugins().filter(|it| self.guard.may(caller, Operation::Describe, Resource::plugin(&it.name)));
+        Ok(page.select(visible, |plugin| &plugin.name).map(|plugin| self.guard.visible_plugin(caller, &image, plugin)))
+    }
+
+    /// Adds a plugin to the store.
+    ///
+    /// # Errors
+    /// Fails if the name, the version or the component is invalid, if the name is reserved, or if a broker cannot store
+    /// the component.
+    pub async fn push(
+        &self,
+        caller: &Caller,
+        name: &str,
+        version: &str,
+        component: Bytes,
+    ) -> Result<PluginInfo, ControlError> {
+        self.guard.authorize(caller, Operation::Write, Resource::plugin(name))?;
+        check_plugin_name(name).map_err(ControlError::PluginName)?;
+        check_plugin_version(version).map_err(ControlError::PluginName)?;
+        if version.split('.').count() != 3 || version.ends_with(BUILTIN_SUFFIX) {
+            return Err(ControlError::PluginName(format!("{version:?} is not a complete version: write 1.2.3")));
+        }
+        // Topic files that name a first-party plugin without a version must continue to get that plugin. An optional
+        // one can be pushed to every build, whether that contains it or not.
+        let is_reserved = !OPTIONAL.contains(&name) && first_party(name, version).is_some();
+        if name == millrace_metadata::MIRROR || is_reserved || would_replace_builtin(&self.metadata.image(), name) {
+            return Err(ControlError::ReservedName(name.to_owned()));
+        }
+        let hash = ContentHash::of(&component);
+        let size = component.len() as u64;
+        // Compiling can take minutes. Other changes do not wait for it. Even a component that is here may not compile: nodes fetch uploads before
+        // that is known.
+        self.store.store(hash, component).await?;
+        share(&*self.store, [hash].into()).await?;
+        let one = self.change_lock.lock().await;
+        let plugin = Plugin { name: name.to_owned(), version: version.to_owned(), hash, size };
+        self.metadata.propose(Command::RegisterPlugin(plugin.clone())).await?;
+        drop(one);
+        let change = self.guard.changed(caller, "push-plugin", &format!("{name}@{version}"));
+        // The user's next request may go to another node.
+        self.store.metadata_propagated().await;
+        tracing::info!(parent: &change, plugin = %name, %version, %hash, "plugin registered");
+        Ok(self.guard.visible_plugin(caller, &self.metadata.image(), &plugin))
+    }
+
+    /// Removes a plugin from the store.
+    ///
+    /// # Errors
+    /// Fails if the plugin does not exist, is part of Millrace, or is attached to a topic.
+    pub async fn delete_plugin(&self, caller: &Caller, name: &str, version: &str) -> Result<(), ControlError> {
+        self.guard.authorize(caller, Operation::Delete, Resource::plugin(name))?;
+        let _one = self.change_lock.lock().await;
+        let plugin = format!("{name}@{version}");
+        if self.metadata.image().plugin(name, version).is_none() {
+            return Err(ControlError::UnknownPlugin(plugin));
+        }
+        if builtins().iter().any(|builtin| (builtin.name, builtin.version) == (name, version)) {
+            return Err(ControlError::PartOfMillrace(plugin));
+        }
+        self.metadata.propose(Command::RemovePlugin { name: name.to_owned(), version: version.to_owned() }).await?;
+        let change = self.guard.changed(caller, "delete-plugin", &plugin);
+        tracing::info!(parent: &change, plugin = name, version, "plugin deleted");
+        Ok(())
+    }
+
+    /// Stores a component that a topic file names by path.
+    ///
+    /// # Errors
+    /// Fails if the bytes have another hash or are not a plugin.
+    pub async fn store_component(
+        &self,
+        caller: &Caller,
+        hash: ContentHash,
+        component: Bytes,
+    ) -> Result<(), ControlError> {
+        self.guard.authorize_upload(caller)?;
+        let found = ContentHash::of(&component);
+        if found != hash {
+            return Err(ControlError::ComponentHash { expected: hash, found });
+        }
+        if !self.store.has(hash) {
+            self.store.store(hash, component).await?;
+            self.guard.changed(caller, "upload-component", &hash.to_string());
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes of a component.
+    ///
+    /// # Errors
+    /// Fails if this node does not have it.
+    pub async fn component(&self, caller: &Caller, hash: ContentHash) -> Result<Bytes, ControlError> {
+        let image = self.metadata.image();
+        let mut plugins = image.plugins().filter(|plugin| plugin.hash == hash);
+        if !plugins.any(|plugin| self.guard.may(caller, Operation::Read, Resource::plugin(&plugin.name))) {
+            // The refusal does not show whether a plugin has this component.
+            let refused = self.guard.authorize(caller, Operation::Alter, Resource::CLUSTER);
+            refused.map_err(|_| Denied::new(caller, "READ on a plugin with this component"))?;
+        }
+        if !self.store.has(hash) {
+            return Err(ControlError::UnknownPlugin(hash.to_string()));
+        }
+        Ok(self.store.component(hash).await?)
+    }
+}
+
+/// Returns true if files get a first-party plugin under an unreserved name, and would get a pushed one instead.
+fn would_replace_builtin(image: &Image, name: &str) -> bool {
+    let attached = image.topics().flat_map(|topic| &topic.attachments);
+    let mut named = attached.filter(|it| it.plugin.name == name && !millrace_secrets::is_query_step(&it.config));
+    let is_native = image.connectors().any(|it| it.spec.plugin.is_native() && it.spec.plugin.name == name);
+    (is_native || named.any(|it| it.plugin.version.ends_with(BUILTIN_SUFFIX))) && newest(image, name, None).is_err()
+}

@@ -1,0 +1,232 @@
+//! A running query: decides what is read next, and makes the events for the client.
+
+use super::execution::Execution;
+use super::rows::ResultRows;
+use super::runner::{PlanInput, PlanRunner};
+use super::{LONGEST_TIME, PreparedQuery};
+use futures::FutureExt;
+use millrace_access::Caller;
+use millrace_api::{ErrorKind, SqlEvent, SqlProgress};
+use millrace_control::ControlError;
+use millrace_control_records::{RecordService, SequentialReader, panicked, pause};
+use millrace_model::PartitionId;
+use millrace_plugin_host::CancelToken;
+use millrace_plugins::Plugins;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout};
+
+/// The least time between two events with the progress.
+const PROGRESS_TIME: Duration = Duration::from_millis(250);
+
+/// The events of a query. It runs only while [`Self::next_event`] is awaited, and ends when it is dropped.
+pub struct SqlQuery {
+    records: Arc<RecordService>,
+    plugins: Plugins,
+    caller: Caller,
+    prepared: PreparedQuery,
+    began: Instant,
+    readers: Vec<(PlanInput, SequentialReader)>,
+    /// It is missing before the start, and while a guest thread has it.
+    execution: Option<Execution>,
+    memory: Option<OwnedSemaphorePermit>,
+    /// The progress that the client knows, and since when.
+    reported: Option<(SqlProgress, Instant)>,
+    has_ended: bool,
+}
+
+impl SqlQuery {
+    pub(super) fn new(records: Arc<RecordService>, plugins: Plugins, caller: Caller, prepared: PreparedQuery) -> Self {
+        let (began, readers) = (Instant::now(), Vec::new());
+        Self {
+            records,
+            plugins,
+            caller,
+            prepared,
+            began,
+            readers,
+            execution: None,
+            memory: None,
+            reported: None,
+            has_ended: false,
+        }
+    }
+
+    /// Returns the bytes that `encode` makes of the next event, or `None` after `end` or `error`.
+    pub async fn next_event(&mut self, encode: fn(&SqlEvent) -> Vec<u8>) -> Option<Vec<u8>> {
+        if let Some(plan) = self.prepared.description.take() {
+            return Some(encode(&SqlEvent::Plan(plan)));
+        }
+        if self.has_ended {
+            return None;
+        }
+        let outcome = match self.prepared.time_limit.map(|limit| (limit, limit.checked_sub(self.began.elapsed()))) {
+            _ if self.prepared.only_explains => Ok(SqlEvent::End(SqlProgress::default())),
+            Some((limit, Some(left))) => {
+                timeout(left, self.run().boxed()).await.unwrap_or_else(|_| Err(too_slow(limit)))
+            }
+            Some((limit, None)) => Err(too_slow(limit)),
+            None => self.run().boxed().await,
+        };
+        let event = match outcome {
+            // A page takes milliseconds, for which the producers on this thread would wait.
+            Ok(rows @ SqlEvent::Rows(_)) => match self.records.compute(move |_| encode(&rows)).await {
+                Ok(bytes) => return Some(bytes),
+                Err(error) => SqlEvent::Error(error.into()),
+            },
+            other => other.unwrap_or_else(|error| SqlEvent::Error(error.into())),
+        };
+        self.has_ended = matches!(event, SqlEvent::End(_) | SqlEvent::Error(_));
+        Some(encode(&event))
+    }
+
+    /// Starts the plugins, and finds the ends of the topics. Tasks that read the same topic get the same records.
+    async fn start(&mut self) -> Result<(), ControlError> {
+        let PreparedQuery { plan, options, times, tables, .. } = &self.prepared;
+        let runner = PlanRunner::start(&self.plugins, plan, options).await.map_err(refused)?;
+        for input in runner.inputs() {
+            let times = if tables.contains(&*input.topic) { i64::MIN..=i64::MAX } else { times.clone() };
+            let reader = match self.readers.iter().find(|(other, _)| other.topic == input.topic) {
+                Some((_, reader)) => reader.clone(),
+                None => {
+                    let mut reader = SequentialReader::open(&self.records, &self.caller, &input.topic, times).await?;
+                    if !options.follows {
+                        reader.await_transactions().await?;
+                    }
+                    reader
+                }
+            };
+            self.readers.push((input.clone(), reader));
+        }
+        let (rows, progress) = (ResultRows::new(plan, options.follows), SqlProgress::default());
+        let (plugins, memory_limit, halts) = (self.plugins.clone(), self.records.budget().query_bytes, options.halts);
+        self.execution =
+            Some(Execution { plugins, runner, rows, progress, memory_limit, halts, is_busy: true, fault: None });
+        Ok(())
+    }
+
+    async fn run(&mut self) -> Result<SqlEvent, ControlError> {
+        if self.execution.is_none() {
+            self.start().await?;
+        }
+        loop {
+            for (_, reader) in &self.readers {
+                reader.check().await?;
+            }
+            let execution = self.execution.as_mut().ok_or_else(panicked)?;
+            let mut progress = execution.progress.clone();
+            self.readers.iter().for_each(|(_, reader)| reader.report(&mut progress));
+            if self.reported.as_ref().is_none_or(|(known, at)| *known != progress && at.elapsed() >= PROGRESS_TIME) {
+                self.reported = Some((progress.clone(), Instant::now()));
+                return Ok(SqlEvent::Progress(progress));
+            }
+            if execution.rows.has_page() {
+                let page = execution.rows.page();
+                execution.progress.rows += page.len() as u64;
+                return Ok(SqlEvent::Rows(page));
+            }
+            if execution.rows.is_complete() {
+                return Ok(SqlEvent::End(progress));
+            }
+            match &execution.fault {
+                _ if execution.is_busy => self.compute(Execution::work).await?,
+                Some(fault) => {
+                    return Err(refused(format!(
+                        "{fault}; change the query, or leave such records out with the fault policy `drop`"
+                    )));
+                }
+                None => self.feed().await?,
+            }
+        }
+    }
+
+    /// Gives the runner new work: the records of the partition that is furthest behind, the end of its input, or the next phase.
+    async fn feed(&mut self) -> Result<(), ControlError> {
+        let (execution, follows) = (self.execution.as_mut().ok_or_else(panicked)?, self.prepared.options.follows);
+        let runner = &mut execution.runner;
+        if let Some((at, partition)) = furthest_behind(&self.readers, runner) {
+            return self.read(at, partition).await;
+        }
+        if !follows && runner.end_input() || runner.next_phase() {
+            execution.is_busy = true;
+            return Ok(());
+        }
+        if !follows {
+            let finish = |execution: &mut Execution, _: &CancelToken| {
+                execution.rows.finish();
+                Ok(())
+            };
+            return self.compute(finish).await;
+        }
+        pause(self.readers.iter().map(|(_, reader)| reader.partitions()).sum()).await;
+        // Tables come last, so they have every row that was written before a record that looks it up.
+        for (_, reader) in self.readers.iter_mut().rev() {
+            reader.extend().await?;
+        }
+        self.hold_time();
+        Ok(())
+    }
+
+    async fn read(&mut self, at: usize, partition: PartitionId) -> Result<(), ControlError> {
+        let (input, reader) = self.readers.get_mut(at).ok_or_else(panicked)?;
+        let mut reads = self.prepared.reads.get(&*input.topic).cloned().unwrap_or_default();
+        let check = Box::new(move |part, writer: &_| reads.check(part, writer));
+        let portion = reader.read(partition, (input.position, check), self.prepared.options.halts).await?;
+        let (input, merges) = (input.clone(), self.prepared.options.follows && reader.partitions() > 1);
+        self.hold_time();
+        self.compute(move |execution, cancel| {
+            execution.add_faults(&portion.faults, portion.faulty);
+            let records =
+                if merges { portion.records.merged().map_err(ControlError::unavailable)? } else { portion.records };
+            execution.runner.push(&input, records);
+            execution.is_busy = true;
+            execution.work(cancel)
+        })
+        .await
+    }
+
+    /// Keeps the stream time from passing the partitions that have further records.
+    fn hold_time(&mut self) {
+        let Some(execution) = self.execution.as_mut().filter(|_| self.prepared.options.follows) else { return };
+        for (input, reader) in &self.readers {
+            execution.is_busy |= execution.runner.wait_for(input, reader.active().map(PartitionId::get).collect());
+        }
+    }
+
+    /// Lends the execution to a guest thread, and then counts its memory towards that of all queries.
+    async fn compute(
+        &mut self,
+        job: impl FnOnce(&mut Execution, &CancelToken) -> Result<(), ControlError> + Send + 'static,
+    ) -> Result<(), ControlError> {
+        let mut execution = self.execution.take().ok_or_else(panicked)?;
+        let (outcome, execution) = self.records.compute(move |cancel| (job(&mut execution, cancel), execution)).await?;
+        let bytes = self.execution.insert(execution).progress.memory_bytes;
+        outcome?;
+        drop(self.memory.take());
+        self.memory = Some(self.records.budget().query_memory(bytes)?);
+        Ok(())
+    }
+}
+
+/// Returns the position of a reader, and its partition that should be read next.
+fn furthest_behind(readers: &[(PlanInput, SequentialReader)], runner: &PlanRunner) -> Option<(usize, PartitionId)> {
+    let accepted = readers.iter().enumerate().filter(|(_, (input, _))| runner.accepts(input));
+    let unread = accepted.flat_map(|(at, (input, reader))| {
+        reader.unread().map(move |partition| (input.phase, runner.time_of(input, partition.get()), at, partition))
+    });
+    unread.min().map(|(.., at, partition)| (at, partition))
+}
+
+fn refused(reason: String) -> ControlError {
+    ControlError::Admin { kind: ErrorKind::Refused, reason }
+}
+
+fn too_slow(limit: Duration) -> ControlError {
+    let reason = format!(
+        "the query has not ended within its timeout of {limit:?}; read a shorter time, raise the timeout to at most {} \
+         minutes, or define a topic by the query",
+        LONGEST_TIME.as_secs() / 60
+    );
+    ControlError::Admin { kind: ErrorKind::TimedOut, reason }
+}

@@ -1,0 +1,56 @@
+//! The route of ad hoc queries.
+
+use crate::{SqlQuery, SqlService};
+use bytes::Bytes;
+use millrace_api::{SqlEvent, SqlRequest};
+use millrace_http::Rule::Each;
+use millrace_http::events::{self, event};
+use millrace_http::{Answer, Call, Content, Method, Route, to_service};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+impl SqlService {
+    /// Returns the routes of this service.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let route = Route::new(
+            Method::POST,
+            "/v1/sql",
+            to_service(Each, self, run),
+            "Runs a query over stored or arriving records",
+        );
+        let stream = Content { media_type: events::MEDIA_TYPE, ..Content::json::<SqlEvent>() };
+        vec![route.takes(Content::json::<SqlRequest>()).returns(stream)]
+    }
+}
+
+async fn run(service: Arc<SqlService>, call: Call) -> Answer {
+    let request = call.json().await?;
+    let (query, slot) = service.start(&call.caller, request).await?;
+    events::response(
+        &call,
+        Box::new(slot),
+        "run the query again on another node",
+        Box::new(|send| Box::pin(write(query, send))),
+    )
+}
+
+/// Continues the query whenever the client has taken its last event.
+async fn write(mut query: SqlQuery, send: mpsc::Sender<Bytes>) {
+    while let Ok(room) = send.reserve().await
+        && let Some(next) = query.next_event(encode).await
+    {
+        room.send(next.into());
+    }
+}
+
+fn encode(next: &SqlEvent) -> Vec<u8> {
+    let mut out = Vec::new();
+    match next {
+        SqlEvent::Plan(plan) => event(&mut out, "plan", None, plan),
+        SqlEvent::Rows(rows) => event(&mut out, "rows", None, rows),
+        SqlEvent::Progress(progress) => event(&mut out, "progress", None, progress),
+        SqlEvent::End(progress) => event(&mut out, "end", None, progress),
+        SqlEvent::Error(error) => event(&mut out, "error", None, error),
+    }
+    out
+}

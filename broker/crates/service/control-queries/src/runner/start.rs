@@ -1,0 +1,166 @@
+//! Starts the plugins of a plan, and connects them.
+
+use super::time::TaskTime;
+use super::{Destination, PlanInput, PlanRunner, RunningStep};
+use millrace_builtins::builtins;
+use millrace_control_query_plan::step_config;
+use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, Limits, LookupTable, PluginReference, Stage};
+use millrace_plugin_host::CallerIdentity;
+use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Stores};
+use millrace_sql::{Plan, Program, Step, Task, TaskInput, TaskOutput};
+use sql_plan::Operator;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// The longest time limit of a call. Other queries and searches wait for it.
+const CALL_MS: u32 = 5000;
+
+/// How a plan runs.
+#[derive(Clone, Debug)]
+pub struct RunnerOptions {
+    /// The plugins of the functions that the query can call, by their names.
+    pub functions: BTreeMap<String, Attachment>,
+    /// Who runs the query.
+    pub caller: Option<Arc<CallerIdentity>>,
+    /// Whether records advance the stream time. Otherwise only the end of the input does.
+    pub follows: bool,
+    /// Whether the first faulty record ends the query.
+    pub halts: bool,
+    /// The most bytes of each state.
+    pub state_bytes: u64,
+}
+
+impl PlanRunner {
+    /// Starts the steps of a plan, and begins its first phase.
+    ///
+    /// # Errors
+    /// Fails with the reason if a plugin does not start.
+    pub async fn start(plugins: &Plugins, plan: &Plan, options: &RunnerOptions) -> Result<Self, String> {
+        let phases = phases(plan);
+        let (topics, inputs) = inputs(plan, &phases);
+        let (mut steps, mut tasks, mut tables) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut table = |name: &String| tables.entry(name.clone()).or_insert_with(|| KeyedStore::table(None)).clone();
+        for ((position, task), phase) in plan.tasks.iter().enumerate().zip(phases) {
+            let writes_to = reader_of(plan, task);
+            tasks.push(TaskTime {
+                writes_to,
+                timing_step: task.steps.iter().rposition(sets_time).map(|at| steps.len() + at),
+                uses_time: task.steps.iter().flat_map(|step| &step.state).any(|state| state.uses_time),
+                ..TaskTime::default()
+            });
+            for (at, step) in task.steps.iter().enumerate() {
+                let name = step.name.clone();
+                let attachment =
+                    attachment(plugins, step, options).ok_or_else(|| format!("the step {name} has no plugin"))?;
+                let sandbox = plugins.sandbox_step(&topics, &attachment).await;
+                let sandbox = sandbox.map_err(|error| format!("the step {name} does not start: {error}"))?;
+                let destination = match &task.output {
+                    _ if at + 1 < task.steps.len() => Destination::NextStep,
+                    TaskOutput::Task(_) => {
+                        Destination::Task(plan.tasks.iter().take(writes_to.unwrap_or(0)).map(|it| it.steps.len()).sum())
+                    }
+                    TaskOutput::Table(name) => Destination::Table(table(name)),
+                    TaskOutput::Results => Destination::Results,
+                };
+                let (state, caller) = (step.state.as_ref().map(|_| new_state(options)), options.caller.clone());
+                let stores = Stores { state, table: step.table.as_ref().map(&mut table), caller, origins: None };
+                steps.push(RunningStep {
+                    name,
+                    sandbox,
+                    stores,
+                    inbox: VecDeque::new(),
+                    task: position,
+                    phase,
+                    destination,
+                    absent_fields: Vec::new(),
+                });
+            }
+        }
+        let (tables, RunnerOptions { follows, halts, .. }) = (tables.into_values().collect(), options);
+        Ok(Self { steps, tasks, inputs, tables, follows: *follows, halts: *halts, phase: 0, ended: 0, halted: None })
+    }
+}
+
+fn new_state(options: &RunnerOptions) -> KeyedStore {
+    let state = KeyedStore::new(options.state_bytes);
+    state.hold_time(true);
+    // An aggregate without keys has a row even if it gets no record.
+    state.request_wake();
+    state
+}
+
+/// Returns the position of the task to which another one writes.
+fn reader_of(plan: &Plan, task: &Task) -> Option<usize> {
+    let TaskOutput::Task(name) = &task.output else { return None };
+    plan.tasks.iter().position(|other| other.name == *name)
+}
+
+/// Returns the phase of each task.
+fn phases(plan: &Plan) -> Vec<usize> {
+    let fillers = Vec::from_iter(plan.tasks.iter().filter(|task| matches!(task.output, TaskOutput::Table(_))));
+    let phase_of = |task: &millrace_sql::Task| {
+        let last = std::iter::successors(Some(task), |task| plan.tasks.get(reader_of(plan, task)?)).last();
+        fillers.iter().take_while(|filler| last.is_none_or(|last| last.name != filler.name)).count()
+    };
+    plan.tasks.iter().map(phase_of).collect()
+}
+
+/// Returns the topics of a plan, and the tasks that read them.
+fn inputs(plan: &Plan, phases: &[usize]) -> (Vec<Arc<str>>, Vec<PlanInput>) {
+    let (mut topics, mut inputs) = (Vec::new(), Vec::new());
+    for ((task, planned), &phase) in plan.tasks.iter().enumerate().zip(phases) {
+        if let TaskInput::Topic(name) = &planned.input {
+            let (topic, position) = (Arc::<str>::from(name.as_str()), topics.len().try_into().unwrap_or(u32::MAX));
+            topics.push(Arc::clone(&topic));
+            inputs.push(PlanInput { topic, position, phase, task });
+        }
+    }
+    inputs.sort_by_key(|input| input.phase);
+    (topics, inputs)
+}
+
+fn sets_time(step: &Step) -> bool {
+    let Program::Sql(config) = &step.program else { return false };
+    config.before.iter().chain(&config.after).any(|operator| matches!(operator, Operator::SetTime(_)))
+}
+
+fn attachment(plugins: &Plugins, step: &Step, options: &RunnerOptions) -> Option<Attachment> {
+    let (plugin, config, limits, host_grants) = match &step.program {
+        Program::Function(name) => {
+            let Attachment { plugin, config, limits, host_grants, .. } = options.functions.get(name)?.clone();
+            (plugin, config, Limits { time_ms: limits.time_ms.min(CALL_MS), ..limits }, host_grants)
+        }
+        Program::Sql(_) => {
+            let (name, config) = step_config(step)?;
+            let builtin = builtins().iter().find(|builtin| builtin.name == name)?;
+            let plugin =
+                PluginReference { name: name.to_owned(), version: builtin.version.to_owned(), hash: builtin.hash };
+            let memory_bytes = SANDBOX_MEMORY.min(plugins.runtime().memory_limit() / 2);
+            // Without host grants, `${env:NAME}` in a query stays a text, and is no reference to a secret.
+            (plugin, config, Limits { memory_bytes, time_ms: CALL_MS, failures: None }, None)
+        }
+    };
+    let follow = Follow {
+        state_bytes: step.state.as_ref().map(|_| options.state_bytes),
+        table: step.table.clone().map(|topic| LookupTable {
+            topic,
+            memory_bytes: options.state_bytes,
+            history_ms: None,
+        }),
+        ..Follow::named(step.name.clone())
+    };
+    Some(Attachment {
+        plugin,
+        stage: Stage::Follow,
+        config,
+        limits,
+        on_fault: if options.halts { FaultPolicy::Halt } else { FaultPolicy::Drop },
+        grants: Grants::default(),
+        outputs: Vec::new(),
+        follow: Some(follow),
+        dead_letter_topic: None,
+        table: None,
+        host_grants,
+        owner: None,
+    })
+}

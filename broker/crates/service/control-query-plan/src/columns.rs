@@ -1,0 +1,215 @@
+//! What is known about the records that a query reads: from schemas, from the query that has written them, or from a file.
+
+use super::results::GivenSchema;
+use super::shapes::{CommonShape, common_shape};
+use super::tags::{self, SubjectTags};
+use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
+use millrace_schema::{Kin, Registered, Writer};
+use millrace_sql::{Column, Plan, Program, Source, TaskInput};
+use sql_expr::Type;
+use sql_expr::json::{Field, Shape};
+use sql_plan::{Input, RecordPart};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The name of the column with the key.
+pub(super) const KEY: &str = "_key";
+
+/// The schemas of the keys or of the values of a topic.
+#[derive(Clone, Debug, Default)]
+pub struct Versions {
+    /// Those that its records can have, the latest last.
+    pub read: Vec<Arc<Registered>>,
+    /// Those whose tags count.
+    pub kin: Kin,
+}
+
+impl From<Vec<Arc<Registered>>> for Versions {
+    fn from(read: Vec<Arc<Registered>>) -> Self {
+        Self { kin: Kin { versions: read.clone(), ..Kin::default() }, read }
+    }
+}
+
+impl Versions {
+    /// Returns the writers of the versions that have the topic's message.
+    pub(super) fn writers(&self, part: &PartSchemas) -> Vec<Writer> {
+        self.read.iter().filter_map(|it| Writer::new(Arc::clone(it), part.message.as_deref()).ok()).collect()
+    }
+}
+
+/// The columns of a topic, or of its records after some plugins.
+#[derive(Clone, Debug, Default)]
+pub struct TopicColumns {
+    /// What the planner gets.
+    pub source: Source,
+    /// Whether the topic's values name schemas.
+    pub is_typed: bool,
+    /// Whether its keys do, and no query has replaced them.
+    pub(super) has_typed_keys: bool,
+    /// The versions of the keys, the latest last.
+    pub(super) key_writers: Arc<[Writer]>,
+    /// The shapes that a derived schema has for the columns of the topic's query.
+    pub(super) in_schema: BTreeMap<String, Shape>,
+    /// Whether a plugin has changed the values since they were stored.
+    pub(super) is_changed: bool,
+    /// The versions of the values.
+    pub(super) schema: Option<GivenSchema>,
+    /// The tags that every declared column gets, because it is not known where their fields are.
+    pub(super) loose_tags: BTreeSet<String>,
+    /// The names of the declared columns.
+    pub(super) declared: BTreeSet<String>,
+    /// Why a query must declare the columns.
+    pub(super) unknown: Option<String>,
+    /// By column, why it cannot be read from all versions.
+    pub(super) conflicts: BTreeMap<String, String>,
+    /// By column, a version that lacks it.
+    gaps: BTreeMap<String, String>,
+}
+
+impl TopicColumns {
+    /// Returns what the configs of a topic without schemas say.
+    pub fn plain(configs: &BTreeMap<String, String>) -> Self {
+        let is_json = TopicSchemas::of("", configs).key.format == RecordFormat::Json;
+        let key = is_json.then(|| key_column(Shape::Plain(Type::Any), BTreeMap::new()));
+        let is_table = has_policy(configs, "compact");
+        let loses_versions = is_table && configs.get("min.compaction.lag.ms").is_none_or(|lag| lag == "0");
+        Self { source: Source { columns: None, key, is_table, loses_versions }, ..Self::default() }
+    }
+
+    /// Returns the columns of a topic with these configs and schemas.
+    ///
+    /// # Errors
+    /// Fails if the schemas have too many tags.
+    pub fn of(configs: &BTreeMap<String, String>, keys: &Versions, values: &Versions) -> Result<Self, String> {
+        let (TopicSchemas { key, value, .. }, mut columns) = (TopicSchemas::of("", configs), Self::plain(configs));
+        if value.format == RecordFormat::Registry {
+            columns.add_values(&value, values)?;
+        }
+        columns.has_typed_keys = key.format == RecordFormat::Registry;
+        let writers = keys.writers(&key);
+        if columns.has_typed_keys && !writers.is_empty() {
+            let CommonShape { shape, conflicts, .. } = common_shape(&writers);
+            let tags = SubjectTags::new(&writers, keys)?.within(&[], &shape);
+            // A plugin gets a key whose schema is a string without quotes.
+            columns.source.key = (shape != Shape::Plain(Type::Text)).then(|| key_column(shape, tags));
+            columns.conflicts.extend(conflicts.into_values().next().map(|reason| (KEY.to_owned(), reason)));
+            columns.key_writers = writers.into();
+        }
+        Ok(columns)
+    }
+
+    fn add_values(&mut self, settings: &PartSchemas, versions: &Versions) -> Result<(), String> {
+        const DECLARE: &str = "declare the columns that the query reads";
+        (self.is_typed, self.schema) = (true, GivenSchema::new(settings, versions)?);
+        let Some(schema) = &self.schema else {
+            self.unknown = Some(match settings.subject {
+                SubjectName::Fixed(_) => format!("its subject has no schema yet; register one, or {DECLARE}"),
+                SubjectName::ByRecord(_) => format!("it has a subject for each kind of record; {DECLARE}"),
+            });
+            return Ok(());
+        };
+        let CommonShape { shape, conflicts, gaps } = common_shape(&schema.writers);
+        (self.conflicts, self.gaps) = (conflicts, gaps);
+        if let Shape::Row(fields) = shape {
+            self.source.columns = Some(fields.into_iter().map(|field| schema.tags.column(field)).collect());
+        } else if schema.tags.all().next().is_some() {
+            self.loose_tags = schema.tags.all().cloned().collect();
+            self.unknown = Some(format!("its schema has tags, but is no record; {DECLARE}"));
+        }
+        Ok(())
+    }
+
+    /// Adds declared columns. One with the name of a known column replaces it, and keeps its tags.
+    pub fn declare(&mut self, declared: Vec<Column>) {
+        for Column { field, .. } in declared {
+            let (name, mut inherited) = (field.name.clone(), self.loose_tags.clone());
+            let column = match self.schema.as_ref().filter(|_| name != KEY && !self.is_changed && inherited.is_empty())
+            {
+                Some(schema) => schema.tags.column(field),
+                None => {
+                    inherited.extend(tags::of_all(self.column(&name)));
+                    Column { field, tags: tags::whole(inherited) }
+                }
+            };
+            self.put(column);
+            self.conflicts.remove(&name);
+            self.gaps.remove(&name);
+            self.declared.insert(name);
+        }
+    }
+
+    fn put(&mut self, column: Column) {
+        if column.field.name == KEY {
+            self.source.key =
+                Some(column).filter(|it| it.field.shape != Shape::Plain(Type::Text) || !it.tags.is_empty());
+            return;
+        }
+        self.unknown = None;
+        let columns = self.source.columns.get_or_insert_default();
+        match columns.iter_mut().find(|it| it.field.name == column.field.name) {
+            Some(known) => *known = column,
+            None => columns.push(column),
+        }
+    }
+
+    pub(super) fn column(&self, name: &str) -> Option<&Column> {
+        self.source.columns.iter().flatten().chain(&self.source.key).find(|column| column.field.name == name)
+    }
+
+    /// Replaces the columns by those that a plugin has made of them, if these are known.
+    pub fn change(&mut self, columns: Option<Vec<Column>>) {
+        if columns.is_none() {
+            self.loose_tags.extend(tags::of_all(self.source.columns.iter().flatten()));
+        }
+        self.conflicts.retain(|name, _| name == KEY);
+        self.gaps.clear();
+        (self.source.columns, self.is_changed, self.unknown) = (columns, true, None);
+    }
+
+    /// Checks the columns that a plan reads of this topic, and returns warnings.
+    ///
+    /// # Errors
+    /// Fails if a column does not mean the same in all versions, or if its type must be declared.
+    pub fn check(&self, topic: &str, plan: &Plan) -> Result<Vec<String>, String> {
+        let mut warnings = BTreeSet::new();
+        for part in parts_read(plan, topic) {
+            let name = match part {
+                RecordPart::Field(field) => field.name.as_str(),
+                RecordPart::Key(_) => KEY,
+                RecordPart::Value(_) if !self.loose_tags.is_empty() => "_value",
+                _ => continue,
+            };
+            if let Some(reason) = self.unknown.as_ref().filter(|_| name != KEY) {
+                return Err(format!("the columns of {topic} are not known, because {reason}"));
+            } else if let Some(reason) = self.conflicts.get(name) {
+                return Err(format!(
+                    "the column {name} of {topic} has no one meaning, because {reason}; declare the column to read its \
+                     JSON as it is, or delete the earlier version permanently if no record has it"
+                ));
+            }
+            warnings
+                .extend(self.gaps.get(name).map(|gap| format!("in {topic}, {gap}, so it is null for such records")));
+        }
+        if self.is_typed && self.schema.is_none() && !self.declared.is_empty() && !self.is_changed {
+            warnings.insert(format!("{topic} has no one schema, so the tags of its fields do not reach the results"));
+        }
+        Ok(Vec::from_iter(warnings))
+    }
+}
+
+pub(super) fn key_column(shape: Shape, tags: tags::ColumnTags) -> Column {
+    Column { field: Field { name: KEY.to_owned(), shape }, tags }
+}
+
+pub(super) fn has_policy(configs: &BTreeMap<String, String>, policy: &str) -> bool {
+    configs.get("cleanup.policy").is_some_and(|words| words.split(',').any(|word| word.trim() == policy))
+}
+
+/// Returns the parts that a plan reads of the records of a topic.
+pub(super) fn parts_read<'a>(plan: &'a Plan, topic: &'a str) -> impl Iterator<Item = &'a RecordPart> {
+    let tasks = plan.tasks.iter().filter(move |task| matches!(&task.input, TaskInput::Topic(name) if name == topic));
+    tasks.flat_map(|task| &task.steps).flat_map(|step| match &step.program {
+        Program::Sql(config) if let Input::Record(parts) = &config.input => &parts[..],
+        _ => &[],
+    })
+}

@@ -1,0 +1,92 @@
+//! Lists the dead letters that wait for a redrive, and those that were deleted while they waited. The leader of the
+//! first partition of a dead-letter topic watches all its partitions.
+
+use super::dead_letters::{COUNTING, Waiting};
+use crate::RecordService;
+use futures::future::BoxFuture;
+use millrace_access::Caller;
+use millrace_cluster::ClusterHandle;
+use millrace_model::{Offset, PartitionId, TopicPartition, lock};
+use millrace_problems::{Code, Problems, Slot};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The time between two counts.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// The problems of one dead-letter topic.
+struct WatchedTopic {
+    pending: Slot,
+    /// The start of each partition at the last count.
+    starts: BTreeMap<TopicPartition, Offset>,
+    /// How many dead letters were waiting then.
+    waiting: u64,
+}
+
+impl WatchedTopic {
+    fn new(problems: &Problems, name: &str) -> Self {
+        let pending = problems.slot(Code::RedrivePending, format!("topic {name}"));
+        Self { pending, starts: BTreeMap::new(), waiting: 0 }
+    }
+
+    fn update(&mut self, problems: &Problems, name: &str, Waiting { count, is_exact, partitions }: Waiting) {
+        let mut deleted = 0_u64;
+        for (at, (start, progress)) in partitions {
+            let before = self.starts.insert(at, start).unwrap_or(start);
+            deleted += progress.remaining(&(before..start));
+        }
+        // An offset can have a transaction marker instead of a dead letter.
+        let deleted = deleted.min(std::mem::replace(&mut self.waiting, count));
+        if deleted > 0 {
+            problems.report_loss(
+                (Code::RecordsSkipped, format!("topic {name}")),
+                deleted,
+                format!("up to {deleted} dead letters were deleted, for example by retention, before a redrive"),
+                "raise retention.ms or retention.bytes of the dead-letter topic, or send dead letters back sooner"
+                    .to_owned(),
+            );
+        }
+        let cause = match (count, is_exact) {
+            (0, _) => return self.pending.clear(),
+            (1, true) => "1 dead letter is waiting for a redrive".to_owned(),
+            (_, true) => format!("{count} dead letters are waiting for a redrive"),
+            (_, false) => format!("up to {count} dead letters are waiting for a redrive"),
+        };
+        let next_step = format!(
+            "`millrace dead-letters list {name}` shows why their records have failed. Fix the cause and run `millrace \
+             dead-letters redrive {name}`, or give them up with `millrace dead-letters discard {name} --all`"
+        );
+        self.pending.report(cause, next_step);
+    }
+}
+
+impl RecordService {
+    /// Keeps the problems of the dead-letter topics up to date that this node watches. Runs until it is dropped.
+    pub fn watch_dead_letters(self: Arc<Self>, cluster: ClusterHandle) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (node, mut watched) = (cluster.node_id(), BTreeMap::<String, WatchedTopic>::new());
+            let caller = Caller::Node(node);
+            loop {
+                sleep(INTERVAL).await;
+                let (image, mut before) = (cluster.image(), std::mem::take(&mut watched));
+                lock(&self.dead_letter_counts).retain(|at, _| image.topic_by_id(at.topic).is_some());
+                for name in self.dead_letter_sources(&caller, &image).into_keys() {
+                    let leader =
+                        image.topic(&name).and_then(|it| it.partition(PartitionId::new(0))).map(|it| it.leader);
+                    if leader != Some(node) {
+                        continue;
+                    }
+                    let mut topic =
+                        before.remove(&name).unwrap_or_else(|| WatchedTopic::new(cluster.problems(), &name));
+                    // While a leader or the coordinator does not answer, the last count stays listed.
+                    if let Ok(waiting) = self.count_waiting(&caller, &name, Instant::now() + COUNTING).await {
+                        topic.update(cluster.problems(), &name, waiting);
+                    }
+                    watched.insert(name, topic);
+                }
+            }
+        })
+    }
+}

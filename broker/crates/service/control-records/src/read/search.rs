@@ -1,0 +1,107 @@
+//! Judges records by a condition. The plugin `filter-fields` does that, so a search finds what a filter would keep.
+
+use super::decode::Decoded;
+use super::invalid;
+use crate::RecordService;
+use millrace_access::Caller;
+use millrace_builtins::builtins;
+use millrace_control::{ControlError, required};
+use millrace_metadata::{Attachment, FaultPolicy, Grants, Image, Limits, PluginReference, Stage};
+use millrace_model::record::Records;
+use millrace_model::{Batch, PartitionId, Timestamp};
+use millrace_partition::{RecordOffsets, StageContext};
+use millrace_plugin_host::{AttachError, CancelToken};
+use millrace_plugins::{AttachmentFault, SANDBOX_MEMORY, Sandbox};
+
+const PLUGIN: &str = "filter-fields";
+/// The time limit of a call. It is enough for the largest record that fits into the memory of the plugin.
+const CALL_MS: u32 = 5000;
+
+/// Whether a record meets the condition, or why that is unknown.
+pub(super) type Verdict = Result<bool, String>;
+
+/// A started condition.
+pub(super) struct Search {
+    sandbox: Sandbox,
+    context: StageContext,
+}
+
+impl Search {
+    /// # Errors
+    /// Fails with the place and the reason if the condition is wrong.
+    pub async fn start(
+        service: &RecordService,
+        caller: &Caller,
+        topic: &str,
+        condition: &str,
+    ) -> Result<Self, ControlError> {
+        // The errors are about the text as it was written.
+        drop(sandbox(service, topic, condition).await?);
+        // The plugin applies a condition to tombstones only if it names the caller.
+        let sandbox = sandbox(service, topic, &format!("({condition}) and $caller.principal != ''")).await?;
+        let context = StageContext {
+            topic: topic.into(),
+            partition: PartitionId::new(0),
+            now: Timestamp::NONE,
+            offsets: RecordOffsets::None,
+            caller: caller.with_roles(&service.metadata.image()).client().cloned().map(std::sync::Arc::new),
+        };
+        Ok(Self { sandbox, context })
+    }
+
+    /// Returns the header with the types that the condition needs of a decoded key and value.
+    pub fn types(&self, parts: &[Decoded<'_>; 2]) -> Option<Vec<u8>> {
+        self.sandbox.describer()?.header(parts.each_ref().map(|part| part.writer.as_deref().zip(part.bytes.as_deref())))
+    }
+
+    /// Returns the verdict on each record of a batch. Blocks.
+    ///
+    /// # Errors
+    /// Fails with the reason if the plugin cannot run.
+    pub fn judge(&self, batch: &Batch, cancel: &CancelToken) -> Result<Vec<Verdict>, String> {
+        let output = self.sandbox.run_untyped(batch, &self.context, cancel)?;
+        let mut verdicts = Vec::from_iter((0..batch.header().records_count).map(|_| Ok(false)));
+        let mut set = |index: i32, verdict: Verdict| {
+            if let Some(place) = usize::try_from(index).ok().and_then(|at| verdicts.get_mut(at)) {
+                *place = verdict;
+            }
+        };
+        if let Some(kept) = &output.batch {
+            let section = kept.records_section();
+            Records::new(&section, kept.header().records_count)
+                .flatten()
+                .for_each(|it| set(it.offset_delta(), Ok(true)));
+        }
+        output.refusals.into_iter().for_each(|(_, refused)| set(refused.index, Err(refused.reason)));
+        Ok(verdicts)
+    }
+}
+
+async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Result<Sandbox, ControlError> {
+    let plugins = required(&service.sandboxes)?;
+    let builtin = builtins().iter().find(|builtin| builtin.name == PLUGIN);
+    let builtin = builtin.ok_or_else(|| ControlError::UnknownPlugin(PLUGIN.to_owned()))?;
+    let memory_bytes = SANDBOX_MEMORY.min(plugins.runtime().memory_limit() / 2);
+    let attachment = Attachment {
+        plugin: PluginReference { name: PLUGIN.to_owned(), version: builtin.version.to_owned(), hash: builtin.hash },
+        stage: Stage::Fetch,
+        config: serde_json::json!({"where": condition}).to_string(),
+        limits: Limits { memory_bytes, time_ms: CALL_MS, failures: None },
+        on_fault: FaultPolicy::Drop,
+        grants: Grants::default(),
+        outputs: Vec::new(),
+        follow: None,
+        dead_letter_topic: None,
+        // Without these, `${env:NAME}` in a condition stays a text, and is no reference to a secret.
+        table: None,
+        host_grants: None,
+        owner: None,
+    };
+    let started = plugins.sandbox(&Image::default(), (topic, Stage::Fetch), &[attachment]).await;
+    started.map_err(|(_, error)| match error.cause {
+        AttachmentFault::Attach(AttachError::Configure(reason)) => {
+            invalid(format!("the condition is wrong: {:.1000}", millrace_files::serde_text::plain(&reason)))
+        }
+        cause => ControlError::Unavailable(format!("the search does not start: {cause}")),
+    })
+}

@@ -1,0 +1,280 @@
+//! Reads all records of a topic once, as JSON, for a query.
+//!
+//! Invariant: each offset up to the ends is returned, has no committed record within the wanted times, or is reported as a
+//! fault. A partition that cannot be read for long fails the reader.
+
+mod portion;
+
+use super::decode::Decoder;
+use super::leaders::Leaders;
+use super::reader::FETCH_PARTITIONS;
+use super::stream::{PATIENCE, pause};
+use crate::RecordService;
+use futures::future::BoxFuture;
+use millrace_access::Caller;
+use millrace_api::SqlProgress;
+use millrace_client::{FetchedPartition, Isolation, OffsetSpec};
+use millrace_control::ControlError;
+use millrace_model::{Offset, PartitionId, TopicId};
+use portion::{Backlog, Portion, WriterCheck};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long after its last record a partition is still expected to get more.
+const ACTIVE: Duration = Duration::from_secs(1);
+/// The longest wait for the caller's quota in one read, so that the client sees the progress.
+const QUOTA_WAIT: Duration = Duration::from_secs(1);
+/// The longest wait for the transactions that are open when a query starts.
+const TRANSACTION_WAIT: Duration = Duration::from_secs(2);
+
+/// Reads a topic or a view for one caller. A clone reads the same records again. After an error it must not be used.
+#[derive(Clone)]
+pub struct SequentialReader {
+    service: Arc<RecordService>,
+    caller: Caller,
+    topic: (String, TopicId),
+    times: RangeInclusive<i64>,
+    backlog: Backlog,
+    /// When each partition has last returned batches.
+    fetched_at: BTreeMap<PartitionId, Instant>,
+    total: u64,
+    fetched_bytes: u64,
+    /// Since when the leaders have failed, and why.
+    failure: Option<(Instant, String)>,
+    is_throttled: bool,
+    /// Whether an open transaction keeps it from reading all stored records.
+    is_held: bool,
+}
+
+impl SequentialReader {
+    /// Finds the offsets of the records that are committed now, with timestamps within `times`.
+    pub fn open<'a>(
+        service: &'a Arc<RecordService>,
+        caller: &'a Caller,
+        name: &'a str,
+        times: RangeInclusive<i64>,
+    ) -> BoxFuture<'a, Result<Self, ControlError>> {
+        Box::pin(async move {
+            let mut reader = Self {
+                service: Arc::clone(service),
+                caller: caller.clone(),
+                topic: (name.to_owned(), Leaders::new(service, caller, name)?.topic.id),
+                times,
+                backlog: Backlog::default(),
+                fetched_at: BTreeMap::new(),
+                total: 0,
+                fetched_bytes: 0,
+                failure: None,
+                is_throttled: false,
+                is_held: false,
+            };
+            reader.extend().await?;
+            Ok(reader)
+        })
+    }
+
+    /// Moves the ends past the transactions that are open now, because committed records can follow theirs. If one stays
+    /// open, the progress says so.
+    pub fn await_transactions(&mut self) -> BoxFuture<'_, Result<(), ControlError>> {
+        Box::pin(async move {
+            let stored = loop {
+                let all = Vec::from_iter(self.backlog.offsets.keys().copied());
+                let ends = self.leaders().await?.offsets(&all, OffsetSpec::HighWatermark).await;
+                let failure = ends.iter().find_map(|(partition, end)| Some((*partition, end.clone().err()?)));
+                let Some((partition, reason)) = failure else { break ends };
+                self.fail(partition, &reason).await?;
+            };
+            let began = Instant::now();
+            loop {
+                self.extend().await?;
+                let unread = &self.backlog.offsets;
+                self.is_held =
+                    unread.iter().any(|(at, rest)| matches!(stored.get(at), Some(Ok(end)) if rest.end < *end));
+                if !self.is_held || began.elapsed() > TRANSACTION_WAIT {
+                    return Ok(());
+                }
+                pause(self.partitions()).await;
+            }
+        })
+    }
+
+    /// Fails if the caller may no longer read the topic, or if that was deleted.
+    pub fn check(&self) -> BoxFuture<'_, Result<(), ControlError>> {
+        Box::pin(async move { self.leaders().await.map(drop) })
+    }
+
+    async fn leaders(&self) -> Result<Leaders, ControlError> {
+        Leaders::current(&self.service, &self.caller, &self.topic).await
+    }
+
+    /// Returns the number of the partitions that it reads.
+    pub fn partitions(&self) -> usize {
+        self.backlog.offsets.len()
+    }
+
+    /// Returns the partitions that have offsets left.
+    pub fn unread(&self) -> impl Iterator<Item = PartitionId> {
+        self.backlog.offsets.iter().filter(|(_, rest)| !rest.is_empty()).map(|(partition, _)| *partition)
+    }
+
+    /// Returns those, and the partitions that have just had records.
+    pub fn active(&self) -> impl Iterator<Item = PartitionId> {
+        let recent = self.fetched_at.iter().filter(|(_, time)| time.elapsed() < ACTIVE);
+        self.unread().chain(recent.map(|(partition, _)| *partition))
+    }
+
+    /// Adds its figures to those of a query.
+    pub fn report(&self, progress: &mut SqlProgress) {
+        progress.total += self.total;
+        progress.scanned += self.total.saturating_sub(self.backlog.remaining());
+        progress.scanned_bytes += self.fetched_bytes;
+        if self.is_held && !progress.held_topics.contains(&self.topic.0) {
+            progress.held_topics.push(self.topic.0.clone());
+        }
+        if let Some((_, reason)) = &self.failure {
+            progress.waiting = Some(reason.clone());
+        } else if self.is_throttled {
+            progress.waiting = Some("the caller has used up its consumer_byte_rate".to_owned());
+        }
+    }
+
+    /// Moves the ends of the partitions to where they are now, and adds new partitions.
+    pub fn extend(&mut self) -> BoxFuture<'_, Result<(), ControlError>> {
+        Box::pin(async move {
+            let before = self.backlog.remaining();
+            loop {
+                let leaders = self.leaders().await?;
+                let Err((partition, reason)) = self.locate(&leaders).await else { break };
+                self.fail(partition, &reason).await?;
+            }
+            (self.total, self.failure) = (self.total + self.backlog.remaining().saturating_sub(before), None);
+            Ok(())
+        })
+    }
+
+    async fn locate(&mut self, leaders: &Leaders) -> Result<(), (PartitionId, String)> {
+        let (all, from) = (Vec::from_iter(leaders.partitions()), *self.times.start());
+        let new = Vec::from_iter(all.iter().copied().filter(|it| !self.backlog.offsets.contains_key(it)));
+        // The ends come first. Otherwise a record that arrives in between would be before the start of its partition.
+        let ends = leaders.offsets(&all, OffsetSpec::LastStable).await;
+        let first = if from > 0 { OffsetSpec::Time(from, Isolation::ReadCommitted) } else { OffsetSpec::LogStart };
+        let mut starts = leaders.offsets(&new, first).await;
+        for (partition, end) in ends {
+            let end = end.map_err(|reason| (partition, reason))?;
+            let start = starts.remove(&partition).transpose().map_err(|reason| (partition, reason))?;
+            let start = start.filter(|found| *found >= Offset::ZERO).unwrap_or(end);
+            let rest = self.backlog.offsets.entry(partition).or_insert(start..start);
+            rest.end = rest.end.max(end);
+        }
+        Ok(())
+    }
+
+    /// Waits before the next attempt, or fails if the leaders have done so for long.
+    async fn fail(&mut self, partition: PartitionId, reason: &str) -> Result<(), ControlError> {
+        let reason = format!("partition {partition} of {} cannot be read: {reason}", self.topic.0);
+        let since = self.failure.take().map_or_else(Instant::now, |(since, _)| since);
+        if since.elapsed() > PATIENCE {
+            return Err(ControlError::Unavailable(reason));
+        }
+        self.failure = Some((since, reason));
+        pause(0).await;
+        Ok(())
+    }
+
+    /// Returns the next records, which may be none. A fetch begins with the partition `first`. Their origins have `topic`
+    /// as the position of the topic. With `halts`, they end at the first fault.
+    pub fn read(
+        &mut self,
+        first: PartitionId,
+        (topic, check): (u32, WriterCheck),
+        halts: bool,
+    ) -> BoxFuture<'_, Result<Portion, ControlError>> {
+        Box::pin(async move {
+            let (leaders, mut portion) = (self.leaders().await?, Portion::new(topic, check, self.times.clone(), halts));
+            if self.backlog.batches.is_empty() {
+                self.fetch(&leaders, first, &mut portion).await?;
+            }
+            let mut decoder = Decoder::new(&self.service, &self.caller, &leaders.image, &leaders.topic);
+            while !self.backlog.batches.is_empty() {
+                let mut backlog = std::mem::take(&mut self.backlog);
+                let job =
+                    move |cancel: &_| (portion.fill(&mut backlog, &mut decoder, cancel), portion, backlog, decoder);
+                let outcome;
+                (outcome, portion, self.backlog, decoder) = self.service.compute(job).await?;
+                outcome.map_err(ControlError::unavailable)?;
+                if !decoder.is_pending() {
+                    break;
+                }
+                decoder.load().await;
+            }
+            Ok(portion)
+        })
+    }
+
+    /// Fetches a partition, and others of its leader.
+    async fn fetch(
+        &mut self,
+        leaders: &Leaders,
+        first: PartitionId,
+        portion: &mut Portion,
+    ) -> Result<(), ControlError> {
+        let debt = leaders.charge(0);
+        self.is_throttled = !debt.is_zero();
+        if self.is_throttled {
+            sleep(debt.min(QUOTA_WAIT)).await;
+            return Ok(());
+        }
+        let others = self.unread().filter(|it| *it != first && leaders.leader(*it) == leaders.leader(first));
+        let chosen = [first].into_iter().chain(others).take(FETCH_PARTITIONS);
+        let from = Vec::from_iter(chosen.filter_map(|it| Some((it, self.backlog.offsets.get(&it)?.start))));
+        let turn = self.service.readers.turn().await?;
+        let all = leaders.fetch(&from).await?;
+        drop(turn);
+        let mut reason =
+            "the leader returns no records: it is new, or the plugins of the view need more time".to_owned();
+        for ((partition, _), fetched) in from.into_iter().zip(all) {
+            match fetched {
+                Ok(fetched) => self.keep(partition, fetched),
+                Err(error) if partition == first => reason = error,
+                Err(_) => {}
+            }
+        }
+        if self.backlog.batches.is_empty() && !self.skip_deleted(leaders, first, portion).await {
+            return self.fail(first, &reason).await;
+        }
+        self.failure = None;
+        Ok(())
+    }
+
+    fn keep(&mut self, partition: PartitionId, fetched: FetchedPartition) {
+        self.fetched_bytes += fetched.records.len() as u64;
+        let (batches, mut aborted) = fetched.into_batches();
+        if !batches.is_empty() {
+            self.fetched_at.insert(partition, Instant::now());
+        }
+        for batch in batches {
+            let has_records = aborted.admits(&batch) && !batch.header().attributes.is_control();
+            self.backlog.batches.push_back((partition, batch, has_records));
+        }
+    }
+
+    /// Returns true if retention has overtaken the reader. The deleted records are then faults.
+    async fn skip_deleted(&mut self, leaders: &Leaders, partition: PartitionId, portion: &mut Portion) -> bool {
+        let start = leaders.offsets(&[partition], OffsetSpec::LogStart).await.remove(&partition);
+        let (Some(Ok(start)), Some(rest)) = (start, self.backlog.offsets.get_mut(&partition)) else { return false };
+        let deleted = rest.start..start.min(rest.end);
+        if deleted.is_empty() {
+            return false;
+        }
+        rest.start = deleted.end;
+        portion.fault(
+            partition,
+            deleted,
+            &format!("the records before offset {start} were deleted before they were read"),
+        );
+        true
+    }
+}

@@ -1,0 +1,166 @@
+//! Decodes fetched batches in portions of a bounded size. This runs on a guest thread.
+
+use super::super::decode::Decoder;
+use super::super::scan::{DECOMPRESSED_BYTES, nearest, timestamp_of};
+use super::super::selection::NAMED_SKIPS;
+use millrace_model::builder::BuildError;
+use millrace_model::record::{NewRecord, RecordView};
+use millrace_model::{Batch, Offset, PartitionId, Timestamp, rewrite};
+use millrace_plugin_host::CancelToken;
+use millrace_plugins::{RecordOrigin, TracedRecords};
+use millrace_schema::{Part, Writer};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+/// The bytes after which a portion takes no further batch, and after which it ends within a batch.
+const PORTION_BYTES: (usize, usize) = (512 << 10, 8 << 20);
+
+/// What a reader has not returned yet.
+#[derive(Clone, Default)]
+pub(super) struct Backlog {
+    pub offsets: BTreeMap<PartitionId, Range<Offset>>,
+    /// The fetched batches, each with false if it has no records for consumers.
+    pub batches: VecDeque<(PartitionId, Batch, bool)>,
+}
+
+impl Backlog {
+    pub fn remaining(&self) -> u64 {
+        self.offsets.values().map(|rest| rest.end.since(rest.start).unsigned_abs()).sum()
+    }
+}
+
+/// Fails with the reason if a query cannot read a key or a value with this schema.
+pub type WriterCheck = Box<dyn FnMut(Part, &Arc<Writer>) -> Result<(), String> + Send>;
+
+/// The records of one read.
+pub struct Portion {
+    /// The records, with their origins.
+    pub records: TracedRecords,
+    /// The first records that cannot be read, with the reasons.
+    pub faults: Vec<(RecordOrigin, String)>,
+    /// The number of all such records.
+    pub faulty: u64,
+    topic: u32,
+    check: WriterCheck,
+    times: RangeInclusive<i64>,
+    halts: bool,
+    /// The size of the batches that were decompressed, whose records may all be left out.
+    plain_bytes: usize,
+}
+
+impl Portion {
+    pub(super) fn new(topic: u32, check: WriterCheck, times: RangeInclusive<i64>, halts: bool) -> Self {
+        Self {
+            records: TracedRecords::default(),
+            faults: Vec::new(),
+            faulty: 0,
+            topic,
+            check,
+            times,
+            halts,
+            plain_bytes: 0,
+        }
+    }
+
+    fn origin(&self, partition: PartitionId, offset: Offset) -> RecordOrigin {
+        RecordOrigin { topic: self.topic, partition: partition.get(), offset: offset.get(), time: 0 }
+    }
+
+    pub(super) fn fault(&mut self, partition: PartitionId, offsets: Range<Offset>, reason: &str) {
+        self.faulty += offsets.end.since(offsets.start).unsigned_abs();
+        if self.faults.len() < NAMED_SKIPS {
+            self.faults.push((self.origin(partition, offsets.start), reason.to_owned()));
+        }
+    }
+
+    fn has_room(&self, limit: usize) -> bool {
+        self.records.bytes() < limit && !(self.halts && self.faulty > 0)
+    }
+
+    /// Takes records from the backlog, until it has enough or the decoder must load a schema.
+    pub(super) fn fill(
+        &mut self,
+        backlog: &mut Backlog,
+        decoder: &mut Decoder,
+        cancel: &CancelToken,
+    ) -> Result<(), BuildError> {
+        while self.has_room(PORTION_BYTES.0)
+            && self.plain_bytes < PORTION_BYTES.0
+            && !cancel.is_cancelled()
+            && let Some((partition, batch, has_records)) = backlog.batches.front()
+            && let Some(rest) = backlog.offsets.get_mut(partition)
+        {
+            let wanted = rest.start..batch.header().next_offset().clamp(rest.start, rest.end);
+            rest.start = match *has_records && !wanted.is_empty() {
+                true => self.add_batch(*partition, batch, &wanted, decoder)?,
+                false => wanted.end,
+            };
+            if rest.start < wanted.end {
+                break;
+            }
+            backlog.batches.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Returns the first of the wanted offsets that it has not passed.
+    fn add_batch(
+        &mut self,
+        partition: PartitionId,
+        batch: &Batch,
+        wanted: &Range<Offset>,
+        decoder: &mut Decoder,
+    ) -> Result<Offset, BuildError> {
+        let (header, mut next) = (batch.header(), wanted.start);
+        let plain = rewrite::plain_records(batch, DECOMPRESSED_BYTES).map_err(|error| error.to_string());
+        let (records, are_all) =
+            match plain.as_ref().map_err(Clone::clone).and_then(|it| nearest(it, header, wanted, false)) {
+                Ok(records) => records,
+                Err(reason) => {
+                    self.plain_bytes += DECOMPRESSED_BYTES;
+                    self.fault(partition, wanted.clone(), &format!("its batch cannot be read: {reason}"));
+                    return Ok(wanted.end);
+                }
+            };
+        let are_plain = decoder.are_plain(&records);
+        records.iter().take_while(|_| !are_plain).for_each(|record| decoder.prepare(record));
+        if decoder.is_pending() {
+            return Ok(next);
+        }
+        self.plain_bytes += plain.as_ref().map_or(0, |plain| plain.len());
+        for record in &records {
+            if !self.has_room(PORTION_BYTES.1) {
+                return Ok(next);
+            }
+            let (offset, timestamp) =
+                (header.base_offset.plus(record.offset_delta().into()), timestamp_of(header, record));
+            next = offset.next();
+            if self.times.contains(&timestamp.get()) {
+                self.add_record((partition, offset), timestamp, record, (!are_plain).then_some(&mut *decoder))?;
+            }
+        }
+        Ok(if are_all { wanted.end } else { next })
+    }
+
+    fn add_record(
+        &mut self,
+        (partition, offset): (PartitionId, Offset),
+        timestamp: Timestamp,
+        record: &RecordView<'_>,
+        decoder: Option<&mut Decoder>,
+    ) -> Result<(), BuildError> {
+        let stored =
+            NewRecord { timestamp, key: record.key(), value: record.value(), headers: record.headers().into() };
+        let origin = self.origin(partition, offset);
+        let Some(decoder) = decoder else { return self.records.push(stored, origin) };
+        let [key, value] = decoder.decode(record, false);
+        let mut writers = Part::BOTH.into_iter().zip([&key.writer, &value.writer]);
+        let misfit = writers.find_map(|(part, writer)| (self.check)(part, writer.as_ref()?).err());
+        if let Some(reason) = value.problem.as_ref().or(key.problem.as_ref()).or(misfit.as_ref()) {
+            self.fault(partition, offset..offset.next(), reason);
+            return Ok(());
+        }
+        self.records.push(NewRecord { key: key.bytes.as_deref(), value: value.bytes.as_deref(), ..stored }, origin)
+    }
+}

@@ -1,0 +1,245 @@
+//! Runs the plugins of a topic file on stored records, and returns what they make of each. Nothing changes.
+//!
+//! Each pipeline gets the stored record, one record at a time. A later step at the follow stage gets the results of the
+//! one before it. An internal topic brings equal keys together, so it is run as one partition.
+
+mod results;
+mod steps;
+
+use crate::RecordService;
+use crate::read::{ReadOptions, Reader, reversed};
+use futures::FutureExt;
+use millrace_access::{Caller, Operation, RecordHolder, Resource, rights};
+use millrace_api::{ApplyRequest, RecordOrder, RecordsQuery, TrialAnswer, TrialPipeline, TrialRequest, TrialResult};
+use millrace_config::Problems;
+use millrace_control::requests::invalid;
+use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
+use millrace_control_plan::planner::refused;
+use millrace_control_plan::{Desired, FilePlanner};
+use millrace_metadata::{Attachment, Stage};
+use millrace_model::record::Records;
+use millrace_model::{Clock, PartitionId};
+use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Sandbox, Stores};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The records of a trial: by default, and at most.
+const RECORDS: (u32, u32) = (20, 100);
+/// The time for the plugins to be compiled and started, after the trials before this one.
+const START_TIME: Duration = Duration::from_secs(120);
+/// The time to find the records, and that to read a table.
+const READ_TIME: Duration = Duration::from_secs(3);
+/// The time for all records.
+const RUN_TIME: Duration = Duration::from_secs(10);
+/// A response ends after the record with which it has about so many bytes.
+const ANSWER_BYTES: usize = 4 << 20;
+/// The most bytes of a table, and of the states of an aggregate.
+const STORE_BYTES: u64 = 32 << 20;
+
+/// A started pipeline of the file.
+struct Pipeline {
+    /// The topic or view that has the plugins.
+    topic: String,
+    attachments: Arc<[Attachment]>,
+    sandbox: Arc<Sandbox>,
+    table: Option<KeyedStore>,
+    /// The state of an aggregate in each partition.
+    states: BTreeMap<PartitionId, KeyedStore>,
+    /// Whether it gets the results of the pipeline before it, without a topic between them.
+    is_later_step: bool,
+    at_end: Option<TrialResult>,
+}
+
+/// One trial.
+struct Trial<'a> {
+    service: &'a TrialService,
+    caller: &'a Caller,
+    name: &'a str,
+    pipelines: Vec<Pipeline>,
+    notes: Vec<String>,
+    cut: usize,
+}
+
+/// Runs the plugins of a topic file on stored records.
+#[derive(Debug)]
+pub struct TrialService {
+    guard: Arc<Guard>,
+    metadata: Arc<dyn ClusterMetadata>,
+    files: Arc<dyn FilePlanner>,
+    records: Arc<RecordService>,
+    /// Runs plugins on records that are not appended.
+    sandboxes: Option<Plugins>,
+    clock: Option<Arc<dyn Clock>>,
+}
+
+impl TrialService {
+    /// Returns the service whose budget the responses of trials count towards.
+    pub(crate) fn records(&self) -> &RecordService {
+        &self.records
+    }
+
+    /// Returns the service of a node.
+    pub fn new(
+        options: &ControlOptions,
+        node: Option<&NodeHandles>,
+        guard: Arc<Guard>,
+        files: Arc<dyn FilePlanner>,
+        records: Arc<RecordService>,
+    ) -> Self {
+        Self {
+            guard,
+            metadata: Arc::clone(&options.metadata),
+            files,
+            records,
+            sandboxes: node.map(|node| node.plugins.clone()),
+            clock: node.map(|node| Arc::clone(&node.io.clock)),
+        }
+    }
+
+    /// Returns what the plugins in the file of a topic make of its stored records, or of its dead letters.
+    ///
+    /// # Errors
+    /// Fails like a plan of the file, or like [`RecordService::read_records`].
+    pub async fn run(&self, caller: &Caller, name: &str, request: &TrialRequest) -> Result<TrialAnswer, ControlError> {
+        self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
+        self.guard.authorize_records(caller, name, RecordHolder::Topic(name))?;
+        let image = self.metadata.image();
+        let source = request.dead_letters.as_deref().unwrap_or_else(|| rights::input(&image, name));
+        self.guard.authorize(caller, Operation::Read, Resource::topic(source))?;
+        self.metadata.topic(name)?;
+        let newest = || RecordsQuery { order: RecordOrder::Newest, ..RecordsQuery::default() };
+        let query = request.records.clone().unwrap_or_else(newest);
+        let limit = query.limit.unwrap_or(RECORDS.0);
+        if !(1..=RECORDS.1).contains(&limit) || query.stream || query.follow {
+            return Err(invalid(format!(
+                "a trial takes 1 to {} records, and neither `stream` nor `follow`",
+                RECORDS.1
+            )));
+        }
+        let options = ReadOptions::of(&query)?.with_whole_records();
+        let mut trial =
+            Trial { service: self, caller, name, pipelines: Vec::new(), notes: Vec::new(), cut: options.cut };
+        let start = async {
+            let permit = self.records.budget().trial().await?;
+            trial.start(&request.bundle).await.map(|()| permit)
+        };
+        let late =
+            |_| ControlError::unavailable("the plugins are still being compiled, or other trials run; try again");
+        let _permit = timeout(START_TIME, start.boxed()).await.map_err(late)??;
+        let mut page =
+            Reader::open(&self.records, caller, source, options).await?.page(limit as usize, READ_TIME).await?;
+        trial.notes.extend(results::notes_on_reading(&page.answer, page.found.len() < limit as usize));
+        if page.answer.newer.is_some() {
+            page.found.reverse();
+        }
+        let records = trial.run(page.found, request.dead_letters.is_some(), limit as usize).boxed().await?;
+        let pipelines = trial.pipelines.iter().map(Pipeline::describe).collect();
+        let again = page.answer.newer.as_deref().and_then(reversed);
+        Ok(TrialAnswer { pipelines, records, next: page.answer.next, again, notes: trial.notes })
+    }
+}
+
+impl Pipeline {
+    fn describe(&self) -> TrialPipeline {
+        let first = self.attachments.first();
+        TrialPipeline {
+            stage: first.map_or(Stage::Fetch, |attachment| attachment.stage),
+            name: first.and_then(|attachment| Some(attachment.follow.as_ref()?.name.clone())),
+            plugins: self.attachments.iter().map(|attachment| attachment.plugin.to_string()).collect(),
+            left_out: self
+                .attachments
+                .iter()
+                .flat_map(|it| results::notes_on_plugin(&self.topic, it, SANDBOX_MEMORY))
+                .collect(),
+            at_end: self.at_end.clone(),
+        }
+    }
+
+    fn passes_on(&self) -> bool {
+        self.attachments.iter().any(Attachment::passes_on)
+    }
+
+    fn stores(&mut self, partition: PartitionId) -> Stores {
+        let used = self.states.values().map(KeyedStore::bytes).sum::<u64>();
+        let limit = self.attachments.first().and_then(|attachment| attachment.follow.as_ref()?.state_bytes);
+        let new = |limit: u64| KeyedStore::new(limit.min(STORE_BYTES.saturating_sub(used)));
+        let state = limit.map(|limit| self.states.entry(partition).or_insert_with(|| new(limit)).clone());
+        Stores { state, table: self.table.clone(), ..Stores::default() }
+    }
+}
+
+impl Trial<'_> {
+    async fn start(&mut self, bundle: &ApplyRequest) -> Result<(), ControlError> {
+        let (desired, planned) = self.service.files.plan_trial(self.caller, self.name, bundle).await?;
+        let (plugins, mut problems) = (required(&self.service.sandboxes)?, Vec::new());
+        for Desired { file, attachments, .. } in &desired {
+            let left_out = "a trial does not run the query that defines the topic; `millrace sql --file FILE` does";
+            self.notes.extend(file.query.as_ref().map(|_| left_out.to_owned()));
+            let (topic, all) = (&file.name.value, file.plugins.iter().zip(attachments));
+            let (followers, chained): (Vec<_>, Vec<_>) = all.partition(|(_, it)| it.stage == Stage::Follow);
+            let groups = Vec::from_iter([chained].into_iter().chain(followers.into_iter().map(|one| vec![one])));
+            for group in groups {
+                let attachments: Arc<[_]> = group.iter().map(|(_, attachment)| (*attachment).clone()).collect();
+                let Some(first) = attachments.first() else { continue };
+                self.notes
+                    .extend(attachments.iter().flat_map(|it| results::notes_on_plugin(topic, it, SANDBOX_MEMORY)));
+                match plugins.sandbox(&planned, (topic, first.stage), &attachments).await {
+                    Ok(sandbox) => {
+                        for (at, later) in attachments.iter().enumerate().skip(1) {
+                            if let Some(table) = self.table(later).await? {
+                                sandbox.set_table(at, table);
+                            }
+                        }
+                        let (topic, sandbox, table) = (topic.clone(), Arc::new(sandbox), self.table(first).await?);
+                        let is_later_step = self.pipelines.last().is_some_and(Pipeline::passes_on);
+                        let (states, at_end) = (BTreeMap::new(), None);
+                        self.pipelines.push(Pipeline {
+                            topic,
+                            attachments,
+                            sandbox,
+                            table,
+                            states,
+                            is_later_step,
+                            at_end,
+                        });
+                    }
+                    Err((at, error)) => problems.extend(group.get(at).map(|(plugin, _)| refused(plugin, &error))),
+                }
+            }
+        }
+        Ok(Problems::check(problems)?)
+    }
+
+    /// Reads the table of a plugin, if it has one.
+    async fn table(&mut self, attachment: &Attachment) -> Result<Option<KeyedStore>, ControlError> {
+        let Some(lookup) = attachment.lookup_table() else { return Ok(None) };
+        let (name, table) = (&lookup.topic, KeyedStore::table(lookup.history_ms));
+        // The same files may create it.
+        if self.service.metadata.image().topic(name).is_none() {
+            return Ok(Some(table));
+        }
+        let options = ReadOptions::of(&RecordsQuery { max_bytes: Some(0), ..RecordsQuery::default() })?;
+        let mut reader = Reader::open(&self.service.records, self.caller, name, options.with_whole_records()).await?;
+        let until = Instant::now() + READ_TIME;
+        while Instant::now() < until && table.bytes() < STORE_BYTES {
+            let page = reader.page(4096, READ_TIME).await?;
+            for batch in page.found.iter().flat_map(|it| &it.whole).map(|it| &it.decoded) {
+                let section = batch.records_section();
+                let Some(record) = Records::new(&section, 1).flatten().next() else { continue };
+                let Some(key) = record.key() else { continue };
+                let timestamp = batch.header().base_timestamp.plus_ms(record.timestamp_delta());
+                table.insert_row(key, record.value(), timestamp.get());
+            }
+            if page.answer.complete {
+                return Ok(Some(table));
+            }
+            if !page.answer.progress.unanswered.is_empty() {
+                break;
+            }
+        }
+        self.notes.push(format!("only a part of the table {name} was read, so keys may be missing in this trial"));
+        Ok(Some(table))
+    }
+}

@@ -1,0 +1,158 @@
+//! Creates, changes and deletes a topic without a file. The handlers of Kafka's requests check and audit each change.
+
+use super::{TopicService, existing};
+use millrace_access::{Caller, Operation, Resource};
+use millrace_api::{
+    AddPartitionsRequest, AlterConfigsRequest, CreateTopicRequest, CreatedTopic, ErrorKind, PlanAnswer,
+};
+use millrace_config::kafka_keys::declared_topics;
+use millrace_control::requests::{client_for, failure, refusal};
+use millrace_control::{ControlError, required};
+use millrace_control_plan::impact::Deletions;
+use millrace_control_plan::{Differences, lost_history, reordered_keys};
+use millrace_files::durations::{as_numbers, forms};
+use millrace_files::iceberg::connector_of;
+use millrace_metadata::{Command, Image, REPARTITION_PREFIX, Topic};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The time for which a change waits until the other brokers know it, because the caller's next request may go to one of them.
+const PROPAGATION: Duration = Duration::from_secs(2);
+
+impl TopicService {
+    /// Creates a topic without plugins.
+    ///
+    /// # Errors
+    /// Fails as Kafka's CreateTopics does.
+    pub async fn create_topic(
+        &self,
+        caller: &Caller,
+        request: CreateTopicRequest,
+    ) -> Result<CreatedTopic, ControlError> {
+        let CreateTopicRequest { name, partitions, replication_factor, configs } = request;
+        self.guard.authorizer().require_creation(&self.metadata.image(), caller, &name)?;
+        let (numbers, configs) =
+            ((partitions.map(i32::from), replication_factor.map(i16::from)), as_numbers::<Vec<_>>(configs));
+        let created = client_for(&self.io, caller)?.create_topic(&name, numbers, &configs).await;
+        created.map_err(|error| failure(&format!("{name:.250} is not created"), &error))?;
+        let topic = self.metadata.topic(&name)?;
+        self.propagated().await;
+        Ok(CreatedTopic {
+            topic: name,
+            partitions: topic.partitions.len(),
+            replication_factor: topic.replication_factor(),
+        })
+    }
+
+    /// Deletes a topic with all its records.
+    ///
+    /// # Errors
+    /// Fails as Kafka's DeleteTopics does.
+    pub async fn delete_topic(&self, caller: &Caller, name: &str) -> Result<(), ControlError> {
+        if !self.guard.may(caller, Operation::Delete, Resource::CLUSTER) {
+            self.guard.authorize(caller, Operation::Delete, Resource::topic(name))?;
+        }
+        existing(&self.metadata.image(), name)?;
+        let deleted = client_for(&self.io, caller)?.delete_topic(name).await;
+        deleted.map_err(|error| failure(&format!("the deletion of {name}"), &error))?;
+        self.propagated().await;
+        Ok(())
+    }
+
+    /// Sets and deletes configs of a topic. Returns the differences, and the unread records that the topic no longer keeps.
+    ///
+    /// # Errors
+    /// Fails as Kafka's IncrementalAlterConfigs does.
+    pub async fn alter_topic_configs(
+        &self,
+        caller: &Caller,
+        name: &str,
+        AlterConfigsRequest { set, delete, dry_run }: &AlterConfigsRequest,
+    ) -> Result<PlanAnswer, ControlError> {
+        self.guard.authorize(caller, Operation::AlterConfigs, Resource::topic(name))?;
+        let image = self.metadata.image();
+        let topic = existing(&image, name)?;
+        let set: BTreeMap<_, _> = as_numbers(set.clone());
+        for (key, value) in &set {
+            if let Some(forms) = forms(key, value) {
+                let reason = format!("Invalid value {value:.100} for configuration {key:.100}: {forms}");
+                return Err(refusal(ErrorKind::InvalidRequest, reason));
+            }
+        }
+        let values = set.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+        let changes: Vec<_> = values.chain(delete.iter().map(|key| (key.as_str(), None))).collect();
+        if changes.is_empty() {
+            return Err(refusal(ErrorKind::InvalidRequest, "the request names no config to set or to delete"));
+        }
+        let (io, stats) = (required(&self.io)?, required(&self.stats)?);
+        let owned = changes.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned))).collect();
+        let commands = [Command::SetTopicConfig { topic: topic.id, set: owned, replace: false }];
+        let impacts = Deletions { guard: &self.guard, caller, io, stats, image: &image }.of_commands(&commands).await;
+        let altered = client_for(&self.io, caller)?.alter_topic_configs(name, &changes, *dry_run).await;
+        altered.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
+        // ALTER_CONFIGS implies this right, unless an ACL denies it.
+        if !self.guard.may(caller, Operation::DescribeConfigs, Resource::topic(name)) {
+            let warning = format!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}");
+            return Ok(PlanAnswer { impacts, ..self.answer(Differences::of(name), vec![warning], *dry_run).await });
+        }
+        let (mut after, mut differences) = (topic.config.clone(), Differences::of(name));
+        after.retain(|key, _| !delete.contains(key));
+        after.extend(set.clone());
+        differences.configs(&topic.config, &after);
+        let unset = delete.iter().filter(|key| !topic.config.contains_key(*key)).take(10);
+        let mut warnings =
+            Vec::from_iter(unset.map(|key| format!("{name} does not set {key:.100}, so there is nothing to delete")));
+        warnings.extend(lost_history(topic, &after, &image));
+        if has_file(&image, topic) && !differences.all.is_empty() {
+            warnings.push(format!("{name} has a topic file; make this change there too, or the next apply undoes it"));
+        }
+        Ok(PlanAnswer { impacts, ..self.answer(differences, warnings, *dry_run).await })
+    }
+
+    /// Adds partitions to a topic. Returns the difference.
+    ///
+    /// # Errors
+    /// Fails as Kafka's CreatePartitions does.
+    pub async fn add_partitions(
+        &self,
+        caller: &Caller,
+        name: &str,
+        AddPartitionsRequest { total, dry_run }: AddPartitionsRequest,
+    ) -> Result<PlanAnswer, ControlError> {
+        self.guard.authorize(caller, Operation::Alter, Resource::topic(name))?;
+        let image = self.metadata.image();
+        let topic = existing(&image, name)?;
+        let added = client_for(&self.io, caller)?.add_partitions(name, total, dry_run).await;
+        added.map_err(|error| failure(&format!("the partitions of {name}"), &error))?;
+        let mut differences = Differences::of(name);
+        differences.push("partitions", Some(topic.partitions.len().into()), Some(total.into()));
+        let mut warnings =
+            vec!["producers then choose other partitions for most keys, and this cannot be undone".to_owned()];
+        warnings.extend(reordered_keys(topic, &image));
+        if has_file(&image, topic) {
+            warnings.push(format!(
+                "{name} has a topic file; if that has fewer than {total} partitions, the next apply fails"
+            ));
+        }
+        Ok(self.answer(differences, warnings, dry_run).await)
+    }
+
+    async fn answer(&self, differences: Differences<'_>, warnings: Vec<String>, dry_run: bool) -> PlanAnswer {
+        if !dry_run {
+            self.propagated().await;
+        }
+        PlanAnswer { differences: differences.all, applied: !dry_run, warnings, ..PlanAnswer::default() }
+    }
+
+    async fn propagated(&self) {
+        drop(tokio::time::timeout(PROPAGATION, self.store.metadata_propagated()).await);
+    }
+}
+
+/// Returns true if a topic has something that only a file can give it. The metadata does not say which other topics have one.
+fn has_file(image: &Image, topic: &Topic) -> bool {
+    let has_queue = || image.group_configs().any(|(_, configs)| declared_topics(configs).any(|it| it == topic.name));
+    let has_plugins = topic.plugins().next().is_some() || !topic.previous_attachments.is_empty();
+    let has_table = connector_of(image, &topic.name).is_some();
+    has_plugins || has_table || topic.view_of.is_some() || topic.name.starts_with(REPARTITION_PREFIX) || has_queue()
+}

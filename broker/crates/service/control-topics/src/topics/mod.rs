@@ -1,0 +1,243 @@
+//! Lists and describes topics with their figures. Only the brokers with replicas of a page's topics are asked for them.
+
+mod change;
+mod promote;
+mod trim;
+
+use futures::future::join;
+use millrace_access::{Caller, Operation, Resource, rights};
+use millrace_api::{
+    Page, PageQuery, PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicInfo, TopicKind, TopicSummary,
+    is_topic_of_brokers,
+};
+use millrace_client::{ConfigOwner, PendingOffsets};
+use millrace_control::requests::{existing, unknown_topic};
+use millrace_control::stats::{ClusterStats, GroupStats, Logs, count, merged};
+use millrace_control::{
+    ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, PluginStore, requests, required,
+};
+use millrace_follow::committed_time;
+use millrace_metadata::{Image, NO_LEADER, Partition, Topic, is_merged};
+use millrace_model::NodeId;
+use millrace_topic_io::TopicIo;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the description of a topic waits for the offsets of its query.
+const COORDINATOR_WAIT: Duration = Duration::from_secs(2);
+
+/// Lists, describes, creates, changes and deletes topics without files.
+#[derive(Debug)]
+pub struct TopicService {
+    guard: Arc<Guard>,
+    metadata: Arc<dyn ClusterMetadata>,
+    store: Arc<dyn PluginStore>,
+    io: Option<Arc<TopicIo>>,
+    stats: Option<Arc<ClusterStats>>,
+}
+
+impl TopicService {
+    /// Returns the service of a node.
+    pub fn new(
+        options: &ControlOptions,
+        node: Option<&NodeHandles>,
+        guard: Arc<Guard>,
+        stats: Option<Arc<ClusterStats>>,
+    ) -> Self {
+        Self {
+            guard,
+            metadata: Arc::clone(&options.metadata),
+            store: Arc::clone(&options.store),
+            io: node.map(|node| Arc::clone(&node.io)),
+            stats,
+        }
+    }
+
+    /// Returns a part of the topics that the caller may describe, by name.
+    pub async fn topic_summaries(
+        &self,
+        caller: &Caller,
+        page: &PageQuery,
+        filter: TopicFilter,
+    ) -> Result<PartialPage<TopicSummary>, ControlError> {
+        self.guard.admit(caller)?;
+        let (stats, image) = (required(&self.stats)?, self.metadata.image());
+        let is_listed = |topic: &&Topic| {
+            (filter.internal || !is_topic_of_brokers(&topic.name))
+                && self.guard.may_topic(caller, Operation::Describe, &topic.name)
+        };
+        let page = page.select(image.topics().map(|topic| &**topic).filter(is_listed), |topic| &topic.name);
+        let (logs, groups) = join(stats.logs(&image, &page.entries), stats.groups()).await;
+        let lags = self.largest_lags(caller, &groups, &page.entries);
+        let page = page.map(|topic| self.summary(caller, &image, topic, &logs, &lags));
+        Ok((page, merged(&[&logs.unanswered, &groups.unanswered])))
+    }
+
+    /// Returns a topic with its figures, its configs and the groups that read it.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist.
+    pub async fn topic_detail(&self, caller: &Caller, name: &str) -> Result<TopicDetail, ControlError> {
+        self.guard.authorize_topic(caller, Operation::Describe, name)?;
+        let (stats, image) = (required(&self.stats)?, self.metadata.image());
+        let topic = existing(&image, name)?;
+        let mut info = self.guard.visible_topic(caller, &image, topic).ok_or_else(|| unknown_topic(name))?;
+        if let Some(query) = info.query.as_mut().filter(|query| !query.updating) {
+            query.closed_until_ms = self.time_of_results(caller, &image, topic).await;
+        }
+        let (logs, accounts) = join(stats.logs(&image, &[topic]), stats.accounts()).await;
+        let groups = &accounts.groups;
+        let configs = requests::configs(
+            &self.guard,
+            (required(&self.io)?, &self.metadata.image()),
+            caller,
+            ConfigOwner::Topic,
+            name,
+        )
+        .await?;
+        let readers = groups.by_name.values().filter(|group| group.topics.iter().any(|it| it.topic == name));
+        let readers = readers.filter(|it| self.guard.may(caller, Operation::Describe, Resource::group(&it.group.name)));
+        Ok(TopicDetail {
+            summary: self.summary(caller, &image, topic, &logs, &self.largest_lags(caller, groups, &[topic])),
+            info,
+            configs,
+            groups: readers
+                .map(|group| {
+                    crate::groups::summary((&self.guard, caller), &image, &accounts, group, |topic| topic == name)
+                })
+                .collect(),
+            unanswered: merged(&[&logs.unanswered, &groups.unanswered]),
+        })
+    }
+
+    /// Returns the time that the last task of a topic's query has reached in all partitions, if it has state.
+    async fn time_of_results(&self, caller: &Caller, image: &Image, topic: &Topic) -> Option<i64> {
+        let (input, _, follow) = image.query_steps(topic).pop()?;
+        if !is_merged(&input.name) || !self.guard.has(caller, &rights::to_see_plugins(image, &topic.name)) {
+            return None;
+        }
+        let group = follow.group(&input.name);
+        let saved = self.io.as_ref()?.client.group_offsets(&group, None, PendingOffsets::Ignore);
+        let saved = tokio::time::timeout(COORDINATOR_WAIT, saved).await.ok()?.ok()?;
+        saved.iter().filter(|it| *it.topic == *input.name).map(|it| committed_time(&it.metadata)).min()?
+    }
+
+    /// Returns a part of the partitions of a topic. `search` looks at their numbers.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist.
+    pub async fn topic_partitions(
+        &self,
+        caller: &Caller,
+        name: &str,
+        page: &PageQuery,
+    ) -> Result<PartialPage<PartitionInfo>, ControlError> {
+        self.guard.authorize_topic(caller, Operation::Describe, name)?;
+        let image = self.metadata.image();
+        let topic = existing(&image, name)?;
+        let (source, logs) = (image.source(topic), required(&self.stats)?.logs(&image, &[topic]).await);
+        let (min_insync, ids) =
+            (image.min_insync_replicas(source), |all: &[NodeId]| all.iter().map(|it| it.get()).collect());
+        let all = source.numbered().map(|(index, partition)| (index.to_string(), index, partition));
+        let page = page.select(all, |(name, ..)| name).map(|(_, index, partition)| {
+            let log = logs.replica(source, index.get(), partition.leader);
+            PartitionInfo {
+                partition: index.get(),
+                leader: (partition.leader != NO_LEADER).then_some(partition.leader.get()),
+                replicas: ids(&partition.replicas),
+                in_sync_replicas: ids(&partition.isr),
+                health: health(partition, min_insync),
+                first_offset: log.map(|it| it.start),
+                end_offset: log.map(|it| it.end),
+                bytes: log.map(|it| it.total_bytes()).filter(|_| topic.view_of.is_none()),
+                first_local_offset: log.map(|it| it.local_start.max(it.start)),
+                local_bytes: log.map(|it| it.bytes).filter(|_| topic.view_of.is_none()),
+                remote_bytes: is_archived(&image, topic).then(|| image.archive(topic.at(index)).bytes),
+                mirror_lag: log.and_then(|it| it.mirror_lag),
+            }
+        });
+        Ok((page, logs.unanswered))
+    }
+
+    /// Returns the largest lag in each of these topics, among the groups that the caller may describe.
+    fn largest_lags<'a>(&self, caller: &Caller, groups: &GroupStats, topics: &[&'a Topic]) -> Lags<'a> {
+        let mut lags: Lags<'a> = topics.iter().map(|topic| (topic.name.as_str(), None)).collect();
+        for (name, group) in &groups.by_name {
+            for committed in &group.topics {
+                if let Some(largest) = lags.get_mut(committed.topic.as_str()).filter(|it| **it < committed.lag)
+                    && self.guard.may(caller, Operation::Describe, Resource::group(name))
+                {
+                    *largest = committed.lag;
+                }
+            }
+        }
+        lags
+    }
+
+    fn summary(&self, caller: &Caller, image: &Image, topic: &Topic, logs: &Logs, lags: &Lags<'_>) -> TopicSummary {
+        let (source, (bytes_in, bytes_out)) = (image.source(topic), logs.traffic(topic));
+        let (min_insync, sees_plugins) =
+            (image.min_insync_replicas(source), self.guard.may_topic(caller, Operation::DescribeConfigs, &topic.name));
+        let of_plugins = logs.has_halted_plugin(topic).then_some(ReplicaHealth::PluginHalted);
+        let worst = source.partitions.iter().map(|it| health(it, min_insync)).chain(of_plugins).max();
+        let query = topic.query().map(|_| millrace_metadata::QUERY_STAGE.to_owned());
+        let plugins = query.into_iter().chain(topic.attachments.iter().map(|it| it.plugin.to_string()));
+        TopicSummary {
+            name: topic.name.clone(),
+            kind: kind(topic),
+            partitions: source.partitions.len(),
+            replication_factor: source.replication_factor(),
+            health: worst.unwrap_or(ReplicaHealth::Healthy),
+            plugins: plugins.filter(|_| sees_plugins).collect(),
+            bytes: logs.sum(source, |log| log.total_bytes()).filter(|_| topic.view_of.is_none()),
+            records: logs.sum(source, |log| count(log.end - log.start)),
+            records_in: logs.sum(source, |log| count(log.end)),
+            bytes_in,
+            bytes_out,
+            largest_lag: lags.get(topic.name.as_str()).copied().flatten(),
+            time_ms: logs.time_ms,
+            local_bytes: logs.sum(source, |log| log.bytes).filter(|_| topic.view_of.is_none()),
+            remote_bytes: is_archived(image, topic)
+                .then(|| topic.numbered().map(|(index, _)| image.archive(topic.at(index)).bytes).sum()),
+        }
+    }
+
+    /// Returns a part of the topics that the caller may describe, with their configs and plugins.
+    pub fn list(&self, caller: &Caller, page: &PageQuery) -> Result<Page<TopicInfo>, ControlError> {
+        self.guard.admit(caller)?;
+        let (image, either) = (self.metadata.image(), [Operation::Describe, Operation::DescribeConfigs]);
+        let visible =
+            image.topics().filter(|topic| either.iter().any(|it| self.guard.may_topic(caller, *it, &topic.name)));
+        let Page { entries, total } = page.select(visible, |topic| &topic.name);
+        let entries = entries.into_iter().filter_map(|topic| self.guard.visible_topic(caller, &image, topic)).collect();
+        Ok(Page { entries, total })
+    }
+}
+
+/// The largest lag by the name of the topic.
+type Lags<'a> = BTreeMap<&'a str, Option<u64>>;
+
+/// Returns true if the cluster has a bucket, and the topic has records of its own.
+fn is_archived(image: &Image, topic: &Topic) -> bool {
+    (image.bucket().is_some() && topic.view_of.is_none()) || topic.replica_of().is_some()
+}
+
+fn kind(topic: &Topic) -> TopicKind {
+    match topic {
+        _ if topic.view_of.is_some() => TopicKind::View,
+        _ if topic.is_mirror() => TopicKind::Mirror,
+        _ if is_topic_of_brokers(&topic.name) => TopicKind::Internal,
+        _ => TopicKind::Topic,
+    }
+}
+
+/// As in KIP-352, the replicas that a move adds are not missing.
+fn health(partition: &Partition, min_insync: usize) -> ReplicaHealth {
+    match partition.isr.len() {
+        _ if partition.leader == NO_LEADER => ReplicaHealth::Offline,
+        in_sync if in_sync < partition.min_insync(min_insync) => ReplicaHealth::UnderMinIsr,
+        in_sync if in_sync + partition.adding.len() < partition.replicas.len() => ReplicaHealth::UnderReplicated,
+        _ => ReplicaHealth::Healthy,
+    }
+}
