@@ -76,7 +76,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "src/cli/plugin/trial.rs",
             "src/cli/runtime.rs",
             "src/cli/sandbox/node.rs",
-            "node/src/watchdog.rs",
+            "node-dirs/src/watchdog.rs",
             "storage/src/io/handover.rs",
             "storage/src/io/os.rs",
             "storage/src/io/removal.rs",
@@ -430,7 +430,7 @@ fn time_randomness_threads_and_files_come_through_seams() {
             }
         }
         // The connectors have a runtime of their own, which is not simulated, and whose pool also serves their other files.
-        let pools = ["node/src/seams.rs", "storage/src/io/handover.rs", "plugin-host/src/connector/file_watch.rs"];
+        let pools = ["node-base/src/seams.rs", "storage/src/io/handover.rs", "plugin-host/src/connector/file_watch.rs"];
         if text.contains("spawn_blocking") && !pools.contains(&short) {
             wrong.push(format!("{path} uses spawn_blocking: take model::Offload"));
         }

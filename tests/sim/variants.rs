@@ -123,7 +123,7 @@ pub const VARIANTS: &[Variant] = &[
     variant(
         "a broker that has lost its power does not report it",
         &[edit(
-            "broker/crates/service/node/src/joining.rs",
+            "broker/crates/service/node-dirs/src/joining.rs",
             "lost_unsynced,\n",
             "lost_unsynced: lost_unsynced && !BROKEN,\n",
         )],

@@ -129,6 +129,7 @@ fn in_memory() -> Result<Plugins, CliError> {
         policy: Arc::default(),
         host_grants: HostGrants::ALL,
         problems: millrace_problems::Problems::default(),
+        node: None,
     };
     let (disk, clock, threads) =
         (Arc::new(SimDisk::new(0)), Arc::new(SystemClock::default()), Arc::new(OsThreads::new(2)));

@@ -37,7 +37,7 @@ use futures::future::{BoxFuture, join5};
 use ledger::Ledger;
 use messages::{ANSWER_TIME, Answer, Request, Response};
 use millrace_bucket::{BucketError, Head};
-use millrace_cluster::{Channel, Reporter};
+use millrace_cluster::{ChannelReporter, Reporter};
 use millrace_metadata::{BucketAccess, MetadataVersion};
 use millrace_model::{ContentHash, IntoOrdered as _, NodeId, lock};
 use participant::Recording;
@@ -127,11 +127,10 @@ pub struct Points {
 }
 
 impl Points {
-    /// Answers the controller as long as the result exists. From now on, the node writes to the bucket only after it has
-    /// found its cluster's head there.
+    /// Creates it. From now on, the node writes to the bucket only after it has found its cluster's head there.
     pub fn new(context: Context, components: Arc<dyn Components>) -> Arc<Self> {
         context.status.allow_writes(None);
-        let points = Arc::new(Self {
+        Arc::new(Self {
             context,
             components,
             packer: tokio::sync::Mutex::default(),
@@ -141,10 +140,13 @@ impl Points {
             announced: Mutex::new(Instant::now()),
             sweeps: Mutex::default(),
             sweep_wanted: Notify::new(),
-        });
-        let reporter: Arc<dyn Reporter<Request, Answer>> = Arc::<Self>::clone(&points);
-        points.context.cluster.serve_channel(Channel::RestorePoints, &reporter);
-        points
+        })
+    }
+
+    /// Returns what answers the controller as long as this exists.
+    pub fn reporter(self: &Arc<Self>) -> ChannelReporter {
+        let reporter: Arc<dyn Reporter<Request, Answer>> = Arc::<Self>::clone(self);
+        ChannelReporter::new(&reporter)
     }
 
     /// Claims the bucket, makes restore points and sweeps while this node is the controller. Never returns.

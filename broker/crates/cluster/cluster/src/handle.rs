@@ -5,7 +5,6 @@ use super::error::{ClusterError, ProposeError};
 use super::frame;
 use super::machine::NewestSnapshot;
 use super::network::node_id;
-use super::node_plugins::NodePlugins;
 use super::proposal::{Applied, PendingProposal};
 use super::quorum::{Group, Quorum};
 use super::requests::NodeRequests;
@@ -181,18 +180,6 @@ impl ClusterHandle {
     /// Returns the connections to other nodes. [`Self::address_of`] returns their addresses.
     pub fn peers(&self) -> &Peers {
         &self.inner.peers
-    }
-
-    /// Lets other nodes use the plugins of this one, as long as they exist.
-    pub fn serve_plugins(&self, plugins: &Arc<dyn NodePlugins>) {
-        if let Some(requests) = &self.inner.tasks.requests {
-            requests.serve_plugins(plugins);
-        }
-    }
-
-    /// Returns what answers the other nodes, if there are any.
-    pub(super) fn requests(&self) -> Option<&NodeRequests> {
-        self.inner.tasks.requests.as_ref()
     }
 
     /// Returns the cluster id in Kafka's format.

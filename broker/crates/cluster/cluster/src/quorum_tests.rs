@@ -16,8 +16,8 @@ use millrace_storage::io::sim::{Crash, SimDisk};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -79,6 +79,13 @@ struct Machine {
 struct Running {
     cluster: ClusterHandle,
     server: JoinHandle<()>,
+    plugins: Mutex<Option<Promise<Weak<dyn NodePlugins>>>>,
+}
+
+impl Running {
+    fn serve_plugins(&self, plugins: &Arc<dyn NodePlugins>) {
+        self.plugins.lock().unwrap().take().unwrap().fulfill(Arc::downgrade(plugins));
+    }
 }
 
 impl Machine {
@@ -112,7 +119,8 @@ impl Machine {
     /// Starts the node. Its broker is fenced.
     async fn register(&self) -> Result<Running, ClusterError> {
         let (id, address) = (NodeId::new(self.node), self.name.clone().unwrap_or_else(|| self.address.clone()));
-        let requests = NodeRequests::new(id);
+        let (promise, plugins) = Late::promised();
+        let requests = NodeRequests::new(id, NodeServices { plugins, ..NodeServices::default() });
         let server = tokio::spawn(serve(self.network.listen(&self.address), requests.clone()));
         let directory = Uuid::from_u128(self.directory);
         let broker = BrokerRegistration {
@@ -149,7 +157,7 @@ impl Machine {
         let random = Arc::new(Seeded(AtomicU64::new(self.seed * 1000 + u64::from(self.node.unsigned_abs()))));
         let seams = Seams { disk: Arc::new(self.disk.clone()), offload: Arc::new(InPlace), random };
         match Cluster::start(options, seams).await {
-            Ok(cluster) => Ok(Running { cluster, server }),
+            Ok(cluster) => Ok(Running { cluster, server, plugins: Mutex::new(Some(promise)) }),
             Err(error) => {
                 server.abort();
                 Err(error)
@@ -497,7 +505,7 @@ async fn a_component_is_fetched_in_parts_and_shared_with_all_running_nodes() {
     let component = Bytes::from((0..2_500_000).map(|at| (at / 7) as u8).collect::<Vec<_>>());
     let (hash, unknown) = (ContentHash::of(&component), ContentHash::of(b""));
     let plugins: Arc<dyn NodePlugins> = Arc::new(OneComponent(component.clone()));
-    nodes[1].cluster.serve_plugins(&plugins);
+    nodes[1].serve_plugins(&plugins);
     let first = &nodes[0].cluster;
     let [second, third] = [1, 2].map(|at: usize| nodes[at].cluster.node_id());
     assert_eq!(first.component_of(second, hash).await, Ok(Some(component)));
@@ -510,7 +518,7 @@ async fn a_component_is_fetched_in_parts_and_shared_with_all_running_nodes() {
     });
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!sharing.is_finished(), "the third node is still starting");
-    nodes[2].cluster.serve_plugins(&plugins);
+    nodes[2].serve_plugins(&plugins);
     assert_eq!(sharing.await.unwrap(), Ok(()));
     let refused = first.share_component(unknown).await.unwrap_err();
     let reason = format!("node {second}: it is no plugin");
@@ -573,8 +581,8 @@ async fn a_change_is_confirmed_by_all_running_brokers_with_replicas_or_the_error
 
     let (failing, hanging): (Arc<dyn NodePlugins>, Arc<dyn NodePlugins>) =
         (Arc::new(OneComponent(Bytes::new())), Arc::new(Hanging));
-    second.serve_plugins(&failing);
-    third.serve_plugins(&hanging);
+    nodes[1].serve_plugins(&failing);
+    nodes[2].serve_plugins(&hanging);
     let failed = own.in_force(&[single.id, all.id]).await;
     let of =
         |topic: TopicId| failed.iter().filter(|it| it.0 == topic).map(|it| it.1.reason.clone()).collect::<Vec<_>>();
@@ -591,7 +599,7 @@ async fn requests_that_get_no_answer_delay_neither_entries_nor_elections() {
     let (_machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
     let leader = wait_for_controller(&nodes).await;
     let hanging: Arc<dyn NodePlugins> = Arc::new(Hanging);
-    nodes.iter().for_each(|node| node.cluster.serve_plugins(&hanging));
+    nodes.iter().for_each(|node| node.serve_plugins(&hanging));
     for (from, to) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
         for _ in 0..8 {
             let (from, to) = (nodes[from].cluster.clone(), nodes[to].cluster.node_id());
@@ -842,7 +850,7 @@ async fn a_voter_that_answers_garbage_does_not_disturb_the_others() {
     let (mut machines, mut nodes) = form(&network, 3, seed()).await;
     let faulty = wait_for_controller(&nodes).await;
     let running = nodes.remove(faulty);
-    let requests = NodeRequests::new(running.cluster.node_id());
+    let requests = NodeRequests::new(running.cluster.node_id(), NodeServices::default());
     requests.serve(Arc::clone(running.cluster.quorum().unwrap()));
     machines[faulty].kill(running).await;
     let (mut connections, answers) = (network.listen(&machines[faulty].address), Arc::new(AtomicU64::new(0)));

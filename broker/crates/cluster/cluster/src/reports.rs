@@ -30,7 +30,7 @@ pub trait Reporter<Request, Report>: Send + Sync + fmt::Debug {
 }
 
 /// A [`Reporter`] without its types.
-pub(super) trait JsonReporter: Send + Sync + fmt::Debug {
+trait JsonReporter: Send + Sync + fmt::Debug {
     /// Returns the encoded response to a request.
     fn answer(&self, request: Value) -> BoxFuture<'_, Vec<u8>>;
 }
@@ -48,18 +48,27 @@ impl<Request: DeserializeOwned + Send + Sync + 'static, Report: Serialize + 'sta
     }
 }
 
-impl ClusterHandle {
-    /// Answers the requests of other nodes on a channel, as long as the reporter exists.
-    pub fn serve_channel<Request, Report>(&self, channel: Channel, reporter: &Arc<dyn Reporter<Request, Report>>)
+/// Answers the requests of other nodes on a channel, as long as its [`Reporter`] exists.
+#[derive(Debug)]
+pub struct ChannelReporter(Box<dyn JsonReporter>);
+
+impl ChannelReporter {
+    /// Takes a weak reference to the reporter.
+    pub fn new<Request, Report>(reporter: &Arc<dyn Reporter<Request, Report>>) -> Self
     where
         Request: DeserializeOwned + Send + Sync + 'static,
         Report: Serialize + 'static,
     {
-        if let Some(requests) = self.requests() {
-            requests.serve_channel(channel, Arc::new(Arc::downgrade(reporter)));
-        }
+        Self(Box::new(Arc::downgrade(reporter)))
     }
 
+    /// Returns the encoded response to a request.
+    pub(super) fn answer(&self, request: Value) -> BoxFuture<'_, Vec<u8>> {
+        self.0.answer(request)
+    }
+}
+
+impl ClusterHandle {
     /// Asks the reporter of another node.
     ///
     /// # Errors

@@ -4,11 +4,12 @@
 
 use super::frame;
 use super::image_json::decode_image;
+use super::late::Late;
 use super::messages::{NodeRequest, NodeStatus, RELEASE, RequestError, SnapshotPart, encode};
 use super::network::has_plausible_term;
 use super::node_plugins::{self, NodePlugins};
 use super::quorum::Quorum;
-use super::reports::{Channel, JsonReporter};
+use super::reports::ChannelReporter;
 use super::types::{SnapshotMeta, Types, Vote};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,7 +18,6 @@ use millrace_peer::{Introduction, Welcome};
 use openraft::RaftLogId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Cursor;
 use std::sync::{Arc, Mutex, Weak};
@@ -40,10 +40,18 @@ struct RequestState {
     stage: Mutex<Stage>,
     /// The snapshot that is arriving.
     snapshot: Mutex<Option<PartialSnapshot>>,
-    /// The plugins of this node, once it serves them.
-    plugins: Mutex<Option<Weak<dyn NodePlugins>>>,
-    /// What answers the requests of each channel, once the node has started.
-    reporters: Mutex<BTreeMap<Channel, Arc<dyn JsonReporter>>>,
+    services: NodeServices,
+}
+
+/// The parts of this node that other nodes use. They start after the node has joined its cluster.
+#[derive(Clone, Debug, Default)]
+pub struct NodeServices {
+    /// The plugins.
+    pub plugins: Late<Weak<dyn NodePlugins>>,
+    /// Answers on [`Channel::Figures`](crate::Channel::Figures).
+    pub figures: Late<ChannelReporter>,
+    /// Answers on [`Channel::RestorePoints`](crate::Channel::RestorePoints).
+    pub restore_points: Late<ChannelReporter>,
 }
 
 /// What this node can answer.
@@ -110,9 +118,9 @@ impl Drop for NodeConnection {
 
 impl NodeRequests {
     /// Returns the requests of this node.
-    pub fn new(node: NodeId) -> Self {
-        let (stage, snapshot, plugins) = (Mutex::new(Stage::Starting), Mutex::default(), Mutex::default());
-        Self { inner: Arc::new(RequestState { node, stage, snapshot, plugins, reporters: Mutex::default() }) }
+    pub fn new(node: NodeId, services: NodeServices) -> Self {
+        let stage = Mutex::new(Stage::Starting);
+        Self { inner: Arc::new(RequestState { node, stage, snapshot: Mutex::default(), services }) }
     }
 
     /// Reads the first request of a connection. Returns the other node and the response.
@@ -134,24 +142,8 @@ impl NodeRequests {
         *lock(&self.inner.stage) = Stage::Member(quorum);
     }
 
-    pub(super) fn serve_plugins(&self, plugins: &Arc<dyn NodePlugins>) {
-        *lock(&self.inner.plugins) = Some(Arc::downgrade(plugins));
-    }
-
-    pub(super) fn serve_channel(&self, channel: Channel, reporter: Arc<dyn JsonReporter>) {
-        lock(&self.inner.reporters).insert(channel, reporter);
-    }
-
-    async fn report(&self, channel: Channel, request: serde_json::Value) -> Vec<u8> {
-        let reporter = lock(&self.inner.reporters).get(&channel).cloned();
-        match reporter {
-            Some(reporter) => reporter.answer(request).await,
-            None => encode::<()>(Err(RequestError::NotJoined)),
-        }
-    }
-
     fn plugins(&self) -> Option<Arc<dyn NodePlugins>> {
-        lock(&self.inner.plugins).as_ref()?.upgrade()
+        self.inner.services.plugins.upgrade()
     }
 
     /// Ends the answers, so that the cluster can be dropped.
@@ -205,8 +197,8 @@ impl NodeRequests {
                 Some(plugins) => node_plugins::answer(&*plugins, request).await,
                 None => encode::<()>(Err(RequestError::NotJoined)),
             },
-            NodeRequest::Report(request) => self.report(Channel::Figures, request).await,
-            NodeRequest::RestorePoint(request) => self.report(Channel::RestorePoints, request).await,
+            NodeRequest::Report(request) => answer_on_channel(&self.inner.services.figures, request).await,
+            NodeRequest::RestorePoint(request) => answer_on_channel(&self.inner.services.restore_points, request).await,
             NodeRequest::Problems => encode(Ok(quorum.group.problems.list(quorum.clock.now()))),
             NodeRequest::PluginUsage => encode(self.plugins().map(|it| it.usage()).ok_or(RequestError::NotJoined)),
         }
@@ -251,6 +243,13 @@ impl NodeRequests {
         }
         snapshot.bytes.extend_from_slice(data);
         Ok(if part.done { arriving.take().map(|snapshot| snapshot.bytes) } else { None })
+    }
+}
+
+async fn answer_on_channel(reporter: &Late<ChannelReporter>, request: serde_json::Value) -> Vec<u8> {
+    match reporter.get() {
+        Some(reporter) => reporter.answer(request).await,
+        None => encode::<()>(Err(RequestError::NotJoined)),
     }
 }
 

@@ -70,6 +70,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_access::{Authorizer, Caller};
 use millrace_client::{Client, LocalBroker};
+use millrace_cluster::Late;
 use millrace_config::kafka_keys::{BrokerKeys, ShareOptions};
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::share_state::ShareStates;
@@ -80,7 +81,7 @@ use millrace_view::Views;
 use queue::Queue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::task::JoinSet;
 
 /// The parts of the node that queues use.
@@ -98,6 +99,8 @@ pub struct QueueContext {
     pub keys: BrokerKeys,
     /// The settings for all share groups.
     pub options: ShareOptions,
+    /// Takes the dead letters. It owns the queues.
+    pub broker: Late<Weak<dyn LocalBroker>>,
 }
 
 /// The queues and the share sessions of a node. Clones refer to the same ones.
@@ -113,8 +116,6 @@ impl fmt::Debug for Queues {
 #[derive(Debug)]
 struct QueueTable {
     context: QueueContext,
-    /// Takes the dead letters. It owns this table.
-    broker: OnceLock<Weak<dyn LocalBroker>>,
     queues: Mutex<BTreeMap<StateKey, Arc<Queue>>>,
     /// The counts of the queues that have ended because nobody used them.
     resting: Mutex<BTreeMap<StateKey, resting::RestingQueue>>,
@@ -130,12 +131,11 @@ impl Queues {
     pub fn new(context: QueueContext) -> Self {
         let (queues, sessions, tasks) = (Mutex::default(), Mutex::default(), Mutex::new(Some(JoinSet::new())));
         let (new_queues, resting) = (Mutex::default(), Mutex::default());
-        Self(Arc::new(QueueTable { context, broker: OnceLock::new(), queues, resting, sessions, new_queues, tasks }))
+        Self(Arc::new(QueueTable { context, queues, resting, sessions, new_queues, tasks }))
     }
 
-    /// Names the broker through which dead letters are written, and starts the queues of topic files.
-    pub fn connect(&self, broker: Weak<dyn LocalBroker>) {
-        let _ = self.0.broker.set(broker);
+    /// Starts the queues of topic files. They send requests, so the broker should have started.
+    pub fn start_declared(&self) {
         if let Some(tasks) = lock(&self.0.tasks).as_mut() {
             tasks.spawn(declared::keep_running(self.clone()).boxed());
         }
@@ -187,7 +187,7 @@ impl Queues {
 
     fn client(&self) -> Option<Client> {
         let node = &self.context().node;
-        Some(Client::of_node(self.0.broker.get()?.upgrade()?, node.cluster.peers().clone(), Caller::Node(node.node)))
+        Some(Client::of_node(self.context().broker.upgrade()?, node.cluster.peers().clone(), Caller::Node(node.node)))
     }
 
     fn running(&self, key: &StateKey) -> Option<Arc<Queue>> {

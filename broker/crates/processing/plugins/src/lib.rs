@@ -36,6 +36,7 @@ mod components;
 mod error;
 mod job;
 mod known_faults;
+mod node_access;
 mod owners;
 mod pipeline;
 mod refusals;
@@ -52,6 +53,7 @@ pub mod typed;
 
 pub use components::{ComponentError, Components};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
+pub use node_access::{NodeAccess, TopicAccess};
 pub use pipeline::Processed;
 pub use sandbox::{END_OF_INPUT, SANDBOX_MEMORY, Sandbox, SandboxOutput, SandboxStep, StepOutput, TracedRecords};
 pub use shadow::LONGEST_SHADOW;
@@ -65,12 +67,10 @@ pub use millrace_plugin_host::{
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use millrace_access::Authorizer;
 use millrace_builtins::{builtins, first_party};
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::TopicSchemas;
 use millrace_connector_config::ConnectorPolicy;
-use millrace_dead_letters::ProduceStageWriter;
 use millrace_metadata::{
     Attachment, Command, ContentHash, FaultPolicy, Grants, HostGrants, Image, Plugin as Registration, Stage, Topic,
     is_merged,
@@ -85,12 +85,11 @@ use millrace_plugin_types::{AttachmentOptions, Limits, RefusalInfo};
 use millrace_problems::Problems;
 use millrace_schema::Catalogs;
 use millrace_storage::io::Disk;
-use millrace_topic_io::TopicIo;
 use refusals::RecentRefusals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
@@ -123,6 +122,8 @@ pub struct Options {
     pub host_grants: HostGrants,
     /// The problems of this node.
     pub problems: Problems,
+    /// The other parts of the node. `None` in a command that runs plugins by itself.
+    pub node: Option<NodeAccess>,
 }
 
 /// The plugins of this node. Clones share them.
@@ -139,10 +140,6 @@ struct PluginsInner {
     /// The pipelines in use.
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
-    dead_letters: OnceLock<Weak<ProduceStageWriter>>,
-    catalogs: OnceLock<Arc<dyn Catalogs>>,
-    schema_check: OnceLock<typed::SchemaCheck>,
-    authority: owners::Authority,
     tables: table::TableSource,
     /// A permit for each shadow that may run.
     shadows: Semaphore,
@@ -180,41 +177,15 @@ impl Plugins {
             options,
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
-            dead_letters: OnceLock::new(),
-            catalogs: OnceLock::new(),
-            schema_check: OnceLock::new(),
-            authority: Arc::default(),
             tables: table::TableSource::default(),
             shadows: Semaphore::new(shadow::AT_ONCE),
             inline_budget: InlineBudget::default(),
         })))
     }
 
-    /// Sets the writer for the dead letters of the produce stage, once. Without it, batches with dead letters get a retriable error.
-    pub fn set_dead_letter_writer(&self, writer: &Arc<ProduceStageWriter>) {
-        self.0.dead_letters.get_or_init(|| Arc::downgrade(writer));
-    }
-
-    /// Sets what reads the topics of tables and stores large ones, once. Until then, batches that need a table get a retriable error.
-    pub fn set_table_source(&self, io: &Arc<TopicIo>, files: Arc<dyn TableFiles>) {
-        self.0.tables.access.get_or_init(|| (Arc::downgrade(io), files));
-    }
-
-    /// Sets the registries of typed topics, and what compares their schemas with queries, once. Until then, their
-    /// batches get a retriable error.
-    pub fn set_catalogs(&self, catalogs: Arc<dyn Catalogs>, check: typed::SchemaCheck) {
-        self.0.schema_check.get_or_init(|| check);
-        self.0.catalogs.get_or_init(|| catalogs);
-    }
-
-    /// Returns the registries of typed topics, if they are set.
+    /// Returns the registries of typed topics, if the plugins run on a node.
     pub fn catalogs(&self) -> Option<&Arc<dyn Catalogs>> {
-        self.0.catalogs.get()
-    }
-
-    /// Sets what decides about the owners of attachments, once. Until then, no plugin with an owner runs.
-    pub fn set_authorizer(&self, authorizer: &Arc<Authorizer>, cluster: &ClusterHandle) {
-        self.0.authority.get_or_init(|| (Arc::clone(authorizer), cluster.clone()));
+        self.0.catalogs()
     }
 
     /// Returns the commands that put the first-party plugins of this binary into the cluster's registry.
@@ -510,6 +481,19 @@ fn narrowed(wanted: Option<HostGrants>, allowed: HostGrants) -> Result<HostGrant
 }
 
 impl PluginsInner {
+    fn catalogs(&self) -> Option<&Arc<dyn Catalogs>> {
+        self.options.node.as_ref().map(|node| &node.catalogs)
+    }
+
+    fn image(&self) -> Option<Arc<Image>> {
+        self.options.node.as_ref().map(|node| node.cluster.image())
+    }
+
+    /// Returns `None` while the node starts or stops.
+    fn topics(&self) -> Option<Arc<TopicAccess>> {
+        self.options.node.as_ref()?.topics.upgrade()
+    }
+
     /// Like [`Self::start`], and refuses a plugin that uses the caller where it cannot rely on one.
     async fn attach(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
         let attached = self.start(topic, attachment).await?;

@@ -1,18 +1,15 @@
 //! Stops the plugins of a pipeline while the owner of one of them lacks a right that it needs.
 
-use millrace_access::{Authorizer, Caller, KeptDecision, rights};
-use millrace_cluster::ClusterHandle;
+use crate::{NodeAccess, Options};
+use millrace_access::{Caller, KeptDecision, rights};
 use millrace_metadata::Attachment;
-use millrace_problems::{Code, Probe, Problems, Slot};
-use std::sync::{Arc, OnceLock};
-
-/// What decides about owners. The node sets it when it has both parts.
-pub(super) type Authority = Arc<OnceLock<(Arc<Authorizer>, ClusterHandle)>>;
+use millrace_problems::{Code, Probe, Slot};
+use std::sync::Arc;
 
 /// The attachments of a pipeline that have an owner. The problem ends with it.
 #[derive(Debug)]
 pub(super) struct Owners {
-    authority: Authority,
+    node: Option<NodeAccess>,
     topic: String,
     attachments: Vec<Attachment>,
     decision: KeptDecision,
@@ -21,26 +18,27 @@ pub(super) struct Owners {
 
 impl Owners {
     /// Returns `None` if all attachments belong to the node.
-    pub fn new(authority: &Authority, problems: &Problems, topic: &str, all: &[Attachment]) -> Option<Arc<Self>> {
+    pub fn new(options: &Options, topic: &str, all: &[Attachment]) -> Option<Arc<Self>> {
         let attachments: Vec<_> = all.iter().filter(|attachment| attachment.owner.is_some()).cloned().collect();
         let subject = match &attachments.first()?.follow {
             Some(follow) if follow.query.is_none() => format!("topic {topic}, plugin {}", follow.name),
             _ => format!("topic {topic}"),
         };
         let owners = Arc::new(Self {
-            authority: Arc::clone(authority),
+            node: options.node.clone(),
             topic: topic.to_owned(),
             attachments,
             decision: KeptDecision::default(),
-            problem: problems.slot(Code::RightMissing, subject),
+            problem: options.problems.slot(Code::RightMissing, subject),
         });
-        problems.add_probe(&(Arc::<Self>::clone(&owners) as _));
+        options.problems.add_probe(&(Arc::<Self>::clone(&owners) as _));
         Some(owners)
     }
 
     /// Returns the reason if the plugins must not run now.
     pub fn objection(&self) -> Option<String> {
-        let Some((authorizer, cluster)) = self.authority.get() else {
+        let authority = self.node.as_ref().and_then(|node| Some((node.authorizer.get()?, &node.cluster)));
+        let Some((authorizer, cluster)) = authority else {
             return Some("the node is still starting".to_owned());
         };
         let image = cluster.image();

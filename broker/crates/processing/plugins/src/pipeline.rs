@@ -167,7 +167,7 @@ impl AttachmentState {
     ) {
         // The steps after the aggregate get its results, not the records of its inputs.
         let origins = origins.filter(|_| self.is_of_query || self.has_state && is_merged(&context.topic));
-        let image = origins.and_then(|_| plugins.authority.get().map(|(_, cluster)| cluster.image()));
+        let image = origins.and_then(|_| plugins.image());
         let origin_of = |index: i32| match self.is_of_query {
             true => origin_in_query(image.as_ref()?.topic(&context.topic)?.query()?, &self.plugin, origins?, index),
             false => stored_origin(image.as_ref()?, &context.topic, origins?, index),

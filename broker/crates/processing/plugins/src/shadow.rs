@@ -151,7 +151,7 @@ impl Side {
         let states = AttachmentState::all(&Metrics::new(), topic, &attachments, &[]);
         let pipeline =
             Pipeline::start(Arc::clone(plugins), (&topic.into(), Stage::Produce), &attachments, states).await?;
-        let image = plugins.authority.get().map(|(_, cluster)| cluster.image()).unwrap_or_default();
+        let image = plugins.image().unwrap_or_default();
         let typing = Typing::in_image(&image, topic, Stage::Produce, &attachments);
         let measured = pipeline.attachments.iter().map(|(attached, state)| (Arc::clone(state), attached.idle_memory()));
         Ok(Self { plugins: measured.collect(), pipeline: pipeline.into_shadow(), typing })
@@ -170,7 +170,7 @@ impl Side {
     /// Returns the output for a batch, not compressed, and with JSON in place of typed keys and values. Returns `None` if a schema is not loaded.
     fn run(&self, batch: &Batch, context: &StageContext, cancel: &CancelToken, limit: usize) -> Option<Output> {
         let none = |refused, fate, others| Output { section: Bytes::new(), count: 0, refused, fate, others };
-        let session = self.typing.session(self.pipeline.plugins.catalogs.get()).ok()?;
+        let session = self.typing.session(self.pipeline.plugins.catalogs()).ok()?;
         let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, problems: None };
         Some(match self.pipeline.run((batch, context), &mut types, &Stores::default(), cancel) {
             Err(_) if types.session.is_some_and(|session| session.is_pending()) => return None,

@@ -93,7 +93,7 @@ impl TopicStage {
             problems: StageProblems::new(&plugins.options.problems, topic, stage),
             types: types::StageTypes::new(&plugins.options.problems, (topic, stage), &attachments),
             absent_fields: AbsentFields::new(&plugins.options.problems, topic, &attachments),
-            owners: Owners::new(&plugins.authority, &plugins.options.problems, topic, &attachments),
+            owners: Owners::new(&plugins.options, topic, &attachments),
             plugins,
             topic: topic.into(),
             stage,
@@ -294,9 +294,9 @@ impl TopicStage {
         refused_by: &[usize],
         partly_kept: &BTreeSet<i32>,
     ) -> Result<(), StageOutcome> {
-        let writer = self.plugins.dead_letters.get().and_then(Weak::upgrade);
-        let writer =
-            writer.ok_or_else(|| unavailable("the node cannot write dead letters while it starts or stops"))?;
+        let topics = self.plugins.topics();
+        let topics =
+            topics.ok_or_else(|| unavailable("the node cannot write dead letters while it starts or stops"))?;
         let mut records = records.into_iter();
         for (position, Attachment { plugin, dead_letter_topic, .. }) in self.attachments.iter().enumerate() {
             let count = refused_by.iter().filter(|by| **by == position).count();
@@ -315,7 +315,7 @@ impl TopicStage {
                 let RecordRejection { index, reason: cause } = &first;
                 format!("{plugin} refuses record {index} ({cause}), and the dead letters are not stored: {reason}")
             };
-            match writer.write(dead_letters).await {
+            match topics.dead_letters.write(dead_letters).await {
                 Ok(()) => {}
                 Err(DeadLetterError::Unavailable(reason)) => return Err(unavailable(failed(reason))),
                 // The producer still has the records, as under the policy `reject`.

@@ -26,7 +26,7 @@ use std::fmt::Display;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
@@ -49,7 +49,6 @@ pub trait TableFiles: Send + Sync {
 /// What the tables of a node share.
 #[derive(Default)]
 pub(super) struct TableSource {
-    pub access: OnceLock<(Weak<TopicIo>, Arc<dyn TableFiles>)>,
     /// The last version of any copy.
     version: AtomicU64,
 }
@@ -124,6 +123,8 @@ struct Row {
 struct Update<'a> {
     io: &'a TopicIo,
     source: &'a TableSource,
+    /// `None` while the node starts or stops.
+    files: Option<Arc<dyn TableFiles>>,
     topic: &'a Topic,
     options: &'a LookupTable,
     lookups: Option<Lookups>,
@@ -157,7 +158,8 @@ impl Table {
     /// Gives [`Self::loaded`] all records that were committed before this call, and returns its version. Returns `None` if that fails, or takes
     /// longer than a client should wait. The reading then goes on.
     pub(super) async fn refresh(self: Arc<Self>, plugins: Plugins, report: OwnedReport) -> Option<u64> {
-        let (asked, io) = (Instant::now(), plugins.0.tables.access.get()?.0.upgrade()?);
+        let asked = Instant::now();
+        let io = Arc::clone(&plugins.0.topics()?.io);
         // The cache of a view keeps futures that nobody polls. Such a future must neither hold the lock nor wait for it.
         let refreshed = tokio::spawn(async move {
             let mut known = timeout_at(asked + CLIENT_WAIT, self.copy.lock()).await.ok()?;
@@ -237,7 +239,8 @@ impl Table {
             is_complete: false,
             is_applying: false,
         });
-        let mut update = Update { io, source, topic, options: &self.options, lookups, report };
+        let files = plugins.0.topics().map(|topics| Arc::clone(&topics.table_files));
+        let mut update = Update { io, source, files, topic, options: &self.options, lookups, report };
         for (partition, end) in ends {
             if !update.read(copy, partition, end).await? {
                 return Ok(None);
@@ -404,7 +407,8 @@ impl Update<'_> {
 
     /// Inserts rows on another thread, because the entries may be in a file.
     async fn apply(&mut self, entries: KeyedStore, partition: PartitionId, rows: Vec<Row>) -> Result<(), TableError> {
-        let (files, memory) = (self.source.access.get().map(|(_, files)| Arc::clone(files)), self.options.memory_bytes);
+        let files = self.files.clone();
+        let memory = self.options.memory_bytes;
         let insert = move || {
             let mut disordered = None;
             for Row { offset, timestamp, key, value } in rows {

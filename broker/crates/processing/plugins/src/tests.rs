@@ -54,6 +54,7 @@ impl Room {
             policy: Arc::default(),
             host_grants: HostGrants::ALL,
             problems: Problems::default(),
+            node: None,
         };
         let metrics = Metrics::new();
         let plugins = Plugins::open(options, Arc::new(OsDisk), clock, runtime, threads, metrics.clone()).unwrap();

@@ -24,7 +24,7 @@ const MOVED: [(&str, &[&str]); 9] = [
 
 /// The targets that earlier releases have written, each with a target that its lines have now. A file that logs needs
 /// an entry when it moves, because operators copy targets from the log into their filters.
-const RENAMED: [(&str, &str); 28] = [
+const RENAMED: [(&str, &str); 43] = [
     ("millrace_config::secret_file", "millrace_secrets::secret_file"),
     ("millrace_connect::topics", "millrace_connect::tolerance"),
     ("millrace_control::access::commands", "millrace_control_access::commands"),
@@ -49,6 +49,21 @@ const RENAMED: [(&str, &str); 28] = [
     ("millrace_control::start", "millrace_control_files::start"),
     ("millrace_control::topics::promote", "millrace_control_topics::topics::promote"),
     ("millrace_control::transactions", "millrace_control_topics::transactions"),
+    ("millrace_node::adopt", "millrace_node_dirs::adopt"),
+    ("millrace_node::adopt::configs", "millrace_node_dirs::adopt::configs"),
+    ("millrace_node::adopt::security", "millrace_node_dirs::adopt::security"),
+    ("millrace_node::adopt::survey", "millrace_node_dirs::adopt::survey"),
+    ("millrace_node::bucket", "millrace_node_bucket::bucket"),
+    ("millrace_node::certificates", "millrace_node_security::certificates"),
+    ("millrace_node::clock", "millrace_node_base::clock"),
+    ("millrace_node::directories", "millrace_node_dirs::directories"),
+    ("millrace_node::disks", "millrace_node_dirs::disks"),
+    ("millrace_node::logins", "millrace_node_security::logins"),
+    ("millrace_node::problems::exposure", "millrace_node_reports::problems::exposure"),
+    ("millrace_node::restore", "millrace_node_bucket::restore"),
+    ("millrace_node::shared_configs", "millrace_node_dirs::shared_configs"),
+    ("millrace_node::tasks", "millrace_node_base::tasks"),
+    ("millrace_node::watchdog", "millrace_node_dirs::watchdog"),
     ("millrace_partition::registry", "millrace_partition::partitions"),
     ("millrace_share::letters", "millrace_share::dead_letters"),
     ("millrace_writers::audit::topic", "millrace_topic_io::audit"),
@@ -140,6 +155,7 @@ mod tests {
             "millrace_control_redrive",
             "millrace_control_topics::topics::promote",
             "millrace_node::plugin_logs",
+            "millrace_node_dirs::adopt::survey",
             "millrace_partition::partitions",
             "millrace_secrets::secret_file",
             "millrace_share::dead_letters",
@@ -185,6 +201,7 @@ mod tests {
             ("control::restore", &["millrace_control_backup::restore"]),
             ("control::registry", &["millrace_control_plugins::store"]),
             ("control::start", &["millrace_control_files::start"]),
+            ("node::adopt", &["millrace_node_dirs::adopt::survey"]),
             ("partition::registry", &["millrace_partition::partitions"]),
             ("share::letters", &["millrace_share::dead_letters"]),
         ];

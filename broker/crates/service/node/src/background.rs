@@ -1,11 +1,12 @@
 //! The background tasks that maintain a node's partitions, replicas and plugins.
 
 use crate::broker_configs::{cleaner_options, follow_keys};
-use crate::tasks::{keep_running, once};
-use crate::{Seams, disks};
 use millrace_cluster::{ClusterHandle, move_changelogs, spread_replicas};
 use millrace_files::NodeOptions;
 use millrace_metrics::Metrics;
+use millrace_node_base::Seams;
+use millrace_node_base::tasks::{keep_running, once};
+use millrace_node_dirs::disks;
 use millrace_partition::{Intervals, Partitions};
 use millrace_plugins::Plugins;
 use millrace_server::Limits;

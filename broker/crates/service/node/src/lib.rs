@@ -1,115 +1,63 @@
-//! A node: starts all modules, connects them, and stops them in reverse order.
+//! A node: starts all parts, connects them, and stops them in reverse order.
+//!
+//! `node/start/mod.rs` lists the phases of the start. What a node does with its data directories, its buckets, the
+//! security of its ports and its reports is in the crates `node-dirs`, `node-bucket`, `node-security` and `node-reports`.
 //!
 //! Invariants:
-//! - A background task that panics or ends is logged and started again (`node/tasks.rs`), and blocking work always
-//!   finds a thread.
-//! - Time, randomness, files and threads are reached only through the traits in `node/seams.rs`. Only the watchdog of
-//!   the disks has a thread of its own, and is not simulated.
-//! - Nothing expires by a clock that is in doubt. Expiry uses `Clock::earliest`, timestamps use `Clock::now`, and
-//!   timeouts use the monotonic clock. The first two differ while the wall clock contradicts the monotonic clock or
-//!   those of other nodes (`node/clock.rs`).
-//! - A disk that blocks costs its replicas their leaderships after `log.dir.failure.timeout.ms`. A thread samples the
-//!   locks of the logs, so appends need not measure anything (`partition/stalls.rs`, `node/watchdog.rs`). A stalled
-//!   sync takes its directory offline. A stalled write fences the broker, because it holds the log's lock, for which
-//!   metadata changes wait.
-//! - A partition's directory is removed only if the image lists its topic id as deleted.
+//! - A part gets all that it uses in its constructor. `node/start/late.rs` lists the few that start after their users.
 //! - Only a sandbox has injected faults and a clock that can be moved. Its listeners wrap the handlers
 //!   (`server/faults/service.rs`), and its command has the control port and the clock.
 //!
-//! A function that starts a part of the node returns a boxed future. With an `async fn`, the crate that awaits it would
-//! compile the whole part again.
-//!
-//! # A data directory that is new to the cluster
-//!
-//! Such a directory was written by Kafka, or has lost the cluster's metadata.
-//!
-//! 1. `node/adopt/` creates the topics whose partitions are in the directory, with their ids and leader epochs. Their
-//!    configs come from Kafka's metadata log. Without that log, they get configs under which no record is deleted.
-//! 2. The command `AdoptDirectory` marks the directory as adopted. If the start is interrupted before that, the next
-//!    one continues.
-//! 3. The directories of topics that this cluster has deleted are removed, and those without a topic are renamed to
-//!    `…-stray`.
-//! 4. If the metadata was lost, the logs still say which plugins their topics had, but not with which configs. Such
-//!    topics refuse records until their files are applied again (`node/adopt/plugins.rs`).
-//! 5. When a log is opened for the first time, segments from before Kafka 0.11 are converted to record batches
-//!    (`storage/log/legacy.rs`).
+//! Public functions return boxed futures. With an `async fn`, each crate that awaits it would compile the whole node again.
 
-mod adopt;
-mod assignments;
 mod background;
-mod backlog;
 mod broker_configs;
-mod bucket;
-mod certificates;
-mod clock;
-mod connections;
 mod control;
-mod counters;
 mod descriptors;
-mod directories;
-mod disks;
-mod error;
-mod first_start;
-mod gates;
-mod joining;
-mod jwks;
-mod logins;
 mod metadata;
 mod plugin_logs;
 mod plugin_runtime;
 mod plugin_store;
-mod problems;
-mod read_replicas;
-mod reports;
-mod restore;
 mod running;
 mod sandbox;
-mod scrape;
-mod seams;
-mod shared_configs;
 mod start;
-mod tasks;
 #[cfg(test)]
 mod tests;
-mod unenforced;
-mod watchdog;
 
-pub use adopt::{is_kafka_record, kafka_credentials};
-pub use bucket::{BucketCheck, BucketCheckError, check_bucket};
 pub use control::Control;
-pub use error::StartError;
+pub use millrace_node_base::{CLUSTER_DIR, Seams, StartError, new_process_runtime, new_runtime};
+pub use millrace_node_bucket::{
+    BucketCheck, BucketCheckError, RestoreFailure, RestoreMode, RestoreOptions, Restored, check_bucket, open_backup,
+    restore,
+};
+pub use millrace_node_dirs::adopt::{is_kafka_record, kafka_credentials};
 pub use millrace_server::faults;
 pub use plugin_logs::PluginLog;
-pub use restore::{RestoreFailure, RestoreMode, RestoreOptions, Restored, open_backup, restore};
 pub use running::Running;
-pub use seams::{Seams, new_process_runtime, new_runtime};
 pub use start::Listeners;
 
-use bucket::RunningBucket;
+use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_audit::AuditLog;
 use millrace_cluster::ClusterHandle;
 use millrace_connect::Connectors;
 use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
-use millrace_dead_letters::ProduceStageWriter;
 use millrace_metrics::Metrics;
+use millrace_node_bucket::RunningBucket;
+use millrace_node_dirs::directories;
+use millrace_node_reports::Scraper;
+use millrace_node_reports::problems::Monitor;
+use millrace_node_security::Logins;
 use millrace_partition::Partitions;
+use millrace_plugins::TopicAccess;
 use millrace_problems::Problem;
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::DataDirs;
 use millrace_topic_io::TopicIo;
-use problems::Monitor;
-use scrape::Scraper;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-
-/// The subdirectory of the data directory for the cluster metadata.
-pub const CLUSTER_DIR: &str = "cluster";
-
-/// The subdirectory of the data directory for the components of plugins.
-const PLUGINS_DIR: &str = "plugins";
 
 /// A running node.
 #[derive(Debug)]
@@ -128,9 +76,9 @@ pub struct Node {
     io: Arc<TopicIo>,
     audit: Arc<AuditLog>,
     /// The plugins have only a weak reference to it.
-    _dead_letters: Arc<ProduceStageWriter>,
+    _topic_access: Arc<TopicAccess>,
     connectors: Connectors,
-    logins: logins::Logins,
+    logins: Logins,
     stop: watch::Sender<bool>,
     server: JoinHandle<()>,
     /// Ends the connections of other nodes.
@@ -184,7 +132,12 @@ impl Node {
     ///
     /// # Errors
     /// Fails if a log cannot be closed. The shutdown is then not marked as clean, so the next start checks the logs.
-    pub async fn shutdown(self) -> Result<(), StorageError> {
+    pub fn shutdown(self) -> BoxFuture<'static, Result<(), StorageError>> {
+        Box::pin(self.stop_parts())
+    }
+
+    /// This is a function, because an async block would drop the fields that it does not name before it runs.
+    async fn stop_parts(self) -> Result<(), StorageError> {
         self.connectors.shutdown().await;
         self.audit.finish(&self.io).await;
         self.cluster.problems().await_losses().await;

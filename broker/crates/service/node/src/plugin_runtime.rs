@@ -1,13 +1,14 @@
 //! Opens the plugins of a node, and waits until they run.
 
-use crate::{PLUGINS_DIR, Seams, StartError, gates};
 use futures::future::join_all;
 use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_files::NodeOptions;
 use millrace_metadata::{Command, Image};
 use millrace_metrics::Metrics;
+use millrace_node_base::{PLUGINS_DIR, Seams, StartError};
+use millrace_node_security::gates;
 use millrace_plugin_host::{Runtime, RuntimeOptions};
-use millrace_plugins::Plugins;
+use millrace_plugins::{NodeAccess, Plugins};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ pub(super) async fn open_plugins(
     seams: &Seams,
     cluster: &ClusterHandle,
     metrics: &Metrics,
+    node: Option<NodeAccess>,
 ) -> Result<Plugins, StartError> {
     let failed = |error: &dyn std::fmt::Display| StartError::Plugins(error.to_string());
     let dir = options.data_dir.join(PLUGINS_DIR);
@@ -44,6 +46,7 @@ pub(super) async fn open_plugins(
         policy: Arc::new(options.connectors.clone().without(private_paths(options))),
         problems: cluster.problems().clone(),
         host_grants: options.plugins.host_grants,
+        node,
     };
     let (disk, clock) = (Arc::clone(&seams.disk), Arc::clone(&seams.clock));
     let plugins = Plugins::open(plugin_options, disk, clock, runtime, Arc::clone(&seams.guests), metrics.clone())

@@ -1,9 +1,6 @@
 //! A node with real sockets, its HTTP port and its topic files, for the commands `serve`, `quickstart` and `sandbox`.
 
-use super::problems::{report_exposure, report_ignored_login};
-use super::tasks::{keep_running, once};
-use super::watchdog::Watchdog;
-use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors, first_start};
+use super::{Listeners, Node, descriptors};
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_api::Scope;
@@ -15,6 +12,11 @@ use millrace_files::http_port::HttpLogin;
 use millrace_http::{Admission, ConsoleFiles, HttpContext, HttpPort};
 use millrace_login::Sessions;
 use millrace_model::Offload;
+use millrace_node_base::tasks::{keep_running, once};
+use millrace_node_base::{CLUSTER_DIR, Seams, StartError};
+use millrace_node_dirs::{Watchdog, first_start};
+use millrace_node_reports::problems::{report_exposure, report_ignored_login};
+use millrace_node_security::gates;
 use millrace_plugin_host::allocator;
 use millrace_problems::Slot;
 use millrace_secrets::secret_file::read_token;
@@ -108,7 +110,7 @@ impl Running {
             let (stop, stopped) = watch::channel(false);
             // The HTTP port answers before the node has started, because the start may wait for other nodes.
             let port = HttpPort::new(admission.clone(), seams.progress.clone());
-            let https = super::gates::of_http(options, &seams)?;
+            let https = gates::of_http(options, &seams)?;
             let serving = http_listener.map(|listener| {
                 let handles = (Arc::new(listener), Arc::clone(&port), stopped.clone());
                 let tls = https.as_ref().map(|certificates| Arc::clone(&certificates.endpoint));

@@ -3,7 +3,6 @@
 mod deferred;
 mod following;
 mod restored;
-mod store_faults;
 mod warming;
 
 use super::*;
@@ -12,7 +11,7 @@ use crate::metadata::AppliedMetadata;
 use crate::plugin_runtime::open_plugins;
 use crate::plugin_store::SharedPlugins;
 use crate::start::open_partitions;
-use millrace_cluster::{NodePlugins, NodeRequests};
+use millrace_cluster::{NodePlugins, NodeRequests, NodeServices};
 use millrace_config::HostPort;
 use millrace_control::{ClusterMetadata, PluginStore};
 use millrace_files::{NodeOptions, Overrides};
@@ -23,6 +22,8 @@ use millrace_metadata::{
 };
 use millrace_model::Offload;
 use millrace_model::{PartitionId, TopicId, TopicPartition};
+use millrace_node_dirs::{first_start, joining};
+use millrace_node_reports::counters;
 use std::collections::BTreeMap;
 use tokio::runtime::Handle;
 
@@ -72,10 +73,11 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
     let options = NodeOptions::from_text(None, &overrides).unwrap();
     let seams = Seams::of_this_machine(Some(1));
     let mut data_dir = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
-    let (address, requests) = (HostPort { host: "localhost".into(), port: 9092 }, NodeRequests::new(options.node_id));
+    let address = HostPort { host: "localhost".into(), port: 9092 };
+    let requests = NodeRequests::new(options.node_id, NodeServices::default());
     let cluster = joining::join(&mut data_dir, &options, &seams, vec![address], requests).await.unwrap();
     let metrics = Metrics::new();
-    let plugins = open_plugins(&options, &seams, &cluster, &metrics).await.unwrap();
+    let plugins = open_plugins(&options, &seams, &cluster, &metrics, None).await.unwrap();
     let gate = Arc::new(Gate { open: watch::Sender::new(true), runtime: Handle::current() });
     let gated = Seams { offload: Arc::<Gate>::clone(&gate), ..seams.clone() };
     let (data_dir, counts) = (Arc::new(data_dir), Arc::new(counters::Appends::new(&metrics)));

@@ -2,6 +2,8 @@
 
 use crate::fetch_session::Sessions;
 use millrace_access::{Authorizer, Caller};
+use millrace_client::LocalBroker;
+use millrace_cluster::Late;
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings};
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::groups::GroupCoordinator;
@@ -15,7 +17,7 @@ use millrace_view::Views;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -105,6 +107,8 @@ pub struct Subsystems {
     pub authorizer: Arc<Authorizer>,
     /// Decides how long clients have to wait.
     pub quotas: Arc<millrace_access::quotas::Quotas>,
+    /// The service of this context, to which queues send their dead letters.
+    pub local_broker: Late<Weak<dyn LocalBroker>>,
 }
 
 impl Deref for Subsystems {
@@ -151,6 +155,7 @@ impl Context {
             authorizer: Arc::clone(&subsystems.authorizer),
             keys: subsystems.keys.clone(),
             options: subsystems.settings.groups.share,
+            broker: subsystems.local_broker.clone(),
         });
         Arc::new(Self {
             views,

@@ -11,6 +11,7 @@ use super::limits::Shared;
 use super::net::Stream;
 use super::service::{ConnectionInfo, Service};
 use millrace_access::{Authorizer, Event, Identity, Proof};
+use millrace_cluster::Late;
 use millrace_model::lock;
 use millrace_peer::{Handshake, NodePassword};
 use millrace_tls::{HANDSHAKE_TIME, HandshakeError, RefusalLog, Socket, session_secret};
@@ -18,7 +19,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use tokio::sync::oneshot;
 
@@ -33,19 +34,14 @@ pub struct Gate {
     name: String,
     handshake: Handshake,
     log: RefusalLog,
-    audit: OnceLock<Arc<Authorizer>>,
+    audit: Late<Arc<Authorizer>>,
 }
 
 impl Gate {
-    /// Returns the gate of the listener with this name.
-    pub fn new(name: &str, handshake: Handshake) -> Arc<Self> {
-        Arc::new(Self { name: name.to_owned(), handshake, log: RefusalLog::default(), audit: OnceLock::new() })
-    }
-
-    /// Begins to record logins. The port for nodes is open before the audit log is.
-    pub fn audit_to(&self, authorizer: Arc<Authorizer>) {
-        // A node starts once.
-        let _ = self.audit.set(authorizer);
+    /// Returns the gate of the listener with this name. It records logins once `audit` is there, because the port for
+    /// nodes is open before the audit log is.
+    pub fn new(name: &str, handshake: Handshake, audit: Late<Arc<Authorizer>>) -> Arc<Self> {
+        Arc::new(Self { name: name.to_owned(), handshake, log: RefusalLog::default(), audit })
     }
 
     /// Returns the stream, and the name that a certificate gives to the other side.

@@ -7,29 +7,23 @@ use super::api::{KafkaApi, refuse};
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use bytes::{Bytes, BytesMut};
 use millrace_access::Caller;
-use millrace_cluster::NodeRequests;
+use millrace_cluster::{Late, NodeRequests};
 use millrace_protocol::ApiKey;
 use millrace_protocol::node::{encode_response, split_request};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The service behind the node listener.
 #[derive(Debug)]
 pub struct NodeApi {
     requests: NodeRequests,
-    kafka: OnceLock<KafkaApi>,
+    kafka: Late<KafkaApi>,
 }
 
 impl NodeApi {
     /// Returns the service of a node that starts.
-    pub const fn new(requests: NodeRequests) -> Self {
-        Self { requests, kafka: OnceLock::new() }
-    }
-
-    /// Begins to serve Kafka's requests.
-    pub fn open(&self, kafka: KafkaApi) {
-        // A node starts once.
-        let _ = self.kafka.set(kafka);
+    pub const fn new(requests: NodeRequests, kafka: Late<KafkaApi>) -> Self {
+        Self { requests, kafka }
     }
 
     /// Takes the first request of a connection.

@@ -37,7 +37,7 @@ impl StageTypes {
 impl TopicStage {
     /// Returns the typing in force, and the index of the metadata since which this node has had it.
     pub(crate) fn typing(&self) -> (Arc<Typing>, u64) {
-        let image = self.plugins.authority.get().map(|(_, cluster)| cluster.image());
+        let image = self.plugins.image();
         let mut known = lock(&self.types.known);
         if let Some(image) = image.filter(|image| image.index() > known.index) {
             let typing = Typing::in_image(&image, &self.topic, self.stage, &self.attachments);
@@ -57,7 +57,7 @@ impl TopicStage {
     pub(super) fn batch_types(&self) -> Result<BatchTypes, TypedError> {
         let (typing, _) = self.typing();
         Ok(BatchTypes {
-            session: typing.session(self.plugins.catalogs.get())?,
+            session: typing.session(self.plugins.catalogs())?,
             typing,
             problems: Some(Arc::clone(&self.types.problems)),
         })
@@ -65,7 +65,7 @@ impl TopicStage {
 
     /// Returns true if the topic validates only ids, and this node knows that all of a batch are valid.
     pub(super) fn has_valid_ids(&self, batch: &Batch, limit: usize) -> bool {
-        let Ok(Some(mut session)) = self.typing().0.session(self.plugins.catalogs.get()) else { return false };
+        let Ok(Some(mut session)) = self.typing().0.session(self.plugins.catalogs()) else { return false };
         if !session.checks_only_ids() {
             return false;
         }

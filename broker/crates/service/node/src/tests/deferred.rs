@@ -17,10 +17,11 @@ async fn start(dir: &Path, is_open: bool) -> (ClusterHandle, Arc<DataDirs>, Part
     let overrides = Overrides { data_dir: Some(dir.to_owned()), ..Overrides::default() };
     let (options, seams) = (NodeOptions::from_text(None, &overrides).unwrap(), Seams::of_this_machine(Some(1)));
     let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
-    let (address, requests) = (HostPort { host: "localhost".into(), port: 9092 }, NodeRequests::new(options.node_id));
+    let address = HostPort { host: "localhost".into(), port: 9092 };
+    let requests = NodeRequests::new(options.node_id, NodeServices::default());
     let cluster = joining::join(&mut dirs, &options, &seams, vec![address], requests).await.unwrap();
     let (metrics, dirs) = (Metrics::new(), Arc::new(dirs));
-    let plugins = open_plugins(&options, &seams, &cluster, &metrics).await.unwrap();
+    let plugins = open_plugins(&options, &seams, &cluster, &metrics, None).await.unwrap();
     let gate = Arc::new(Gate { open: watch::Sender::new(is_open), runtime: Handle::current() });
     let gated = Seams { offload: Arc::<Gate>::clone(&gate), ..seams };
     let opening =

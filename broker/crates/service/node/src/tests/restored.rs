@@ -96,11 +96,11 @@ async fn a_restored_node_leads_alone_whether_or_not_it_has_seeds() {
         let (options, seams, _) = node(dir.path(), file).await;
         let restored = restore(&options, &seams, RestoreOptions::new(RestoreMode::TakeOver)).await.unwrap();
         let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
-        let (address, requests) =
-            (HostPort { host: "localhost".into(), port: 9092 }, NodeRequests::new(options.node_id));
+        let address = HostPort { host: "localhost".into(), port: 9092 };
+        let requests = NodeRequests::new(options.node_id, NodeServices::default());
         let cluster = joining::join(&mut dirs, &options, &seams, vec![address], requests).await.unwrap();
         let (metrics, dirs) = (Metrics::new(), Arc::new(dirs));
-        let plugins = open_plugins(&options, &seams, &cluster, &metrics).await.unwrap();
+        let plugins = open_plugins(&options, &seams, &cluster, &metrics, None).await.unwrap();
         let counts = Arc::new(counters::Appends::new(&metrics));
         let partitions = open_partitions(&dirs, &options, &seams, &cluster, &plugins, counts, None).await.unwrap();
         cluster.unfence().await;
@@ -127,6 +127,6 @@ async fn a_restore_that_has_failed_cannot_be_started_but_can_be_repeated() {
     store.insert(&keys::pack(STREAM, 0), pack);
     let restored = restore(&options, &seams, how).await.unwrap();
     assert_eq!((restored.image.bucket().unwrap().access, store.counters().puts), (BucketAccess::Copy, puts));
-    restore::check_finished(&options, &*seams.disk).unwrap();
+    first_start::check_restore_finished(&options, &*seams.disk).unwrap();
     assert!(matches!(restore(&options, &seams, how).await, Err(RestoreFailure::NotEmpty { .. })));
 }

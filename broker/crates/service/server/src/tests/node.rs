@@ -5,7 +5,7 @@ use crate::{Context, KafkaApi, Metrics, Options, Subsystems, serve};
 use millrace_access::{Authorizer, NoAudit};
 use millrace_backup::BucketHistory;
 use millrace_bucket::Bucket;
-use millrace_cluster::{Cluster, ClusterOptions, Seams};
+use millrace_cluster::{Cluster, ClusterOptions, Late, Seams};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::group::GroupOptions;
@@ -220,5 +220,6 @@ async fn context(
         node_configs: BTreeMap::from([("node.id", NODE.to_string())]),
         metrics,
         authorizer,
+        local_broker: Late::default(),
     })
 }

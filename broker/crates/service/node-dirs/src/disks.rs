@@ -1,0 +1,150 @@
+//! Full and failed disks: which files can use the reserve of a data directory, and which directories need a person.
+
+use futures::future::BoxFuture;
+use millrace_files::NodeOptions;
+use millrace_metadata::{CONSUMER_OFFSETS, Command, MetadataVersion, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use millrace_model::NodeId;
+use millrace_node_base::{CLUSTER_DIR, PLUGINS_DIR};
+use millrace_partition::{Directory, PartitionHandle, Partitions};
+use millrace_problems::{Code, Problems, Slot};
+use millrace_storage::data_dir::Condition;
+use millrace_storage::io::{Disk, Priority, ReservingDisk};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the directories are examined.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the disk with a reserve in each data directory.
+pub fn with_reserves(disk: Arc<dyn Disk>, options: &NodeOptions) -> Arc<dyn Disk> {
+    let dirs = [&options.data_dir].into_iter().chain(&options.further_data_dirs).cloned().collect();
+    Arc::new(ReservingDisk::new(disk, dirs, priority))
+}
+
+/// Tells the cluster whether all data directories are cordoned, if the node file or the directories say otherwise than the metadata.
+pub fn announce_cordon(cluster: millrace_cluster::ClusterHandle, partitions: Partitions) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut images, id) = (cluster.watch(), cluster.node_id());
+        loop {
+            let image = Arc::clone(&images.borrow_and_update());
+            partitions.nearly_in_line_with(image.index()).await;
+            let cordon = partitions.cordon();
+            let cordoned = partitions.paths().into_iter().all(|dir| cordon.has(dir));
+            let differs =
+                image.version() >= MetadataVersion::V11 && image.broker(id).is_some_and(|it| it.cordoned != cordoned);
+            if differs
+                && !images.has_changed().unwrap_or(true)
+                && cluster.propose(Command::SetCordoned { id, cordoned }).await.is_err()
+            {
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            } else if images.changed().await.is_err() {
+                return;
+            }
+        }
+    })
+}
+
+/// Returns the priority of a file, given its path within a data directory.
+fn priority(path: &Path) -> Option<Priority> {
+    let first = path.iter().next()?.to_str()?;
+    // A consumer cannot join its group without the first, nor read past an open transaction without the second, nor acknowledge without the third.
+    let is_coordinators = first
+        .rsplit_once('-')
+        .is_some_and(|(topic, _)| matches!(topic, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE));
+    let extension = path.extension().and_then(|it| it.to_str()).filter(|_| path.iter().count() > 1);
+    match (first, extension) {
+        (CLUSTER_DIR, _) => Some(Priority::Metadata),
+        (PLUGINS_DIR, _) | (_, Some("cleaned")) => None,
+        (_, Some("log")) if !is_coordinators => Some(Priority::Records),
+        (_, Some("log" | "metadata")) => Some(Priority::Reading),
+        _ => Some(Priority::Upkeep),
+    }
+}
+
+/// Returns the subject of the problems of a data directory.
+pub(super) fn subject(node: NodeId, directory: &Path) -> String {
+    let path = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
+    format!("node {node}, directory {}", path.display())
+}
+
+/// Restores the reserves, and lists the directories that are full or have failed. Runs until it is dropped.
+pub fn watch(node: NodeId, partitions: Partitions, problems: Problems) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut listed = BTreeMap::<(Code, String), Slot>::new();
+        loop {
+            let mut before = std::mem::take(&mut listed);
+            for directory in partitions.directories().await {
+                let Some((code, cause, next_step)) = problem(&directory, &partitions) else { continue };
+                let key = (code, subject(node, &directory.path));
+                let slot = before.remove(&key).unwrap_or_else(|| {
+                tracing::error!(directory = %directory.path.display(), cause, next_step, "a data directory needs attention");
+                problems.slot(code, &key.1)
+            });
+                slot.report(cause, next_step);
+                listed.insert(key, slot);
+            }
+            for (code, subject) in before.into_keys() {
+                tracing::info!(problem = code.name(), subject, "a problem of a data directory has ended");
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    })
+}
+
+/// Returns the code, the cause and the next step.
+fn problem(directory: &Directory, partitions: &Partitions) -> Option<(Code, String, &'static str)> {
+    let is_here = |it: &PartitionHandle| Some(it.location().dir) == directory.index;
+    match &directory.condition {
+        Condition::Full => {
+            let mut sizes = BTreeMap::<_, u64>::new();
+            for it in partitions.select(is_here) {
+                *sizes.entry(Arc::clone(it.topic())).or_default() += it.log_size();
+            }
+            let largest = sizes.into_iter().max_by_key(|(_, bytes)| *bytes);
+            let largest =
+                largest.map(|(topic, bytes)| format!("; the largest topic on it is {topic} with {bytes} bytes"));
+            let cause = format!("the disk is full, so no records can be written to it{}", largest.unwrap_or_default());
+            Some((Code::DiskFull, cause, "delete a topic, lower the retention.ms of a topic, or add disk space"))
+        }
+        Condition::Failed(reason) => Some((
+            Code::DiskFailed,
+            format!("the data directory cannot be used: {reason}"),
+            "look for the disk error in the kernel log; then mount, repair \
+             or replace the disk, and restart the node",
+        )),
+        Condition::Writable => {
+            let failed = partitions.active().into_iter().find(|it| it.is_failed() && is_here(it))?;
+            let cause =
+                format!("writing or flushing the log of partition {}-{} has failed", failed.topic(), failed.index());
+            Some((
+                Code::DiskFailed,
+                cause,
+                "look for the disk error in the kernel log, fix its cause, and restart the node",
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_records_of_coordinators_can_use_the_reserve() {
+        for (path, expected) in [
+            ("orders-0/00000000000000000000.log", Some(Priority::Records)),
+            ("cluster-0/00000000000000000000.log", Some(Priority::Records)),
+            ("__consumer_offsets-1-0/00000000000000000000.log", Some(Priority::Records)),
+            ("__consumer_offsets-1/00000000000000000000.log", Some(Priority::Reading)),
+            ("orders-0/00000000000000000000.index", Some(Priority::Upkeep)),
+            ("orders-0/00000000000000000000.log.cleaned", None),
+            ("log-start-offset-checkpoint.tmp", Some(Priority::Upkeep)),
+            ("cluster/journal", Some(Priority::Metadata)),
+            ("plugins/state/1", None),
+        ] {
+            assert_eq!(priority(Path::new(path)), expected, "{path}");
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The checks before a node uses its data directories. Only a new node must pass all of them.
+//! A node that has run before starts with the settings that an earlier release accepted.
+
+use millrace_files::NodeOptions;
+use millrace_node_base::{RESTORE_MARKER, StartError};
+use millrace_storage::io::Disk;
+
+/// Fails if a port would lack the login that the settings ask for, or if Kafka's data would be taken over without consent or without its
+/// security. Changes nothing.
+pub fn check(options: &NodeOptions, disk: &dyn Disk) -> Result<(), StartError> {
+    check_restore_finished(options, disk)?;
+    if let Some(problem) = &options.ignored_login {
+        return Err(StartError::Config(problem.to_string()));
+    }
+    crate::adopt::check_security(options, disk)?;
+    let mut dirs = std::iter::once(&options.data_dir).chain(&options.further_data_dirs);
+    match dirs.find(|dir| !options.may_take_over && disk.list(dir).unwrap_or_default().iter().any(|it| is_data(it))) {
+        Some(path) => Err(StartError::TakeOver { path: path.clone() }),
+        None => Ok(()),
+    }
+}
+
+/// Fails if a restore of the node's data directories has not finished.
+pub fn check_restore_finished(options: &NodeOptions, disk: &dyn Disk) -> Result<(), StartError> {
+    if disk.stat(&options.data_dir.join(RESTORE_MARKER)).is_err() {
+        return Ok(());
+    }
+    let reason = "has a restore that has not finished; wait for it, or run `millrace restore` again";
+    Err(StartError::Directory { path: options.data_dir.clone(), reason })
+}
+
+/// Returns true for the name of the file that identifies a data directory, and for that of a partition.
+fn is_data(name: &str) -> bool {
+    name == "meta.properties" || name.rsplit_once('-').is_some_and(|(_, partition)| partition.parse::<u32>().is_ok())
+}

@@ -1,0 +1,195 @@
+//! Opens, forms or joins the cluster of a data directory, and updates `meta.properties`.
+
+use super::adopt::Adoption;
+use super::shared_configs;
+use futures::future::BoxFuture;
+use millrace_cluster::{Cluster, ClusterHandle, ClusterOptions, NodeRequests, OtherNodes};
+use millrace_config::HostPort;
+use millrace_files::{ClusterTable, NodeOptions};
+use millrace_metadata::{Address, BrokerRegistration};
+use millrace_model::{Random, TopicId};
+use millrace_node_base::{CLUSTER_DIR, Seams, StartError};
+use millrace_peer::{Introduction, Peers};
+use millrace_storage::StorageError;
+use millrace_storage::data_dir::{DataDir, DataDirs, Meta, decode_uuid, encode_uuid};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// Opens the cluster of the data directory, forms a new one, or joins that of the other nodes. `advertised` has the
+/// addresses of the listeners for clients.
+pub fn join<'a>(
+    dirs: &'a mut DataDirs,
+    options: &'a NodeOptions,
+    seams: &'a Seams,
+    advertised: Vec<HostPort>,
+    requests: NodeRequests,
+) -> BoxFuture<'a, Result<ClusterHandle, StartError>> {
+    Box::pin(join_and_adopt(dirs, options, seams, advertised, requests))
+}
+
+async fn join_and_adopt(
+    dirs: &mut DataDirs,
+    options: &NodeOptions,
+    seams: &Seams,
+    advertised: Vec<HostPort>,
+    requests: NodeRequests,
+) -> Result<ClusterHandle, StartError> {
+    let known = dirs.iter().find_map(|(_, dir)| dir.meta()?.cluster_id.clone());
+    check_further(dirs, options, seams, known.as_ref())?;
+    let lost_unsynced = dirs.iter().any(|(_, dir)| lost_unsynced(dir));
+    let dir = dirs.first_mut();
+    let incarnation = incarnation(dir, options, &*seams.random)?;
+    let cluster_dir = dir.path().join(CLUSTER_DIR);
+    let is_new = seams.disk.stat(&cluster_dir).is_err();
+    if !is_new && dir.meta().and_then(|meta| meta.directory_id.as_deref()).and_then(decode_uuid).is_none() {
+        return Err(StartError::NoIdentity { path: dir.path().to_owned() });
+    }
+    // In a cluster of several nodes, the node that forms the cluster chooses the id.
+    let chooses_id = is_new && options.cluster.is_none();
+    let cluster_id = known.or_else(|| chooses_id.then(|| millrace_cluster::new_cluster_id(&*seams.random)));
+    let meta = |cluster_id| Meta {
+        cluster_id,
+        node_id: Some(options.node_id.get()),
+        directory_id: Some(encode_uuid(TopicId::new(incarnation))),
+    };
+    let was_member = dir.meta().is_some() && !dir.is_foreign();
+    // The directory's id is stored before the cluster is formed, because it is part of the registration and must not change if this start
+    // is interrupted.
+    if is_new {
+        keep_meta(dir, meta(cluster_id.clone()))?;
+    }
+    let table = options.cluster.as_ref();
+    let names = options.ports.clients.iter().map(|listener| listener.port.name.clone());
+    let mut listeners: BTreeMap<_, _> =
+        names.zip(advertised.iter().map(|it| Address { host: it.host.clone(), port: it.port })).collect();
+    if listeners.keys().eq(["PLAINTEXT"]) {
+        listeners.clear();
+    }
+    let registration = |first: HostPort| BrokerRegistration {
+        id: options.node_id,
+        host: first.host,
+        port: first.port,
+        listeners,
+        rack: table.and_then(|table| table.rack.clone()),
+        incarnation,
+        node_address: table.map(|table| table.advertised.to_string()),
+        lost_unsynced,
+    };
+    let others = |table: &ClusterTable| OtherNodes {
+        address: table.advertised.to_string(),
+        seeds: table.seeds.iter().map(ToString::to_string).collect(),
+        directory: incarnation,
+        was_member,
+        forms: table.roles.controller,
+        peers: Peers::new(Arc::clone(&seams.dial), Introduction { node: options.node_id, cluster: None }),
+        requests,
+        session_timeout: options.settings.broker_session_timeout,
+        balance_interval: options.settings.leader_balance_interval,
+        only_controller: !options.roles().broker,
+        max_version: table.max_metadata_version,
+        clock: Arc::clone(&seams.clock),
+        progress: seams.progress.clone(),
+    };
+    let cluster_options = ClusterOptions {
+        cluster_id,
+        broker: advertised.into_iter().next().map(registration),
+        others: table.map(others),
+        ..ClusterOptions::new(options.node_id, cluster_dir)
+    };
+    let cluster_seams = millrace_cluster::Seams {
+        disk: Arc::clone(&seams.disk),
+        offload: Arc::clone(&seams.offload),
+        random: Arc::clone(&seams.random),
+    };
+    let cluster = Cluster::start(cluster_options, cluster_seams).await?;
+    keep_meta(dir, meta(Some(cluster.cluster_id())))?;
+    dirs.prepare(&|dir| {
+        let known = dir.meta().and_then(|meta| meta.directory_id.as_deref()).and_then(decode_uuid);
+        let directory_id = Some(encode_uuid(known.unwrap_or_else(|| TopicId::new(seams.random.uuid()))));
+        keep_meta(dir, Meta { directory_id, ..meta(Some(cluster.cluster_id())) })
+    })?;
+    if table.is_some() {
+        shared_configs::share(&cluster, &options.keys).await?;
+    }
+    let adoption = Adoption {
+        dirs,
+        disk: &*seams.disk,
+        cluster: &cluster,
+        node: options.node_id,
+        directory: incarnation,
+        keys: &options.keys,
+        random: &*seams.random,
+    };
+    adoption.run().await?;
+    Ok(cluster)
+}
+
+/// Checks that the further data directories belong to the first one.
+fn check_further(
+    dirs: &DataDirs,
+    options: &NodeOptions,
+    seams: &Seams,
+    cluster: Option<&String>,
+) -> Result<(), StartError> {
+    for (index, dir) in dirs.iter().skip(1) {
+        let Some(meta) = dir.meta() else { continue };
+        let reason = if meta.cluster_id.as_ref().is_some_and(|id| Some(id) != cluster) {
+            "belongs to another cluster; empty it, or remove it from the list"
+        } else if meta.node_id.is_some_and(|id| id != options.node_id.get()) {
+            "belongs to another node; empty it, or remove it from the list"
+        } else if !dir.id().is_empty() && dirs.iter().any(|(at, other)| at < index && other.id() == dir.id()) {
+            "is a copy of another data directory; remove one of them from the list"
+        } else if seams.disk.stat(&dir.path().join(CLUSTER_DIR)).is_ok() {
+            "has the metadata of the cluster; put it first in the list"
+        } else if options.cluster.is_none() && dirs.first().meta().is_none() && !dir.is_foreign() {
+            "has logs, but the first data directory is empty; mount its disk, or put this one first if that disk is lost"
+        } else {
+            continue;
+        };
+        return Err(StartError::Directory { path: dir.path().to_owned(), reason });
+    }
+    Ok(())
+}
+
+/// Returns true if the machine lost power while a process used the directory: records that were not synced may be missing.
+fn lost_unsynced(dir: &DataDir) -> bool {
+    !dir.is_foreign() && !dir.was_clean() && !dir.same_boot()
+}
+
+fn keep_meta(dir: &mut DataDir, meta: Meta) -> Result<(), StorageError> {
+    if dir.meta() == Some(&meta) { Ok(()) } else { dir.set_meta(meta) }
+}
+
+/// Returns the id of the data directory. It distinguishes this broker from another one with the same node id.
+fn incarnation(dir: &DataDir, options: &NodeOptions, random: &dyn Random) -> Result<Uuid, StartError> {
+    let Some(meta) = dir.meta() else { return Ok(random.uuid()) };
+    match meta.node_id {
+        // A node that no cluster has accepted can try again with another id.
+        Some(found) if found != options.node_id.get() && meta.cluster_id.is_some() => {
+            Err(StartError::OtherNode { path: dir.path().to_owned(), found, asked: options.node_id.get() })
+        }
+        _ => Ok(meta.directory_id.as_deref().and_then(decode_uuid).map_or_else(|| random.uuid(), TopicId::get)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_files::Overrides;
+
+    #[tokio::test]
+    async fn a_directory_keeps_its_node_id_from_its_first_cluster_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let seams = Seams::of_this_machine(Some(1));
+        let mut data_dir = DataDir::open(Arc::clone(&seams.disk), dir.path().join("data")).unwrap();
+        let options = Overrides { node_id: Some(5), ..Overrides::default() };
+        let options = NodeOptions::from_text(None, &options).unwrap();
+        let mut start = |cluster_id| {
+            data_dir.set_meta(Meta { cluster_id, node_id: Some(3), directory_id: None }).unwrap();
+            incarnation(&data_dir, &options, &*seams.random)
+        };
+        assert!(start(None).is_ok());
+        assert!(matches!(start(Some("a".to_owned())), Err(StartError::OtherNode { found: 3, asked: 5, .. })));
+    }
+}

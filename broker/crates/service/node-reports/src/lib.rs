@@ -1,0 +1,13 @@
+//! What a running node reports about itself: its problems, its metrics, and the figures that the HTTP API shows.
+
+mod assignments;
+mod backlog;
+mod connections;
+pub mod counters;
+pub mod problems;
+mod reports;
+mod scrape;
+
+pub use backlog::BacklogCounter;
+pub use reports::NodeReporter;
+pub use scrape::Scraper;

@@ -1,0 +1,70 @@
+//! The parts of a node that start after their users. Every other part is given to its users complete.
+//!
+//! There are two reasons for such a part:
+//! - The port for nodes is open before the node has joined its cluster. Until a part has started, the port refuses the
+//!   requests for it.
+//! - Plugins and queues send Kafka requests to their own node, whose handlers use the plugins and the queues. The
+//!   references that close these cycles are weak, so that a node that has stopped is freed.
+
+use millrace_access::Authorizer;
+use millrace_client::LocalBroker;
+use millrace_cluster::{ChannelReporter, Late, NodePlugins, NodeServices, Promise};
+use millrace_plugins::TopicAccess;
+use millrace_server::KafkaApi;
+use std::sync::{Arc, Weak};
+
+/// What the constructors of the users get.
+pub(super) struct LateParts {
+    /// For the gates, which audit logins, and for plugins with an owner. Both begin when the logs are recovered.
+    pub(super) authorizer: Late<Arc<Authorizer>>,
+    /// For the port for nodes.
+    pub(super) kafka: Late<KafkaApi>,
+    /// For the port for nodes.
+    pub(super) services: NodeServices,
+    /// For the queues.
+    pub(super) local_broker: Late<Weak<dyn LocalBroker>>,
+    /// For the plugins.
+    pub(super) topics: Late<Weak<TopicAccess>>,
+}
+
+/// What the phases that start these parts get, in the order of the phases.
+pub(super) struct Promises {
+    pub(super) restore_points: Promise<ChannelReporter>,
+    pub(super) kafka: KafkaPromises,
+    pub(super) topics: Promise<Weak<TopicAccess>>,
+    pub(super) plugins: Promise<Weak<dyn NodePlugins>>,
+    pub(super) figures: Promise<ChannelReporter>,
+}
+
+/// The promises that are fulfilled when the node begins to handle Kafka's requests.
+pub(super) struct KafkaPromises {
+    pub(super) authorizer: Promise<Arc<Authorizer>>,
+    pub(super) local_broker: Promise<Weak<dyn LocalBroker>>,
+    pub(super) api: Promise<KafkaApi>,
+}
+
+/// Returns both ends for each part.
+pub(super) fn parts() -> (Promises, LateParts) {
+    let restore_points = Late::promised();
+    let authorizer = Late::promised();
+    let local_broker = Late::promised();
+    let api = Late::promised();
+    let topics = Late::promised();
+    let plugins = Late::promised();
+    let figures = Late::promised();
+    let promises = Promises {
+        restore_points: restore_points.0,
+        kafka: KafkaPromises { authorizer: authorizer.0, local_broker: local_broker.0, api: api.0 },
+        topics: topics.0,
+        plugins: plugins.0,
+        figures: figures.0,
+    };
+    let parts = LateParts {
+        authorizer: authorizer.1,
+        kafka: api.1,
+        services: NodeServices { plugins: plugins.1, figures: figures.1, restore_points: restore_points.1 },
+        local_broker: local_broker.1,
+        topics: topics.1,
+    };
+    (promises, parts)
+}

@@ -1,0 +1,97 @@
+//! Recovers the logs of a node, and tells the cluster which records it has lost.
+
+use super::member::Member;
+use millrace_cluster::ClusterHandle;
+use millrace_config::kafka_keys::TopicSettings;
+use millrace_files::NodeOptions;
+use millrace_node_base::{Seams, StartError};
+use millrace_node_bucket::{OpenBucket, SourceBuckets};
+use millrace_node_dirs::{adopt, directories};
+use millrace_node_reports::counters;
+use millrace_partition::{History, Partitions};
+use millrace_plugins::Plugins;
+use millrace_replication::report_lost_records;
+use millrace_storage::data_dir::DataDirs;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Brings the data directories in line with the metadata, and reports the replicas that are missing or outdated.
+pub(super) async fn prepare_directories(member: &Member<'_>, mut dirs: DataDirs) -> Result<Arc<DataDirs>, StartError> {
+    let Member { options, seams, cluster, .. } = member;
+    // Only a registration shows that the node has the newest metadata.
+    if options.cluster.is_some() && options.roles().broker {
+        dirs.prepare(&|dir| directories::remove_moved(dir, &cluster.image(), options, seams))?;
+    }
+    dirs.prepare(&|dir| adopt::put_in_order(dir, &cluster.image()))?;
+    let is_outdated = cluster.has_outdated_disk();
+    if is_outdated {
+        tracing::error!("the data directory is an old copy; its replicas must catch up before they can lead");
+    }
+    // Before the logs are opened, because that creates their directories.
+    let missing = directories::locate(&dirs, cluster).await?;
+    report_lost_records(cluster, |_, at| is_outdated || missing.contains(&at)).await?;
+    Ok(Arc::new(dirs))
+}
+
+/// The partitions of a node, and the buckets from which they read their history.
+pub(super) struct Logs {
+    pub(super) partitions: Partitions,
+    pub(super) buckets: Buckets,
+}
+
+/// Buckets whose tasks do not run yet.
+pub(super) struct Buckets {
+    pub(super) own: Option<OpenBucket>,
+    pub(super) sources: SourceBuckets,
+}
+
+impl Logs {
+    /// Opens the logs, and reports those that are shorter than they were.
+    pub(super) async fn recover(
+        member: &Member<'_>,
+        dirs: &Arc<DataDirs>,
+        plugins: &Plugins,
+        bucket: Option<OpenBucket>,
+    ) -> Result<Self, StartError> {
+        let Member { options, seams, cluster, metrics, .. } = member;
+        let counts = Arc::new(counters::Appends::new(metrics));
+        let sources = SourceBuckets::open(options, seams, cluster)?;
+        let history = sources.history(bucket.as_ref().map(OpenBucket::history));
+        let partitions = open_partitions(dirs, options, seams, cluster, plugins, counts, history).await?;
+        report_lost_records(cluster, |topic, at| {
+            partitions
+                .replica(at)
+                .is_some_and(|it| Some(it.log_end()) < dirs.get(it.location().dir).reached(topic, at.partition))
+        })
+        .await?;
+        directories::mark_recovered(dirs, &partitions)?;
+        Ok(Self { partitions, buckets: Buckets { own: bucket, sources } })
+    }
+}
+
+pub(crate) async fn open_partitions(
+    dirs: &Arc<DataDirs>,
+    options: &NodeOptions,
+    seams: &Seams,
+    cluster: &ClusterHandle,
+    plugins: &Plugins,
+    counts: Arc<counters::Appends>,
+    history: Option<Arc<dyn History>>,
+) -> Result<Partitions, StartError> {
+    let defaults = TopicSettings::resolve(&BTreeMap::new(), &options.keys)
+        .map_err(|error| StartError::Config(error.to_string()))?;
+    let partition_options = millrace_partition::Options {
+        disk: Arc::clone(&seams.disk),
+        dirs: Arc::clone(dirs),
+        clock: Arc::clone(&seams.clock),
+        offload: Arc::clone(&seams.offload),
+        keys: options.keys.clone(),
+        defaults,
+        counts,
+        join_requests: Arc::default(),
+        history,
+    };
+    let partitions = Partitions::new(options.node_id, partition_options, Arc::new(plugins.clone()));
+    partitions.start(&cluster.image(), seams.few_logs).await;
+    Ok(partitions)
+}

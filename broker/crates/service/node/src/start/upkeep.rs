@@ -1,0 +1,53 @@
+//! Starts the tasks that need only the logs: replication, retention, and the work with buckets.
+
+use super::Tasks;
+use super::logs::Buckets;
+use super::member::Member;
+use super::processing::Processing;
+use crate::background::background_tasks;
+use crate::broker_configs::limits;
+use millrace_backup::NewestPoints;
+use millrace_cluster::{ChannelReporter, Promise};
+use millrace_node_base::tasks::keep_running;
+use millrace_node_base::{StartError, clock};
+use millrace_node_bucket::{OpenBucket, RunningBucket};
+use millrace_partition::Partitions;
+use millrace_registry::outside::OutsideRegistries;
+use millrace_server::Limits;
+use std::sync::Arc;
+
+/// What these tasks keep current.
+pub(super) struct Upkeep {
+    /// The limits on the connections of clients.
+    pub(super) limits: Arc<Limits>,
+    pub(super) bucket: Option<Arc<RunningBucket>>,
+    /// The restore points that read replicas follow.
+    pub(super) source_points: NewestPoints,
+}
+
+impl Upkeep {
+    pub(super) async fn start(
+        member: &Member<'_>,
+        partitions: &Partitions,
+        processing: &Processing,
+        buckets: Buckets,
+        restore_points: Promise<ChannelReporter>,
+        tasks: &mut Tasks,
+    ) -> Result<Self, StartError> {
+        let Member { options, seams, cluster, metrics, .. } = member;
+        let Processing { plugins, schemas, outside } = processing;
+        let limits = limits(&options.settings).await.map_err(|error| StartError::Config(error.to_string()))?;
+        let limits = Arc::new(limits);
+        tasks.extend(background_tasks(options, cluster, partitions, &limits, plugins, metrics, seams));
+        let start = |own: OpenBucket| own.start((cluster, partitions, plugins), seams, metrics, restore_points, tasks);
+        let bucket = buckets.own.map(start);
+        let source_points = buckets.sources.points();
+        tasks.extend(buckets.sources.start(partitions, schemas, seams, metrics));
+        if let Some(guarded) = &member.guarded_clock {
+            let handles = (Arc::clone(guarded), cluster.clone());
+            tasks.push(keep_running("clocks", handles, |(guarded, cluster)| clock::watch(guarded, cluster)));
+        }
+        tasks.push(keep_running("outside schema registries", Arc::clone(outside), OutsideRegistries::watch));
+        Ok(Self { limits, bucket, source_points })
+    }
+}
