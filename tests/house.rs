@@ -19,7 +19,7 @@ use millrace_tests::paths::root;
 use serde_json::Value;
 
 /// The folders of broker/crates. A crate may depend only on the crates of its own group and of earlier ones.
-const GROUPS: [&str; 6] = ["base", "security", "log", "cluster", "processing", "service"];
+const GROUPS: [&str; 7] = ["base", "security", "log", "cluster", "processing", "service", "commands"];
 /// The groups that make up the Kafka core.
 const CORE: [&str; 4] = ["base", "security", "log", "cluster"];
 
@@ -52,6 +52,11 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "plugin-host/src/compiler.rs",
             // A limit on processor time, as for plugins.
             "sql/src/bind/builder.rs",
+            "cli-authoring/src/",
+            "cli-base/src/",
+            "cli-cluster/src/",
+            "cli-deploy/src/",
+            "cli-topics/src/",
             "src/cli/",
             "storage/src/io/removal.rs",
         ],
@@ -69,12 +74,12 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "plugin-host/src/shortage.rs",
             // Only for a larger stack. The caller waits for it.
             "sql/src/lib.rs",
-            "src/cli/attached/logs.rs",
-            "src/cli/cluster/moves.rs",
-            "src/cli/connector/operate.rs",
-            "src/cli/plugin/shadow.rs",
-            "src/cli/plugin/trial.rs",
-            "src/cli/runtime.rs",
+            "cli-deploy/src/attached/logs.rs",
+            "cli-cluster/src/cluster/moves.rs",
+            "cli-deploy/src/connector/operate.rs",
+            "cli-authoring/src/shadow.rs",
+            "cli-authoring/src/trial.rs",
+            "cli-base/src/runtime.rs",
             "src/cli/sandbox/node.rs",
             "node-dirs/src/watchdog.rs",
             "storage/src/io/handover.rs",
@@ -99,6 +104,11 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "iceberg-catalog/src/disk.rs",
             "secrets/src/secret_file.rs",
             "files/src/",
+            "cli-authoring/src/",
+            "cli-base/src/",
+            "cli-cluster/src/",
+            "cli-deploy/src/",
+            "cli-topics/src/",
             "src/cli/",
             "toolchains/src/",
             "node/src/running.rs",
@@ -313,6 +323,18 @@ fn the_subjects_of_the_http_port_build_side_by_side() {
     }
     assert_eq!(links, ["control-files uses control-access", "control-queries uses control-records"]);
     assert_eq!(planners, ["control-files", "control-queries", "control-query-plan"]);
+}
+
+/// These crates then build beside the service, and a change in it does not compile them again.
+#[test]
+fn the_commands_for_a_running_broker_build_without_the_node_and_the_planner() {
+    let clients = ["base", "cluster", "deploy", "topics"].map(|name| format!("-p millrace-cli-{name}")).join(" ");
+    let tree = cargo(&format!("tree --locked --edges normal --prefix none --format {{p}} {clients}"));
+    let used: BTreeSet<_> = tree.lines().filter_map(|line| line.split(' ').next()?.strip_prefix("millrace-")).collect();
+    assert!(used.contains("api"), "{tree}");
+    let wrong: Vec<_> =
+        ["control", "http", "node", "server", "sql"].into_iter().filter(|it| used.contains(it)).collect();
+    assert!(wrong.is_empty(), "the commands depend on {wrong:?}");
 }
 
 /// A module depends on its submodules, and on the modules that it names after `crate::` or `super::`. Any other name

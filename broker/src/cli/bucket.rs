@@ -1,12 +1,12 @@
 //! `millrace bucket`: tests the bucket of a node file, shows that of a cluster, and gives it up.
 
-use super::client::{Client, Connection};
-use super::error::CliError;
-use super::output::{Output, Paint, cell, counted, printable};
-use super::problems;
 use super::runtime::in_runtime;
 use clap::{Args, Subcommand};
 use millrace_api::{BucketState, BucketStatus, NodeBucketStatus};
+use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::{Output, Paint, cell, counted, printable};
+use millrace_cli_base::problems;
 use millrace_config::units::{show_age, show_bytes, timestamp_text};
 use millrace_files::{Environment, NodeOptions, Overrides};
 use millrace_model::{Clock, SystemClock};
@@ -58,7 +58,7 @@ fn check(options: &CheckOptions, output: &mut Output) -> Result<(), CliError> {
     let node =
         NodeOptions::load(options.config.as_deref(), &Overrides { data_dir, environment, ..Overrides::default() })?;
     let checked = in_runtime(async { Ok(check_bucket(&node, &Seams::of_this_machine(Some(1))).await) })?;
-    let BucketCheck { url, head, cluster_id } = checked?;
+    let BucketCheck { url, head, cluster_id } = checked.map_err(check_error)?;
     let (owner, points) = head.map(|head| (head.cluster_id, head.points.len())).unzip();
     if output.is_json() {
         return output.json(&json!({"bucket": url, "usable": true, "cluster_id": owner, "points": points}));
@@ -82,16 +82,15 @@ fn check(options: &CheckOptions, output: &mut Output) -> Result<(), CliError> {
     Ok(())
 }
 
-impl From<BucketCheckError> for CliError {
-    fn from(error: BucketCheckError) -> Self {
-        let plain = Self::new(&error);
-        match error {
-            BucketCheckError::NoBucket => plain.next("name the file of a node with --config"),
-            BucketCheckError::Owner(error) if error.is_outage() => plain
-                .of_class("unavailable")
-                .next("check url, endpoint, region and the credentials in [bucket], and that the bucket exists"),
-            _ => plain,
-        }
+/// Returns the error of a check with its advice.
+fn check_error(error: BucketCheckError) -> CliError {
+    let plain = CliError::new(&error);
+    match error {
+        BucketCheckError::NoBucket => plain.next("name the file of a node with --config"),
+        BucketCheckError::Owner(error) if error.is_outage() => plain
+            .of_class("unavailable")
+            .next("check url, endpoint, region and the credentials in [bucket], and that the bucket exists"),
+        _ => plain,
     }
 }
 

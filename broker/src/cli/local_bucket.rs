@@ -6,9 +6,9 @@
 //! node.toml     a node file with both, for `millrace restore` and `millrace bucket check`
 //! ```
 
-use super::error::CliError;
-use super::private;
 use millrace_access::scram::random_text;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::private;
 use millrace_files::Environment;
 use millrace_model::SystemRandom;
 use serde_json::json;

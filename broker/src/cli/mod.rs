@@ -1,77 +1,49 @@
 //! The command line. `serve`, `quickstart` and `sandbox` run a broker; all other commands are clients of a running one.
+//! This module has the root of the arguments and the commands that need a node. The others are in `broker/crates/commands`.
 //!
 //! Results are written to stdout; progress, notes and errors to stderr. With `--json`, errors are JSON on stdout. Exit
 //! codes: 0 success, 1 failure, 2 invalid arguments, 3 what `plan --exit-code`, `cluster status --exit-code` or `connector status` found.
 
-mod access;
-mod attached;
-mod audit;
 mod bucket;
-mod client;
-mod cluster;
-mod connector;
-mod consume;
-mod dial;
-mod error;
-mod escape;
-mod export;
-mod format;
-mod groups;
-mod iceberg;
-mod kafka;
-mod lines;
 mod local_bucket;
-mod oci;
-mod output;
-mod plugin;
-mod preview;
-mod private;
-mod problems;
-mod produce;
-mod profiles;
-mod queue;
 pub mod quickstart;
-mod rebuilt;
-mod remote;
 mod restore;
 mod rpk;
 mod run;
 mod runtime;
 mod sandbox;
-pub mod schema;
-mod security;
-mod selection;
-mod sql;
-mod target;
 #[cfg(test)]
 mod tests;
-mod time;
-mod topics;
-mod transactions;
-mod typed;
 
-use attached::dead_letters::DeadLettersCommand;
-use attached::state::{LookupOptions, StateCommand};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use client::Connection;
-use cluster::{ClusterCommand, MetadataCommand};
-use connector::ConnectorCommand;
-use consume::ConsumeOptions;
-use error::CliError;
-use groups::GroupCommand;
+use millrace_builtins::{builtins, sources};
+use millrace_cli_authoring::{Embedded, PluginCommand};
+use millrace_cli_base::client::Connection;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::{Output, printable};
+use millrace_cli_base::profiles::{self, ProfileCommand};
+use millrace_cli_cluster::cluster::{self, ClusterCommand, MetadataCommand};
+use millrace_cli_cluster::security::{self, SecurityCommand};
+use millrace_cli_cluster::{access, audit, status};
+use millrace_cli_deploy::apply::{self, ApplyOptions, PlanOptions};
+use millrace_cli_deploy::attached::state::{self, LookupOptions, StateCommand};
+use millrace_cli_deploy::connector::{self, ConnectorCommand};
+use millrace_cli_deploy::store::{self, PushOptions};
+use millrace_cli_deploy::{export, sql};
+use millrace_cli_topics::consume::{self, ConsumeOptions};
+use millrace_cli_topics::dead_letters::{self, DeadLettersCommand};
+use millrace_cli_topics::groups::{self, GroupCommand};
+use millrace_cli_topics::produce::{self, ProduceOptions};
+use millrace_cli_topics::topics::{self, TopicCommand};
+use millrace_cli_topics::{schema, transactions};
+use millrace_node::{CLUSTER_DIR, kafka_credentials};
 use millrace_plugin_host::{Precompiled, run_as_compiler};
-use output::{Output, printable};
-use plugin::PluginCommand;
-use produce::ProduceOptions;
-use profiles::ProfileCommand;
-use remote::{ApplyOptions, PlanOptions, PushOptions};
+use millrace_storage::io::OsDisk;
 use run::{NodeArguments, QuickstartArguments};
-use security::SecurityCommand;
 use serde_json::json;
 use std::io::Write as _;
 use std::process::ExitCode;
-use topics::TopicCommand;
 
 /// A Kafka-compatible broker that runs WebAssembly plugins.
 #[derive(Debug, Parser)]
@@ -299,7 +271,7 @@ pub fn main() -> ExitCode {
 /// Writes the compiled code of the built-in plugins to stdout, if the build of a release asks for it.
 fn precompile() -> Option<ExitCode> {
     std::env::args_os().nth(1).filter(|argument| argument == "precompile-plugins")?;
-    let entries = Precompiled::compile(millrace_builtins::builtins().iter().map(|builtin| builtin.component));
+    let entries = Precompiled::compile(builtins().iter().map(|builtin| builtin.component));
     let written = entries.and_then(|entries| std::io::stdout().write_all(&entries).map_err(|error| error.to_string()));
     // If this fails too, the exit code remains.
     let failed = |reason| drop(writeln!(std::io::stderr(), "the built-in plugins cannot be compiled: {reason}"));
@@ -344,30 +316,35 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Quickstart(options) => run::quickstart(&options, output),
         Command::Serve(options) => return run::serve(&options, output),
         Command::Sandbox(options) => sandbox::run(&options, output),
-        Command::Plan(options) => return remote::plan(&options, output),
-        Command::Apply(options) => remote::apply(&options, output),
+        Command::Plan(options) => return apply::plan(&options, output),
+        Command::Apply(options) => apply::apply(&options, output),
         Command::Export(options) => export::run(&options, output),
         Command::Bucket(command) => bucket::run(&command, output),
         Command::Restore(arguments) => return restore::run(&arguments, output),
-        Command::Push(options) => remote::push(&options, output),
-        Command::Topics(options) => remote::topics(&options, output),
-        Command::Plugins(options) => remote::plugins(&options, output),
-        Command::Status(options) => remote::status(&options, output),
-        Command::Plugin(command) => plugin::run(&command, output),
+        Command::Push(options) => store::push(&options, output),
+        Command::Topics(options) => topics::list(&options, output),
+        Command::Plugins(options) => store::plugins(&options, output),
+        Command::Status(options) => status::run(&options, output),
+        Command::Plugin(command) => {
+            if command.shows_log() {
+                runtime::start_log("info");
+            }
+            millrace_cli_authoring::run(&command, Embedded { builtins: builtins(), sources: sources() }, output)
+        }
         Command::Topic(command) => return topics::run(&command, output),
         Command::Schema(command) => return schema::run(&command, output),
         Command::Connector(command) => return connector::run(&command, output),
-        Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
-        Command::State(command) => attached::state::run(&command, output),
-        Command::Lookup(options) => attached::state::lookup(&options, output),
+        Command::DeadLetters(command) => dead_letters::run(&command, output),
+        Command::State(command) => state::run(&command, output),
+        Command::Lookup(options) => state::lookup(&options, output),
         Command::Group(command) => groups::run(&command, output),
         Command::Transaction(command) => transactions::run(&command, output),
-        Command::User(command) => access::user::run(&command, output),
+        Command::User(command) => access::user::run(&command, |dir| kafka_credentials(&OsDisk, dir), output),
         Command::Acl(command) => return access::acl::run(&command, output),
         Command::Quota(command) => access::quota::run(&command, output),
         Command::Connection(command) => access::connection::run(&command, output),
         Command::Metadata(MetadataCommand::Dump(connection)) => cluster::dump_metadata(&connection, output),
-        Command::Cluster(command) => return cluster::run(&command, output),
+        Command::Cluster(command) => return cluster::run(&command, CLUSTER_DIR, output),
         Command::Security(command) => security::run(&command, output),
         Command::Produce(options) => produce::run(&options, output),
         Command::Consume(options) => consume::run(&options, output),

@@ -1,13 +1,13 @@
 //! `millrace restore`: lists, verifies and restores the restore points in a bucket. Only the restore of a topic needs a running node.
 
-use super::client::{Client, Connection};
-use super::error::CliError;
-use super::output::{Output, Paint, counted, joined, printable};
 use super::runtime::{in_runtime, start_log};
-use super::time::moment;
 use clap::{ArgGroup, Args};
 use millrace_api::{RestorePoint, RestoreTopicAnswer, RestoreTopicRequest};
 use millrace_backup::{Backup, DOWNLOAD_BYTES, Depth, PointChoice, RestoreError, Verification};
+use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::{Output, Paint, counted, joined, printable};
+use millrace_cli_base::time::moment;
 use millrace_config::client::path_segment;
 use millrace_config::units::{show_bytes, timestamp_text};
 use millrace_files::{Environment, NodeOptions, Overrides};
@@ -97,12 +97,13 @@ pub(super) fn run(arguments: &RestoreArguments, output: &mut Output) -> Result<E
     in_runtime(async {
         let seams = Seams::of_this_machine(Some(1));
         let backup =
-            || -> Result<Backup, RestoreFailure> { open_backup(&node, &seams)?.ok_or(RestoreFailure::NoBucket) };
+            || open_backup(&node, &seams).and_then(|it| it.ok_or(RestoreFailure::NoBucket)).map_err(restore_error);
         if arguments.list {
             list(&backup()?, output).await?;
         } else if arguments.verify {
             let depth = if arguments.full { Depth::Full } else { Depth::Quick };
-            return show_verification(&backup()?.verify(point, depth).await?, depth, output);
+            let verification = backup()?.verify(point, depth).await.map_err(point_error)?;
+            return show_verification(&verification, depth, output);
         } else {
             let how = RestoreOptions {
                 mode: if arguments.take_over { RestoreMode::TakeOver } else { RestoreMode::Copy },
@@ -110,14 +111,15 @@ pub(super) fn run(arguments: &RestoreArguments, output: &mut Output) -> Result<E
                 most_replicas: arguments.max_replicas.map_or(usize::MAX, usize::from),
                 download_bytes: if arguments.download_all { u64::MAX } else { DOWNLOAD_BYTES },
             };
-            show_cluster(&restore(&node, &seams, how).await?, &node, how.mode, output)?;
+            let restored = restore(&node, &seams, how).await.map_err(restore_error)?;
+            show_cluster(&restored, &node, how.mode, output)?;
         }
         Ok(ExitCode::SUCCESS)
     })
 }
 
 async fn list(backup: &Backup, output: &mut Output) -> Result<(), CliError> {
-    let head = backup.head().await?;
+    let head = backup.head().await.map_err(point_error)?;
     if output.is_json() {
         let points = head.points.iter();
         let points = points.map(|it| json!({"number": it.number, "time_ms": it.time, "incarnation": it.incarnation}));
@@ -237,30 +239,28 @@ fn topic(former: &str, arguments: &RestoreArguments, output: &mut Output) -> Res
     Ok(())
 }
 
-impl From<RestoreError> for CliError {
-    fn from(error: RestoreError) -> Self {
-        let plain = Self::new(&error);
-        match error {
-            RestoreError::NotFound(_) => {
-                plain.of_class("not-found").next("check `url` in [bucket]; `millrace restore --list` lists the points")
-            }
-            _ if error.is_outage() => plain.of_class("unavailable").next("check the store, and run the command again"),
-            RestoreError::Bucket(_) | RestoreError::Gap { .. } | RestoreError::Partition { .. } => {
-                plain.next("`millrace restore --verify --full` names all faults; --point chooses another restore point")
-            }
-            _ => plain,
+/// Returns the error of reading a restore point with its advice.
+fn point_error(error: RestoreError) -> CliError {
+    let plain = CliError::new(&error);
+    match error {
+        RestoreError::NotFound(_) => {
+            plain.of_class("not-found").next("check `url` in [bucket]; `millrace restore --list` lists the points")
         }
+        _ if error.is_outage() => plain.of_class("unavailable").next("check the store, and run the command again"),
+        RestoreError::Bucket(_) | RestoreError::Gap { .. } | RestoreError::Partition { .. } => {
+            plain.next("`millrace restore --verify --full` names all faults; --point chooses another restore point")
+        }
+        _ => plain,
     }
 }
 
-impl From<RestoreFailure> for CliError {
-    fn from(error: RestoreFailure) -> Self {
-        match error {
-            RestoreFailure::Point(error) => error.into(),
-            RestoreFailure::NoBucket => Self::new(error).next("name the file of a node of the cluster with --config"),
-            RestoreFailure::NotEmpty { .. } => Self::new(error).next("empty it, or choose another with --data-dir"),
-            error => Self::new(error),
-        }
+/// Returns the error of a restore with its advice.
+fn restore_error(error: RestoreFailure) -> CliError {
+    match error {
+        RestoreFailure::Point(error) => point_error(error),
+        RestoreFailure::NoBucket => CliError::new(error).next("name the file of a node of the cluster with --config"),
+        RestoreFailure::NotEmpty { .. } => CliError::new(error).next("empty it, or choose another with --data-dir"),
+        error => CliError::new(error),
     }
 }
 

@@ -1,13 +1,13 @@
 //! `millrace serve` and `millrace quickstart`: run a broker until a signal stops it.
 
-use super::error::CliError;
 use super::local_bucket::LocalBucket;
-use super::output::Output;
 use super::quickstart;
-use super::remote::compiling;
 use super::runtime::{in_runtime, start_log};
 use clap::Args;
 use millrace_api::bundle::Bundle;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::Output;
+use millrace_cli_base::progress::compiling;
 use millrace_cluster::ClusterError;
 use millrace_control_files::AtStart;
 use millrace_files::directory::near_misses;
@@ -164,7 +164,7 @@ pub(super) fn serve(arguments: &NodeArguments, output: &mut Output) -> Result<Ex
             Err(StartError::Cluster(error @ (ClusterError::Duplicate { .. } | ClusterError::OldCopy { .. }))) => {
                 return Ok(end_for_good(&error));
             }
-            running => running?,
+            running => running.map_err(start_error)?,
         };
         if let Some((dir, files)) = &topics {
             let (control, caller) = (running.node().control(), running.node().caller());
@@ -180,10 +180,10 @@ pub(super) fn serve(arguments: &NodeArguments, output: &mut Output) -> Result<Ex
                     }
                 }
                 Some(Err(problems)) => {
-                    running.shutdown().await?;
+                    running.shutdown().await.map_err(CliError::new)?;
                     return Err(problems.into());
                 }
-                None => return Ok(running.shutdown().await.map(|()| ExitCode::SUCCESS)?),
+                None => return running.shutdown().await.map(|()| ExitCode::SUCCESS).map_err(CliError::new),
             }
         }
         running.open();
@@ -198,7 +198,7 @@ pub(super) fn serve(arguments: &NodeArguments, output: &mut Output) -> Result<Ex
                 Ok(end_for_good(&error))
             }
             Some(error) => Err(CliError::new(error.to_string())),
-            None => Ok(stopped.map(|()| ExitCode::SUCCESS)?),
+            None => stopped.map(|()| ExitCode::SUCCESS).map_err(CliError::new),
         }
     })
 }
@@ -251,7 +251,7 @@ pub(super) fn quickstart(arguments: &QuickstartArguments, output: &mut Output) -
             output.event(&ready(&running));
             stop.asked().await;
         }
-        running.shutdown().await?;
+        running.shutdown().await.map_err(CliError::new)?;
         done.unwrap_or(Ok(()))
     })
 }
@@ -281,7 +281,7 @@ fn quickstart_secure(dir: &Path, bucket: Option<&LocalBucket>, output: &mut Outp
     start_log("error");
     in_runtime(async {
         let mut stop = Stop::new()?;
-        let running = Running::start(&options, CONSOLE).await?;
+        let running = Running::start(&options, CONSOLE).await.map_err(start_error)?;
         let story = async {
             if let Some(topics) = &options.topics {
                 let working = compiling("starting; the first start compiles the plugins", output);
@@ -303,7 +303,7 @@ fn quickstart_secure(dir: &Path, bucket: Option<&LocalBucket>, output: &mut Outp
             output.event(&ready(&running));
             stop.asked().await;
         }
-        running.shutdown().await?;
+        running.shutdown().await.map_err(CliError::new)?;
         done.unwrap_or(Ok(()))
     })
 }
@@ -336,14 +336,14 @@ pub(super) async fn start_anywhere(
             Ok(running) => break running,
             Err(error) => error,
         };
-        let StartError::Listen { option, address, source } = &error else { return Err(error.into()) };
+        let StartError::Listen { option, address, source } = &error else { return Err(start_error(error)) };
         let is_taken = source.kind() == std::io::ErrorKind::AddrInUse;
         match *option {
             "--listen" if is_taken && std::mem::take(&mut may_move_kafka) => {
                 options.ports.clients.iter_mut().for_each(|it| (it.listen.port, it.advertised.port) = (0, 0));
             }
             "--http" if is_taken && std::mem::take(&mut may_move_http) => options.http.port = 0,
-            _ => return Err(error.into()),
+            _ => return Err(start_error(error)),
         }
         output.line(format!("{address} is used by another program; choosing a free port instead"));
     };
@@ -405,10 +405,10 @@ fn ignores_hangup() -> bool {
     ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }
 
-impl From<StartError> for CliError {
-    fn from(error: StartError) -> Self {
-        let plain = Self::new(error.to_string());
-        match error {
+/// Returns the error of a start with its advice.
+pub(super) fn start_error(error: StartError) -> CliError {
+    let plain = CliError::new(error.to_string());
+    match error {
             StartError::Storage(StorageError::InUse { .. }) => {
                 plain.next("another millrace runs on this data directory; stop it, or choose another with --data-dir")
             }
@@ -420,16 +420,9 @@ impl From<StartError> for CliError {
             }
             _ => plain,
         }
-    }
 }
 
 fn is_denied(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem)
-}
-
-impl From<StorageError> for CliError {
-    fn from(error: StorageError) -> Self {
-        Self::new(error.to_string())
-    }
 }

@@ -1,8 +1,9 @@
-//! The log and the async runtime of the process.
+//! The log and the async runtime of a process that runs a node.
 
-use super::error::CliError;
-use super::escape::for_terminal;
 use futures::FutureExt;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::escape::for_terminal;
+use millrace_cli_base::runtime::no_threads;
 use millrace_http::{LogLevels, log_filter};
 use millrace_node::new_process_runtime;
 use std::future::Future;
@@ -46,18 +47,9 @@ pub(super) fn start_log(default: &str) {
     }
 }
 
-/// Runs a future in a new runtime.
+/// Runs a future in a new runtime that is set up for a node.
 pub(super) fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
-    let runtime =
-        new_process_runtime().map_err(|error| CliError::new(format!("no threads can be started: {error}")))?;
+    let runtime = new_process_runtime().map_err(no_threads)?;
     // Without the box, rustc compiles the whole future once for each way in which tokio can poll it.
     runtime.block_on(work.boxed_local())
-}
-
-/// Waits for a future on a thread of its own, so the caller may be inside a runtime or outside.
-pub(super) fn wait_for<T: Send>(work: impl Future<Output = T> + Send) -> Result<T, CliError> {
-    let run = || Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work.boxed()));
-    let done = std::thread::scope(|scope| std::thread::Builder::new().spawn_scoped(scope, run).map(|it| it.join()));
-    let done: std::io::Result<T> = done.and_then(|done| done.unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-    done.map_err(|error| CliError::new(format!("no threads can be started: {error}")))
 }

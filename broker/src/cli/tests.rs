@@ -1,7 +1,7 @@
-use super::consume::StartOffset;
-use super::output::Output;
 use super::{Arguments, Command, run};
 use clap::{CommandFactory, Parser};
+use millrace_cli_base::output::Output;
+use millrace_cli_topics::consume::StartOffset;
 use millrace_control_testing::Port;
 use millrace_files::NodeOptions;
 use std::io::Write;

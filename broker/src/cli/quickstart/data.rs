@@ -1,6 +1,6 @@
 //! The quickstart's records: flights as lines of JSON, compressed in the binary.
 
-use crate::cli::error::CliError;
+use millrace_cli_base::error::CliError;
 use millrace_model::codec::{Compression, decompress};
 use serde_json::{Map, Value};
 

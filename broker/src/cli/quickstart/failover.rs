@@ -1,10 +1,10 @@
 //! `millrace quickstart --nodes 3`: kills the leader of a partition while a client produces.
 
 use super::nodes::Nodes;
-use crate::cli::error::CliError;
-use crate::cli::kafka::{Kafka, LATEST, TIMEOUT_MS, check};
-use crate::cli::output::{Output, Paint};
-use crate::cli::produce::batch;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::kafka::{Kafka, LATEST, TIMEOUT_MS, check};
+use millrace_cli_base::output::{Output, Paint};
+use millrace_cli_topics::produce::batch;
 use millrace_client::{ClientError, topic_name};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Clock, Offset, SystemClock};

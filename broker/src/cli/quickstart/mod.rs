@@ -13,9 +13,9 @@ pub use data::TOPIC;
 pub use nodes::Nodes;
 pub use story::run;
 
-use super::output::Output;
 use millrace_api::ApplyRequest;
 use millrace_api::bundle::Bundle;
+use millrace_cli_base::output::Output;
 use millrace_files::topic::SourceFile;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Three nodes on this machine, each in its own process, so that one can be killed.
 
-use crate::cli::error::CliError;
 use crate::cli::local_bucket::LocalBucket;
+use millrace_cli_base::error::CliError;
 use millrace_files::{Environment, NodeOptions, Overrides};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
@@ -53,7 +53,7 @@ impl Nodes {
             let error = format!("{} holds the data of a single broker", dir.display());
             return Err(CliError::new(error).next("choose another directory with --data-dir"));
         }
-        crate::cli::private::create_dir_all(dir).map_err(failed)?;
+        millrace_cli_base::private::create_dir_all(dir).map_err(failed)?;
         let path = |id: i32| dir.join(format!("node-{id}.toml"));
         if !(1..=3).all(|id| path(id).exists()) {
             for (id, text) in (1..).zip(files(&free_ports().map_err(failed)?)) {

@@ -2,9 +2,9 @@
 //!
 //! Each step is a command in a process of its own, so what is shown is what a user can type.
 
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, Paint, printable};
-use crate::cli::security::{ADMIN_CONFIG, Addresses, Directory, NODE_LIFETIME};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::{Output, Paint, printable};
+use millrace_cli_cluster::security::{ADMIN_CONFIG, Addresses, Directory, NODE_LIFETIME};
 use millrace_config::HostPort;
 use millrace_model::Offload;
 use std::net::TcpListener;

@@ -2,11 +2,11 @@
 //! as stored.
 
 use super::data::{self, TOPIC};
-use crate::cli::error::CliError;
-use crate::cli::kafka::{Kafka, LATEST, Record};
-use crate::cli::output::{Output, Paint};
-use crate::cli::produce::batch;
 use indicatif::{ProgressBar, ProgressStyle};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::kafka::{Kafka, LATEST, Record};
+use millrace_cli_base::output::{Output, Paint};
+use millrace_cli_topics::produce::batch;
 use millrace_client::{ClientError, ErrorResponse};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, Clock, Offset, SystemClock, Timestamp};

@@ -1,10 +1,10 @@
 //! The nodes of a sandbox: starts and kills them.
 
 use super::node::{NodeThread, Shared};
-use crate::cli::error::CliError;
 use futures::future::{join_all, try_join_all};
 use millrace_api::bundle::Bundle;
 use millrace_api::{ErrorAnswer, ErrorKind};
+use millrace_cli_base::error::CliError;
 use millrace_files::NodeOptions;
 use millrace_model::NodeId;
 use millrace_node::Running;

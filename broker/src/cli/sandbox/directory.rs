@@ -3,7 +3,7 @@
 //! A sandbox holds a lock on a file in it. The file gets its name after it is locked, so a directory in which it is not locked belongs to a sandbox
 //! that was killed.
 
-use crate::cli::error::CliError;
+use millrace_cli_base::error::CliError;
 use millrace_model::{Random, SystemRandom};
 use millrace_toolchains::cache;
 use std::fs::{self, DirBuilder, File};

@@ -21,13 +21,13 @@ mod node;
 mod routes;
 mod settings;
 
-use super::error::CliError;
-use super::output::Output;
 use super::run::Stop;
 use super::runtime::{in_runtime, start_log};
 use clap::Args;
 use cluster::Cluster;
 use directory::Directory;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::Output;
 use millrace_http::serve_control;
 use rustix::process::{Pid, getppid};
 use serde_json::{Value, json};

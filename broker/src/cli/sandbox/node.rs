@@ -6,11 +6,11 @@
 use super::clock::MovableClock;
 use super::directory::compiled_plugins;
 use super::disk::UnsyncedDisk;
-use crate::cli::error::CliError;
-use crate::cli::run::CONSOLE;
+use crate::cli::run::{CONSOLE, start_error};
 use futures::channel::{mpsc, oneshot};
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt, StreamExt};
+use millrace_cli_base::error::CliError;
 use millrace_files::NodeOptions;
 use millrace_node::faults::Faults;
 use millrace_node::{Running, Seams, new_runtime};
@@ -103,7 +103,7 @@ async fn serve(
 ) -> Result<(), CliError> {
     let (disk, machine) = (Arc::new(UnsyncedDisk), Seams::of_this_machine(options.plugins.threads));
     let seams = Seams { clock, disk, sandbox: Some(faults), compiled_plugins: compiled_plugins(), ..machine };
-    let running = &*slot.insert(Rc::new(Running::start_with(options, CONSOLE, seams).await?));
+    let running = &*slot.insert(Rc::new(Running::start_with(options, CONSOLE, seams).await.map_err(start_error)?));
     tokio::select! {
         biased;
         error = running.node().cluster().failure() => {

@@ -1,12 +1,12 @@
 //! The ports, the configs and the credentials of a sandbox.
 
 use super::SandboxArguments;
-use crate::cli::access::{ClientConfigs, ClientSettings, password_line};
-use crate::cli::error::CliError;
 use crate::cli::local_bucket::LocalBucket;
-use crate::cli::output::joined;
 use millrace_access::scram;
 use millrace_api::bundle::Bundle;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::joined;
+use millrace_cli_cluster::access::{ClientConfigs, ClientSettings, password_line};
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_files::topic::SourceFile;
 use millrace_files::{Located, NodeOptions, Overrides};
@@ -147,7 +147,8 @@ impl Settings {
     fn secure(&mut self, dir: &Path) -> Result<String, CliError> {
         let write = |name: &str, text: &str| -> Result<PathBuf, CliError> {
             let path = dir.join(name);
-            crate::cli::private::write_new(&path, text.as_bytes()).map_err(|error| CliError::of_path(&path, error))?;
+            millrace_cli_base::private::write_new(&path, text.as_bytes())
+                .map_err(|error| CliError::of_path(&path, error))?;
             Ok(path)
         };
         let authority = Authority::new("Millrace sandbox", Validity::days(DAYS)).map_err(CliError::new)?;

@@ -69,7 +69,7 @@ pub use plan::{
     Action, ApplyRequest, Difference, Impact, PlanAnswer, PlannedQuery, PreviewRequest, QueryStep, ShadowRequest,
     StartInfo, Upload,
 };
-pub use plugins::{LogsAnswer, LogsQuery, PluginInfo, RefusalsAnswer, UsageAnswer};
+pub use plugins::{LogsAnswer, LogsQuery, PluginInfo, PluginLog, RefusalsAnswer, UsageAnswer};
 pub use readers::{Backlog, Hold, ReaderKind, TopicReader};
 pub use reading::{
     HeaderInfo, HeaderInput, PartitionEnd, Payload, PayloadDecoder, PayloadEncoding, PayloadInput, ProduceRequest,
@@ -87,7 +87,10 @@ pub use session::{
     CallbackQuery, CredentialsAnswer, CredentialsRequest, LoginRequest, LoginWays, OidcQuery, RightsQuery,
     SessionAnswer,
 };
-pub use sql::{SqlChange, SqlColumn, SqlEvent, SqlFaultPolicy, SqlPlan, SqlProgress, SqlRequest, SqlRow};
+pub use sql::{
+    COLUMNS_PLACE, QUERY_PLACE, SqlChange, SqlColumn, SqlEvent, SqlFaultPolicy, SqlPlan, SqlProgress, SqlRequest,
+    SqlRow,
+};
 pub use topic_admin::{
     AddPartitionsRequest, AlterConfigsRequest, BrokerConfigsQuery, ConfigInfo, ConfigSource, CreateTopicRequest,
     CreatedTopic, PartitionInfo, ReplicaHealth, TopicDetail, TopicFilter, TopicKind, TopicSummary, TrimAnswer,

@@ -7,6 +7,23 @@ use millrace_plugin_types::RefusalInfo;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The value of a record in `__plugin_logs`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PluginLog {
+    /// The time in milliseconds since 1970.
+    pub time_ms: i64,
+    /// The node on which the plugin ran.
+    pub node: i32,
+    /// The topic of the plugin.
+    pub topic: String,
+    /// `name@version`.
+    pub plugin: String,
+    /// `trace`, `debug`, `info`, `warn` or `error`.
+    pub level: String,
+    /// The text.
+    pub line: String,
+}
+
 /// A plugin in the plugin store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PluginInfo {

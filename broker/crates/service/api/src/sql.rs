@@ -5,6 +5,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// What a problem in the text of an ad hoc query has in place of a file.
+pub const QUERY_PLACE: &str = "query";
+/// The same for the columns of the request. The key of the problem is their topic.
+pub const COLUMNS_PLACE: &str = "columns";
+
 /// The body of `POST /v1/sql`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

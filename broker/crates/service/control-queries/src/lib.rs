@@ -20,7 +20,7 @@ mod runner;
 #[cfg(test)]
 mod tests;
 
-pub use planning::{COLUMNS_PLACE, QUERY_PLACE, resolve_functions};
+pub use planning::resolve_functions;
 pub use query::SqlQuery;
 pub use runner::{PlanInput, PlanRunner, RunnerOptions, RunnerOutput};
 

@@ -1,6 +1,6 @@
 //! Parses and plans the request for an ad hoc query. This runs on guest threads, and knows no caller.
 
-use millrace_api::{SqlColumn, SqlFaultPolicy, SqlPlan, SqlRequest, Upload};
+use millrace_api::{COLUMNS_PLACE, QUERY_PLACE, SqlColumn, SqlFaultPolicy, SqlPlan, SqlRequest, Upload};
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_control::ControlError;
 use millrace_control::requests::invalid;
@@ -14,11 +14,6 @@ use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, Sql
 use sql_plan::Stateful;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// What a problem in the text of an ad hoc query has in place of a file.
-pub const QUERY_PLACE: &str = "query";
-/// The same for the columns of the request. The key of the problem is their topic.
-pub const COLUMNS_PLACE: &str = "columns";
 
 pub(super) struct ParsedRequest {
     pub request: SqlRequest,

@@ -1,7 +1,8 @@
 //! Tests of the planning of ad hoc queries.
 
 use crate::planning::ParsedRequest;
-use crate::{QUERY_PLACE, bounds};
+use crate::bounds;
+use millrace_api::QUERY_PLACE;
 use millrace_api::SqlRequest;
 use millrace_control::ControlError;
 use millrace_control_query_plan::TopicColumns;

@@ -2,11 +2,12 @@
 //! and the errors stand only in the handlers of these requests.
 
 use crate::{ControlError, Guard, required};
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ConfigInfo, ConfigSource, ErrorKind};
-use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef, Retry, TransportError};
+use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef, Retry};
 use millrace_config::kafka_keys::{Source, broker_key, describe_group, describe_topic, schema_keys};
+use millrace_group_reader::known_offsets;
 use millrace_metadata::{Image, Topic};
 use millrace_model::PartitionId;
 use millrace_protocol::ErrorCode;
@@ -74,39 +75,6 @@ pub fn chosen(image: &Image, topic: &Topic, chosen: Option<&[i32]>) -> Result<Ve
         return Err(refusal(ErrorKind::InvalidRequest, reason));
     }
     Ok(indexes.into_iter().map(|index| partition_of(image, topic, index)).collect())
-}
-
-/// Asks all leaders at once for an offset of each partition. Returns those that have come in time, and the first error.
-pub fn known_offsets<'a>(
-    client: &'a Client,
-    partitions: &'a [PartitionRef],
-    spec: OffsetSpec,
-    limit: Duration,
-) -> BoxFuture<'a, (Vec<Option<i64>>, Option<ClientError>)> {
-    Box::pin(async move {
-        let (mut found, mut first_error) = (vec![None; partitions.len()], None);
-        let mut leaders = BTreeMap::<_, (Vec<usize>, Vec<PartitionRef>)>::new();
-        for (place, partition) in partitions.iter().enumerate() {
-            match client.leader(partition).await {
-                Ok(leader) => leaders.entry(leader).or_default().extend([(place, partition.clone())]),
-                Err(error) => first_error = first_error.or(Some(error)),
-            }
-        }
-        let ask = |(leader, (places, led)): (_, (Vec<usize>, Vec<PartitionRef>))| async move {
-            (places, tokio::time::timeout(limit, client.list_offsets(leader, &led, spec)).await)
-        };
-        let late = || ClientError::NoResponse { broker: "a leader".to_owned(), source: TransportError::Timeout };
-        for (places, answer) in join_all(leaders.into_iter().map(ask)).await {
-            let results = answer.unwrap_or_else(|_| Err(late())).unwrap_or_else(|error| vec![Err(error)]);
-            for (place, result) in places.into_iter().zip(results) {
-                match (result, found.get_mut(place)) {
-                    (Ok(offset), Some(slot)) => *slot = Some(offset.get()),
-                    (result, _) => first_error = first_error.or(result.err()),
-                }
-            }
-        }
-        (found, first_error)
-    })
 }
 
 /// Like [`known_offsets`], for a change, which needs all of them.

@@ -32,7 +32,6 @@ pub use millrace_node_bucket::{
 };
 pub use millrace_node_dirs::adopt::{is_kafka_record, kafka_credentials};
 pub use millrace_server::faults;
-pub use plugin_logs::PluginLog;
 pub use running::Running;
 pub use start::Listeners;
 

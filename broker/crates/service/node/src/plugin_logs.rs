@@ -3,6 +3,7 @@
 //! The key of a record is the topic of the plugin or `connector/NAME`, and the value is a [`PluginLog`]. No plugin waits for this, so lines are lost if a node ends or the
 //! topic cannot be written.
 
+use millrace_api::PluginLog;
 use millrace_client::{Acks, PartitionRef};
 use millrace_metadata::{Command, Image, PLUGIN_LOGS};
 use millrace_model::PartitionId;
@@ -11,7 +12,6 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_plugin_host::LogLine;
 use millrace_plugins::{CONNECTOR_SUBJECT, Plugins};
 use millrace_topic_io::{TopicError, TopicIo};
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,23 +25,6 @@ const CONFIG: [(&str, &str); 5] = [
     ("segment.bytes", "8388608"),
     ("max.message.bytes", "1048588"),
 ];
-
-/// The value of a record in `__plugin_logs`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PluginLog {
-    /// The time in milliseconds since 1970.
-    pub time_ms: i64,
-    /// The node on which the plugin ran.
-    pub node: i32,
-    /// The topic of the plugin.
-    pub topic: String,
-    /// `name@version`.
-    pub plugin: String,
-    /// `trace`, `debug`, `info`, `warn` or `error`.
-    pub level: String,
-    /// The text.
-    pub line: String,
-}
 
 /// Stores what the plugins of all stages log, until it is dropped.
 pub(crate) async fn store(io: Arc<TopicIo>, plugins: Plugins) {

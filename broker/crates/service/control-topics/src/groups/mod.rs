@@ -4,7 +4,6 @@
 //! Members, offsets and the backlogs of partitions are read for each request.
 
 mod cancel;
-pub mod read;
 mod seek;
 
 use futures::future::join;
@@ -18,6 +17,7 @@ use millrace_client::{Client, ClientError, ConfigOwner, CoordinatorKind, Retry};
 use millrace_control::requests::{self, client_for, failure, partition_of, refusal};
 use millrace_control::stats::{AccountScope, Accounts, ClusterStats, REPORT_LIMIT, owner_of_group};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, required};
+use millrace_group_reader as read;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
 use millrace_share::Queues;
 use millrace_topic_io::TopicIo;

@@ -4,13 +4,13 @@
 use super::ReaderService;
 use super::losses::LossWatch;
 use super::progress::{ReaderProgress, ReaderTrouble};
-use crate::groups::read;
 use futures::future::BoxFuture;
 use millrace_api::reports::GroupReport;
 use millrace_api::{Backlog, GroupOwner, Hold, ReaderKind};
 use millrace_client::PendingOffsets;
 use millrace_connect::is_saved_by_sink;
 use millrace_control::stats::{AccountScope, Accounts, ClusterStats, brokers, kind_of, owner_of_group, step_of_group};
+use millrace_group_reader as read;
 use millrace_metadata::Image;
 use millrace_metrics::ReaderSample;
 use millrace_model::{PartitionId, lock};

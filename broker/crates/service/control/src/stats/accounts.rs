@@ -15,6 +15,7 @@ use millrace_api::reports::{
 };
 use millrace_api::{Backlog, GroupOwner, Hold, OpenTransaction, UnansweredBroker};
 use millrace_dead_letter_format::Progress;
+use millrace_group_reader::lag_in;
 use millrace_metadata::{Image, TargetState, Topic};
 use millrace_model::{NodeId, Offset, PartitionId};
 use millrace_problems::Code;
@@ -394,12 +395,6 @@ impl ReaderPosition<'_> {
         holds.extend(self.group.consumers.iter().find(is_throttled).map(|it| Hold::Quota { client: it.id.clone() }));
         holds
     }
-}
-
-/// Returns how many offsets of a partition follow an offset. Deleted ones do not count, because no consumer can read
-/// them.
-pub fn lag_in(offsets: &Range<i64>, offset: i64) -> i64 {
-    offsets.end.saturating_sub(offset.max(offsets.start)).max(0)
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 
 use super::sinks::SinkTopics;
 use super::{ClusterStats, Reports, answering, brokers, count, merged};
-use crate::stats::lag_in;
 use futures::future::BoxFuture;
 use millrace_api::reports::{GroupReport, ReportRequest, TopicOffsetsReport};
 use millrace_api::{GroupOwner, UnansweredBroker};
+use millrace_group_reader::lag_in;
 use millrace_metadata::{Image, Topic, redrive_group};
 use millrace_model::{NodeId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};

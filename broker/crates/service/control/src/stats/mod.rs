@@ -13,7 +13,7 @@ mod readers;
 mod sinks;
 mod transactions;
 
-pub use accounts::{AccountScope, Accounts, PartitionAccount, lag_in};
+pub use accounts::{AccountScope, Accounts, PartitionAccount};
 pub use cache::Cache;
 pub use groups::{GroupStats, owner_of_group, step_of_group};
 pub use plugins::{halts, usage_of};

@@ -1,0 +1,141 @@
+//! `millrace plugin test --chain`: runs the whole pipeline of a project's plugin without a broker.
+//!
+//! `test/chain/input.jsonl` has the records of the file's topic, and those of other inputs with `"topic"`. The rows of
+//! a table are in `test/chain/tables/TOPIC.jsonl`. If windows or timers have results after the last record, those are
+//! one more result: `{"at_end": [RECORD]}`.
+
+use crate::caller::CallerOptions;
+use crate::project::Project;
+use crate::records::JsonRecord;
+use crate::shadow::resolve;
+use crate::trial::{LocalPlugin, config_of};
+use crate::{exceptions, left_out, local, pipeline};
+use millrace_api::bundle::Bundle;
+use millrace_builtins::Builtin;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::Output;
+use millrace_cli_base::steps::{FileStep, pipelines};
+use millrace_cli_deploy::oci::read_bundle;
+use millrace_control_query_plan::TopicColumns;
+use millrace_metadata::Plugin;
+use millrace_toolchains::below;
+use serde_json::{Value, json};
+use std::path::Path;
+use std::time::Duration;
+
+pub(crate) const NO_STORE: &str =
+    "a test has no plugin store, so it runs only built-in plugins and those that the topic file locates";
+
+/// Returns the built-in plugins as the entries of a plugin store.
+pub(crate) fn built_in_store(builtins: &[Builtin]) -> Vec<Plugin> {
+    Vec::from_iter(builtins.iter().map(|it| Plugin {
+        name: it.name.to_owned(),
+        version: it.version.to_owned(),
+        hash: it.hash,
+        size: it.component.len() as u64,
+    }))
+}
+
+/// Returns the steps of a file without a broker, each with its config.
+pub(crate) fn resolve_locally(
+    bundle: &Bundle,
+    input: &TopicColumns,
+    builtins: &[Builtin],
+) -> Result<Vec<(FileStep, Value)>, CliError> {
+    let advise = |error: CliError| match error.problems.iter().any(|it| it.place.key.ends_with("use")) {
+        true => error.next(NO_STORE),
+        false => error,
+    };
+    Ok(resolve(bundle, built_in_store(builtins), input).map_err(advise)?.1)
+}
+
+/// The started steps of a project's pipeline.
+pub(crate) struct ProjectChain {
+    pub plugins: Vec<LocalPlugin>,
+    pub left_out: Vec<String>,
+}
+
+impl ProjectChain {
+    /// Starts the steps. Those with `use` must be built-in plugins.
+    pub fn start(project: &Project, output: &mut Output) -> Result<Self, CliError> {
+        let (bundle, _) = read_bundle(&[project.sources.path("topic.toml")], output)?;
+        let file = resolve_locally(&bundle, &TopicColumns::plain(&project.file.configs()), project.builtins)?;
+        let (steps, own) = (Vec::from_iter(file.iter().map(|(step, _)| step.clone())), project.plugin.step_name());
+        let has_own = |all: &Vec<FileStep>| all.iter().any(|step| step.name() == Some(own.as_str()));
+        let Some(chain) = pipelines(&steps, &project.topic).into_iter().find(has_own) else {
+            return Err(CliError::new("the plugin is not at the follow stage").next("test it without --chain"));
+        };
+        let mut started = Self::of_steps(
+            (&bundle, &file),
+            &chain,
+            (&project.sources.dir, "test/chain"),
+            &project.caller,
+            project.builtins,
+        )?;
+        if !project.file.schemas.is_empty() {
+            started.left_out.push("no schema is applied, so the steps get the JSON as it is, without tags".to_owned());
+        }
+        if project.file.plugins.iter().any(|it| it.follow.is_none()) {
+            started.left_out.push("the plugins at the produce stage do not run".to_owned());
+        }
+        Ok(started)
+    }
+
+    /// Starts some steps of a file. The rows of their tables are in the folder `samples` below `dir`.
+    pub fn of_steps(
+        (bundle, file): (&Bundle, &[(FileStep, Value)]),
+        chain: &[FileStep],
+        (dir, samples): (&Path, &str),
+        caller: &CallerOptions,
+        builtins: &[Builtin],
+    ) -> Result<Self, CliError> {
+        let (mut started, mut unused) = (Self { plugins: Vec::new(), left_out: Vec::new() }, Vec::from_iter(file));
+        for step in chain {
+            let hash = &step.plugin.hash;
+            let uploaded =
+                bundle.components.iter().find(|it| it.hash.to_string() == *hash).map(|it| it.bytes.as_slice());
+            let built_in = builtins.iter().find(|it| it.hash.to_string() == *hash).map(|it| it.component);
+            let component = uploaded.or(built_in).ok_or_else(|| CliError::new(NO_STORE))?;
+            // Only the steps at the follow stage have names. The others are in the order of the file.
+            let whole = unused.iter().position(|(it, _)| it.topic == step.topic && it.name() == step.name());
+            let config = config_of(&step.plugin, whole.map(|at| &unused.remove(at).1))?;
+            let mut plugin = LocalPlugin::start(step, &config, component, caller, builtins, true)?;
+            let mut notes = left_out::of_state(step);
+            if let Some(table) = step.plugin.lookup_table() {
+                let path = format!("{samples}/tables/{}.jsonl", table.topic);
+                plugin.table = Some(local::read_table(&below(dir, &path), table.history_ms)?);
+                notes.push(format!("the table has the rows of {path}"));
+            }
+            let name = step.name().unwrap_or(&step.plugin.plugin);
+            started.left_out.extend(notes.into_iter().map(|note| format!("{name}: {note}")));
+            started.plugins.push(plugin);
+        }
+        Ok(started)
+    }
+
+    /// Returns the time and the memory that the steps have used.
+    pub fn cost(&self) -> (Duration, u64) {
+        let totals = self.plugins.iter().map(|it| &it.totals);
+        (Duration::from_secs_f64(totals.clone().map(|it| it.seconds).sum()), totals.map(|it| it.memory_bytes).sum())
+    }
+
+    /// Returns the result of each record, and then that of the end of the input if there is one. The caller must take their [`exceptions`].
+    pub fn run(&mut self, topic: &str, mut records: Vec<JsonRecord>) -> Result<Vec<Value>, CliError> {
+        for (line, record) in (1..).zip(&mut records) {
+            record.topic.take_if(|named| named.as_str() == topic);
+            record.offset.get_or_insert(line - 1);
+            let is_read =
+                |named: &str| self.plugins.iter().any(|it| it.step.other_inputs().any(|other| other == named));
+            if let Some(named) = record.topic.as_deref().filter(|named| !is_read(named)) {
+                let error = CliError::new(format!("record {line} has the topic {named}, which no step reads"));
+                return Err(error.next("correct the record, or add its topic to `inputs` in topic.toml"));
+            }
+        }
+        let (mut results, mut at_end) = pipeline::run(&mut self.plugins, &records, true)?;
+        exceptions::take(&mut at_end);
+        if !at_end.is_empty() {
+            results.push(json!({"at_end": at_end}));
+        }
+        Ok(results)
+    }
+}

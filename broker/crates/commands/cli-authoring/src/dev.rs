@@ -1,0 +1,281 @@
+//! `millrace plugin dev`: builds a plugin and applies its topic file after each change of a file, and shows what it does to records.
+//!
+//! The broker does not keep records as they were before a plugin. So this command runs its own instance of the plugin, as `test` does.
+
+use crate::build::build;
+use crate::caller::CallerOptions;
+use crate::local::{attach, read, run, stores};
+use crate::project::{Project, ProjectOptions};
+use crate::query_test::{QueryFile, QueryTest};
+use crate::records::JsonRecord;
+use crate::{exceptions, left_out};
+use clap::Args;
+use millrace_builtins::Builtin;
+use millrace_cli_base::client::{Client, KafkaConnection};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::kafka::{Kafka, LATEST};
+use millrace_cli_base::output::{Output, Paint, printable};
+use millrace_cli_deploy::apply::{ApplyOptions, apply};
+use millrace_cli_topics::typed::Reader;
+use millrace_files::directory::{is_toml, near_misses};
+use millrace_model::Offset;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// The time between two checks for changed files and new records.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The most records that are shown at a time.
+const SHOWN: usize = 10;
+/// The most characters of a record that are shown.
+const WIDTH: usize = 500;
+
+/// `millrace plugin dev`
+#[derive(Clone, Debug, Args)]
+pub struct DevPluginOptions {
+    /// The plugin.
+    #[command(flatten)]
+    pub project: ProjectOptions,
+    /// Show what the plugin would do to the new records of this topic
+    #[arg(long, value_name = "TOPIC")]
+    pub input: Option<String>,
+    /// Who calls the plugin.
+    #[command(flatten)]
+    pub caller: CallerOptions,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// `millrace plugin dev`. Runs until it is interrupted.
+pub fn dev(options: &DevPluginOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<(), CliError> {
+    output.divert_text();
+    let query = QueryFile::open(&options.project.dir)?;
+    if query.is_none() {
+        Project::open(&options.project.dir, builtins)?.sources.language()?;
+    }
+    let dir = query.map_or_else(|| options.project.dir.clone(), |file| file.dir);
+    options.connection.run(async |mut kafka| {
+        if let Some(input) = &options.input {
+            kafka.partition_count(input, None).await?;
+        }
+        let (builds, next_offsets) = (BTreeSet::new(), BTreeMap::new());
+        let mut session = Session { options, builtins, kafka, live: None, builds, next_offsets, is_failing: false };
+        let mut built = BTreeMap::new();
+        loop {
+            let files = sources(&dir);
+            if files != built {
+                built = files;
+                if let Err(error) = session.deploy(output) {
+                    output.error(&error);
+                    output.event(&error.to_json());
+                }
+                session.poll(output).await;
+                output.line("waiting for changes and records; Ctrl-C ends this command, and the plugin stays attached");
+            }
+            tokio::time::sleep(PAUSE).await;
+            session.poll(output).await;
+        }
+    })
+}
+
+struct Session<'a> {
+    options: &'a DevPluginOptions,
+    builtins: &'static [Builtin],
+    kafka: Kafka,
+    /// The last build that was applied.
+    live: Option<Live>,
+    /// The builds that were applied and are still in the plugin store, as `name@version`.
+    builds: BTreeSet<String>,
+    /// The next offset in each partition of the topic that is shown.
+    next_offsets: BTreeMap<i32, Offset>,
+    /// True if the last attempt to read that topic failed.
+    is_failing: bool,
+}
+
+struct Live {
+    /// The topic that is shown.
+    topic: String,
+    /// The plugin, unless the records of that topic have already passed through it.
+    plugin: Option<LocalRun>,
+}
+
+/// Returns the result of each record, from an instance on this machine.
+type LocalRun = Box<dyn FnMut(&[JsonRecord]) -> Result<Vec<Value>, CliError>>;
+
+/// A plugin or a query that is built and started.
+struct Started {
+    run: LocalRun,
+    left_out: Vec<String>,
+    /// The topic file.
+    path: PathBuf,
+    examples: PathBuf,
+    topic: String,
+    /// The topic whose stored records it reads, if `run` can show what becomes of them.
+    input: Option<String>,
+}
+
+impl Started {
+    fn plugin(options: &DevPluginOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<Self, CliError> {
+        build(&options.project, output)?;
+        let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir, builtins)? };
+        let (plugin, stores) = (attach(&project)?, stores(&project)?);
+        Ok(Self {
+            run: Box::new(move |records| Ok(run(&plugin, &stores, records)?.0)),
+            left_out: left_out::of_project(&project),
+            path: project.sources.path("topic.toml"),
+            examples: project.sources.path("test/input.jsonl"),
+            topic: project.topic,
+            input: project.input,
+        })
+    }
+
+    fn query(
+        file: QueryFile,
+        options: &DevPluginOptions,
+        builtins: &'static [Builtin],
+        output: &mut Output,
+    ) -> Result<Self, CliError> {
+        if file.topic.query.is_some() && options.input.is_some() {
+            let error = CliError::new("the query of a topic names its own inputs, so it takes no --input");
+            return Err(error.next("try it on new records with `millrace sql --file FILE --follow`"));
+        }
+        if file.sources().is_some_and(|sources| sources.language().is_ok()) {
+            build(&options.project, output)?;
+        }
+        let mut test = QueryTest::start(&file, &options.caller, builtins, output)?;
+        Ok(Self {
+            left_out: test.left_out.clone(),
+            input: test.stored_input.clone(),
+            run: Box::new(move |records| test.run(records)),
+            examples: file.sample("input.jsonl"),
+            path: file.path,
+            topic: file.topic.name.value,
+        })
+    }
+}
+
+impl Session<'_> {
+    fn deploy(&mut self, output: &mut Output) -> Result<(), CliError> {
+        let (options, http) = (self.options, &self.options.connection.http);
+        let Started { run: mut plugin, left_out, path, examples, topic, input } =
+            match QueryFile::open(&options.project.dir)? {
+                Some(file) => Started::query(file, options, self.builtins, output)?,
+                None => Started::plugin(options, self.builtins, output)?,
+            };
+        left_out.iter().for_each(|note| output.note(format!("note: in this command, {note}")));
+        if examples.exists() {
+            let mut records = read(&examples, |line| serde_json::from_str(line))?;
+            records.truncate(SHOWN);
+            show(&records, Some(&mut plugin), output)?;
+        }
+        let (outputs, mut paths) = (path.with_file_name("outputs"), vec![path]);
+        near_misses(&[&outputs]).iter().for_each(|warning| output.note(format!("warning: {warning}")));
+        paths.extend(sources(&outputs).into_keys().filter(|file| is_toml(file)));
+        apply(&ApplyOptions { paths, dry_run: false, connection: http.clone() }, output)?;
+
+        self.delete_old_builds(&topic)?;
+        let live = match options.input.clone().or(input) {
+            Some(topic) => Live { topic, plugin: Some(plugin) },
+            None => Live { topic, plugin: None },
+        };
+        if self.live.as_ref().is_some_and(|earlier| earlier.topic != live.topic) {
+            self.next_offsets.clear();
+        }
+        self.live = Some(live);
+        Ok(())
+    }
+
+    /// Deletes the builds of this session that no topic uses and that no rollback would restore. Otherwise each change
+    /// would leave a build in the plugin store.
+    fn delete_old_builds(&mut self, topic: &str) -> Result<(), CliError> {
+        let client = Client::new(&self.options.connection.http)?;
+        let topics = client.topics()?;
+        let attached = topics.iter().filter(|it| it.name == topic).flat_map(|it| &it.plugins);
+        self.builds.extend(attached.map(|it| it.plugin.clone()).filter(|it| it.contains("@0.0.0+")));
+        self.builds.retain(|build| {
+            let mut needed = topics.iter().flat_map(|it| it.plugins.iter().chain(&it.previous_plugins));
+            needed.any(|it| it.plugin == *build)
+                || client.order("DELETE", &format!("/v1/plugins/{}", build.replace('@', "/")), None).is_err()
+        });
+        Ok(())
+    }
+
+    /// Shows new records. Of several errors in a row, only the first one is shown.
+    async fn poll(&mut self, output: &mut Output) {
+        let outcome = self.show_new_records(output).await;
+        if let Err(error) = &outcome {
+            if !self.is_failing {
+                output.error(error);
+                output.event(&error.to_json());
+            }
+            drop(self.kafka.reconnect().await);
+        }
+        self.is_failing = outcome.is_err();
+    }
+
+    async fn show_new_records(&mut self, output: &mut Output) -> Result<(), CliError> {
+        let Some(Live { topic, plugin, .. }) = &mut self.live else { return Ok(()) };
+        let partitions: Vec<_> = (0..self.kafka.partition_count(topic, None).await?).collect();
+        let ends = self.kafka.offsets_at(topic, &partitions, LATEST).await?;
+        // The next attempt begins at the ends, so that the output never falls behind a busy topic.
+        let mut reading = std::mem::replace(&mut self.next_offsets, ends);
+        reading.retain(|partition, next_offset| self.next_offsets.get(partition) > Some(&*next_offset));
+        if reading.is_empty() {
+            return Ok(());
+        }
+        let mut records = self.kafka.fetch(topic, &mut reading).await?;
+        records.retain(|record| self.next_offsets.get(&record.partition) > Some(&record.offset));
+        let is_partial = records.len() > SHOWN;
+        records.truncate(SHOWN);
+        Reader::new(&self.options.connection.http, topic, false).decode(&mut self.kafka, &mut records, output).await?;
+        show(&Vec::from_iter(records.into_iter().map(JsonRecord::from)), plugin.as_mut(), output)?;
+        if is_partial {
+            output.line(output.paint(Paint::Dim, "more records are not shown"));
+        }
+        Ok(())
+    }
+}
+
+/// Prints records, each with the result of the plugin if there is one.
+fn show(records: &[JsonRecord], plugin: Option<&mut LocalRun>, output: &mut Output) -> Result<(), CliError> {
+    let line = |label: &str, record: &Value| format!("{label:<7}{:.WIDTH$}", printable(&record.to_string()));
+    let Some(plugin) = plugin.filter(|_| !records.is_empty()) else {
+        for record in records {
+            output.line(line("stored", &json!(record)));
+            output.event(&json!({"stored": record}));
+        }
+        return Ok(());
+    };
+    for (record, mut result) in records.iter().zip(plugin(records)?) {
+        let thrown = exceptions::take(std::slice::from_mut(&mut result));
+        output.line(output.paint(Paint::Dim, line("before", &json!(record))));
+        output.line(line("after", &result));
+        thrown.iter().for_each(|(_, text)| output.note(text));
+        output.event(&json!({"before": record, "after": result}));
+    }
+    Ok(())
+}
+
+/// Returns the files below a directory with the times of their last changes, except for those that builds, editors and brokers write.
+pub(crate) fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
+    const EXTENSIONS: [&str; 16] =
+        ["rs", "js", "mjs", "cjs", "ts", "mts", "cts", "py", "go", "mod", "c", "h", "wit", "toml", "json", "jsonl"];
+    let mut files = BTreeMap::new();
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        if name.starts_with('.') || ["target", "node_modules", "millrace-data"].contains(&name.as_str()) {
+            continue;
+        }
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            files.append(&mut sources(&path));
+        } else if name == "requirements.txt"
+            || name.to_lowercase().rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension))
+        {
+            let modified = path.metadata().and_then(|file| file.modified()).ok();
+            files.insert(path, modified);
+        }
+    }
+    files
+}

@@ -1,0 +1,95 @@
+//! `millrace plugin inspect`: shows what a component is, and why a broker refuses it.
+
+use crate::local::load;
+use clap::Args;
+use millrace_builtins::Builtin;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::Output;
+use millrace_config::units::show_bytes;
+use millrace_files::component::read_component;
+use millrace_model::ContentHash;
+use millrace_plugin_host::{Direction, Interfaces, Kind};
+use serde::Serialize;
+use std::path::PathBuf;
+
+/// The imports for which a topic file needs a grant, and the grant.
+const GRANTS: [(&str, &str); 6] = [
+    ("millrace:plugin/clock@", "clock = true"),
+    ("millrace:plugin/random@", "random = true"),
+    ("millrace:plugin/state@", "stage = \"follow\" and state = \"SIZE\""),
+    ("millrace:plugin/table@", "stage = \"follow\" and table.topic = \"TOPIC\""),
+    ("millrace:plugin/http@", "stage = \"follow\" and network = [\"HOST:PORT\"]"),
+    ("wasi:http/", "stage = \"follow\" and network = [\"HOST:PORT\"]"),
+];
+
+/// The imports of WASI that need a grant only if they are called. Standard libraries import them anyway.
+const GRANTS_IF_CALLED: [(&str, &str); 2] =
+    [("wasi:clocks/", "clock = true"), ("wasi:random/random@", "random = true")];
+
+/// `millrace plugin inspect`
+#[derive(Clone, Debug, Args)]
+pub struct InspectPluginOptions {
+    /// The component
+    pub file: PathBuf,
+}
+
+/// What a component is.
+#[derive(Serialize)]
+struct Report {
+    /// It is missing if a broker refuses the component.
+    world: Option<String>,
+    size: u64,
+    hash: String,
+    needs: Vec<&'static str>,
+    may_need: Vec<&'static str>,
+    imports: Vec<String>,
+    exports: Vec<String>,
+}
+
+/// `millrace plugin inspect FILE`
+pub fn inspect(options: &InspectPluginOptions, builtins: &[Builtin], output: &mut Output) -> Result<(), CliError> {
+    let bytes = read_component(&options.file).map_err(CliError::new)?;
+    let (_, plugin) = load(&bytes, builtins)?;
+    let world = plugin.as_ref().ok().map(|plugin| match plugin.kind() {
+        Some(Kind::Filter) => "filter-plugin",
+        Some(Kind::Transform) => "transform-plugin",
+        Some(Kind::Router) => "router-plugin",
+        Some(Kind::Aggregate) => "aggregate-plugin",
+        Some(Kind::Function) => "function-plugin",
+        None if plugin.direction() == Some(Direction::Source) => "source-connector",
+        None => "sink-connector",
+    });
+    let Interfaces { imports, exports } = Interfaces::of(&bytes);
+    // The grants of a connector depend on its config.
+    let has_grants = plugin.as_ref().is_ok_and(|plugin| plugin.kind().is_some());
+    let grants = |all: &[(&str, &'static str)]| -> Vec<_> {
+        let is_imported = |prefix: &str| has_grants && imports.iter().any(|name| name.starts_with(prefix));
+        all.iter().filter(|(prefix, _)| is_imported(prefix)).map(|(_, grant)| *grant).collect()
+    };
+    let report = Report {
+        world: world.map(|world| format!("millrace:plugin/{world}")),
+        size: bytes.len() as u64,
+        hash: ContentHash::of(&bytes).to_string(),
+        needs: grants(&GRANTS),
+        may_need: grants(&GRANTS_IF_CALLED),
+        imports,
+        exports,
+    };
+    if output.is_json() && plugin.is_ok() {
+        return output.json(&report);
+    }
+    output.divert_text();
+    show(&report, output);
+    let refused = |error| CliError::new(format!("a broker refuses {}: {error}", options.file.display()));
+    plugin.map(drop).map_err(|error| refused(error).of_class("invalid-component"))
+}
+
+fn show(report: &Report, output: &mut Output) {
+    report.world.iter().for_each(|world| output.line(format!("world    {world}")));
+    output.line(format!("size     {}", show_bytes(report.size)));
+    output.line(format!("hash     {}", report.hash));
+    report.needs.iter().for_each(|grant| output.line(format!("needs    {grant}")));
+    report.may_need.iter().for_each(|grant| output.line(format!("may need {grant}")));
+    report.imports.iter().for_each(|name| output.line(format!("imports  {name}")));
+    report.exports.iter().for_each(|name| output.line(format!("exports  {name}")));
+}

@@ -1,0 +1,174 @@
+//! `millrace plugin`: the commands with which authors create, build, test and try plugins and queries on their machine.
+//!
+//! They run components with the broker's own host, and plan topic files with its planner. The subcommands for the plugin
+//! store and for attached plugins are those of `cli-deploy`.
+//!
+//! The caller passes in the files that the binary embeds, so a change of a built-in plugin does not rebuild this crate.
+
+mod build;
+mod caller;
+mod chain_test;
+mod cost;
+mod dev;
+mod exceptions;
+mod inspect;
+mod left_out;
+mod local;
+mod new;
+mod pipeline;
+mod pitfalls;
+mod project;
+mod properties;
+mod query_inputs;
+mod query_test;
+mod records;
+mod replay;
+mod schema_files;
+mod shadow;
+mod test;
+mod topic_query;
+mod trial;
+mod typed;
+
+use clap::Subcommand;
+use dev::DevPluginOptions;
+use inspect::InspectPluginOptions;
+use millrace_builtins::Builtin;
+use millrace_cli_base::client::Connection;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::Output;
+use millrace_cli_deploy::attached::logs::{self, LogsOptions};
+use millrace_cli_deploy::attached::operate::{self, OperateCommand};
+use millrace_cli_deploy::attached::top::{self, TopOptions};
+use millrace_cli_deploy::store::{self, DeletePluginOptions, PushOptions, RefusalsOptions};
+use new::NewPluginOptions;
+use project::ProjectOptions;
+use replay::ReplayOptions;
+use shadow::ShadowOptions;
+use test::TestPluginOptions;
+
+/// `millrace plugin …`
+#[derive(Debug, Subcommand)]
+pub enum PluginCommand {
+    /// Create a directory with a plugin that builds, a test, and a topic file or connector file.
+    #[command(after_help = "\
+Examples:
+  millrace plugin new only-errors
+  millrace plugin new mask-cards --lang python --kind transform
+  millrace plugin new my-export --kind sink")]
+    New(NewPluginOptions),
+    /// Compile a plugin with the tools of its language.
+    #[command(after_help = "\
+The result is the component that topic.toml or connector.toml names.
+Rust needs cargo with the target wasm32-wasip2, JavaScript needs npx, and Python needs python3 with venv.
+Go needs go. C needs either the WASI SDK in WASI_SDK_PATH, or clang with lld and wasi-libc.")]
+    Build(ProjectOptions),
+    /// Run a plugin or a query without a broker, and compare its results with the expected ones.
+    #[command(after_help = "\
+test/input.jsonl has a record in each line, in the form that `millrace consume --json` prints. The same line of test/expected.jsonl
+has the result: the record that is stored, {\"dropped\": true}, or {\"rejected\": \"REASON\"}. Config and limits are those of topic.toml.
+
+With --topic, no results are expected. The plugin must not fail on any stored record, and must give the same results in a new instance and with
+one record in each call. The topic is only read.
+
+--chain runs all steps of the plugin's pipeline at the follow stage, with test/chain/input.jsonl and test/chain/expected.jsonl.
+
+A topic file with a query needs no project and no toolchain. Name the file in place of DIR. Each record can name its \"topic\", and the
+topic files beside it say which inputs are compacted or typed.
+
+--cost counts the CPU time of one thread, so other work on the machine changes it little. It covers what a broker does for an uncompressed
+batch: it indexes the records, calls the plugin, and encodes the result.
+
+Examples:
+  millrace plugin test
+  millrace plugin test --topic orders --last 5000
+  millrace plugin test --cost
+  millrace plugin test topics/delays.toml
+  millrace consume orders --from -10 --json > test/input.jsonl; millrace plugin test --update")]
+    Test(TestPluginOptions),
+    /// Build a plugin and apply its topic file after each change, and show records before and after the plugin.
+    #[command(after_help = "\
+The command applies topic.toml and outputs/*.toml. If a build fails, the previous one stays attached.
+It shows the first records of test/input.jsonl after each build, and then the new records that the plugin reads. At the produce stage, the
+broker has only the results, so these are shown. The topic of --input is only read: the plugin processes its records in this command.
+
+Examples:
+  millrace plugin dev
+  millrace plugin dev --input orders")]
+    Dev(DevPluginOptions),
+    /// Show the world, the imports, the size and the hash of a component, the grants that it needs, and why a broker refuses it.
+    Inspect(InspectPluginOptions),
+    /// Add a plugin to the plugin store or to an OCI registry, so that topic files or connector files can use it.
+    #[command(after_help = "\
+Examples:
+  millrace plugin push target/wasm32-wasip2/release/mask_cards.wasm --version 1.0.0
+  millrace plugin push plugin.wasm --name mask-cards --version 1.0.1
+  millrace plugin push plugin.wasm oci://registry.example.com/team/mask-cards:1.0.1")]
+    Push(PushOptions),
+    /// List the plugins in the plugin store, with the topics that use them.
+    List(Connection),
+    /// Delete a plugin from the plugin store. No topic may use it.
+    #[command(after_help = "Example:\n  millrace plugin delete mask-cards@1.0.0")]
+    Delete(DeletePluginOptions),
+    /// Show the last records that the plugins of a topic refused since the broker started, with the reasons.
+    Refusals(RefusalsOptions),
+    /// The commands for attached plugins.
+    #[command(flatten)]
+    Operate(OperateCommand),
+    /// Run the plugins that have handled a record over it on this machine, and show the results.
+    #[command(after_help = "\
+The log names the components of the produce stage, and a dead letter names the one that has failed. Otherwise those in force are used.
+The report says where each component and each config comes from.
+
+Examples:
+  millrace plugin replay orders/0@17
+  millrace plugin replay orders-dead-letters/0@3")]
+    Replay(ReplayOptions),
+    /// Compare the plugins of a topic file with those in force, over stored or arriving records and without effect.
+    #[command(
+        after_help = "Examples:\n  millrace plugin shadow topics/orders.toml --last 5000\n  millrace plugin shadow topics/orders.toml --live 30s"
+    )]
+    Shadow(ShadowOptions),
+    /// List the attached plugins of all nodes by the time that they have taken since they were started, with their lag.
+    Top(TopOptions),
+    /// Show what the plugins of a topic have logged, on all nodes.
+    #[command(after_help = "Example:\n  millrace plugin logs orders -f")]
+    Logs(LogsOptions),
+}
+
+impl PluginCommand {
+    /// Returns true if the command shows what plugins log on this machine. The caller must then start the log.
+    pub const fn shows_log(&self) -> bool {
+        matches!(self, Self::Test(_) | Self::Dev(_) | Self::Replay(_))
+    }
+}
+
+/// The files that the binary embeds.
+#[derive(Clone, Copy, Debug)]
+pub struct Embedded {
+    /// The first-party plugins.
+    pub builtins: &'static [Builtin],
+    /// The templates, the SDKs and the interface: the path of each file from the root of the repository, and its text.
+    pub sources: &'static [(&'static str, &'static str)],
+}
+
+/// Runs one of the commands.
+pub fn run(command: &PluginCommand, embedded: Embedded, output: &mut Output) -> Result<(), CliError> {
+    let Embedded { builtins, sources } = embedded;
+    match command {
+        PluginCommand::New(options) => new::new(options, sources, output),
+        PluginCommand::Build(options) => build::build(options, output),
+        PluginCommand::Test(options) => test::test(options, builtins, output),
+        PluginCommand::Dev(options) => dev::dev(options, builtins, output),
+        PluginCommand::Inspect(options) => inspect::inspect(options, builtins, output),
+        PluginCommand::Push(options) => store::push(options, output),
+        PluginCommand::List(connection) => store::plugins(connection, output),
+        PluginCommand::Delete(options) => store::delete_plugin(options, output),
+        PluginCommand::Refusals(options) => store::refusals(options, output),
+        PluginCommand::Operate(command) => operate::run(command, output),
+        PluginCommand::Replay(options) => replay::replay(options, builtins, output),
+        PluginCommand::Shadow(options) => shadow::shadow(options, builtins, output),
+        PluginCommand::Top(options) => top::run(options, output),
+        PluginCommand::Logs(options) => logs::run(options, output),
+    }
+}

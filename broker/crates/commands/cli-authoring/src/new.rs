@@ -1,0 +1,194 @@
+//! `millrace plugin new`: writes a project from the templates in `examples/plugin/`, the SDKs and the plugin interface, all of which the
+//! binary contains.
+
+use clap::{Args, ValueEnum};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::Output;
+use millrace_files::topic::check_plugin_name;
+use millrace_toolchains::Language;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The name of the plugin in the templates.
+const NAME: &str = "my-plugin";
+
+/// `millrace plugin new`
+#[derive(Clone, Debug, Args)]
+pub struct NewPluginOptions {
+    /// The plugin's name, and the directory that is created
+    pub name: String,
+    /// The language
+    #[arg(long, value_enum, default_value = "rust")]
+    pub lang: LanguageOption,
+    /// What the plugin does
+    #[arg(long, value_enum, default_value = "filter")]
+    pub kind: Kind,
+}
+
+/// The values of `--lang`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum LanguageOption {
+    /// Rust.
+    Rust,
+    /// JavaScript.
+    Js,
+    /// Python.
+    Python,
+    /// Go.
+    Go,
+    /// C.
+    C,
+}
+
+impl From<LanguageOption> for Language {
+    fn from(option: LanguageOption) -> Self {
+        match option {
+            LanguageOption::Rust => Self::Rust,
+            LanguageOption::Js => Self::Js,
+            LanguageOption::Python => Self::Python,
+            LanguageOption::Go => Self::Go,
+            LanguageOption::C => Self::C,
+        }
+    }
+}
+
+/// The kinds of plugins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Kind {
+    /// Keeps or drops records.
+    Filter,
+    /// Changes, drops or rejects records.
+    Transform,
+    /// Rejects records with a reason for the producer.
+    Validate,
+    /// Writes each record to the topics that it chooses.
+    Route,
+    /// Keeps state, and writes its results to another topic.
+    Aggregate,
+    /// Computes a value for queries.
+    Function,
+    /// A connector that reads from another system (Rust only).
+    Source,
+    /// A connector that writes to another system (Rust only).
+    Sink,
+}
+
+impl Kind {
+    /// Returns the name of the kind's folder and sources in `examples/plugin/`.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Filter => "filter",
+            Self::Transform => "transform",
+            Self::Validate => "validate",
+            Self::Route => "route",
+            Self::Aggregate => "aggregate",
+            Self::Function => "function",
+            Self::Source => "source",
+            Self::Sink => "sink",
+        }
+    }
+}
+
+/// `millrace plugin new NAME`
+pub fn new(options: &NewPluginOptions, sources: &[(&str, &str)], output: &mut Output) -> Result<(), CliError> {
+    let (name, language) = (&options.name, Language::from(options.lang));
+    check_plugin_name(name).map_err(CliError::new)?;
+    if !name.starts_with(|first: char| first.is_ascii_lowercase()) {
+        return Err(CliError::new(format!("{name:?} cannot be the name of a project: it must begin with a letter")));
+    }
+    if matches!(options.kind, Kind::Source | Kind::Sink) && language != Language::Rust {
+        let error = format!(
+            "there is no template of a {} in this language: only the Rust SDK has connectors",
+            options.kind.name()
+        );
+        return Err(CliError::new(error).next("leave out --lang"));
+    }
+    let failed = |error: io::Error| CliError::new(format!("{name}: {error}"));
+    fs::create_dir(name).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => failed(error).next("choose another name, or remove the directory"),
+        _ => failed(error),
+    })?;
+    for (path, text) in files(sources, language, options.kind, name) {
+        let path = Path::new(name).join(path);
+        path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, text)).map_err(failed)?;
+    }
+    if output.is_json() {
+        return output.json(&serde_json::json!({"dir": name, "source": language.source()}));
+    }
+    output.line(format!("created {name}/ with the plugin in {}", language.source()));
+    output.line(format!("build it with: cd {name} && millrace plugin build"));
+    Ok(())
+}
+
+/// Returns the files of a project.
+fn files(sources: &[(&str, &str)], language: Language, kind: Kind, name: &str) -> BTreeMap<PathBuf, String> {
+    let mut files = BTreeMap::new();
+    for (source, text) in sources {
+        let Some(path) = place(Path::new(source), language, kind) else { continue };
+        let text = if source.starts_with("examples/") {
+            text.replace(NAME, name)
+                .replace("`SOURCE`", &format!("`{}`", language.source()))
+                .replace("`REFERENCE`", &format!("`{}`", reference(language, kind)))
+                .replace("../../../plugin-sdk", "sdk")
+        } else {
+            (*text).to_owned()
+        };
+        // The README of a kind comes after PROJECT.md, and replaces it.
+        files.insert(path, text);
+    }
+    if matches!(language, Language::Js | Language::Python | Language::Go) {
+        // The defaults are too low for an interpreter or a garbage collector.
+        let topic = files.entry("topic.toml".into()).or_default();
+        topic.push_str("limits = { memory = \"64MiB\", time = \"1s\" }\n");
+        topic.push_str("# The runtime of the language needs these grants.\nclock = true\nrandom = true\n");
+    }
+    files
+}
+
+/// Returns the file of a project that documents the SDK for a kind.
+fn reference(language: Language, kind: Kind) -> &'static str {
+    match (kind, language) {
+        (Kind::Function, Language::Rust) => "sdk/src/function.rs",
+        (Kind::Function, Language::Js) => "function.d.ts",
+        (Kind::Function, Language::Python) => "millrace_function.py",
+        (Kind::Function, Language::Go) => "millrace/function.go",
+        _ => language.reference(),
+    }
+}
+
+/// Returns the path in a project of a file of the repository, or `None` if projects of this language and kind do not have it.
+fn place(source: &Path, language: Language, kind: Kind) -> Option<PathBuf> {
+    let below = |folder: &str| source.strip_prefix(folder).ok().map(Path::to_owned);
+    let needs_wit = language != Language::Rust;
+    if let Some(path) = below("wit") {
+        return needs_wit.then(|| Path::new("wit/deps/millrace-plugin").join(path));
+    }
+    if let Some(path) = below("plugin-sdk") {
+        return match language {
+            Language::Rust => {
+                let is_of_rust = ["Cargo.toml", "src", "macros"].iter().any(|part| path.starts_with(part));
+                is_of_rust.then(|| Path::new("sdk").join(path))
+            }
+            _ => path.strip_prefix(language.folder()).ok().map(Path::to_owned),
+        };
+    }
+    let path = below("examples/plugin")?;
+    if path == Path::new("PROJECT.md") {
+        return Some("README.md".into());
+    }
+    if path == Path::new(".gitignore") {
+        return Some(path);
+    }
+    if let Ok(path) = path.strip_prefix(kind.name()) {
+        return (needs_wit || !path.starts_with("wit")).then(|| path.to_owned());
+    }
+    let path = path.strip_prefix(language.folder()).ok()?;
+    match path.file_stem()?.to_str()? {
+        stem if stem == kind.name() => Some(language.source().into()),
+        // The source of another kind, or that of the package which contains all kinds.
+        "filter" | "transform" | "validate" | "route" | "aggregate" | "function" | "source" | "sink" | "lib" => None,
+        _ => Some(path.to_owned()),
+    }
+}

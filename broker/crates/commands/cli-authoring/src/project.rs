@@ -1,0 +1,120 @@
+//! The directory of a plugin: its sources, and the topic file or connector file that names the component.
+
+use crate::caller::CallerOptions;
+use crate::query_test::QueryFile;
+use crate::typed::Shape;
+use clap::Args;
+use millrace_builtins::Builtin;
+use millrace_cli_base::error::CliError;
+use millrace_config::Problems;
+use millrace_connector_config::CLASS;
+use millrace_files::TopicFile;
+use millrace_files::connector::parse_connectors;
+use millrace_files::topic::{Component, PluginUse, read_files};
+use millrace_plugins::typed::PipelineTraits;
+use millrace_toolchains::{Sources, below};
+use std::path::{Path, PathBuf};
+
+/// `millrace plugin build`
+#[derive(Clone, Debug, Args)]
+pub struct ProjectOptions {
+    /// The directory of the plugin
+    #[arg(default_value = ".")]
+    pub dir: PathBuf,
+}
+
+/// A project that `millrace plugin new` has created for a plugin of a topic.
+#[derive(Debug)]
+pub struct Project {
+    /// Its sources.
+    pub sources: Sources,
+    /// The name of the topic in the topic file.
+    pub topic: String,
+    /// The topic whose stored records the plugin reads. There is none at the produce stage.
+    pub input: Option<String>,
+    /// The topic file.
+    pub file: TopicFile,
+    /// The plugin in the topic file.
+    pub plugin: PluginUse,
+    /// Who calls the plugin on this machine.
+    pub caller: CallerOptions,
+    /// The first-party plugins, which other steps of its file can use.
+    pub builtins: &'static [Builtin],
+}
+
+impl Project {
+    /// Returns what the plugin does, as far as schemas are concerned.
+    pub(crate) fn shape(&self) -> Shape {
+        let (follow, config) = (self.plugin.follow.as_ref(), serde_json::from_str(&self.plugin.config.value));
+        let outputs = follow.map(|follow| follow.outputs.value.clone()).unwrap_or_default();
+        let tags = PipelineTraits::tags_in(&config.unwrap_or_default());
+        Shape::new(self.plugin.stage, outputs, follow.is_some_and(|follow| follow.state.is_some()), tags)
+    }
+
+    /// Reads the topic file of a project.
+    ///
+    /// # Errors
+    /// Fails if the directory has no `topic.toml`, or if it does not attach one plugin by its path.
+    pub fn open(dir: &Path, builtins: &'static [Builtin]) -> Result<Self, CliError> {
+        if let Some(file) = connector_file(dir) {
+            let error =
+                format!("{} describes a connector, and this command runs only the plugins of topics", file.display());
+            return Err(CliError::new(error).next(
+                "run its unit tests with `cargo test`; try it with `millrace plugin build && millrace connector apply connector.toml`, \
+                 and watch it with `millrace connector logs NAME -f`",
+            ));
+        }
+        let path = below(dir, "topic.toml");
+        let shown = path.display().to_string();
+        let text = std::fs::read_to_string(&path).map_err(|error| {
+            CliError::new(format!("{shown}: {error}"))
+                .next("name the directory of a plugin; `millrace plugin new` creates one")
+        })?;
+        let topic = TopicFile::parse(&shown, &text)?;
+        let (file, place) = (topic.clone(), topic.name.place);
+        let of_file = |plugin: PluginUse| match &plugin.component.value {
+            Component::File(path) => Some((path.clone(), plugin)),
+            Component::Registered { .. } | Component::Oci(_) => None,
+        };
+        let mut plugins = topic.plugins.into_iter().filter_map(of_file);
+        match (plugins.next(), plugins.next()) {
+            (Some((component, plugin)), None) => {
+                let followed = plugin.follow.is_some().then(|| topic.name.value.clone());
+                let input = topic.view_of.map(|source| source.value).or(followed);
+                Ok(Self {
+                    sources: Sources { dir: dir.to_owned(), component },
+                    topic: topic.name.value,
+                    input,
+                    file,
+                    plugin,
+                    caller: CallerOptions::default(),
+                    builtins,
+                })
+            }
+            _ => Err(Problems::from(place.problem("the file must have one [[plugin]] with a path")).into()),
+        }
+    }
+}
+
+/// Reads the path of the component from `topic.toml` or `connector.toml`.
+///
+/// # Errors
+/// Fails if the directory has neither, or if the file does not name one plugin by its path.
+pub fn open_sources(dir: &Path) -> Result<Sources, CliError> {
+    if let Some(file) = QueryFile::open(dir)? {
+        let error = CliError::new("the topic file has no single [[function]] or [[plugin]] with a path");
+        return file.sources().ok_or_else(|| error.next("a query needs no build; test it with `millrace plugin test`"));
+    }
+    // A build runs no plugin, so it needs no built-in ones.
+    let Some(file) = connector_file(dir) else { return Ok(Project::open(dir, &[])?.sources) };
+    let connector = parse_connectors(&read_files(&[&file]).map_err(Problems::from)?)?.pop();
+    match connector.and_then(|mut connector| connector.components.remove(CLASS)).map(|it| it.value) {
+        Some(Component::File(component)) => Ok(Sources { dir: dir.to_owned(), component }),
+        _ => Err(CliError::new(format!("{}: the file must have [connector] with a path", file.display()))),
+    }
+}
+
+/// Returns the connector file, if the directory has the sources of a connector. Its `topic.toml` would only describe a topic.
+pub(crate) fn connector_file(dir: &Path) -> Option<PathBuf> {
+    Some(below(dir, "connector.toml")).filter(|file| file.exists())
+}

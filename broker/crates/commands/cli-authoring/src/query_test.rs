@@ -1,0 +1,192 @@
+//! Runs the query of a topic file on sample records, for `millrace plugin test` and `dev`. It needs no broker.
+//!
+//! An attached query becomes ordinary plugins, which run with the others of their pipeline. The query of a topic runs as
+//! an ad hoc query does (`topic_query.rs`).
+
+use crate::caller::CallerOptions;
+use crate::chain_test::{ProjectChain, resolve_locally};
+use crate::project::connector_file;
+use crate::query_inputs::{NearbyFiles, SampleTopic};
+use crate::records::JsonRecord;
+use crate::shadow::all_pipelines;
+use crate::topic_query::LocalTopicQuery;
+use crate::trial::is_query_step;
+use crate::typed::{Shape, Types};
+use millrace_api::bundle::Bundle;
+use millrace_builtins::Builtin;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::Output;
+use millrace_cli_deploy::oci::read_bundle;
+use millrace_config::Problems;
+use millrace_files::directory::is_toml;
+use millrace_files::topic::{Component, PluginUse, TopicFile, read_files};
+use millrace_metadata::Stage;
+use millrace_toolchains::{Sources, below};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// A topic file whose query is tested.
+pub(crate) struct QueryFile {
+    pub path: PathBuf,
+    pub dir: PathBuf,
+    pub topic: TopicFile,
+}
+
+fn path_of(plugin: &PluginUse) -> Option<&String> {
+    if let Component::File(path) = &plugin.component.value { Some(path) } else { None }
+}
+
+impl QueryFile {
+    /// Reads a topic file, or `topic.toml` in a directory. Returns `None` for the project of a plugin or a connector.
+    pub fn open(named: &Path) -> Result<Option<Self>, CliError> {
+        let is_file = is_toml(named) && !named.is_dir();
+        let path = if is_file { named.to_owned() } else { below(named, "topic.toml") };
+        if !is_file && (!path.is_file() || connector_file(named).is_some()) {
+            return Ok(None);
+        }
+        let Some(source) = read_files(&[&path]).map_err(Problems::from)?.pop() else { return Ok(None) };
+        let topic = TopicFile::parse(&source.file, &source.text)?;
+        let has_query = topic.query.is_some() || topic.plugins.iter().any(|plugin| plugin.query.is_some());
+        if is_file && !has_query {
+            return Err(CliError::of_path(&path, "the file has no query").next("for a plugin, name its directory"));
+        }
+        let is_tested = is_file || has_query && topic.plugins.iter().all(|plugin| path_of(plugin).is_none());
+        let dir = path.parent().filter(|dir| *dir != "").unwrap_or(Path::new(".")).to_owned();
+        Ok(is_tested.then_some(Self { path, dir, topic }))
+    }
+
+    /// Returns the sources of its functions, if they have one component with a path.
+    pub fn sources(&self) -> Option<Sources> {
+        let mut paths = self.topic.functions.iter().filter_map(|function| path_of(&function.plugin));
+        let first = paths.next()?;
+        paths.all(|other| other == first).then(|| Sources { dir: self.dir.clone(), component: first.clone() })
+    }
+
+    /// Returns the folder with its samples: `test/NAME` if that exists, so that several files can share a directory.
+    fn samples(&self) -> String {
+        let own = format!("test/{}", self.path.file_stem().unwrap_or_default().display());
+        if self.dir.join(&own).is_dir() { own } else { "test".to_owned() }
+    }
+
+    pub fn sample(&self, name: &str) -> PathBuf {
+        below(&self.dir, &self.samples()).join(name)
+    }
+}
+
+/// The pipeline of an attached query.
+struct AttachedQuery {
+    chain: ProjectChain,
+    /// The topic whose records it gets.
+    source: String,
+    input: SampleTopic,
+    types: Option<Types>,
+}
+
+enum TestedQuery {
+    Attached(Box<AttachedQuery>),
+    OfTopic(Box<LocalTopicQuery>),
+}
+
+/// A started query.
+pub(crate) struct QueryTest {
+    query: TestedQuery,
+    pub left_out: Vec<String>,
+    /// The topic whose stored records an attached query reads. There is none at the produce stage.
+    pub stored_input: Option<String>,
+    /// The time and the memory that it has used.
+    pub cost: (Duration, u64),
+}
+
+impl QueryTest {
+    /// Starts the query that defines the topic, or else the first pipeline with a query.
+    pub fn start(
+        file: &QueryFile,
+        caller: &CallerOptions,
+        builtins: &'static [Builtin],
+        output: &mut Output,
+    ) -> Result<Self, CliError> {
+        let is_unbuilt = file.sources().is_some_and(|sources| !sources.component_path().exists());
+        let advise = |error: CliError| {
+            if is_unbuilt { error.next("build the function with `millrace plugin build`") } else { error }
+        };
+        let (bundle, _) = read_bundle(std::slice::from_ref(&file.path), output).map_err(advise)?;
+        let (mut nearby, mut stored_input) = (NearbyFiles::read(&file.dir)?, None);
+        let query = if file.topic.query.is_some() {
+            let (plan, inputs) = nearby.plan(&file.topic)?;
+            plan.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
+            nearby.notes.extend(file.topic.plugins.first().map(|_| "the plugins of the file do not run".to_owned()));
+            TestedQuery::OfTopic(Box::new(LocalTopicQuery::new(&file.topic, &bundle, plan, inputs, builtins)?))
+        } else {
+            let mut attached = AttachedQuery::start(file, &bundle, nearby.input_of(&file.topic)?, caller, builtins)?;
+            nearby.notes.append(&mut attached.chain.left_out);
+            let is_produced = attached.chain.plugins.iter().any(|it| it.step.plugin.stage == Stage::Produce);
+            stored_input = Some(attached.source.clone()).filter(|_| !is_produced);
+            TestedQuery::Attached(Box::new(attached))
+        };
+        Ok(Self { query, left_out: nearby.notes, stored_input, cost: (Duration::ZERO, 0) })
+    }
+
+    /// Takes the undeclared names that no record has had.
+    pub fn take_absent_fields(&mut self) -> Vec<String> {
+        let (mut all, plugins) = match &mut self.query {
+            TestedQuery::Attached(query) => (Vec::new(), &query.chain.plugins),
+            TestedQuery::OfTopic(query) => return std::mem::take(&mut query.absent_fields),
+        };
+        for plugin in plugins.iter().filter(|it| is_query_step(&it.step.plugin)) {
+            plugin.attached.field_reports().if_changed(|fields| all.extend(fields.iter().map(ToString::to_string)));
+        }
+        all
+    }
+
+    /// Returns the result of each record, and then that of the end of the input if there is one. They carry exceptions.
+    pub fn run(&mut self, records: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+        let results;
+        (results, self.cost) = match &mut self.query {
+            TestedQuery::Attached(query) => (query.run(records.to_vec())?, query.chain.cost()),
+            TestedQuery::OfTopic(query) => query.run(records)?,
+        };
+        Ok(results)
+    }
+}
+
+impl AttachedQuery {
+    fn start(
+        file: &QueryFile,
+        bundle: &Bundle,
+        input: SampleTopic,
+        caller: &CallerOptions,
+        builtins: &[Builtin],
+    ) -> Result<Self, CliError> {
+        let (topic, resolved) = (&file.topic, resolve_locally(bundle, &input.columns, builtins)?);
+        let all = all_pipelines(&Vec::from_iter(resolved.iter().map(|(step, _)| step.clone())), &topic.name.value);
+        let steps = all.iter().find(|steps| steps.iter().any(|step| is_query_step(&step.plugin)));
+        let steps = steps.ok_or_else(|| CliError::of_path(&file.path, "no record of its topic reaches a query"))?;
+        let mut chain =
+            ProjectChain::of_steps((bundle, &resolved), steps, (&file.dir, &file.samples()), caller, builtins)?;
+        if all.len() > 1 {
+            chain.left_out.push("of the pipelines of the file, only the first one with a query runs".to_owned());
+        }
+        if caller.identity().is_none() && chain.plugins.iter().any(|plugin| plugin.attached.uses_caller()) {
+            chain.left_out.push("without --caller, the query has a caller only for records with \"caller\"".to_owned());
+        }
+        let shape = Shape::of(&Vec::from_iter(steps.iter().map(|step| &step.plugin)));
+        let types =
+            input.typed.as_ref().zip(shape).and_then(|((source, schemas), shape)| schemas.types(source, topic, shape));
+        Types::serve(types.as_ref(), chain.plugins.iter().map(|plugin| &plugin.attached));
+        Ok(Self { chain, source: topic.view_of.as_ref().unwrap_or(&topic.name).value.clone(), input, types })
+    }
+
+    fn run(&mut self, mut records: Vec<JsonRecord>) -> Result<Vec<Value>, CliError> {
+        if let Some((file, schemas)) = &self.input.typed {
+            schemas.encode(file, 1, &mut records)?;
+        }
+        let mut at_end = Vec::new();
+        let results = Types::run(self.types.as_ref(), &records, |records| {
+            let mut results = self.chain.run(&self.source, records.to_vec())?;
+            at_end = results.split_off(records.len());
+            Ok(results)
+        })?;
+        Ok([results, at_end].concat())
+    }
+}

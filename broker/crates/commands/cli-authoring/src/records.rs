@@ -1,0 +1,105 @@
+//! Records in the JSON that `millrace consume --json` prints.
+
+use crate::caller::JsonCaller;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::kafka::Record;
+use millrace_cli_topics::format::{Bytes, JsonHeader};
+use millrace_model::record::RecordView;
+use millrace_model::record::encode::{self, HeaderSource, RecordParts};
+use serde::{Deserialize, Serialize};
+
+/// A record. Parts that are missing are null, and the timestamp is 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct JsonRecord {
+    /// The key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<Bytes>,
+    /// The value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<Bytes>,
+    /// The headers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<JsonHeader>,
+    /// The timestamp in milliseconds since 1970.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub timestamp: i64,
+    /// The topics to which a router writes the record, or that of a result of an aggregate with several outputs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub to: Vec<String>,
+    /// Who produces or consumes it, if that is not the caller of the command line.
+    #[serde(skip_serializing)]
+    pub caller: Option<JsonCaller>,
+    /// The input from which it was read, if that is not the topic of the file.
+    #[serde(skip_serializing)]
+    pub topic: Option<String>,
+    /// The partition from which it was read.
+    #[serde(skip_serializing)]
+    pub partition: i32,
+    /// Its offset, if that is not its position among the records.
+    #[serde(skip_serializing)]
+    pub offset: Option<i64>,
+}
+
+impl JsonRecord {
+    /// Returns it with a caller.
+    pub fn with_caller(self, caller: Option<JsonCaller>) -> Self {
+        Self { caller, ..self }
+    }
+
+    /// Returns it with the topic, the partition and the offset of another record.
+    pub fn with_origin_of(self, other: &Self) -> Self {
+        Self { topic: other.topic.clone(), partition: other.partition, offset: other.offset, ..self }
+    }
+
+    /// Appends it to the records of a batch whose timestamp is 0.
+    pub fn append_to(&self, offset_delta: i32, section: &mut Vec<u8>) -> Result<(), CliError> {
+        let headers = self.headers.iter().map(|it| (it.key.as_bytes(), it.value.as_ref().map(|value| &*value.0)));
+        let parts = RecordParts {
+            offset_delta,
+            timestamp_delta: self.timestamp,
+            key: self.key.as_ref().map(|key| &*key.0),
+            value: self.value.as_ref().map(|value| &*value.0),
+            headers: HeaderSource::Pairs(&Vec::from_iter(headers)),
+        };
+        encode::record(section, &parts).map_err(CliError::new)
+    }
+}
+
+impl From<&RecordView<'_>> for JsonRecord {
+    /// The timestamp of the batch is 0.
+    fn from(record: &RecordView<'_>) -> Self {
+        let bytes = |bytes: Option<&[u8]>| bytes.map(|bytes| Bytes(bytes.to_vec()));
+        let headers = record.headers().iter().map(|header| JsonHeader {
+            key: String::from_utf8_lossy(header.key).into_owned(),
+            value: bytes(header.value),
+        });
+        Self {
+            key: bytes(record.key()),
+            value: bytes(record.value()),
+            headers: headers.collect(),
+            timestamp: record.timestamp_delta(),
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Record> for JsonRecord {
+    fn from(record: Record) -> Self {
+        let headers = record.headers.into_iter().map(|(key, value)| JsonHeader { key, value: value.map(Bytes) });
+        Self {
+            key: record.key.map(Bytes),
+            value: record.value.map(Bytes),
+            headers: headers.collect(),
+            timestamp: record.timestamp.get(),
+            partition: record.partition,
+            offset: Some(record.offset.get()),
+            ..Self::default()
+        }
+    }
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+const fn is_zero(number: &i64) -> bool {
+    *number == 0
+}

@@ -1,0 +1,485 @@
+//! `millrace plugin shadow`: compares the plugins of a topic file with those in force.
+//!
+//! They run on this machine, over stored records. Only the brokers have the input of the produce stage, so with `--live` they compare that stage.
+//!
+//! Pipelines are compared, as the broker runs them: all plugins at the produce stage or fetch are one, and so are the
+//! steps at the follow stage up to their outputs. So a plugin can be added to a chain, or moved in it, and only the
+//! records whose outputs change are reported.
+
+use crate::caller::CallerOptions;
+use crate::records::JsonRecord;
+use crate::trial::{LocalPlugin, Trial, name};
+use crate::typed::Types;
+use crate::{left_out, pipeline, query_inputs};
+use clap::Args;
+use millrace_api::bundle::Bundle;
+use millrace_api::{AttachmentInfo, PluginInfo, ShadowRequest, TopicInfo};
+use millrace_builtins::Builtin;
+use millrace_cli_base::client::{Client, KafkaConnection};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::kafka::{Kafka, Record};
+use millrace_cli_base::output::{Output, Paint, counted, printable};
+use millrace_cli_base::progress::progress;
+use millrace_cli_base::steps::{FileStep, pipelines, topics_of_file};
+use millrace_cli_deploy::apply::upload;
+use millrace_cli_deploy::attached::stored_in;
+use millrace_cli_deploy::oci::read_bundle;
+use millrace_cli_topics::consume::last;
+use millrace_cli_topics::typed::Reader;
+use millrace_config::Problems;
+use millrace_config::units::{duration, show_bytes};
+use millrace_control_plan as plan;
+use millrace_control_query_plan::{TopicColumns, expand_attached};
+use millrace_files::topic::parse_all;
+use millrace_metadata::{Command, Image, MetadataVersion, Plugin, REPARTITION_PREFIX, Stage};
+use millrace_plugin_types::{PluginTotals, ShadowReport};
+use millrace_plugins::LONGEST_SHADOW;
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// The most differences that are shown for a pipeline.
+const SHOWN: usize = 10;
+/// The most records that a live shadow keeps for a pipeline with internal topics.
+const MOST_KEPT: usize = 1_000_000;
+
+/// `millrace plugin shadow`
+#[derive(Clone, Debug, Args)]
+pub struct ShadowOptions {
+    /// The changed topic file
+    file: PathBuf,
+    /// The number of records from the end of each partition
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(i64).range(1..=1_000_000))]
+    last: i64,
+    /// Use the records that arrive within this time instead, such as 30s. The produce stage then gets them as they were produced
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "last")]
+    live: Option<Duration>,
+    /// Who calls the plugin.
+    #[command(flatten)]
+    pub caller: CallerOptions,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// The comparison of two versions of a pipeline.
+#[derive(Serialize)]
+struct Comparison {
+    stage: Stage,
+    /// The name of the first step at the follow stage.
+    name: Option<String>,
+    records: usize,
+    different: usize,
+    in_force: Chain,
+    new: Chain,
+    examples: Vec<Example>,
+    /// What one of the two sides leaves out.
+    left_out: BTreeSet<String>,
+    /// Whether the results differ that open windows and timers have after the last record.
+    differs_at_end: bool,
+    /// The records so far, if a side has an internal topic. That needs those of all partitions together.
+    #[serde(skip)]
+    kept: Option<Vec<Record>>,
+}
+
+/// The comparison that the brokers have made.
+#[derive(Serialize)]
+struct Produced<'a> {
+    stage: Stage,
+    #[serde(flatten)]
+    report: &'a ShadowReport,
+}
+
+/// Plugins of which each gets the output of the one before it.
+#[derive(Default)]
+struct Chain {
+    plugins: Vec<LocalPlugin>,
+    types: Option<Types>,
+}
+
+#[derive(Serialize)]
+struct Example {
+    record: String,
+    in_force: Value,
+    new: Value,
+}
+
+/// `millrace plugin shadow`
+pub fn shadow(options: &ShadowOptions, builtins: &[Builtin], output: &mut Output) -> Result<(), CliError> {
+    let http = &options.connection.http;
+    let (bundle, _) = read_bundle(std::slice::from_ref(&options.file), output)?;
+    let client = Client::new(http)?;
+    let (name, mut new) =
+        resolve(&bundle, plugin_store(&client)?, &query_inputs::in_broker(&bundle, &client, http, output)?)?;
+    let topics = topics_of_file(&name, http)?;
+    let mut in_force = FileStep::all(&topics);
+    let topic = topics.first().ok_or_else(|| CliError::not_found(format!("there is no topic {name}")))?;
+    if in_force.is_empty() && new.is_empty() {
+        output.note(format!("note: neither {} nor its file has plugins", topic.name));
+    }
+    let has_produce = topic.plugins.iter().any(|it| it.stage == Stage::Produce);
+    let in_brokers = options.live.filter(|_| has_produce);
+    if in_brokers.is_some() {
+        upload(&bundle, &client)?;
+        in_force.retain(|it| it.plugin.stage != Stage::Produce);
+        new.retain(|(it, _)| it.plugin.stage != Stage::Produce);
+    } else if has_produce {
+        output
+            .note("note: stored records are already the output of the produce stage; --live compares it on its input");
+    }
+    let has_failed = AtomicBool::new(false);
+    let (produced, local) = std::thread::scope(|scope| {
+        let (name, bundle, client, has_failed) = (&topic.name, &bundle, &client, &has_failed);
+        let brokers =
+            in_brokers.map(|time| scope.spawn(move || compare_produced(name, bundle, client, time, has_failed)));
+        let local = compare_locally(options, topic, (&in_force, &new), bundle, builtins, output);
+        has_failed.store(local.is_err(), Ordering::Relaxed);
+        (brokers.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))), local)
+    });
+    let (local, produced) = (local?, produced.transpose()?);
+    if http.json {
+        let produced = produced.iter().map(|report| json!(Produced { stage: Stage::Produce, report }));
+        return output.json(&produced.chain(local.iter().map(|it| json!(it))).collect::<Vec<_>>());
+    }
+    produced.iter().for_each(|report| print_produced(report, output));
+    local.iter().for_each(|comparison| comparison.print(output));
+    Ok(())
+}
+
+/// Lets the brokers compare the produce stage for a time. Each request ends after seconds, and so does the shadow if this command is killed.
+fn compare_produced(
+    topic: &str,
+    bundle: &Bundle,
+    client: &Client,
+    mut time: Duration,
+    has_failed: &AtomicBool,
+) -> Result<ShadowReport, CliError> {
+    let mut report = ShadowReport::default();
+    while !time.is_zero() && !has_failed.load(Ordering::Relaxed) {
+        let round = time.min(LONGEST_SHADOW);
+        let request = ShadowRequest { bundle: bundle.request.clone(), time_ms: round.as_millis() as u64 };
+        report.add(client.post(&format!("/v1/topics/{topic}/shadow"), &request)?);
+        time -= round;
+    }
+    Ok(report)
+}
+
+/// Compares the plugins of a topic with new ones on this machine, over stored records.
+fn compare_locally(
+    options: &ShadowOptions,
+    topic: &TopicInfo,
+    (in_force, new): (&[FileStep], &[(FileStep, Value)]),
+    bundle: &Bundle,
+    builtins: &[Builtin],
+    output: &mut Output,
+) -> Result<Vec<Comparison>, CliError> {
+    let (source, mut comparisons) = (stored_in(topic)?, Vec::new());
+    if in_force.is_empty() && new.is_empty() {
+        return Ok(comparisons);
+    }
+    options.connection.run(async |mut kafka| {
+        kafka.read_committed();
+        let client = Client::new(&options.connection.http)?;
+        let mut trial = Trial {
+            kafka,
+            client,
+            http: &options.connection.http,
+            topic: &topic.name,
+            source,
+            files: &bundle.components,
+            builtins,
+            caller: &options.caller,
+        };
+        comparisons = start(&mut trial, in_force, new).await?;
+        let compare = |records: &[Record]| comparisons.iter_mut().try_for_each(|comparison| comparison.add(records));
+        match options.live {
+            Some(time) => arriving_records(&mut trial.kafka, source, time, compare).await?,
+            None => last_records(&mut trial.kafka, source, options.last, output)
+                .await?
+                .iter()
+                .map(Vec::as_slice)
+                .try_for_each(compare)?,
+        }
+        for comparison in &mut comparisons {
+            comparison.finish(&mut trial, options.last, output).await?;
+        }
+        Ok(())
+    })?;
+    Ok(comparisons)
+}
+
+/// Returns the pipelines of a topic: one for each of the stages produce and fetch, and those at the follow stage.
+pub(crate) fn all_pipelines(steps: &[FileStep], topic: &str) -> Vec<Vec<FileStep>> {
+    let of_stage = |stage: Stage| Vec::from_iter(steps.iter().filter(|it| it.plugin.stage == stage).cloned());
+    let chained = [Stage::Produce, Stage::Fetch].map(of_stage);
+    chained.into_iter().filter(|all| !all.is_empty()).chain(pipelines(steps, topic)).collect()
+}
+
+/// Returns true if two pipelines are versions of one: they have a step of the same name, or are both at another stage.
+fn is_same(one: &[FileStep], other: &[FileStep]) -> bool {
+    one.iter().any(|a| other.iter().any(|b| (a.plugin.stage, a.name()) == (b.plugin.stage, b.name())))
+}
+
+/// Starts the plugins of both sides. Returns a comparison for each pipeline that one of them has. The new steps come
+/// with their configs.
+async fn start(
+    trial: &mut Trial<'_>,
+    in_force: &[FileStep],
+    new: &[(FileStep, Value)],
+) -> Result<Vec<Comparison>, CliError> {
+    let (mut unmatched, mut pairs) = (all_pipelines(in_force, trial.topic), Vec::new());
+    for steps in all_pipelines(&Vec::from_iter(new.iter().map(|(step, _)| step.clone())), trial.topic) {
+        let earlier = unmatched.iter().position(|earlier| is_same(earlier, &steps));
+        pairs.push([earlier.map(|at| unmatched.remove(at)).unwrap_or_default(), steps]);
+    }
+    pairs.extend(unmatched.into_iter().map(|steps| [steps, Vec::new()]));
+    let mut all = Vec::new();
+    for pair in &pairs {
+        let Some(first) = pair.iter().rev().flatten().next() else { continue };
+        let has_inputs = pair.iter().flatten().any(|step| step.other_inputs().next().is_some());
+        let (mut sides, mut left_out) = ([Chain::default(), Chain::default()], BTreeSet::new());
+        for (chain, steps) in sides.iter_mut().zip(pair) {
+            // The records of several inputs are decoded before, each under the schemas of its topic.
+            chain.types = if has_inputs { None } else { trial.types(steps, false).await? };
+            for (at, step) in steps.iter().enumerate() {
+                // Only the file has the secrets. They are those of the nearest plugin with this name.
+                let of_file =
+                    new.iter().filter(|(it, _)| (it.plugin.stage, it.name()) == (step.plugin.stage, step.name()));
+                let nearest = of_file.enumerate().min_by_key(|(other, (it, _))| {
+                    (name(&it.plugin.plugin) != name(&step.plugin.plugin), other.abs_diff(at))
+                });
+                chain.plugins.push(trial.start(step, nearest.map(|(_, (_, config))| config)).await?);
+                let of = step.name().filter(|_| steps.len() > 1).map(|name| format!("{name}: ")).unwrap_or_default();
+                left_out.extend(left_out::of_attachment(step).into_iter().map(|note| format!("{of}{note}")));
+            }
+        }
+        let [in_force, new] = sides;
+        all.push(Comparison {
+            stage: first.plugin.stage,
+            name: first.name().map(str::to_owned),
+            records: 0,
+            different: 0,
+            in_force,
+            new,
+            examples: Vec::new(),
+            left_out,
+            differs_at_end: false,
+            kept: pair.iter().flatten().any(FileStep::is_internal).then(Vec::new),
+        });
+    }
+    Ok(all)
+}
+
+fn plugin_store(client: &Client) -> Result<Vec<Plugin>, CliError> {
+    let all = client.get::<Vec<PluginInfo>>("/v1/plugins")?.into_iter();
+    let all = all.filter_map(|PluginInfo { name, version, hash, size, .. }| {
+        Some(Plugin { name, version, hash: hash.parse().ok()?, size })
+    });
+    Ok(all.collect())
+}
+
+/// Returns the metadata of a cluster that has only a plugin store.
+pub(crate) fn image_with(store: Vec<Plugin>) -> Image {
+    let commands = store.into_iter().map(Command::RegisterPlugin).chain([Command::Upgrade(MetadataVersion::NEWEST)]);
+    Image::default().apply(1, &Command::All(commands.collect())).0
+}
+
+/// Selects the versions of the plugins in a topic file as `millrace apply` would, among those of a store. Returns the
+/// name of the topic, and its steps, each with the config that has its secrets. Its attached queries get the columns `input`.
+pub(crate) fn resolve(
+    bundle: &Bundle,
+    store: Vec<Plugin>,
+    input: &TopicColumns,
+) -> Result<(String, Vec<(FileStep, Value)>), CliError> {
+    let (image, mut files) = (image_with(store), parse_all(&bundle.request.files)?);
+    for file in &mut files {
+        file.query = None;
+        expand_attached(file, input).map_err(Problems::from)?;
+    }
+    let (mut names, mut steps) = (Vec::new(), Vec::new());
+    for desired in plan::resolve(files, &image, &bundle.request.components)? {
+        let topic = desired.file.name.value;
+        for attachment in &desired.attachments {
+            let config: Value = serde_json::from_str(&attachment.config).unwrap_or_default();
+            steps.push((FileStep { topic: topic.clone(), plugin: AttachmentInfo::from(attachment) }, config));
+        }
+        names.extend(Some(topic).filter(|name| !name.starts_with(REPARTITION_PREFIX)));
+    }
+    let name = names.pop().filter(|_| names.is_empty());
+    Ok((name.ok_or_else(|| CliError::new("name one topic file, not a directory"))?, steps))
+}
+
+/// Calls `visit` with the records that arrive within a time, each time with some of one partition.
+async fn arriving_records(
+    kafka: &mut Kafka,
+    topic: &str,
+    time: Duration,
+    mut visit: impl FnMut(&[Record]) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let mut next_offsets = kafka.ranges(topic, None).await?.into_iter().map(|(at, range)| (at, range.end)).collect();
+    let (began, working, mut count) = (Instant::now(), progress(format!("reading {topic} for {time:?}")), 0);
+    while began.elapsed() < time {
+        let records = kafka.fetch(topic, &mut next_offsets).await?;
+        records.chunk_by(|one, next| one.partition == next.partition).try_for_each(&mut visit)?;
+        count += records.len();
+        working.set_message(format!("{} compared", counted(count, "record")));
+    }
+    working.finish_and_clear();
+    Ok(())
+}
+
+/// Returns the last records of each partition.
+pub(crate) async fn last_records(
+    kafka: &mut Kafka,
+    topic: &str,
+    count: i64,
+    output: &mut Output,
+) -> Result<Vec<Vec<Record>>, CliError> {
+    let ranges = kafka.ranges(topic, None).await?;
+    let (starts, ends) = ranges.iter().map(|(at, range)| ((*at, range.start), (*at, range.end))).unzip();
+    let mut partitions = Vec::new();
+    for ((partition, from), range) in
+        last(kafka, topic, count, (&starts, &ends), output).await?.into_iter().zip(ranges.values())
+    {
+        let mut records = Vec::new();
+        kafka.read(topic, partition, from..range.end, &mut |record| records.push(record)).await?;
+        partitions.push(records);
+    }
+    Ok(partitions)
+}
+
+impl Chain {
+    /// Returns the results of records, and with `ends` those of the end of the input.
+    fn run(&mut self, records: &[JsonRecord], ends: bool) -> Result<(Vec<Value>, Vec<Value>), CliError> {
+        Types::serve(self.types.as_ref(), self.plugins.iter().map(|plugin| &plugin.attached));
+        let mut at_end = Vec::new();
+        let results = Types::run(self.types.as_ref(), records, |records| {
+            let results;
+            (results, at_end) = pipeline::run(&mut self.plugins, records, ends)?;
+            Ok(results)
+        })?;
+        Ok((results, at_end))
+    }
+}
+
+impl Serialize for Chain {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.plugins.iter().map(|plugin| &plugin.totals))
+    }
+}
+
+impl Comparison {
+    /// Takes the next records of one partition.
+    fn add(&mut self, records: &[Record]) -> Result<(), CliError> {
+        match &mut self.kept {
+            Some(kept) if kept.len() < MOST_KEPT => kept.extend_from_slice(records),
+            Some(_) => {
+                self.left_out.insert(format!("only about the first {MOST_KEPT} records are compared"));
+            }
+            None if records.is_empty() => {}
+            None => return self.compare(&Vec::from_iter(records.iter().cloned().map(JsonRecord::from)), false),
+        }
+        Ok(())
+    }
+
+    /// Compares the records that were kept, with the last ones of the other inputs, and then the results of open
+    /// windows and timers.
+    async fn finish(&mut self, trial: &mut Trial<'_>, last: i64, output: &mut Output) -> Result<(), CliError> {
+        let steps = self.in_force.plugins.iter().chain(&self.new.plugins).map(|plugin| &plugin.step);
+        let has_state = steps.clone().any(FileStep::has_state);
+        let others: BTreeSet<String> = steps.flat_map(|step| step.other_inputs()).map(str::to_owned).collect();
+        let mut own = self.kept.take().unwrap_or_default();
+        if !others.is_empty() {
+            Reader::new(trial.http, trial.source, false).decode(&mut trial.kafka, &mut own, output).await?;
+            self.left_out
+                .insert("the steps get typed records as JSON without tags, and no output checks a schema".into());
+        }
+        let mut input = Vec::from_iter(own.into_iter().map(JsonRecord::from));
+        for topic in &others {
+            let mut records = last_records(&mut trial.kafka, topic, last, output).await?.concat();
+            Reader::new(trial.http, topic, false).decode(&mut trial.kafka, &mut records, output).await?;
+            input.extend(
+                records.into_iter().map(|it| JsonRecord { topic: Some(topic.clone()), ..JsonRecord::from(it) }),
+            );
+            self.left_out.insert(format!("the input {topic} has only the last {last} records of each partition"));
+        }
+        if has_state || !input.is_empty() { self.compare(&input, true) } else { Ok(()) }
+    }
+
+    fn compare(&mut self, input: &[JsonRecord], ends: bool) -> Result<(), CliError> {
+        // Without a plugin, the follow stage has no output. The other stages leave the records unchanged.
+        let types = self.in_force.types.as_ref().or(self.new.types.as_ref());
+        let is_one_sided = self.in_force.plugins.is_empty() || self.new.plugins.is_empty();
+        let unchanged =
+            is_one_sided.then(|| Types::run(types, input, |all| Ok(all.iter().map(|it| json!(it)).collect())));
+        let [in_force, new] = [&mut self.in_force, &mut self.new].map(|chain| match (self.stage, &unchanged) {
+            (Stage::Follow, _) if chain.plugins.is_empty() => {
+                Ok((vec![json!({"dropped": true}); input.len()], Vec::new()))
+            }
+            (_, Some(unchanged)) if chain.plugins.is_empty() => unchanged.clone().map(|all| (all, Vec::new())),
+            _ => chain.run(input, ends),
+        });
+        let ((in_force, end_in_force), (new, end_of_new)) = (in_force?, new?);
+        self.records += input.len();
+        for ((record, in_force), new) in input.iter().zip(in_force).zip(new).filter(|((_, a), b)| a != b) {
+            self.different += 1;
+            if self.examples.len() < SHOWN {
+                let topic = record.topic.as_ref().map(|topic| format!("{topic} ")).unwrap_or_default();
+                let record = format!("{topic}{}:{}", record.partition, record.offset.unwrap_or_default());
+                self.examples.push(Example { record, in_force, new });
+            }
+        }
+        if end_in_force != end_of_new {
+            let same = end_in_force.iter().zip(&end_of_new).take_while(|(a, b)| a == b).count();
+            let [in_force, new] = [end_in_force, end_of_new]
+                .map(|all| pipeline::as_one(all.into_iter().skip(same).take(SHOWN).collect()));
+            self.differs_at_end = true;
+            self.examples.push(Example { record: "at the end".to_owned(), in_force, new });
+        }
+        Ok(())
+    }
+
+    fn print(&self, output: &mut Output) {
+        let Self { stage, name, different, records, .. } = self;
+        let name = name.as_ref().map(|name| format!("{name} at ")).unwrap_or_default();
+        let end = if self.differs_at_end { "; those of open windows and timers differ at the end" } else { "" };
+        let title = format!("{name}the {stage} stage: {different} of {records} results differ{end}");
+        output.line(output.paint(Paint::Bold, title));
+        let totals = |chain: &Chain| chain.plugins.iter().map(|plugin| plugin.totals.clone()).collect::<Vec<_>>();
+        print_totals(&totals(&self.in_force), &totals(&self.new), output);
+        self.left_out.iter().for_each(|note| output.note(printable(&format!("note: {note}"))));
+        for Example { record, in_force, new } in &self.examples {
+            output.line(record);
+            output.line(output.paint(Paint::Red, printable(&format!("- {in_force}"))));
+            output.line(output.paint(Paint::Green, printable(&format!("+ {new}"))));
+        }
+    }
+}
+
+fn print_produced(report: &ShadowReport, output: &mut Output) {
+    let ShadowReport { records, different, skipped, differences, in_force, new } = report;
+    output.line(output.paint(Paint::Bold, format!("the produce stage: {different} of {records} results differ")));
+    print_totals(in_force, new, output);
+    if !differences.is_empty() {
+        let rows = differences.iter().map(|(kind, records)| vec![records.to_string(), kind.clone()]);
+        output.table(&["records", "difference"], rows);
+    }
+    if *skipped > 0 {
+        let (skipped, verb) = (counted(skipped, "record"), if *skipped == 1 { "was" } else { "were" });
+        output.line(format!("{skipped} {verb} not compared, because the shadow was slower than the producers"));
+    }
+}
+
+fn print_totals(in_force: &[PluginTotals], new: &[PluginTotals], output: &mut Output) {
+    let row = |side: &str, totals: &PluginTotals| {
+        let PluginTotals { plugin, records, dropped, rejected, faults, seconds, memory_bytes } = totals;
+        let counts = [records, dropped, rejected, faults].map(ToString::to_string);
+        let costs = [format!("{:.1} ms", seconds * 1000.0), show_bytes(*memory_bytes)];
+        [side.to_owned(), plugin.clone()].into_iter().chain(counts).chain(costs).collect()
+    };
+    let rows = in_force.iter().map(|it| row("in force", it)).chain(new.iter().map(|it| row("new", it)));
+    output.table(&["", "plugin", "in", "dropped", "rejected", "faults", "time", "memory"], rows);
+}

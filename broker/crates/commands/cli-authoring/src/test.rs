@@ -1,0 +1,233 @@
+//! `millrace plugin test`: runs records through a plugin in the runtime of the broker, and compares the results with the expected ones.
+//!
+//! Line N of `test/expected.jsonl` is the result of line N of `test/input.jsonl`: the record that is stored, `{"dropped": true}`, or
+//! `{"rejected": "REASON"}`. The record of a router also has the topics to which it is written: `"to": ["TOPIC"]`. If it
+//! chooses the partition, that follows: `"TOPIC/3"` or `"TOPIC/same"`.
+//! The result of an aggregate is `{"emitted": [RECORD]}`, unless it emits nothing. So is that of a transform with several records.
+//! If an aggregate has several outputs, each of its results has `"to"`. At the follow stage, an input can have `"topic"`, `"partition"` and `"offset"`.
+//! `test/table.jsonl` has the records of a plugin's table. An input can name its caller: `"caller": {"name": "alice", "groups": ["sales"]}`.
+
+use crate::caller::CallerOptions;
+use crate::chain_test::ProjectChain;
+use crate::local::{attach, read, run, stores};
+use crate::project::{Project, ProjectOptions};
+use crate::properties::{self, SHOWN, TEST_FAILED};
+use crate::query_test::{QueryFile, QueryTest};
+use crate::records::JsonRecord;
+use crate::typed::Types;
+use crate::{cost, dev, exceptions, left_out, pitfalls, schema_files};
+use clap::Args;
+use millrace_builtins::Builtin;
+use millrace_cli_base::client::KafkaConnection;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::{Output, Paint};
+use millrace_cli_deploy::sql::warn_of_absent_field;
+use millrace_config::FileLocation;
+use millrace_config::units::show_bytes;
+use millrace_toolchains::Sources;
+use serde_json::{Value, json};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// `millrace plugin test`
+#[derive(Clone, Debug, Args)]
+pub struct TestPluginOptions {
+    /// The plugin.
+    #[command(flatten)]
+    pub project: ProjectOptions,
+    /// Write the results to test/expected.jsonl
+    #[arg(long, conflicts_with_all = ["topic", "cost"])]
+    pub update: bool,
+    /// Run all steps of the plugin's pipeline at the follow stage, with the files in test/chain
+    #[arg(long, conflicts_with_all = ["topic", "cost"])]
+    pub chain: bool,
+    /// Check the plugin with the last records of this topic instead
+    #[arg(long, conflicts_with = "cost")]
+    pub topic: Option<String>,
+    /// The number of records from the end of each partition
+    #[arg(long, value_name = "N", default_value_t = 1000, requires = "topic", value_parser = clap::value_parser!(i64).range(1..=1_000_000))]
+    pub last: i64,
+    /// Do not compare results, because the plugin uses the clock or random numbers
+    #[arg(long, requires = "topic")]
+    pub faults_only: bool,
+    /// Measure the CPU time for a record instead, with batches of the records in test/input.jsonl
+    #[arg(long)]
+    pub cost: bool,
+    /// The numbers of records in these batches
+    #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "1,10,100", requires = "cost", value_parser = clap::value_parser!(u16).range(1..))]
+    pub batches: Vec<u16>,
+    /// Who calls the plugin.
+    #[command(flatten)]
+    pub caller: CallerOptions,
+    /// How to reach the broker of --topic.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// `millrace plugin test`
+pub fn test(options: &TestPluginOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<(), CliError> {
+    if let Some(file) = QueryFile::open(&options.project.dir)? {
+        return test_query(&file, options, builtins, output);
+    }
+    let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir, builtins)? };
+    warn_of_old_build(&project.sources, output);
+    if options.chain {
+        return test_chain(&project, options.update, output);
+    }
+    let left_out = left_out::of_project(&project);
+    left_out.iter().for_each(|note| output.note(format!("note: {note}")));
+    if let Some(topic) = &options.topic {
+        return properties::check(&project, topic, &options.connection, options.last, options.faults_only, output);
+    }
+    let (input, expected) = (project.sources.path("test/input.jsonl"), project.sources.path("test/expected.jsonl"));
+    let mut records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+    let types = schema_files::encode_input(&project, &mut records)?;
+    let attached = attach(&project)?;
+    Types::serve(types.as_ref(), [&attached]);
+    if options.cost {
+        let records = types
+            .map_or(Ok(records.clone()), |it| it.decode(&records).map(|all| all.into_iter().flatten().collect()))?;
+        return cost::measure(&project, &records, &options.batches, output);
+    }
+    let mut time = Duration::ZERO;
+    let mut results = Types::run(types.as_ref(), &records, |records| {
+        let results;
+        (results, time) = run(&attached, &stores(&project)?, records)?;
+        for warning in pitfalls::warnings(&project, attached.kind(), records, &results) {
+            output.note(format!("warning: {warning}"));
+        }
+        Ok(results)
+    })?;
+    exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
+    if attached.uses_caller() && options.caller.identity().is_none() && records.iter().all(|it| it.caller.is_none()) {
+        output.note("note: the plugin uses the caller and gets none; name one with --caller, or with \"caller\" in test/input.jsonl");
+    }
+    let used = (time, attached.idle_memory());
+    conclude(&results, (&input, &expected), used, &left_out, options.update, output)
+}
+
+/// `millrace plugin test --chain`
+fn test_chain(project: &Project, updates: bool, output: &mut Output) -> Result<(), CliError> {
+    let [input, expected] = ["test/chain/input.jsonl", "test/chain/expected.jsonl"].map(|it| project.sources.path(it));
+    let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+    let mut chain = ProjectChain::start(project, output)?;
+    chain.left_out.iter().for_each(|note| output.note(format!("note: {note}")));
+    let mut results = chain.run(&project.topic, records)?;
+    exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
+    conclude(&results, (&input, &expected), chain.cost(), &chain.left_out, updates, output)
+}
+
+/// `millrace plugin test` for a topic file with a query.
+fn test_query(
+    file: &QueryFile,
+    options: &TestPluginOptions,
+    builtins: &'static [Builtin],
+    output: &mut Output,
+) -> Result<(), CliError> {
+    if options.chain || options.cost || options.topic.is_some() {
+        let error =
+            CliError::new("--chain, --cost and --topic are not for a query, whose test always runs all its steps");
+        return Err(error.next("try a query on stored records with `millrace sql --file` or `millrace plugin shadow`"));
+    }
+    file.sources().iter().for_each(|sources| warn_of_old_build(sources, output));
+    let mut test = QueryTest::start(file, &options.caller, builtins, output)?;
+    test.left_out.iter().for_each(|note| output.note(format!("note: {note}")));
+    let (input, expected) = (file.sample("input.jsonl"), file.sample("expected.jsonl"));
+    let advice =
+        r#"write a record in each line, such as {"topic": "orders", "value": "{\"id\": 1}", "timestamp": 1000}"#;
+    let mut results =
+        test.run(&read(&input, |line| serde_json::from_str(line)).map_err(|error| error.next(advice))?)?;
+    exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
+    test.take_absent_fields().iter().for_each(|field| warn_of_absent_field(field, output));
+    conclude(&results, (&input, &expected), test.cost, &test.left_out, options.update, output)
+}
+
+fn warn_of_old_build(sources: &Sources, output: &mut Output) {
+    if let Some(file) = changed_since_the_build(sources) {
+        output.note(format!("warning: {} is newer than the component; run `millrace plugin build`", file.display()));
+    }
+}
+
+/// Compares the results with the expected ones, or writes them there.
+fn conclude(
+    results: &[Value],
+    (input, expected): (&Path, &Path),
+    (time, memory): (Duration, u64),
+    left_out: &[String],
+    updates: bool,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    if updates {
+        let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
+        fs::write(expected, lines).map_err(|error| CliError::of_path(expected, error))?;
+        let faults = results.iter().filter(|result| result.get("fault").is_some()).count();
+        let report = json!({
+            "updated": expected.display().to_string(), "results": results.len(), "faults": faults, "left_out": left_out,
+        });
+        output.result(
+            output.is_json(),
+            &report,
+            format!("wrote {} results to {}", results.len(), expected.display()),
+        )?;
+        if faults > 0 {
+            output.note(format!("note: {faults} of them are faults, which the test now expects"));
+        }
+        return Ok(());
+    }
+    let used = format!("{time:.1?}, {} of memory", show_bytes(memory));
+    compare(results, (input, expected), &used, output)?;
+    let report =
+        json!({"results": results.len(), "seconds": time.as_secs_f64(), "memory_bytes": memory, "left_out": left_out});
+    output.result(output.is_json(), &report, format!("{} results are as expected ({used})", results.len()))
+}
+
+/// Returns a file with code that the component may not contain.
+fn changed_since_the_build(sources: &Sources) -> Option<PathBuf> {
+    let built = sources.path(&sources.component).metadata().and_then(|file| file.modified()).ok()?;
+    let is_data = |path: &Path| path.extension().is_some_and(|it| it == "toml" || it == "json" || it == "jsonl");
+    let is_newer = |(path, changed): &(PathBuf, _)| !is_data(path) && *changed > Some(built);
+    dev::sources(&sources.dir).into_iter().find(is_newer).map(|(path, _)| path)
+}
+
+/// Fails if the results are not the expected ones. With `--json`, the differences are the problems of the error.
+fn compare(
+    results: &[Value],
+    (input, expected): (&Path, &Path),
+    used: &str,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let wanted = read(expected, result).map_err(|error| error.next("--update writes the file with the results"))?;
+    let missing = Value::Null;
+    let differences: Vec<_> = (0..results.len().max(wanted.len()))
+        .map(|at| (at + 1, wanted.get(at).unwrap_or(&missing), results.get(at).unwrap_or(&missing)))
+        .filter(|(_, wanted, result)| wanted != result)
+        .collect();
+    if differences.is_empty() {
+        return Ok(());
+    }
+    let (count, all) = (differences.len(), results.len().max(wanted.len()));
+    let error = CliError::new(format!("{count} of {all} results are not those of {} ({used})", expected.display()));
+    let error = error.of_class(TEST_FAILED).next("correct the plugin, or accept its results with --update");
+    if output.is_json() {
+        let problem = |(line, wanted, result): (usize, &Value, &Value)| {
+            FileLocation { line, ..FileLocation::file(input.display().to_string()) }
+                .problem(format!("expected {wanted}, got {result}"))
+        };
+        return Err(CliError { problems: differences.into_iter().map(problem).collect(), ..error });
+    }
+    for (line, wanted, result) in differences.iter().take(SHOWN) {
+        output.line(format!("{}:{line}:", input.display()));
+        output.line(output.paint(Paint::Red, format!("- {wanted}")));
+        output.line(output.paint(Paint::Green, format!("+ {result}")));
+    }
+    Err(error)
+}
+
+/// Parses an expected result. A record gets the form of actual results, so that the two can be compared.
+fn result(line: &str) -> serde_json::Result<Value> {
+    let value: Value = serde_json::from_str(line)?;
+    let is_record =
+        ["dropped", "rejected", "fault", "emitted", "late", "at_end"].iter().all(|other| value.get(other).is_none());
+    if is_record { serde_json::to_value(serde_json::from_value::<JsonRecord>(value)?) } else { Ok(value) }
+}

@@ -1,0 +1,170 @@
+//! Runs the query that defines a topic on sample records, with the runner of ad hoc queries.
+//!
+//! The records arrive one at a time in the order of their file, and the stream time is the largest of their times so far. A
+//! faulty record gets that as its result under every fault policy.
+
+use crate::chain_test::{NO_STORE, built_in_store};
+use crate::local;
+use crate::pipeline::as_one;
+use crate::query_inputs::SampleTopic;
+use crate::records::JsonRecord;
+use crate::shadow::image_with;
+use crate::typed::{Shape, rejected};
+use millrace_api::bundle::Bundle;
+use millrace_builtins::Builtin;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::progress::progress;
+use millrace_cli_base::runtime::wait_for;
+use millrace_config::Problems;
+use millrace_control_queries::{PlanInput, PlanRunner, RunnerOptions, RunnerOutput, resolve_functions};
+use millrace_files::TopicFile;
+use millrace_files::query::STATE;
+use millrace_metadata::{HostGrants, Stage};
+use millrace_metrics::Metrics;
+use millrace_model::record::NewRecord;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{SystemClock, Timestamp};
+use millrace_plugin_host::{CancelToken, OsThreads, RuntimeOptions};
+use millrace_plugins::{Options, Plugins, RecordOrigin, TracedRecords};
+use millrace_sql::Plan;
+use millrace_storage::io::sim::SimDisk;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The most results of one record, or of the end of the input.
+const MOST_RESULTS: usize = 1_000_000;
+
+/// A planned query with the components of its functions.
+pub(crate) struct LocalTopicQuery {
+    plugins: Plugins,
+    plan: Plan,
+    options: RunnerOptions,
+    inputs: BTreeMap<String, SampleTopic>,
+    /// The undeclared names that no record of the last run has had.
+    pub absent_fields: Vec<String>,
+}
+
+impl LocalTopicQuery {
+    pub fn new(
+        file: &TopicFile,
+        bundle: &Bundle,
+        plan: Plan,
+        inputs: BTreeMap<String, SampleTopic>,
+        builtins: &'static [Builtin],
+    ) -> Result<Self, CliError> {
+        let resolved = resolve_functions(file, &image_with(built_in_store(builtins)), &bundle.request.components);
+        let attachments =
+            resolved.map_err(|it| CliError::from(it).next(NO_STORE))?.into_iter().flat_map(|it| it.attachments);
+        let functions = BTreeMap::from_iter(file.functions.iter().map(|it| it.name.value.clone()).zip(attachments));
+        let (plugins, used) = (in_memory()?, Vec::from_iter(functions.values().map(|it| it.plugin.hash)));
+        for component in bundle.components.iter().filter(|it| used.contains(&it.hash)) {
+            let working = progress(format!("compiling {}", component.path));
+            let stored = wait_for(plugins.components().store(component.hash, component.bytes.clone().into()));
+            working.finish_and_clear();
+            stored?.map_err(|error| Problems::from(component.refused(&error.to_string())))?;
+        }
+        local::retain_compiled(plugins.runtime(), &used, builtins);
+        let state = file.query.as_ref().and_then(|query| query.plugin.follow.as_ref()?.state.as_ref());
+        let options = RunnerOptions {
+            functions,
+            caller: None,
+            follows: true,
+            halts: false,
+            state_bytes: state.map_or(STATE, |it| it.value),
+        };
+        Ok(Self { plugins, plan, options, inputs, absent_fields: Vec::new() })
+    }
+
+    /// Returns the results of records from an empty state on, with the time and the memory that they have taken.
+    pub fn run(&mut self, records: &[JsonRecord]) -> Result<(Vec<Value>, (Duration, u64)), CliError> {
+        let working = progress("compiling the plugins of the query".to_owned());
+        let started = wait_for(PlanRunner::start(&self.plugins, &self.plan, &self.options));
+        working.finish_and_clear();
+        let (mut runner, began, mut all) = (started?.map_err(CliError::new)?, Instant::now(), Vec::new());
+        while runner.next_phase() {}
+        let (inputs, mut results) = (runner.inputs().to_vec(), drain(&mut runner)?);
+        for (position, record) in records.iter().enumerate() {
+            let (topic, record) = self.as_read(position + 1, record)?;
+            for input in inputs.iter().filter(|input| *input.topic == *topic) {
+                runner.push(input, traced(&record, input, position)?);
+                results.extend(drain(&mut runner)?);
+            }
+            all.push(as_one(std::mem::take(&mut results)));
+        }
+        let memory = runner.memory() + self.plugins.runtime().memory();
+        self.absent_fields = runner.absent_fields();
+        runner.end_input();
+        results.extend(drain(&mut runner)?);
+        all.extend((!results.is_empty()).then(|| json!({"at_end": results})));
+        Ok((all, (began.elapsed(), memory)))
+    }
+
+    /// Returns the topic of a sample, and the record as the query gets it. A typed one has the defaults of its schema.
+    fn as_read(&self, line: usize, sample: &JsonRecord) -> Result<(&str, JsonRecord), CliError> {
+        let found = match &sample.topic {
+            Some(name) => self.inputs.get_key_value(name),
+            None => self.inputs.first_key_value().filter(|_| self.inputs.len() == 1),
+        };
+        let (name, topic) = found.ok_or_else(|| {
+            let names = Vec::from_iter(self.inputs.keys().cloned()).join(", ");
+            CliError::new(format!("record {line} names no topic that the query reads"))
+                .next(format!("give it a \"topic\" among {names}"))
+        })?;
+        let (mut records, shape) = ([sample.clone()], Shape::new(Stage::Follow, Vec::new(), false, Vec::new()));
+        let Some((file, schemas)) = &topic.typed else { return Ok((name, sample.clone())) };
+        schemas.encode(file, line, &mut records)?;
+        let decoded = schemas.types(file, file, shape).map(|types| types.decode(&records)).transpose()?;
+        let record = decoded.and_then(|mut all| all.pop()).unwrap_or_else(|| Ok(sample.clone()));
+        Ok((name, record.map_err(|reason| CliError::new(format!("record {line}: {reason}")))?))
+    }
+}
+
+/// Returns the plugins of a node that keeps its components in memory.
+fn in_memory() -> Result<Plugins, CliError> {
+    let options = Options {
+        dir: "/components".into(),
+        decompressed_limit: DECOMPRESSED_LIMIT,
+        cluster: None,
+        policy: Arc::default(),
+        host_grants: HostGrants::ALL,
+        problems: millrace_problems::Problems::default(),
+        node: None,
+    };
+    let (disk, clock, threads) =
+        (Arc::new(SimDisk::new(0)), Arc::new(SystemClock::default()), Arc::new(OsThreads::new(2)));
+    Plugins::open(options, disk, clock, local::runtime(RuntimeOptions::default())?, threads, Metrics::new())
+        .map_err(CliError::new)
+}
+
+fn traced(record: &JsonRecord, input: &PlanInput, position: usize) -> Result<TracedRecords, CliError> {
+    let pairs =
+        Vec::from_iter(record.headers.iter().map(|it| (it.key.as_bytes(), it.value.as_ref().map(|value| &*value.0))));
+    let [key, value] = [&record.key, &record.value].map(|part| part.as_ref().map(|bytes| &*bytes.0));
+    let new =
+        NewRecord { timestamp: Timestamp::new(record.timestamp), key, value, headers: HeaderSource::Pairs(&pairs) };
+    let (mut records, offset) = (TracedRecords::default(), record.offset.or(position.try_into().ok()).unwrap_or(0));
+    records
+        .push(new, RecordOrigin { topic: input.position, partition: record.partition, offset, time: 0 })
+        .map_err(CliError::new)?;
+    Ok(records)
+}
+
+/// Does all work, and returns its results.
+fn drain(runner: &mut PlanRunner) -> Result<Vec<Value>, CliError> {
+    let mut all = Vec::new();
+    while let Some(RunnerOutput { results, faults, late }) =
+        runner.work(&CancelToken::default()).map_err(CliError::new)?
+    {
+        all.extend(results.iter().map(|(record, _)| json!(JsonRecord::from(&record))));
+        all.extend(faults.into_iter().map(|(_, reason)| rejected(reason)));
+        all.extend((late > 0).then(|| json!({"late": true})));
+        if all.len() > MOST_RESULTS {
+            return Err(CliError::new(format!("the query has more than {MOST_RESULTS} results at once"))
+                .next("use fewer records"));
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,157 @@
+//! `millrace plan` and `millrace apply`: send files and their components to a broker.
+
+use crate::oci::{self, Pulled};
+use crate::rebuilt;
+use clap::Args;
+use indicatif::ProgressBar;
+use millrace_api::bundle::Bundle;
+use millrace_api::{ApplyRequest, PlanAnswer};
+use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::error::{CliError, DIFFERS};
+use millrace_cli_base::output::{Output, Paint, counted, joined};
+use millrace_cli_base::preview;
+use millrace_cli_base::progress::{compiling, progress};
+use millrace_config::Problems;
+use millrace_files::directory::near_misses;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+/// `millrace plan`
+#[derive(Clone, Debug, Args)]
+pub struct PlanOptions {
+    /// Topic files, schema files, connector files, access files, and directories with such files (*.toml)
+    #[arg(required = true, value_name = "PATH")]
+    pub paths: Vec<PathBuf>,
+    /// Exit with 3 if there are differences
+    #[arg(long)]
+    pub exit_code: bool,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// What `plan` and `apply` print as JSON.
+#[derive(serde::Serialize)]
+struct WithPulled<'a> {
+    #[serde(flatten)]
+    answer: &'a PlanAnswer,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pulled: Vec<Pulled>,
+}
+
+/// `millrace plan PATH`
+pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliError> {
+    let (answer, pulled) =
+        ask(&options.paths, &options.connection, output, |client, request, _, _| client.change("/v1/plan", request))?;
+    let differs = !answer.differences.is_empty();
+    if options.connection.json {
+        output.json(&WithPulled { answer: &answer, pulled })?;
+    } else if differs {
+        output.differences(&answer.differences);
+        output.queries(&answer.queries);
+        for start in &answer.starts {
+            let offsets = joined(&start.offsets, ", ");
+            output.line(format!(
+                "{}: {} would begin at these offsets of the partitions: {offsets}",
+                start.topic, start.name
+            ));
+        }
+        answer.impacts.iter().for_each(|impact| output.line(preview::describe(impact)));
+        let differences = counted(answer.differences.len(), "difference");
+        let paths = joined(options.paths.iter().map(|path| path.display()), " ");
+        output.line(format!("\n{differences}; apply them with: millrace apply {paths}"));
+    } else {
+        output.line("no differences");
+    }
+    notes(&answer, &options.paths, output);
+    Ok(if differs && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
+}
+
+/// `millrace apply`
+#[derive(Clone, Debug, Args)]
+pub struct ApplyOptions {
+    /// Topic files, schema files, connector files, access files, and directories with such files (*.toml)
+    #[arg(required = true, value_name = "PATH")]
+    pub paths: Vec<PathBuf>,
+    /// Only show what would change, as `millrace plan` does
+    #[arg(long)]
+    pub dry_run: bool,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `millrace apply PATH`
+pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError> {
+    let ApplyOptions { paths, dry_run, connection } = options.clone();
+    if dry_run {
+        return plan(&PlanOptions { paths, exit_code: false, connection }, output).map(drop);
+    }
+    let (answer, pulled) = ask(&paths, &connection, output, |client, request, working, output| {
+        // The apply reports the errors of the files.
+        let impacts = client.change("/v1/plan", request).map(|plan| plan.impacts).unwrap_or_default();
+        let outcome = client.change("/v1/apply", request);
+        working.suspend(|| preview::warn_if_changed(&impacts, &outcome, output));
+        Ok(PlanAnswer { impacts, ..outcome? })
+    })?;
+    if options.connection.json {
+        return output.json(&WithPulled { answer: &answer, pulled });
+    }
+    if answer.differences.is_empty() {
+        output.line("no differences");
+    } else {
+        output.differences(&answer.differences);
+        output.queries(&answer.queries);
+        let done = output.paint(Paint::Green, "done");
+        output.line(format!("\n{done}: {} changed", counted(answer.differences.len(), "value")));
+    }
+    notes(&answer, &options.paths, output);
+    Ok(())
+}
+
+/// Prints the warnings, and the topics that have plugins but no topic file.
+fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
+    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
+    // Single files are not expected to describe all topics.
+    let shown: &[String] = if from.iter().any(|path| path.is_dir()) { &answer.unnamed } else { &[] };
+    if !shown.is_empty() {
+        output.note(format!(
+            "note: these topics have no file and keep their plugins: {}. To remove the plugins, apply a file without [[plugin]] and query",
+            shown.join(", ")
+        ));
+    }
+    if from.iter().any(|path| path.is_dir()) && !answer.unnamed_access.is_empty() {
+        output.note(format!(
+            "warning: these have no file here and KEEP their passwords, rights and quotas: {}. To revoke them, use \
+             `millrace user remove`, `acl remove --all` or `quota remove`",
+            answer.unnamed_access.join(", ")
+        ));
+    }
+}
+
+/// Uploads the components that the files name by path or in a registry, and then sends the files.
+fn ask(
+    from: &[PathBuf],
+    connection: &Connection,
+    output: &mut Output,
+    send: impl FnOnce(&Client, &ApplyRequest, &ProgressBar, &mut Output) -> Result<PlanAnswer, CliError>,
+) -> Result<(PlanAnswer, Vec<Pulled>), CliError> {
+    near_misses(from).iter().for_each(|warning| output.note(format!("warning: {warning}")));
+    let (mut bundle, pulled) = oci::read_bundle(from, output)?;
+    let client = Client::new(connection)?;
+    rebuilt::keep_attached_builds(&mut bundle, &client);
+    let text = "compiling plugins on the broker";
+    let working = if bundle.components.is_empty() { progress(text.to_owned()) } else { compiling(text, output) };
+    let answer = upload(&bundle, &client).and_then(|()| send(&client, &bundle.request, &working, output));
+    working.finish_and_clear();
+    Ok((answer?, pulled))
+}
+
+/// Uploads the components that files name by path.
+pub fn upload(bundle: &Bundle, client: &Client) -> Result<(), CliError> {
+    bundle.components.iter().try_for_each(|one| {
+        let answer = client.put_checked(&format!("/v1/components/{}", one.hash), one.bytes.clone())?;
+        // A problem with a component names the file that contains its path.
+        answer.map_err(|reason| Problems::from(one.refused(&reason)).into())
+    })
+}

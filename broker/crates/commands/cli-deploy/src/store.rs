@@ -1,0 +1,214 @@
+//! The commands for the plugin store, and `millrace plugin refusals`.
+
+use crate::oci;
+use clap::Args;
+use millrace_api::{ErrorKind, PluginInfo, RefusalsAnswer};
+use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::{Output, or_dash};
+use millrace_cli_base::progress::compiling;
+use millrace_cli_base::steps::with_internal_topics;
+use millrace_config::units::{show_age, show_bytes};
+use millrace_files::component::read_component;
+use millrace_files::oci::OciReference;
+use millrace_files::topic::check_plugin_version;
+use millrace_model::{Clock, SystemClock, Timestamp};
+use millrace_plugin_host::Interfaces;
+use millrace_plugin_types::{Effect, RefusalInfo};
+use std::path::{Path, PathBuf};
+
+/// `millrace plugin push`
+#[derive(Clone, Debug, Args)]
+pub struct PushOptions {
+    /// The component
+    pub file: PathBuf,
+    /// Push to oci://HOST/REPOSITORY:TAG with Docker's credentials, and not to a broker
+    #[arg(conflicts_with_all = ["name", "plugin_version"])]
+    pub reference: Option<OciReference>,
+    /// The plugin's name [default: the name of the file, with dashes]
+    #[arg(long)]
+    pub name: Option<String>,
+    /// The plugin's version
+    #[arg(long = "version", value_name = "X.Y.Z", default_value = "0.1.0", value_parser = version)]
+    pub plugin_version: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+fn version(text: &str) -> Result<String, String> {
+    let is_whole = check_plugin_version(text).is_ok() && text.split('.').count() == 3;
+    if is_whole { Ok(text.to_owned()) } else { Err("write 1.2.3".to_owned()) }
+}
+
+/// `millrace plugin push FILE`
+pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> {
+    let read = || {
+        read_component(&options.file)
+            .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))
+    };
+    if let Some(reference) = &options.reference {
+        return oci::push(&read()?, reference, options.connection.json, output);
+    }
+    let name = match &options.name {
+        Some(name) => name.clone(),
+        None => name_of(&options.file)?,
+    };
+    millrace_files::topic::check_plugin_name(&name)
+        .map_err(|reason| CliError::new(reason).next("give one with --name NAME"))?;
+    let bytes = read()?;
+    let client = Client::new(&options.connection)?;
+    let purpose = match Interfaces::of(&bytes).direction() {
+        Some(_) => "deploy it in a connector file",
+        None => "attach it in a topic file",
+    };
+    let working = compiling(&format!("compiling {name} on the broker"), output);
+    let answer = client.put(&format!("/v1/plugins/{name}/{}", options.plugin_version), bytes);
+    working.finish_and_clear();
+    let plugin: PluginInfo = serde_json::from_slice(&answer?).map_err(CliError::new)?;
+    if options.connection.json {
+        return output.json(&plugin);
+    }
+    output.line(format!("pushed {}@{} ({}, {})", plugin.name, plugin.version, show_bytes(plugin.size), plugin.hash));
+    output.line(format!("{purpose} with: use = \"{}@{}\"", plugin.name, plugin.version));
+    Ok(())
+}
+
+/// `millrace plugin delete`
+#[derive(Clone, Debug, Args)]
+pub struct DeletePluginOptions {
+    /// The plugin's name and version
+    #[arg(value_name = "NAME@VERSION")]
+    pub plugin: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `millrace plugin delete NAME@VERSION`
+pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Result<(), CliError> {
+    let plugin = &options.plugin;
+    let (name, version) = plugin.split_once('@').ok_or_else(|| {
+        CliError::new(format!("{plugin} has no version")).next("write NAME@VERSION, as `millrace plugin list` lists it")
+    })?;
+    millrace_files::topic::check_plugin_name(name).map_err(CliError::new)?;
+    let client = Client::new(&options.connection)?;
+    client.order("DELETE", &format!("/v1/plugins/{name}/{version}"), None).map_err(|error| {
+        match topics_of(&client, name, version) {
+            // Those that are part of Millrace can never be deleted.
+            topics if topics.is_empty() || error.error.contains("part of Millrace") => error,
+            topics => {
+                let topics = topics.join(", ");
+                error.next(format!(
+                    "remove its [[plugin]] from the topic file and apply it; it is attached to: {topics}"
+                ))
+            }
+        }
+    })?;
+    output.result(options.connection.json, &serde_json::json!({"deleted": plugin}), format!("deleted {plugin}"))
+}
+
+/// Returns the topics to which a plugin is attached.
+fn topics_of(client: &Client, name: &str, version: &str) -> Vec<String> {
+    let plugins: Vec<PluginInfo> = client.get("/v1/plugins").unwrap_or_default();
+    let plugin = plugins.into_iter().find(|plugin| plugin.name == name && plugin.version == version);
+    plugin.map(|plugin| plugin.topics).unwrap_or_default()
+}
+
+/// `millrace plugin refusals`
+#[derive(Clone, Debug, Args)]
+pub struct RefusalsOptions {
+    /// The topic
+    pub topic: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `millrace plugin refusals TOPIC`
+pub fn refusals(options: &RefusalsOptions, output: &mut Output) -> Result<(), CliError> {
+    let client = Client::new(&options.connection)?;
+    let get = |topic: &str| client.get::<RefusalsAnswer>(&format!("/v1/topics/{topic}/refusals"));
+    let mut answer = get(&options.topic)?;
+    let mut refusals = Vec::from_iter(answer.refusals.drain(..).map(|refusal| (options.topic.clone(), refusal)));
+    let topics = match with_internal_topics(&options.topic, &options.connection) {
+        // The list hides a topic that the user may read, but not describe.
+        Err(error) if error.class == "not-found" => Vec::new(),
+        topics => topics?,
+    };
+    for topic in topics.iter().skip(1) {
+        let later = match get(topic) {
+            // An internal topic can have the records of topics that the user may not read.
+            Err(error) if error.kind == Some(ErrorKind::Forbidden) => {
+                output.note(format!("note: the refusals of {topic} are missing: {}", error.error));
+                continue;
+            }
+            later => later?,
+        };
+        refusals.extend(later.refusals.into_iter().map(|refusal| (topic.clone(), refusal)));
+        refusals.sort_by_key(|(_, refusal)| refusal.time_ms);
+        answer.unanswered.retain(|broker| later.unanswered.iter().all(|other| other.id != broker.id));
+        answer.unanswered.extend(later.unanswered);
+    }
+    if options.connection.json {
+        let mut json = serde_json::json!(answer);
+        if let Some(all) = json.get_mut("refusals").and_then(serde_json::Value::as_array_mut) {
+            for (topic, refusal) in refusals {
+                let mut refusal = serde_json::json!(refusal);
+                if let Some(fields) = refusal.as_object_mut().filter(|_| topic != options.topic) {
+                    fields.insert("topic".to_owned(), topic.into());
+                }
+                all.push(refusal);
+            }
+        }
+        return output.json(&json);
+    }
+    for broker in &answer.unanswered {
+        output.note(format!("broker {} has not answered, so its refusals are missing: {}", broker.id, broker.reason));
+    }
+    if refusals.is_empty() {
+        output.line(format!("no plugin has refused a record for {} since the brokers started", options.topic));
+        return Ok(());
+    }
+    let now = SystemClock::default().now();
+    let row = |(topic, refusal): (String, RefusalInfo)| {
+        let effect = match refusal.effect {
+            Effect::BatchRefused => "batch refused",
+            Effect::Dropped => "record dropped",
+            Effect::StoredUnchanged => "stored unchanged",
+            Effect::DeadLettered => "dead letter",
+            Effect::Halted => "plugin halted",
+        };
+        let place = match (refusal.partition, refusal.offset, refusal.record) {
+            (partition, Some(offset), _) => format!("{topic}/{partition}@{offset}"),
+            (partition, None, Some(record)) => format!("{record} of a batch for partition {partition}"),
+            (partition, None, None) if refusal.effect == Effect::Halted => format!("all of partition {partition}"),
+            (partition, None, None) => format!("all of a batch for partition {partition}"),
+        };
+        let age = show_age(now.since(Timestamp::new(refusal.time_ms)));
+        vec![age, refusal.plugin, place, effect.to_owned(), refusal.reason]
+    };
+    output.table(&["age", "plugin", "record", "effect", "reason"], refusals.into_iter().map(row));
+    Ok(())
+}
+
+/// `millrace plugin list`
+pub fn plugins(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+    let plugins: Vec<PluginInfo> = Client::new(connection)?.get("/v1/plugins")?;
+    if connection.json {
+        return output.json(&plugins);
+    }
+    let row = |plugin: PluginInfo| {
+        let hash = plugin.hash.chars().take(12).collect();
+        vec![plugin.name, plugin.version, show_bytes(plugin.size), hash, or_dash(plugin.topics.join(", "))]
+    };
+    output.table(&["plugin", "version", "size", "content", "topics"], plugins.into_iter().map(row));
+    Ok(())
+}
+
+fn name_of(file: &Path) -> Result<String, CliError> {
+    let stem = file.file_stem().map(|stem| stem.to_string_lossy().to_lowercase().replace('_', "-"));
+    stem.filter(|name| millrace_files::topic::check_plugin_name(name).is_ok()).ok_or_else(|| {
+        CliError::new(format!("{} has no valid plugin name", file.display())).next("give one with --name NAME")
+    })
+}

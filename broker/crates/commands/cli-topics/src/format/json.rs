@@ -1,0 +1,38 @@
+//! The headers and the bytes of a record in the JSON that `millrace consume --json` prints.
+
+use millrace_api::{as_json, from_hex};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// A header.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JsonHeader {
+    /// The name.
+    pub key: String,
+    /// The value.
+    pub value: Option<Bytes>,
+}
+
+/// A text, or `{"hex": "…"}` for bytes that are not UTF-8.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Value", into = "Value")]
+pub struct Bytes(pub Vec<u8>);
+
+impl TryFrom<Value> for Bytes {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let bytes = match &value {
+            Value::String(text) => Some(text.clone().into_bytes()),
+            _ => value.get("hex").and_then(Value::as_str).and_then(from_hex),
+        };
+        bytes.map(Self).ok_or_else(|| format!("expected a text, null or {{\"hex\": \"ff00\"}}, not {value}"))
+    }
+}
+
+impl From<Bytes> for Value {
+    fn from(bytes: Bytes) -> Self {
+        as_json(Some(&bytes.0))
+    }
+}

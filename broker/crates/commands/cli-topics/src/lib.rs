@@ -1,0 +1,17 @@
+//! The commands for topics and their records: `topic`, `produce`, `consume`, `group`, `transaction`, `schema` and
+//! `dead-letters`.
+//!
+//! They are clients of a running broker. Those that need only Kafka's requests also work with a Kafka cluster.
+
+pub mod consume;
+pub mod dead_letters;
+pub mod format;
+pub mod groups;
+mod lines;
+pub mod produce;
+mod queue;
+pub mod schema;
+mod selection;
+pub mod topics;
+pub mod transactions;
+pub mod typed;

@@ -1,0 +1,86 @@
+//! `millrace schema register` and `delete`.
+
+use super::broker::{FileOptions, Registry, body, subject_path};
+use clap::Args;
+use millrace_api::ErrorKind;
+use millrace_cli_base::client::Connection;
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::{Output, joined, printable};
+use millrace_registry::outside::Document;
+use serde_json::{Value, json};
+use std::path::PathBuf;
+
+/// `millrace schema register`
+#[derive(Clone, Debug, Args)]
+pub struct RegisterOptions {
+    /// The subject, such as orders-value for the values of the topic orders
+    subject: String,
+    /// The schema: *.avsc, *.proto or *.json
+    file: PathBuf,
+    #[command(flatten)]
+    of_file: FileOptions,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(super) fn register(options: &RegisterOptions, output: &mut Output) -> Result<(), CliError> {
+    let RegisterOptions { subject, file, of_file, connection } = options;
+    let (schema, registry, path) = (body(&of_file.read(file)?), Registry::new(connection)?, subject_path(subject));
+    let before = registry.get::<Vec<i32>>(&format!("{path}/versions")).unwrap_or_default();
+    let named = |error: CliError| match error.kind {
+        Some(ErrorKind::InvalidRequest | ErrorKind::Conflict) => {
+            CliError { error: format!("{}: {}", file.display(), error.error), ..error }
+        }
+        _ => error,
+    };
+    registry.ask::<Value>("POST", &format!("{path}/versions"), &schema).map_err(named)?;
+    let Document { version, id, guid, .. } = registry.ask("POST", &path, &schema)?;
+    let (version, id) = (version.unwrap_or_default(), id.unwrap_or_default());
+    let (is_new, name) = (!before.contains(&version), printable(subject));
+    if let Some(latest) = before.last().filter(|latest| **latest > version) {
+        output.note(format!(
+            "warning: version {latest} stays the latest one; to return to this schema, apply it as a [[schema]]"
+        ));
+    }
+    let line = match is_new {
+        true => format!("registered version {version} of {name} with the id {id}"),
+        false => format!("{name} has this schema already, as version {version} with the id {id}"),
+    };
+    output.result(
+        connection.json,
+        &json!({"subject": subject, "version": version, "id": id, "guid": guid, "new": is_new}),
+        line,
+    )
+}
+
+/// `millrace schema delete`
+#[derive(Clone, Debug, Args)]
+pub struct DeleteOptions {
+    /// The subject
+    subject: String,
+    /// Its version [default: all]
+    #[arg(value_parser = clap::value_parser!(i32).range(1..))]
+    version: Option<i32>,
+    /// Remove what is soft-deleted. Records with its ids cannot be read any more
+    #[arg(long)]
+    permanent: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(super) fn delete(options: &DeleteOptions, output: &mut Output) -> Result<(), CliError> {
+    let DeleteOptions { subject, version, permanent, connection } = options;
+    let (registry, path) = (Registry::new(connection)?, subject_path(subject));
+    let versions: Vec<i32> = match version {
+        Some(number) => {
+            vec![registry.ask("DELETE", &format!("{path}/versions/{number}?permanent={permanent}"), &Value::Null)?]
+        }
+        None => registry.ask("DELETE", &format!("{path}?permanent={permanent}"), &Value::Null)?,
+    };
+    let (plural, how) = (
+        if versions.len() == 1 { "" } else { "s" },
+        if *permanent { " permanently" } else { "; its records can still be read" },
+    );
+    let line = format!("deleted version{plural} {} of {}{how}", joined(&versions, ", "), printable(subject));
+    output.result(connection.json, &json!({"subject": subject, "deleted": versions, "permanent": permanent}), line)
+}

@@ -1,0 +1,144 @@
+//! `millrace topic alter-config`, `add-partitions` and `trim`.
+
+use crate::produce::pair;
+use clap::{ArgGroup, Args};
+use millrace_api::{
+    AddPartitionsRequest, AlterConfigsRequest, PlanAnswer, TopicDetail, TrimAnswer, TrimPoint, TrimRequest,
+};
+use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::error::CliError;
+use millrace_cli_base::output::{Output, counted, printable};
+use millrace_cli_base::time::moment;
+use millrace_config::client::path_segment;
+
+/// `millrace topic alter-config`
+#[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("changes").args(["config", "delete"]).required(true).multiple(true)))]
+pub struct AlterConfigOptions {
+    /// The topic's name
+    name: String,
+    /// A config that gets this value; may be given several times
+    #[arg(short, long, visible_alias = "set", value_name = "KEY=VALUE", value_parser = pair)]
+    config: Vec<(String, String)>,
+    /// A config that returns to its default; may be given several times
+    #[arg(short, long, value_name = "KEY")]
+    delete: Vec<String>,
+    /// Only check the change, and show it
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// `millrace topic add-partitions`
+#[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("number").args(["partitions", "num"]).required(true)))]
+pub struct AddPartitionsOptions {
+    /// The topic's name
+    name: String,
+    /// How many partitions it has afterwards
+    #[arg(short, long, value_name = "N")]
+    partitions: Option<i32>,
+    /// How many partitions are added
+    #[arg(short, long, value_name = "N")]
+    num: Option<u16>,
+    /// Only check the change, and show it
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// `millrace topic trim`
+#[derive(Clone, Debug, Args)]
+pub struct TrimOptions {
+    /// The topic's name
+    name: String,
+    /// The first record that stays: end, an offset, an age such as 7d, or a date such as 2026-12-17T08:30 in UTC
+    #[arg(long, value_name = "PLACE", value_parser = point)]
+    before: TrimPoint,
+    /// The partitions, separated by commas [default: all]
+    #[arg(short, long, value_name = "N", value_delimiter = ',')]
+    partitions: Option<Vec<i32>>,
+    /// Only count the records that would be deleted
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// Reads the end, an offset, an age or a date.
+pub fn point(text: &str) -> Result<TrimPoint, String> {
+    match (text, text.parse()) {
+        ("end", _) => Ok(TrimPoint::End),
+        (_, Ok(offset @ 0..)) => Ok(TrimPoint::Offset(offset)),
+        _ => moment(text).map(TrimPoint::Time).ok_or_else(|| {
+            "write end, an offset, 15m for 15 minutes ago, or a date such as 2026-12-17 or 2026-12-17T08:30 in UTC"
+                .into()
+        }),
+    }
+}
+
+fn path(topic: &str, rest: &str) -> String {
+    format!("/v1/topics/{}{rest}", path_segment(topic))
+}
+
+pub(super) fn alter_config(options: &AlterConfigOptions, output: &mut Output) -> Result<(), CliError> {
+    let AlterConfigOptions { name, config, delete, dry_run, connection } = options.clone();
+    let request = AlterConfigsRequest { set: config.into_iter().collect(), delete, dry_run };
+    show(&Client::new(&connection)?.change(&path(&name, "/configs"), &request)?, &connection, output)
+}
+
+pub(super) fn add_partitions(options: &AddPartitionsOptions, output: &mut Output) -> Result<(), CliError> {
+    let AddPartitionsOptions { name, partitions, num, dry_run, connection } = options;
+    let client = Client::new(connection)?;
+    let total = match partitions {
+        Some(total) => *total,
+        None => {
+            let present = client.get::<TopicDetail>(&path(name, ""))?.summary.partitions;
+            i32::try_from(present + usize::from(num.unwrap_or(0))).unwrap_or(i32::MAX)
+        }
+    };
+    show(
+        &client.change(&path(name, "/partitions"), &AddPartitionsRequest { total, dry_run: *dry_run })?,
+        connection,
+        output,
+    )
+}
+
+fn show(answer: &PlanAnswer, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+    if connection.json {
+        return output.json(answer);
+    }
+    output.differences(&answer.differences);
+    millrace_cli_base::preview::warn(&answer.impacts, output);
+    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
+    output.line(match answer.differences.len() {
+        0 => "no differences".to_owned(),
+        count if answer.applied => format!("done: {} changed", counted(count, "value")),
+        _ => "this was a dry run, and nothing has changed".to_owned(),
+    });
+    Ok(())
+}
+
+pub(super) fn trim(options: &TrimOptions, output: &mut Output) -> Result<(), CliError> {
+    let TrimOptions { name, before, partitions, dry_run, connection } = options.clone();
+    let request = TrimRequest { before, partitions, dry_run };
+    let answer: TrimAnswer = Client::new(&connection)?.post(&path(&name, "/trim"), &request)?;
+    if connection.json {
+        return output.json(&answer);
+    }
+    let rows = answer
+        .partitions
+        .iter()
+        .map(|it| vec![it.partition.to_string(), it.before.to_string(), it.after.to_string(), it.records.to_string()]);
+    output.table(&["partition", "first offset", "afterwards", "records"], rows);
+    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
+    let records = counted(answer.partitions.iter().map(|it| it.records).sum::<u64>(), "record");
+    let records = if answer.exact { records } else { format!("up to {records}") };
+    output.line(match answer.applied {
+        true => format!("deleted {records}"),
+        false => format!("{records} would be deleted; this was a dry run, and nothing has changed"),
+    });
+    Ok(())
+}
