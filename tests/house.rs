@@ -151,7 +151,8 @@ fn crates() -> BTreeMap<String, BTreeSet<String>> {
     let packages = metadata["packages"].as_array().unwrap().iter().map(|it| (name(it), dependencies(it)));
     packages
         .filter(|(name, _)| {
-            !["features", "fuzz", "needs", "pool", "sim", "tests", "replication-model", "wasm-target"].contains(&&**name)
+            !["features", "fuzz", "needs", "pool", "sim", "tests", "replication-model", "wasm-target"]
+                .contains(&&**name)
         })
         .collect()
 }
@@ -503,8 +504,16 @@ fn tests_wait_for_events_and_leave_limits_on_time_to_benchmarks() {
     assert_eq!(lines_that_depend_on_time(sample), ["t.elapsed() < C", "sleep(D);"]);
 
     // The simulation has its own clock, and guests sleep because their test tells them to.
-    let exempt =
-        ["sim/", "guests/", "plugins/", "pool/", "harness/delay.rs", "harness/patience.rs", "harness/secured.rs", "house.rs"];
+    let exempt = [
+        "sim/",
+        "guests/",
+        "plugins/",
+        "pool/",
+        "harness/delay.rs",
+        "harness/patience.rs",
+        "harness/secured.rs",
+        "house.rs",
+    ];
     for (path, code) in sources("tests") {
         if !exempt.iter().any(|start| path.starts_with(&format!("tests/{start}"))) {
             let found = lines_that_depend_on_time(&code);

@@ -46,7 +46,7 @@ fn serve_reads_variables_below_its_options() {
 
 #[test]
 fn a_registry_without_an_optional_plugin_says_how_to_add_it() {
-    for name in millrace_builtins::OPTIONAL {
+    for name in millrace_config::builtin::OPTIONAL {
         let error = millrace_config::component::newest(&millrace_metadata::Image::default(), name, None).unwrap_err();
         assert!(error.ends_with(&format!("plugins/optional/add {name}")), "{error}");
     }

@@ -514,6 +514,7 @@ impl Start {
         options.bucket = setup.store.is_some().then(bucket::options);
         let (network, machine) = (setup.network.clone(), machine(number));
         let seams = Seams {
+            builtins: millrace_builtins::builtins(),
             clock: Arc::new(hardware.clone()),
             random: Arc::new(random),
             disk: Arc::new(disk.clone()),

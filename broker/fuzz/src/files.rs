@@ -1,6 +1,7 @@
 //! The files of operators, and the bodies of plan and apply requests.
 
 use millrace_api::{ApplyRequest, Upload};
+use millrace_builtins::builtins;
 use millrace_config::{Problems, credential};
 use millrace_connector_config::{CLASS, ConnectorPolicy, ConnectorSettings, has_password_in_url};
 use millrace_control::Defaults;
@@ -114,8 +115,8 @@ pub(crate) fn applies(data: &[u8]) {
     let image = image();
     let plan = |image: &Image| {
         let files = parse_all(&request.files)?;
-        let desired = resolve(files, image, &request.components)?;
-        Plan::new(&desired, image, defaults, StateLimits::DEFAULT, &Counter::default())
+        let desired = resolve(files, image, &request.components, builtins())?;
+        Plan::new(&desired, image, defaults, StateLimits::DEFAULT, builtins(), &Counter::default())
     };
     let Ok(first) = plan(&image) else { return };
     let (applied, answer) = image.apply(image.index() + 1, &Command::All(first.commands));

@@ -57,7 +57,9 @@ fn check(options: &CheckOptions, output: &mut Output) -> Result<(), CliError> {
     let (data_dir, environment) = (options.data_dir.clone(), Environment::of_the_process());
     let node =
         NodeOptions::load(options.config.as_deref(), &Overrides { data_dir, environment, ..Overrides::default() })?;
-    let checked = in_runtime(async { Ok(check_bucket(&node, &Seams::of_this_machine(Some(1))).await) })?;
+    let checked = in_runtime(async {
+        Ok(check_bucket(&node, &Seams::of_this_machine(Some(1), millrace_builtins::builtins())).await)
+    })?;
     let BucketCheck { url, head, cluster_id } = checked.map_err(check_error)?;
     let (owner, points) = head.map(|head| (head.cluster_id, head.points.len())).unzip();
     if output.is_json() {

@@ -95,7 +95,7 @@ pub(super) fn run(arguments: &RestoreArguments, output: &mut Output) -> Result<E
     };
     start_log("info");
     in_runtime(async {
-        let seams = Seams::of_this_machine(Some(1));
+        let seams = Seams::of_this_machine(Some(1), millrace_builtins::builtins());
         let backup =
             || open_backup(&node, &seams).and_then(|it| it.ok_or(RestoreFailure::NoBucket)).map_err(restore_error);
         if arguments.list {

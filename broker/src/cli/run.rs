@@ -5,6 +5,7 @@ use super::quickstart;
 use super::runtime::{in_runtime, start_log};
 use clap::Args;
 use millrace_api::bundle::Bundle;
+use millrace_builtins::builtins;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
 use millrace_cli_base::progress::compiling;
@@ -159,7 +160,9 @@ pub(super) fn serve(arguments: &NodeArguments, output: &mut Output) -> Result<Ex
     in_runtime(async {
         let mut stop = Stop::new()?;
         // The node of a cluster waits here until a majority of the voters runs.
-        let Some(running) = stop.or(Running::start(&options, CONSOLE)).await else { return Ok(ExitCode::SUCCESS) };
+        let Some(running) = stop.or(Running::start(&options, CONSOLE, builtins())).await else {
+            return Ok(ExitCode::SUCCESS);
+        };
         let running = match running {
             Err(StartError::Cluster(error @ (ClusterError::Duplicate { .. } | ClusterError::OldCopy { .. }))) => {
                 return Ok(end_for_good(&error));
@@ -281,7 +284,7 @@ fn quickstart_secure(dir: &Path, bucket: Option<&LocalBucket>, output: &mut Outp
     start_log("error");
     in_runtime(async {
         let mut stop = Stop::new()?;
-        let running = Running::start(&options, CONSOLE).await.map_err(start_error)?;
+        let running = Running::start(&options, CONSOLE, builtins()).await.map_err(start_error)?;
         let story = async {
             if let Some(topics) = &options.topics {
                 let working = compiling("starting; the first start compiles the plugins", output);
@@ -332,7 +335,7 @@ pub(super) async fn start_anywhere(
     // The quickstart prints commands that use the HTTP port.
     options.http_required = true;
     let running = loop {
-        let error = match Running::start(&options, CONSOLE).await {
+        let error = match Running::start(&options, CONSOLE, builtins()).await {
             Ok(running) => break running,
             Err(error) => error,
         };

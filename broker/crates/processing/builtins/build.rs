@@ -1,6 +1,7 @@
 //! Compiles the first-party plugins and connectors, and lists the sources from which `millrace plugin new` makes a project.
 
 mod components;
+#[path = "../../base/config/src/optional.rs"]
 mod optional;
 
 use optional::OPTIONAL;

@@ -1,37 +1,12 @@
 //! The first-party plugins as WebAssembly components, and the sources of new plugin projects. This package's build script compiles
 //! and lists them.
 
-mod optional;
-
+use millrace_config::builtin::Builtin;
 use millrace_model::ContentHash;
 use std::sync::LazyLock;
 
-pub use optional::OPTIONAL;
-
-/// The end of the versions of a first-party plugin whose name users can have, too. They cannot push such a version.
-pub const BUILTIN_SUFFIX: &str = "+builtin";
-
 /// The version of a plugin whose name an earlier release has left to users. Every new plugin must have it.
 const UNRESERVED: &str = concat!(env!("PLUGINS_VERSION"), "+builtin");
-
-/// A first-party plugin.
-#[derive(Clone, Copy)]
-pub struct Builtin {
-    /// Its name.
-    pub name: &'static str,
-    /// Its version.
-    pub version: &'static str,
-    /// The hash of its component.
-    pub hash: ContentHash,
-    /// Its component.
-    pub component: &'static [u8],
-}
-
-impl std::fmt::Debug for Builtin {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}@{} ({} bytes)", self.name, self.version, self.component.len())
-    }
-}
 
 macro_rules! builtin {
     ($name:literal) => {
@@ -91,11 +66,6 @@ pub fn builtins() -> &'static [Builtin] {
     static BUNDLED: &[Builtin] = include!(concat!(env!("OUT_DIR"), "/optional.rs"));
     static ALL: LazyLock<Vec<Builtin>> = LazyLock::new(|| [BUILTINS, BUNDLED].concat());
     &ALL
-}
-
-/// Returns the plugin of this binary of which an entry of the plugin store is a version, unless that is a user's.
-pub fn first_party(name: &str, version: &str) -> Option<&'static Builtin> {
-    builtins().iter().find(|it| it.name == name && (it.version != UNRESERVED || version.ends_with(BUILTIN_SUFFIX)))
 }
 
 /// Returns the files in `examples/plugin/`, `plugin-sdk/` and `wit/`: their paths from the root of the repository, and their texts.

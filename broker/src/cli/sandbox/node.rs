@@ -101,7 +101,8 @@ async fn serve(
     jobs: mpsc::UnboundedReceiver<Job>,
     slot: &mut Option<Rc<Running>>,
 ) -> Result<(), CliError> {
-    let (disk, machine) = (Arc::new(UnsyncedDisk), Seams::of_this_machine(options.plugins.threads));
+    let (disk, machine) =
+        (Arc::new(UnsyncedDisk), Seams::of_this_machine(options.plugins.threads, millrace_builtins::builtins()));
     let seams = Seams { clock, disk, sandbox: Some(faults), compiled_plugins: compiled_plugins(), ..machine };
     let running = &*slot.insert(Rc::new(Running::start_with(options, CONSOLE, seams).await.map_err(start_error)?));
     tokio::select! {

@@ -1,12 +1,10 @@
 //! Finds the plugin that a config names by its name and the beginning of its version.
 
+use super::builtin::OPTIONAL;
 use super::suggest::nearest;
 use millrace_metadata::{Image, Plugin};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
-
-/// The plugins in `plugins/optional/`. This crate does not depend on `millrace-builtins`, which changes with every plugin.
-const OPTIONAL: [&str; 5] = ["convert-schema", "jq", "object-sink", "object-source", "validate-schema"];
 
 /// Returns the newest version of a plugin that begins with the wanted version.
 ///

@@ -4,6 +4,7 @@
 //! reads the files, and passes their keys and values. A [`Problem`] names the file, the line, the key and the reason.
 
 pub mod bucket;
+pub mod builtin;
 pub mod client;
 pub mod component;
 pub mod console;
@@ -12,6 +13,7 @@ mod host_port;
 pub mod jaas;
 pub mod kafka_keys;
 pub mod listeners;
+mod optional;
 mod problem;
 pub mod properties;
 pub mod quota;

@@ -11,11 +11,11 @@ use crate::shadow::resolve;
 use crate::trial::{LocalPlugin, config_of};
 use crate::{exceptions, left_out, local, pipeline};
 use millrace_api::bundle::Bundle;
-use millrace_builtins::Builtin;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
 use millrace_cli_base::steps::{FileStep, pipelines};
 use millrace_cli_deploy::oci::read_bundle;
+use millrace_config::builtin::Builtin;
 use millrace_control_query_plan::TopicColumns;
 use millrace_metadata::Plugin;
 use millrace_toolchains::below;
@@ -46,7 +46,7 @@ pub(crate) fn resolve_locally(
         true => error.next(NO_STORE),
         false => error,
     };
-    Ok(resolve(bundle, built_in_store(builtins), input).map_err(advise)?.1)
+    Ok(resolve(bundle, built_in_store(builtins), builtins, input).map_err(advise)?.1)
 }
 
 /// The started steps of a project's pipeline.

@@ -2,9 +2,9 @@
 
 use crate::local::load;
 use clap::Args;
-use millrace_builtins::Builtin;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
+use millrace_config::builtin::Builtin;
 use millrace_config::units::show_bytes;
 use millrace_files::component::read_component;
 use millrace_model::ContentHash;

@@ -14,7 +14,6 @@ use crate::{left_out, pipeline, query_inputs};
 use clap::Args;
 use millrace_api::bundle::Bundle;
 use millrace_api::{AttachmentInfo, PluginInfo, ShadowRequest, TopicInfo};
-use millrace_builtins::Builtin;
 use millrace_cli_base::client::{Client, KafkaConnection};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::{Kafka, Record};
@@ -27,6 +26,7 @@ use millrace_cli_deploy::oci::read_bundle;
 use millrace_cli_topics::consume::last;
 use millrace_cli_topics::typed::Reader;
 use millrace_config::Problems;
+use millrace_config::builtin::Builtin;
 use millrace_config::units::{duration, show_bytes};
 use millrace_control_plan as plan;
 use millrace_control_query_plan::{TopicColumns, expand_attached};
@@ -113,7 +113,7 @@ pub fn shadow(options: &ShadowOptions, builtins: &[Builtin], output: &mut Output
     let (bundle, _) = read_bundle(std::slice::from_ref(&options.file), output)?;
     let client = Client::new(http)?;
     let (name, mut new) =
-        resolve(&bundle, plugin_store(&client)?, &query_inputs::in_broker(&bundle, &client, http, output)?)?;
+        resolve(&bundle, plugin_store(&client)?, builtins, &query_inputs::in_broker(&bundle, &client, http, output)?)?;
     let topics = topics_of_file(&name, http)?;
     let mut in_force = FileStep::all(&topics);
     let topic = topics.first().ok_or_else(|| CliError::not_found(format!("there is no topic {name}")))?;
@@ -292,6 +292,7 @@ pub(crate) fn image_with(store: Vec<Plugin>) -> Image {
 pub(crate) fn resolve(
     bundle: &Bundle,
     store: Vec<Plugin>,
+    builtins: &[Builtin],
     input: &TopicColumns,
 ) -> Result<(String, Vec<(FileStep, Value)>), CliError> {
     let (image, mut files) = (image_with(store), parse_all(&bundle.request.files)?);
@@ -300,7 +301,7 @@ pub(crate) fn resolve(
         expand_attached(file, input).map_err(Problems::from)?;
     }
     let (mut names, mut steps) = (Vec::new(), Vec::new());
-    for desired in plan::resolve(files, &image, &bundle.request.components)? {
+    for desired in plan::resolve(files, &image, &bundle.request.components, builtins)? {
         let topic = desired.file.name.value;
         for attachment in &desired.attachments {
             let config: Value = serde_json::from_str(&attachment.config).unwrap_or_default();

@@ -11,11 +11,11 @@ use crate::records::JsonRecord;
 use crate::shadow::image_with;
 use crate::typed::{Shape, rejected};
 use millrace_api::bundle::Bundle;
-use millrace_builtins::Builtin;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::progress::progress;
 use millrace_cli_base::runtime::wait_for;
 use millrace_config::Problems;
+use millrace_config::builtin::Builtin;
 use millrace_control_queries::{PlanInput, PlanRunner, RunnerOptions, RunnerOutput, resolve_functions};
 use millrace_files::TopicFile;
 use millrace_files::query::STATE;
@@ -55,11 +55,12 @@ impl LocalTopicQuery {
         inputs: BTreeMap<String, SampleTopic>,
         builtins: &'static [Builtin],
     ) -> Result<Self, CliError> {
-        let resolved = resolve_functions(file, &image_with(built_in_store(builtins)), &bundle.request.components);
+        let resolved =
+            resolve_functions(file, &image_with(built_in_store(builtins)), &bundle.request.components, builtins);
         let attachments =
             resolved.map_err(|it| CliError::from(it).next(NO_STORE))?.into_iter().flat_map(|it| it.attachments);
         let functions = BTreeMap::from_iter(file.functions.iter().map(|it| it.name.value.clone()).zip(attachments));
-        let (plugins, used) = (in_memory()?, Vec::from_iter(functions.values().map(|it| it.plugin.hash)));
+        let (plugins, used) = (in_memory(builtins)?, Vec::from_iter(functions.values().map(|it| it.plugin.hash)));
         for component in bundle.components.iter().filter(|it| used.contains(&it.hash)) {
             let working = progress(format!("compiling {}", component.path));
             let stored = wait_for(plugins.components().store(component.hash, component.bytes.clone().into()));
@@ -123,7 +124,7 @@ impl LocalTopicQuery {
 }
 
 /// Returns the plugins of a node that keeps its components in memory.
-fn in_memory() -> Result<Plugins, CliError> {
+fn in_memory(builtins: &'static [Builtin]) -> Result<Plugins, CliError> {
     let options = Options {
         dir: "/components".into(),
         decompressed_limit: DECOMPRESSED_LIMIT,
@@ -132,6 +133,7 @@ fn in_memory() -> Result<Plugins, CliError> {
         host_grants: HostGrants::ALL,
         problems: millrace_problems::Problems::default(),
         node: None,
+        builtins,
     };
     let (disk, clock, threads) =
         (Arc::new(SimDisk::new(0)), Arc::new(SystemClock::default()), Arc::new(OsThreads::new(2)));

@@ -7,12 +7,12 @@ use crate::records::JsonRecord;
 use crate::typed::{Shape, Types};
 use millrace_api::AttachmentInfo;
 use millrace_api::bundle::ComponentFile;
-use millrace_builtins::Builtin;
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::Kafka;
 use millrace_cli_base::steps::FileStep;
 use millrace_cli_topics::typed::Reader;
+use millrace_config::builtin::Builtin;
 use millrace_connector_config::ConnectorPolicy;
 use millrace_files::query;
 use millrace_metadata::{FaultPolicy, HostGrants, LookupTable, topic_of_file};
@@ -100,7 +100,7 @@ impl Trial<'_> {
 /// Returns true for a step of a query. Its config has no secrets, whatever the texts in the query look like.
 pub(crate) fn is_query_step(plugin: &AttachmentInfo) -> bool {
     [query::PLUGIN, query::AGGREGATE].contains(&name(&plugin.plugin))
-        && plugin.plugin.ends_with(millrace_builtins::BUILTIN_SUFFIX)
+        && plugin.plugin.ends_with(millrace_config::builtin::BUILTIN_SUFFIX)
 }
 
 /// Returns the config of a plugin, with its secrets from the config `known`.

@@ -10,8 +10,8 @@ use super::{Options, job};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
-use millrace_builtins::builtins;
 use millrace_cluster::ClusterHandle;
+use millrace_config::builtin::Builtin;
 use millrace_model::{Clock, ContentHash, lock};
 use millrace_plugin_host::{CancelToken, GuestThreads, Lane, LoadError, Plugin, Runtime};
 use millrace_plugin_types::MAX_COMPONENT;
@@ -68,6 +68,7 @@ type Compiled = Shared<BoxFuture<'static, Result<Plugin, ComponentError>>>;
 /// The components of this node.
 pub struct Components {
     dir: PathBuf,
+    builtins: &'static [Builtin],
     disk: Arc<dyn Disk>,
     runtime: Runtime,
     threads: Arc<dyn GuestThreads>,
@@ -98,18 +99,29 @@ impl Components {
         let (dir, cluster) = (options.dir.clone(), options.cluster.clone());
         disk.create_dir_all(&dir)?;
         let (fetching, compiled, last_used) = (tokio::sync::Mutex::default(), Mutex::default(), Mutex::default());
-        Ok(Arc::new(Self { dir, disk, runtime, threads, clock, cluster, fetching, compiled, last_used }))
+        Ok(Arc::new(Self {
+            dir,
+            builtins: options.builtins,
+            disk,
+            runtime,
+            threads,
+            clock,
+            cluster,
+            fetching,
+            compiled,
+            last_used,
+        }))
     }
 
     /// Returns true if this node has the component.
     pub fn has(&self, hash: ContentHash) -> bool {
         self.touch(hash);
-        builtins().iter().any(|builtin| builtin.hash == hash) || self.disk.stat(&self.path(hash)).is_ok()
+        self.builtins.iter().any(|builtin| builtin.hash == hash) || self.disk.stat(&self.path(hash)).is_ok()
     }
 
     /// Returns the bytes of a component. Fails if this node does not have it, or if its file cannot be read. Blocks.
     pub fn bytes(&self, hash: ContentHash) -> Result<Bytes, ComponentError> {
-        if let Some(builtin) = builtins().iter().find(|builtin| builtin.hash == hash) {
+        if let Some(builtin) = self.builtins.iter().find(|builtin| builtin.hash == hash) {
             return Ok(Bytes::from_static(builtin.component));
         }
         let path = self.path(hash);
@@ -125,7 +137,7 @@ impl Components {
     pub fn part(&self, hash: ContentHash, offset: u64, most: usize) -> io::Result<Option<(u64, Bytes)>> {
         self.touch(hash);
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
-        if let Some(builtin) = builtins().iter().find(|builtin| builtin.hash == hash) {
+        if let Some(builtin) = self.builtins.iter().find(|builtin| builtin.hash == hash) {
             let rest = builtin.component.get(start..).unwrap_or_default();
             let part = rest.get(..most).unwrap_or(rest);
             return Ok(Some((builtin.component.len() as u64, Bytes::from_static(part))));

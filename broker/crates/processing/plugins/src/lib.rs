@@ -67,8 +67,8 @@ pub use millrace_plugin_host::{
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use millrace_builtins::{builtins, first_party};
 use millrace_cluster::ClusterHandle;
+use millrace_config::builtin::{Builtin, first_party};
 use millrace_config::kafka_keys::TopicSchemas;
 use millrace_connector_config::ConnectorPolicy;
 use millrace_metadata::{
@@ -122,6 +122,8 @@ pub struct Options {
     pub host_grants: HostGrants,
     /// The problems of this node.
     pub problems: Problems,
+    /// The plugins that the binary contains.
+    pub builtins: &'static [Builtin],
     /// The other parts of the node. `None` in a command that runs plugins by itself.
     pub node: Option<NodeAccess>,
 }
@@ -194,7 +196,7 @@ impl Plugins {
     /// Such an entry is replaced, unless a topic uses it.
     pub fn register_builtins(&self, image: &Image) -> Vec<Command> {
         let mut commands = Vec::new();
-        for builtin in builtins() {
+        for builtin in self.builtins() {
             let (name, version) = (builtin.name.to_owned(), builtin.version.to_owned());
             match image.plugin(&name, &version) {
                 Some(known) if self.0.components.has(known.hash) || attached(image).any(|hash| hash == known.hash) => {
@@ -209,6 +211,11 @@ impl Plugins {
         commands
     }
 
+    /// Returns the plugins that the binary contains.
+    pub fn builtins(&self) -> &'static [Builtin] {
+        self.0.options.builtins
+    }
+
     /// Returns the components of this node.
     pub fn components(&self) -> &Arc<Components> {
         &self.0.components
@@ -217,8 +224,11 @@ impl Plugins {
     /// Returns true if a backup must have a component of the plugin store. That includes a first-party plugin that is in use,
     /// because another build may restore the backup. An unused one of another build may be on no node.
     pub fn needs_backup(&self, image: &Image, hash: ContentHash) -> bool {
-        let is_built_in = builtins().iter().any(|builtin| builtin.hash == hash);
-        image.plugins().any(|plugin| plugin.hash == hash && first_party(&plugin.name, &plugin.version).is_none())
+        let builtins = self.builtins();
+        let is_built_in = builtins.iter().any(|builtin| builtin.hash == hash);
+        image
+            .plugins()
+            .any(|plugin| plugin.hash == hash && first_party(builtins, &plugin.name, &plugin.version).is_none())
             || attached(image).any(|attached| attached == hash)
             || !is_built_in && self.0.components.has(hash)
     }
@@ -228,7 +238,7 @@ impl Plugins {
         Box::pin(async move {
             let mut complete = Vec::new();
             loop {
-                let registry = components_to_fetch(&images.borrow_and_update());
+                let registry = components_to_fetch(&images.borrow_and_update(), self.builtins());
                 let mut is_complete = true;
                 if registry != complete {
                     for hash in registry.iter().filter(|hash| !self.0.components.has(**hash)) {
@@ -379,8 +389,8 @@ fn attached(image: &Image) -> impl Iterator<Item = ContentHash> {
 }
 
 /// Returns the components of the plugin store that every node must have as files. Unused first-party plugins of other builds may be on no node.
-fn components_to_fetch(image: &Image) -> Vec<ContentHash> {
-    let is_needed = |name: &str, version: &str, hash| match first_party(name, version) {
+fn components_to_fetch(image: &Image, builtins: &[Builtin]) -> Vec<ContentHash> {
+    let is_needed = |name: &str, version: &str, hash| match first_party(builtins, name, version) {
         Some(builtin) => builtin.hash != hash && attached(image).any(|attached| attached == hash),
         None => true,
     };

@@ -13,6 +13,7 @@ mod whole_batches;
 
 use super::*;
 use bytes::Bytes;
+use millrace_builtins::builtins;
 use millrace_metadata::{Limits as StoredLimits, PluginReference};
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::{HeaderSource, RecordParts};
@@ -55,6 +56,7 @@ impl Room {
             host_grants: HostGrants::ALL,
             problems: Problems::default(),
             node: None,
+            builtins: builtins(),
         };
         let metrics = Metrics::new();
         let plugins = Plugins::open(options, Arc::new(OsDisk), clock, runtime, threads, metrics.clone()).unwrap();
@@ -364,7 +366,7 @@ fn first_party_plugins_of_another_build_are_replaced_if_they_left_no_file() {
     assert!(plugins.components().has(image.plugin("flatten", version).unwrap().hash));
     assert_eq!(image.plugin("sample", version).unwrap().hash, stored);
     assert!(plugins.register_builtins(&image).is_empty());
-    assert!(components_to_fetch(&image).is_empty());
+    assert!(components_to_fetch(&image, builtins()).is_empty());
 }
 
 /// A clock that a test advances.

@@ -19,6 +19,7 @@ use millrace_access::{Caller, Denied, Operation, RecordHolder, Resource, Right, 
 use millrace_api::connect::{ConnectorInfo, ConnectorStatus, ExpandedConnector, RunStatus, TaskId, TaskInfo};
 use millrace_api::{LogsAnswer, LogsQuery, Page, PageQuery};
 use millrace_config::HostPort;
+use millrace_config::builtin::Builtin;
 use millrace_connect::{Checked, ConnectError, Connectors, Described, only_waits_for_right};
 use millrace_connector_config::{CLASS, ConnectorSettings, find_plugin, shown, shown_of};
 use millrace_control::logs::read_log;
@@ -66,6 +67,7 @@ pub struct ConnectorService {
     runtime: Option<Connectors>,
     io: Option<Arc<TopicIo>>,
     stats: Option<Arc<ClusterStats>>,
+    builtins: &'static [Builtin],
 }
 
 impl ConnectorService {
@@ -77,6 +79,7 @@ impl ConnectorService {
         stats: Option<Arc<ClusterStats>>,
     ) -> Self {
         Self {
+            builtins: options.builtins,
             guard,
             metadata: Arc::clone(&options.metadata),
             runtime: node.map(|node| node.connectors.clone()),
@@ -116,7 +119,7 @@ impl ConnectorService {
             return Err(invalid(format!("Included connector type {included} does not match request type {class}")));
         }
         let Checked { spec, fields, mut problems, missing_grants, .. } =
-            self.runtime()?.check(caller, &image, with_durations(&image, settings)).await?;
+            self.runtime()?.check(caller, &image, with_durations(&image, self.builtins, settings)).await?;
         let (certain, possible): (Vec<_>, Vec<_>) = missing_grants.into_iter().partition(|it| it.is_certain);
         problems.extend(certain.into_iter().map(|it| it.problem));
         let (values, warnings) = (shown(&spec), possible.into_iter().map(|it| it.problem.reason).collect());
@@ -201,7 +204,9 @@ impl ConnectorService {
             return Err(invalid(format!("Connector config contains no connector type: {CLASS} is missing")));
         }
         let tasks_before = self.connector(name).ok().map(|before| before.tasks.len());
-        self.runtime()?.put(caller, name, with_durations(&self.metadata.image(), settings), initial).await?;
+        self.runtime()?
+            .put(caller, name, with_durations(&self.metadata.image(), self.builtins, settings), initial)
+            .await?;
         let span = self.guard.changed(caller, "put-connector", name);
         tracing::info!(parent: &span, connector = name, "config of a connector stored");
         // The new tasks are not known yet, so the answer has the earlier ones, as that of Kafka does.

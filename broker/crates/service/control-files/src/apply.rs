@@ -162,7 +162,8 @@ impl FileService {
             self.check_tiering(&desired, image)?;
             self.check_functions(&desired).await?;
             self.check_attachments(&desired, image).await?;
-            let mut plan = Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, &*self.random)?;
+            let mut plan =
+                Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, self.builtins, &*self.random)?;
             plan.commands.splice(..0, of_schemas.commands);
             plan.differences.extend(of_schemas.differences);
             plan.warnings.extend(of_schemas.warnings.into_iter().chain(implied));

@@ -4,6 +4,7 @@ use super::{FileService, iceberg_warnings};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ApplyRequest, Difference};
 use millrace_config::Problems;
+use millrace_config::builtin::Builtin;
 use millrace_config::suggest::did_you_mean;
 use millrace_connect::{Checked, ConnectError, Connectors, MissingGrant, only_waits_for_right};
 use millrace_connector_config::{CLASS, common_fields, find_plugin, restore_secrets, shown};
@@ -30,7 +31,9 @@ impl FileService {
         files.extend(self.connectors_of_tables(caller, request, (topics, &files), image, plan)?);
         let has_connectors = !files.is_empty() || image.connectors().next().is_some();
         for file in files {
-            match plan_file((&self.guard, self.connectors.as_ref()), caller, &file, request, image, plan).await {
+            match plan_file((&self.guard, self.connectors.as_ref()), caller, &file, request, image, self.builtins, plan)
+                .await
+            {
                 Err(ControlError::TopicFiles(found)) => problems.extend(found.into_vec()),
                 planned => planned?,
             }
@@ -74,6 +77,7 @@ async fn plan_file(
     file: &ConnectorFile,
     request: &ApplyRequest,
     image: &Image,
+    builtins: &[Builtin],
     plan: &mut Plan,
 ) -> Result<(), ControlError> {
     let (name, mut commands) = (&file.name.value, Vec::new());
@@ -86,13 +90,14 @@ async fn plan_file(
     for (key, component) in &file.components {
         let (plugin, register) = match native(&component.value, image) {
             Some(plugin) => (plugin, None),
-            None => millrace_control_plan::component(component, image, &request.components).map_err(Problems::from)?,
+            None => millrace_control_plan::component(component, image, &request.components, builtins)
+                .map_err(Problems::from)?,
         };
         settings.insert(key.clone(), plugin.to_string());
         register.iter().try_for_each(|it| guard.authorize(caller, Operation::Write, Resource::plugin(&it.name)))?;
         commands.extend(register.map(Command::RegisterPlugin));
     }
-    let mut settings = with_durations(image, settings);
+    let mut settings = with_durations(image, builtins, settings);
     let before = image.connector(name).map(|connector| &*connector.spec);
     let withheld = restore_secrets(&mut settings, before);
     Problems::check(withheld.iter().map(|it| file.problem(&it.field, &it.reason)).collect())?;
@@ -129,7 +134,7 @@ async fn plan_file(
     let ungranted = missing_grants.iter().filter(|it| it.is_certain).map(located);
     plan.warnings.extend(missing_grants.iter().filter(|it| !it.is_certain).map(|it| located(it).to_string()));
     let problems = problems.iter().map(|it| match spec.settings.get(&it.field) {
-        Some(value) if takes_durations(image, &spec.settings) => {
+        Some(value) if takes_durations(image, builtins, &spec.settings) => {
             file.problem(&it.field, &with_forms(&it.reason, &it.field, value))
         }
         _ => file.problem(&it.field, &it.reason),

@@ -4,7 +4,7 @@ use super::FileService;
 use super::iceberg::stated_settings;
 use millrace_access::{Authorizer, Caller, Operation, Resource, rights};
 use millrace_api::{ErrorKind, Export, ExportNote, SchemaText, Upload};
-use millrace_builtins::{builtins, first_party};
+use millrace_config::builtin::{Builtin, first_party};
 use millrace_config::kafka_keys::declared_topics;
 use millrace_control::requests::{existing, refusal};
 use millrace_control::{ControlError, required};
@@ -27,6 +27,7 @@ struct Exporter<'a> {
     image: &'a Image,
     authorizer: &'a Authorizer,
     caller: &'a Caller,
+    builtins: &'static [Builtin],
     /// The share groups that the file of each topic declares.
     queues: BTreeMap<&'a str, Vec<&'a str>>,
     /// The connectors that the files of topics describe.
@@ -52,7 +53,7 @@ impl FileService {
                 format!("{name} has the name of an internal topic, so it has no file"),
             ));
         }
-        let mut exporter = Exporter::new(&image, self.guard.authorizer(), caller);
+        let mut exporter = Exporter::new(&image, self.guard.authorizer(), caller, self.builtins);
         exporter.add_topic(topic, |plugin| check_plugin_version(&plugin.version).is_ok());
         Ok(exporter.export)
     }
@@ -61,9 +62,10 @@ impl FileService {
     pub async fn export(&self, caller: &Caller) -> Result<Export, ControlError> {
         self.guard.admit(caller)?;
         let (image, authorizer, caller) = (self.metadata.image(), Arc::clone(self.guard.authorizer()), caller.clone());
+        let builtins = self.builtins;
         let export = move || {
             let owners = if authorizer.is_on() { Owners::All } else { Owners::Users };
-            let mut exporter = Exporter { owners, ..Exporter::new(&image, &authorizer, &caller) };
+            let mut exporter = Exporter { owners, ..Exporter::new(&image, &authorizer, &caller, builtins) };
             exporter.add_topics();
             exporter.add_connectors();
             exporter.add_schemas();
@@ -79,12 +81,12 @@ fn can_have_file(topic: &Topic) -> bool {
     !topic.name.starts_with("__")
 }
 
-fn is_built_in(plugin: &PluginReference) -> bool {
-    builtins().iter().any(|it| it.name == plugin.name && it.version == plugin.version)
+fn is_built_in(builtins: &[Builtin], plugin: &PluginReference) -> bool {
+    builtins.iter().any(|it| it.name == plugin.name && it.version == plugin.version)
 }
 
 impl<'a> Exporter<'a> {
-    fn new(image: &'a Image, authorizer: &'a Authorizer, caller: &'a Caller) -> Self {
+    fn new(image: &'a Image, authorizer: &'a Authorizer, caller: &'a Caller, builtins: &'static [Builtin]) -> Self {
         let mut queues = BTreeMap::<_, Vec<_>>::new();
         for (group, configs) in image.group_configs() {
             declared_topics(configs).for_each(|topic| queues.entry(topic).or_default().push(group.as_str()));
@@ -93,6 +95,7 @@ impl<'a> Exporter<'a> {
             image,
             authorizer,
             caller,
+            builtins,
             queues,
             tables: BTreeSet::new(),
             owners: Owners::Unnamed,
@@ -173,7 +176,8 @@ impl<'a> Exporter<'a> {
             {
                 mirrored.push(name);
             } else {
-                self.add_topic(topic, is_built_in);
+                let builtins = self.builtins;
+                self.add_topic(topic, |plugin| is_built_in(builtins, plugin));
             }
         }
         self.note(
@@ -189,7 +193,7 @@ impl<'a> Exporter<'a> {
         for connector in self.image.connectors().filter(|it| !tables.contains(it.name.as_str())) {
             let resource = Resource::connector(&connector.name);
             match self.may(Operation::DescribeConfigs, resource) {
-                true => self.add(connector_file(connector, &is_built_in, self.owners)),
+                true => self.add(connector_file(connector, &|plugin| is_built_in(self.builtins, plugin), self.owners)),
                 false => forbidden.extend(self.may(Operation::Describe, resource).then_some(&connector.name)),
             }
         }
@@ -265,8 +269,9 @@ impl<'a> Exporter<'a> {
     /// Notes what the cluster has and no file can describe.
     fn note_the_rest(&mut self) {
         let (image, used) = (self.image, BTreeSet::from_iter(self.export.bundle.components.iter().map(|it| it.hash)));
-        let unused =
-            image.plugins().filter(|it| !used.contains(&it.hash) && first_party(&it.name, &it.version).is_none());
+        let unused = image
+            .plugins()
+            .filter(|it| !used.contains(&it.hash) && first_party(self.builtins, &it.name, &it.version).is_none());
         let unused = unused.filter(|it| self.may(Operation::Describe, Resource::plugin(&it.name)));
         let unused: Vec<_> = unused.map(|it| it.reference().to_string()).collect();
         self.note("these plugins of the plugin store are left out, because no file uses them", &unused);

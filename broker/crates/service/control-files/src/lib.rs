@@ -23,6 +23,7 @@ mod writers;
 
 pub use start::AtStart;
 
+use millrace_config::builtin::Builtin;
 use millrace_connect::Connectors;
 use millrace_control::stats::ClusterStats;
 use millrace_control::{
@@ -56,6 +57,7 @@ pub struct FileService {
     change_lock: ChangeLock,
     /// Topics that do not exist, each with the topic file that describes it and was not applied.
     expected: Mutex<BTreeMap<String, String>>,
+    builtins: &'static [Builtin],
 }
 
 impl FileService {
@@ -70,6 +72,7 @@ impl FileService {
         change_lock: ChangeLock,
     ) -> Self {
         Self {
+            builtins: options.builtins,
             guard,
             metadata: Arc::clone(&options.metadata),
             store: Arc::clone(&options.store),

@@ -68,11 +68,11 @@ impl FileService {
             let unused = planner.unused();
             let QueryPlanner { files, mut schemas, mut defining, mut attached, .. } = planner;
             schemas.plan.warnings.extend(unused.iter().map(Problem::to_string));
-            let mut desired = millrace_control_plan::resolve(files, image, &request.components)?;
+            let mut desired = millrace_control_plan::resolve(files, image, &request.components, self.builtins)?;
             let problems = desired.iter_mut().filter_map(|topic| {
                 let name = &topic.file.name.value;
                 let queries = (defining.remove(name), attached.remove(name).unwrap_or_default());
-                add_queries(topic, queries, image, &request.components).err()
+                add_queries(topic, queries, image, &request.components, self.builtins).err()
             });
             Problems::check(problems.collect())?;
             Ok((desired, schemas))

@@ -43,6 +43,7 @@ pub use rollback::Rollback;
 pub use warnings::{lost_history, reordered_keys};
 
 use millrace_api::{Difference, PlanAnswer, PlannedQuery};
+use millrace_config::builtin::Builtin;
 use millrace_config::{Problem, Problems};
 use millrace_control::{ControlError, Defaults};
 use millrace_files::Located;
@@ -86,6 +87,7 @@ impl Plan {
         image: &Image,
         defaults: Defaults,
         state_limits: StateLimits,
+        builtins: &[Builtin],
         random: &dyn Random,
     ) -> Result<Self, Problems> {
         let mut plan = Self::default();
@@ -134,8 +136,8 @@ impl Plan {
         Problems::check(problems)?;
         plan.unnamed = without_files(desired, image);
         plan.warnings.extend(warnings::of_shared_outputs(desired, image));
-        plan.warnings.extend(state_loss::of_files(desired, image, &tried));
-        plan.warnings.extend(unsorted::of_aggregates(image, &tried));
+        plan.warnings.extend(state_loss::of_files(desired, image, &tried, builtins));
+        plan.warnings.extend(unsorted::of_aggregates(image, &tried, builtins));
         for wanted in desired {
             let Some(planned) = tried.topic(&wanted.file.name.value) else { continue };
             let topic = image.topic(&planned.name);

@@ -2,7 +2,7 @@
 
 use super::queries::{DesiredQuery, QueryReport};
 use millrace_api::Upload;
-use millrace_builtins::{BUILTIN_SUFFIX, first_party};
+use millrace_config::builtin::{BUILTIN_SUFFIX, Builtin, first_party};
 use millrace_config::component::{newest, numbers};
 use millrace_config::{Problem, Problems};
 use millrace_files::Located;
@@ -32,7 +32,12 @@ pub struct Desired {
 ///
 /// # Errors
 /// Fails with a problem for each plugin that does not exist.
-pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Result<Vec<Desired>, Problems> {
+pub fn resolve(
+    files: Vec<TopicFile>,
+    image: &Image,
+    uploads: &[Upload],
+    builtins: &[Builtin],
+) -> Result<Vec<Desired>, Problems> {
     let mut problems = Vec::new();
     let mut all = Vec::new();
     for file in files {
@@ -46,7 +51,7 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
                 let reason = "references to secrets need metadata version 7; raise it when all nodes are upgraded";
                 problems.push(plugin.config.place.problem(reason));
             }
-            match resolved(name, plugin, (&desired.attachments, present), image, uploads) {
+            match resolved(name, plugin, (&desired.attachments, present), image, uploads, builtins) {
                 Ok((attachment, register)) => {
                     desired.attachments.push(attachment);
                     desired.register.extend(register);
@@ -70,6 +75,7 @@ pub fn resolved(
     (earlier, present): (&[Attachment], &[Attachment]),
     image: &Image,
     uploads: &[Upload],
+    builtins: &[Builtin],
 ) -> Result<(Attachment, Option<Plugin>), Problem> {
     if plugin.query.is_some() {
         return Err(plugin
@@ -77,7 +83,7 @@ pub fn resolved(
             .place
             .problem("this command cannot plan the query; try it with `millrace plugin test`"));
     }
-    let (mut reference, register) = component(&plugin.component, image, uploads)?;
+    let (mut reference, register) = component(&plugin.component, image, uploads, builtins)?;
     if plugin.component.value.is_uploaded() {
         // The store can have one component under several versions.
         let attached = present.iter().find(|it| it.plugin.hash == reference.hash && it.plugin.name == reference.name);
@@ -115,8 +121,8 @@ fn registered<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
 }
 
 /// Returns the built-in plugin that has replaced a version of an earlier release, which the exports of that release name.
-fn successor<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Option<&'i Plugin> {
-    let present = first_party(name, wanted?)?.version;
+fn successor<'i>(image: &'i Image, builtins: &[Builtin], name: &str, wanted: Option<&str>) -> Option<&'i Plugin> {
+    let present = first_party(builtins, name, wanted?)?.version;
     let [(series, patch), (own_series, own_patch)] = [wanted?.rsplit_once('.')?, present.rsplit_once('.')?];
     let number = |patch: &str| patch.trim_end_matches(BUILTIN_SUFFIX).parse::<u64>().ok();
     let is_earlier = series == own_series && number(patch)? < number(own_patch)?;
@@ -131,12 +137,13 @@ pub fn component(
     component: &Located<Component>,
     image: &Image,
     uploads: &[Upload],
+    builtins: &[Builtin],
 ) -> Result<(PluginReference, Option<Plugin>), Problem> {
     let place = &component.place;
     let (path, missing) = match &component.value {
         Component::Registered { name, version } => {
             let found = registered(image, name, version.as_deref());
-            let found = found.or_else(|reason| successor(image, name, version.as_deref()).ok_or(reason));
+            let found = found.or_else(|reason| successor(image, builtins, name, version.as_deref()).ok_or(reason));
             return Ok((found.map_err(|reason| place.problem(reason))?.reference(), None));
         }
         Component::File(path) => (path.clone(), format!("the component {path} was not uploaded")),

@@ -6,6 +6,7 @@
 
 use super::resolve::FILE_VERSION;
 use super::{Differences, Plan, links, state_budget, state_loss, successors, warnings};
+use millrace_config::builtin::Builtin;
 use millrace_files::follow::StateLimits;
 use millrace_metadata::{Attachment, Command, Image, Topic, is_merged, topic_of_file};
 
@@ -76,7 +77,7 @@ impl Rollback {
 
     /// Returns the plan. Fails with the reason if there were no plugins, if a plugin at the produce or fetch stage would
     /// be removed, or if they cannot be attached any more.
-    pub fn plan(&self, image: &Image, limits: StateLimits) -> Result<Plan, String> {
+    pub fn plan(&self, image: &Image, limits: StateLimits, builtins: &[Builtin]) -> Result<Plan, String> {
         let file = topic_of_file(&self.name);
         let restore = |topic: &Topic| Command::SetAttachments {
             topic: topic.id,
@@ -100,7 +101,7 @@ impl Rollback {
         }
         self.topics.iter().try_for_each(|topic| check(topic, image, &after))?;
         state_budget::check_images(limits, image, &after)?;
-        plan.warnings.extend(state_loss::of_rollback(file, image, &after));
+        plan.warnings.extend(state_loss::of_rollback(file, image, &after, builtins));
         for old in image.topics_of_file(file) {
             let Some(new) = after.topic(&old.name).filter(|new| new.attachments != old.attachments) else { continue };
             let mut differences = Differences::of(&old.name);

@@ -6,7 +6,7 @@
 mod roll_ups;
 
 use super::Desired;
-use millrace_builtins::first_party;
+use millrace_config::builtin::{Builtin, first_party};
 use millrace_config::units;
 use millrace_metadata::{Attachment, Follow, Image, is_merged, topic_of_file};
 use millrace_plugin_host::zone_rules;
@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Returns the warnings about the aggregates of topic files.
-pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image) -> Vec<String> {
+pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
     let files: BTreeSet<&str> = desired.iter().map(|topic| topic_of_file(&topic.file.name.value)).collect();
     let mut warnings = Vec::new();
     for file in files {
-        let (old, new) = (steps(before, file), steps(after, file));
+        let (old, new) = (steps(before, file, builtins), steps(after, file, builtins));
         let mut added = new.clone();
         added.retain(|step| step.has_state() && step.within(&old).is_none());
         warnings.extend(compare(&old, &new, &added));
@@ -29,9 +29,9 @@ pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image) -> Ve
 }
 
 /// Returns the warnings about a rollback. The plugins that it adds have their own states, so none is a successor.
-pub(super) fn of_rollback(topic: &str, before: &Image, after: &Image) -> Vec<String> {
+pub(super) fn of_rollback(topic: &str, before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
     let file = topic_of_file(topic);
-    compare(&steps(before, file), &steps(after, file), &[])
+    compare(&steps(before, file, builtins), &steps(after, file, builtins), &[])
 }
 
 /// A plugin at the follow stage, with the topic that it reads.
@@ -40,6 +40,7 @@ struct FileStep<'a> {
     topic: &'a str,
     attachment: &'a Attachment,
     follow: &'a Follow,
+    is_first_party: bool,
 }
 
 /// How an aggregate groups records by time.
@@ -60,7 +61,7 @@ enum WindowShape {
 }
 
 /// Returns the steps that get the records of a topic. Those of a left-over repartition topic get none.
-fn steps<'a>(image: &'a Image, file: &str) -> Vec<FileStep<'a>> {
+fn steps<'a>(image: &'a Image, file: &str, builtins: &[Builtin]) -> Vec<FileStep<'a>> {
     let mut steps: Vec<FileStep<'a>> = Vec::new();
     let mut topics = Vec::from_iter(image.topic(file));
     while let Some(topic) = topics.pop() {
@@ -70,7 +71,8 @@ fn steps<'a>(image: &'a Image, file: &str) -> Vec<FileStep<'a>> {
         for (attachment, follow) in topic.followers().filter(|(_, follow)| follow.query.is_none()) {
             let next = attachment.next_steps(&topic.name).filter(|name| topic_of_file(name) == file);
             topics.extend(next.filter_map(|name| image.topic(name)));
-            steps.push(FileStep { topic: &topic.name, attachment, follow });
+            let is_first_party = first_party(builtins, &attachment.plugin.name, &attachment.plugin.version).is_some();
+            steps.push(FileStep { topic: &topic.name, attachment, follow, is_first_party });
         }
     }
     steps
@@ -214,10 +216,9 @@ impl FileStep<'_> {
     /// Returns true if the other step certainly is no version of this plugin. The versions of a user's plugin can have
     /// different names, because a component is named after its file.
     fn is_other_plugin(self, other: FileStep<'_>) -> bool {
+        let is_any_first_party = self.is_first_party || other.is_first_party;
         let (own, other) = (&self.attachment.plugin, &other.attachment.plugin);
-        own.name != other.name
-            && own.hash != other.hash
-            && [own, other].iter().any(|it| first_party(&it.name, &it.version).is_some())
+        own.name != other.name && own.hash != other.hash && is_any_first_party
     }
 
     /// Returns the value at a JSON pointer in the config.

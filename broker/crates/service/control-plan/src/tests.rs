@@ -4,6 +4,7 @@ mod chains;
 mod rollbacks;
 
 use super::*;
+use millrace_builtins::builtins;
 use millrace_files::topic::{SourceFile, parse_all};
 use millrace_metadata::{BrokerRegistration, Command, ContentHash, MetadataVersion, Plugin};
 use millrace_model::{NodeId, SystemRandom};
@@ -49,7 +50,14 @@ fn plan_of(image: &Image, files: &[(&str, &str)]) -> Result<Plan, Problems> {
     let file = |(file, text): &(&str, &str)| SourceFile { file: (*file).into(), text: (*text).into() };
     let files = parse_all(&files.iter().map(file).collect::<Vec<_>>()).unwrap();
     let defaults = Defaults { partitions: 1, replication_factor: 1 };
-    Plan::new(&resolve(files, image, &[])?, image, defaults, StateLimits::DEFAULT, &SystemRandom)
+    Plan::new(
+        &resolve(files, image, &[], builtins())?,
+        image,
+        defaults,
+        StateLimits::DEFAULT,
+        builtins(),
+        &SystemRandom,
+    )
 }
 
 /// Plans the topic `in` with these plugins, and the topics `out` and `other` without any.
@@ -66,7 +74,11 @@ fn cluster_with(lists: &[&str]) -> Image {
 }
 
 fn rollback_of(image: &Image, topic: &str) -> Result<Plan, String> {
-    Rollback::of(image.topic(topic).unwrap(), image, StateLimits::DEFAULT)?.plan(image, StateLimits::DEFAULT)
+    Rollback::of(image.topic(topic).unwrap(), image, StateLimits::DEFAULT)?.plan(
+        image,
+        StateLimits::DEFAULT,
+        builtins(),
+    )
 }
 
 /// Returns the warnings about a change of the plugins of the topic `in`, one in each line.

@@ -3,6 +3,7 @@
 //! Only a merged topic is sorted by time, because only its records say where they come from. Any other topic has the
 //! records of several upstream partitions in the order of their arrival, and so has a copy of it.
 
+use millrace_config::builtin::{Builtin, first_party};
 use millrace_files::repartition::is_known_to_keep_keys;
 use millrace_metadata::{Follow, Image, REPARTITION_PREFIX, Topic, is_merged, topic_of_file};
 use std::collections::BTreeSet;
@@ -11,11 +12,11 @@ use std::collections::BTreeSet;
 const ANY_ORDER: [&str; 2] = ["count-by-window", "join"];
 
 /// Returns a warning for each aggregate that gets unsorted records, if it is new or changed, or if its records were sorted before.
-pub(super) fn of_aggregates(before: &Image, after: &Image) -> Vec<String> {
+pub(super) fn of_aggregates(before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
     let mut warnings = Vec::new();
     for topic in after.topics() {
         for (attachment, follow) in topic.followers() {
-            let builtin = millrace_builtins::first_party(&attachment.plugin.name, &attachment.plugin.version);
+            let builtin = first_party(builtins, &attachment.plugin.name, &attachment.plugin.version);
             let takes_any_order = builtin.is_some_and(|it| ANY_ORDER.contains(&it.name));
             if follow.state_bytes.is_none() || follow.query.is_some() || takes_any_order {
                 continue;

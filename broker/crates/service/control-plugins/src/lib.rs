@@ -19,6 +19,7 @@ mod tests;
 
 pub use preview::PreviewService;
 
+use millrace_config::builtin::Builtin;
 use millrace_control::{ChangeLock, ClusterMetadata, ControlOptions, Guard, NodeHandles, PluginStore};
 use millrace_control_plan::FilePlanner;
 use millrace_files::follow::StateLimits;
@@ -37,6 +38,7 @@ pub struct PluginService {
     io: Option<Arc<TopicIo>>,
     indexes: Option<Arc<Indexes>>,
     change_lock: ChangeLock,
+    builtins: &'static [Builtin],
 }
 
 impl PluginService {
@@ -49,6 +51,7 @@ impl PluginService {
         change_lock: ChangeLock,
     ) -> Self {
         Self {
+            builtins: options.builtins,
             guard,
             metadata: Arc::clone(&options.metadata),
             store: Arc::clone(&options.store),

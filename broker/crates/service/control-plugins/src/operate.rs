@@ -149,7 +149,7 @@ impl PluginService {
         image: &Image,
     ) -> Result<Plan, ControlError> {
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
-        let mut plan = rollback.plan(image, self.state_limits).map_err(refused)?;
+        let mut plan = rollback.plan(image, self.state_limits, self.builtins).map_err(refused)?;
         FileGuard(&self.guard).authorize_steps(caller, image, &mut plan)?;
         let Some(io) = &self.io else { return Ok(plan) };
         for topic in &rollback.topics {
@@ -178,7 +178,7 @@ impl PluginService {
             files if files.iter().flat_map(|file| &file.plugins).any(|plugin| plugin.query.is_some()) => {
                 self.files.desired_topics(caller, bundle, &image).await?
             }
-            files => millrace_control_plan::resolve(files, &image, &bundle.components)?,
+            files => millrace_control_plan::resolve(files, &image, &bundle.components, self.builtins)?,
         };
         let file = desired.into_iter().find(|it| it.file.name.value == name);
         let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?.attachments;

@@ -4,7 +4,7 @@ use super::PluginService;
 use bytes::Bytes;
 use millrace_access::{Caller, Denied, Operation, Resource};
 use millrace_api::{Page, PageQuery, PluginInfo};
-use millrace_builtins::{BUILTIN_SUFFIX, OPTIONAL, builtins, first_party};
+use millrace_config::builtin::{BUILTIN_SUFFIX, OPTIONAL, first_party};
 use millrace_config::component::newest;
 use millrace_control::ControlError;
 use millrace_control::rollout::share;
@@ -41,7 +41,7 @@ impl PluginService {
         }
         // Topic files that name a first-party plugin without a version must continue to get that plugin. An optional
         // one can be pushed to every build, whether that contains it or not.
-        let is_reserved = !OPTIONAL.contains(&name) && first_party(name, version).is_some();
+        let is_reserved = !OPTIONAL.contains(&name) && first_party(self.builtins, name, version).is_some();
         if name == millrace_metadata::MIRROR || is_reserved || would_replace_builtin(&self.metadata.image(), name) {
             return Err(ControlError::ReservedName(name.to_owned()));
         }
@@ -73,7 +73,7 @@ impl PluginService {
         if self.metadata.image().plugin(name, version).is_none() {
             return Err(ControlError::UnknownPlugin(plugin));
         }
-        if builtins().iter().any(|builtin| (builtin.name, builtin.version) == (name, version)) {
+        if self.builtins.iter().any(|builtin| (builtin.name, builtin.version) == (name, version)) {
             return Err(ControlError::PartOfMillrace(plugin));
         }
         self.metadata.propose(Command::RemovePlugin { name: name.to_owned(), version: version.to_owned() }).await?;

@@ -26,6 +26,7 @@ pub use runner::{PlanInput, PlanRunner, RunnerOptions, RunnerOutput};
 
 use millrace_access::{Caller, Operation, Resource, ResourceType, rights};
 use millrace_api::{SqlFaultPolicy, SqlPlan, SqlRequest};
+use millrace_config::builtin::Builtin;
 use millrace_control::requests::invalid;
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PluginStore, required};
 use millrace_control_plan::settle_grants;
@@ -76,6 +77,7 @@ pub struct SqlService {
     records: Arc<RecordService>,
     sandboxes: Option<Plugins>,
     clock: Option<Arc<dyn Clock>>,
+    builtins: &'static [Builtin],
 }
 
 impl SqlService {
@@ -88,6 +90,7 @@ impl SqlService {
         records: Arc<RecordService>,
     ) -> Self {
         Self {
+            builtins: options.builtins,
             guard,
             metadata: Arc::clone(&options.metadata),
             store: Arc::clone(&options.store),
@@ -168,7 +171,7 @@ impl SqlService {
                 if matches!(component, Component::Registered { .. }) { Operation::Describe } else { Operation::Write };
             self.guard.authorize(caller, operation, Resource::plugin(&component.name()))?;
         }
-        let mut desired = resolve_functions(file, image, &bundle.components)?;
+        let mut desired = resolve_functions(file, image, &bundle.components, self.builtins)?;
         for attachment in desired.iter().flat_map(|it| &it.attachments) {
             let mut needed = rights::of_attachment(image, "", "", attachment);
             needed.retain(|right| right.resource().kind != ResourceType::Topic);

@@ -1,6 +1,7 @@
 //! Parses and plans the request for an ad hoc query. This runs on guest threads, and knows no caller.
 
 use millrace_api::{COLUMNS_PLACE, QUERY_PLACE, SqlColumn, SqlFaultPolicy, SqlPlan, SqlRequest, Upload};
+use millrace_config::builtin::Builtin;
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_control::ControlError;
 use millrace_control::requests::invalid;
@@ -144,10 +145,15 @@ fn wrong(place: &str, key: &str, SqlError { line, column, message }: SqlError) -
 ///
 /// # Errors
 /// Fails with a problem for each plugin that does not exist.
-pub fn resolve_functions(file: &TopicFile, image: &Image, uploads: &[Upload]) -> Result<Vec<Desired>, Problems> {
+pub fn resolve_functions(
+    file: &TopicFile,
+    image: &Image,
+    uploads: &[Upload],
+    builtins: &[Builtin],
+) -> Result<Vec<Desired>, Problems> {
     let plugins = file.functions.iter().map(|function| function.plugin.clone()).collect();
     let mut functions = TopicFile { plugins, query: None, ..file.clone() };
     // Under the name of a topic, a config would get the withheld secrets of that topic's plugins.
     functions.name.value.clear();
-    millrace_control_plan::resolve(vec![functions], image, uploads)
+    millrace_control_plan::resolve(vec![functions], image, uploads, builtins)
 }

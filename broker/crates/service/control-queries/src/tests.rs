@@ -1,7 +1,7 @@
 //! Tests of the planning of ad hoc queries.
 
-use crate::planning::ParsedRequest;
 use crate::bounds;
+use crate::planning::ParsedRequest;
 use millrace_api::QUERY_PLACE;
 use millrace_api::SqlRequest;
 use millrace_control::ControlError;

@@ -3,6 +3,7 @@
 use crate::Planned;
 use millrace_api::Upload;
 use millrace_config::Problem;
+use millrace_config::builtin::Builtin;
 use millrace_control_plan::{Desired, DesiredQuery, QueryReport, resolved};
 use millrace_metadata::{ContentHash, Image, Query, QueryInput, QueryOutput, QueryStep, QueryTask, StartAt, StepInput};
 use millrace_sql::{Plan, Program, Step, StepRows, Task, TaskInput, TaskOutput};
@@ -14,6 +15,7 @@ pub fn add_queries(
     (defining, attached): (Option<Planned>, Vec<Planned>),
     image: &Image,
     uploads: &[Upload],
+    builtins: &[Builtin],
 ) -> Result<(), Problem> {
     let report = |planned: &Planned| QueryReport {
         shown: planned.describe(&desired.file),
@@ -27,7 +29,7 @@ pub fn add_queries(
     let present = Vec::from_iter(present.into_iter().flat_map(Query::attachments).cloned());
     let of_plan = planned.plan.tasks.iter().flat_map(|task| &task.steps);
     for ((plugin, step), shown) in planned.plugins.iter().zip(of_plan).zip(&report.shown.steps) {
-        let (attachment, register) = resolved(name, plugin, (&[], &present), image, uploads)?;
+        let (attachment, register) = resolved(name, plugin, (&[], &present), image, uploads, builtins)?;
         let input = step_input(&planned.plan, step);
         steps.push(QueryStep { attachment, summary: step.summary.clone(), state: shown.state.clone(), input });
         desired.register.extend(register);

@@ -3,7 +3,7 @@
 use super::planner::function_of;
 use super::reads::SourceReads;
 use millrace_api::QueryStep;
-use millrace_builtins::BUILTIN_SUFFIX;
+use millrace_config::builtin::BUILTIN_SUFFIX;
 use millrace_export::duration;
 use millrace_files::follow::{FollowOptions, TABLE_MEMORY};
 use millrace_files::query::{AGGREGATE, Definition, PLUGIN};

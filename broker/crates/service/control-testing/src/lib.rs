@@ -235,6 +235,7 @@ impl Port {
         let defaults = Defaults { partitions: 3, replication_factor: 1 };
         let shared: Arc<dyn ClusterMetadata> = Arc::clone(&metadata) as _;
         let control_options = ControlOptions {
+            builtins: millrace_builtins::builtins(),
             node_id: NodeId::new(1),
             metadata: shared,
             store: Arc::clone(&store) as _,

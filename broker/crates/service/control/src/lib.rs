@@ -37,6 +37,7 @@ pub use transactions::open_transactions;
 
 use millrace_access::Authorizer;
 use millrace_api::{Page, UnansweredBroker};
+use millrace_config::builtin::Builtin;
 use millrace_connect::Connectors;
 use millrace_files::follow::StateLimits;
 use millrace_follow::Indexes;
@@ -72,6 +73,8 @@ pub struct ControlOptions {
     pub random: Arc<dyn Random>,
     /// The values for topic files that do not set them.
     pub defaults: Defaults,
+    /// The plugins that the binary contains.
+    pub builtins: &'static [Builtin],
     /// The memory for the states and tables of plugins.
     pub state_limits: StateLimits,
     /// Decides about callers.

@@ -2,6 +2,7 @@
 
 use millrace_bucket::Store;
 use millrace_cluster::StartProgress;
+use millrace_config::builtin::Builtin;
 use millrace_model::{Clock, Offload, Random, SystemClock, SystemRandom};
 use millrace_peer::{Dial, TcpDial};
 use millrace_plugin_host::allocator::trim_heap_if_due;
@@ -49,12 +50,14 @@ pub struct Seams {
     pub sandbox: Option<Arc<Faults>>,
     /// The store of the bucket, in place of the one that the options name.
     pub store: Option<Arc<dyn Store>>,
+    /// The plugins that the binary contains.
+    pub builtins: &'static [Builtin],
 }
 
 impl Seams {
     /// Returns the real environment. `guest_threads` is the number of threads for plugins; the default depends on the number of processors.
     /// Must be called within a runtime of [`new_runtime`], whose blocking threads run the work that may block.
-    pub fn of_this_machine(guest_threads: Option<usize>) -> Self {
+    pub fn of_this_machine(guest_threads: Option<usize>, builtins: &'static [Builtin]) -> Self {
         Self {
             clock: Arc::new(SystemClock::default()),
             random: Arc::new(SystemRandom),
@@ -69,6 +72,7 @@ impl Seams {
             progress: StartProgress::default(),
             sandbox: None,
             store: None,
+            builtins,
         }
     }
 }

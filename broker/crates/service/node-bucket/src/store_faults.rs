@@ -20,7 +20,7 @@ async fn a_store_that_ignores_conditions_stops_a_start_but_an_outage_or_a_damage
     let overrides = Overrides { data_dir: Some(dir.path().join("data")), ..Overrides::default() };
     let mut options = NodeOptions::from_text(None, &overrides).unwrap();
     options.bucket = Some(BucketOptions::directory(&dir.path().join("bucket"), "0123456789abcdef0123456789abcdef"));
-    let machine = Seams::of_this_machine(Some(1));
+    let machine = Seams::of_this_machine(Some(1), &[]);
     let store = SimStore::new(Arc::clone(&machine.random));
     let seams = Seams { store: Some(Arc::<SimStore>::clone(&store)), ..machine };
     let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();

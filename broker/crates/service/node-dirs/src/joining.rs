@@ -181,7 +181,7 @@ mod tests {
     #[tokio::test]
     async fn a_directory_keeps_its_node_id_from_its_first_cluster_on() {
         let dir = tempfile::tempdir().unwrap();
-        let seams = Seams::of_this_machine(Some(1));
+        let seams = Seams::of_this_machine(Some(1), &[]);
         let mut data_dir = DataDir::open(Arc::clone(&seams.disk), dir.path().join("data")).unwrap();
         let options = Overrides { node_id: Some(5), ..Overrides::default() };
         let options = NodeOptions::from_text(None, &options).unwrap();

@@ -1,7 +1,5 @@
 //! Assembles the services of all subjects, and their routes.
 
-use super::Control;
-use millrace_api::{ErrorAnswer, ErrorKind, StatusAnswer, TopicInfo};
 use millrace_control::stats::ClusterStats;
 use millrace_control::{ChangeLock, ClusterMetadata, ControlOptions, Guard, NodeHandles};
 use millrace_control_access::AccessService;
@@ -15,7 +13,6 @@ use millrace_control_query_plan::SchemaChecks;
 use millrace_control_records::{RecordService, TrialService};
 use millrace_control_redrive::RedriveService;
 use millrace_control_schemas::SchemaService;
-use millrace_control_testing::Port;
 use millrace_control_topics::{GroupService, ReaderService, TopicService, TransactionService};
 use millrace_http::Route;
 use std::sync::Arc;
@@ -104,6 +101,9 @@ impl Control {
 
 #[cfg(test)]
 mod tests {
+    use super::Control;
+    use millrace_api::{ErrorAnswer, ErrorKind, StatusAnswer, TopicInfo};
+    use millrace_control_testing::Port;
 
     async fn open(token: Option<&'static str>) -> Port {
         Port::open(token, |options, _| Control::new(options, None).routes).await

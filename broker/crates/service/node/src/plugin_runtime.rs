@@ -47,6 +47,7 @@ pub(super) async fn open_plugins(
         problems: cluster.problems().clone(),
         host_grants: options.plugins.host_grants,
         node,
+        builtins: seams.builtins,
     };
     let (disk, clock) = (Arc::clone(&seams.disk), Arc::clone(&seams.clock));
     let plugins = Plugins::open(plugin_options, disk, clock, runtime, Arc::clone(&seams.guests), metrics.clone())

@@ -6,6 +6,7 @@ use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_api::Scope;
 use millrace_cluster::ClusterHandle;
 use millrace_config::HostPort;
+use millrace_config::builtin::Builtin;
 use millrace_control_files::FileService;
 use millrace_files::NodeOptions;
 use millrace_files::http_port::HttpLogin;
@@ -50,8 +51,14 @@ impl Running {
     ///
     /// # Errors
     /// Returns the reason if the node cannot start.
-    pub fn start(options: &NodeOptions, files: ConsoleFiles) -> LocalBoxFuture<'_, Result<Self, StartError>> {
-        Box::pin(async move { Self::start_with(options, files, Seams::of_this_machine(options.plugins.threads)).await })
+    pub fn start<'a>(
+        options: &'a NodeOptions,
+        files: ConsoleFiles,
+        builtins: &'static [Builtin],
+    ) -> LocalBoxFuture<'a, Result<Self, StartError>> {
+        Box::pin(async move {
+            Self::start_with(options, files, Seams::of_this_machine(options.plugins.threads, builtins)).await
+        })
     }
 
     /// Does the same as [`Running::start`] in another environment.

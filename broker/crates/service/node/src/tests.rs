@@ -71,7 +71,7 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
     let dir = tempfile::tempdir().unwrap();
     let overrides = Overrides { data_dir: Some(dir.path().join("data")), ..Overrides::default() };
     let options = NodeOptions::from_text(None, &overrides).unwrap();
-    let seams = Seams::of_this_machine(Some(1));
+    let seams = Seams::of_this_machine(Some(1), millrace_builtins::builtins());
     let mut data_dir = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
     let address = HostPort { host: "localhost".into(), port: 9092 };
     let requests = NodeRequests::new(options.node_id, NodeServices::default());

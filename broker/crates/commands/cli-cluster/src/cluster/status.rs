@@ -1,7 +1,7 @@
 //! `millrace cluster status`: the nodes, and the partitions that are not completely replicated.
 
 use clap::Args;
-use millrace_api::{VersionsAnswer};
+use millrace_api::VersionsAnswer;
 use millrace_cli_base::client::{Client, KafkaConnection};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::error::DIFFERS;

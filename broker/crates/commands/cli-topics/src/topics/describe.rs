@@ -197,7 +197,8 @@ fn plugins(topic: &TopicInfo, indent: &str, output: &mut Output) {
     for (at, plugin) in topic.plugins.iter().enumerate() {
         let (stage, policy) = (plugin.stage, plugin.on_fault);
         let owner = plugin.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
-        let is_query = plugin.plugin.starts_with("sql@") && plugin.plugin.ends_with(millrace_builtins::BUILTIN_SUFFIX);
+        let is_query =
+            plugin.plugin.starts_with("sql@") && plugin.plugin.ends_with(millrace_config::builtin::BUILTIN_SUFFIX);
         // The config of a query's step is its plan, which is not for people.
         let of_query = plugin.config.pointer("/query/text").or_else(|| plugin.config.get("summary"));
         output.line(format!(

@@ -10,7 +10,7 @@ pub(crate) use change::point;
 
 use crate::produce::pair;
 use clap::{Args, Subcommand};
-use millrace_api::{PreviewRequest};
+use millrace_api::PreviewRequest;
 use millrace_cli_base::client::{Client, Connection, KafkaConnection};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::{self, TIMEOUT_MS, check};

@@ -2,7 +2,6 @@
 
 use super::time::TaskTime;
 use super::{Destination, PlanInput, PlanRunner, RunningStep};
-use millrace_builtins::builtins;
 use millrace_control_query_plan::step_config;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, Limits, LookupTable, PluginReference, Stage};
 use millrace_plugin_host::CallerIdentity;
@@ -132,7 +131,7 @@ fn attachment(plugins: &Plugins, step: &Step, options: &RunnerOptions) -> Option
         }
         Program::Sql(_) => {
             let (name, config) = step_config(step)?;
-            let builtin = builtins().iter().find(|builtin| builtin.name == name)?;
+            let builtin = plugins.builtins().iter().find(|builtin| builtin.name == name)?;
             let plugin =
                 PluginReference { name: name.to_owned(), version: builtin.version.to_owned(), hash: builtin.hash };
             let memory_bytes = SANDBOX_MEMORY.min(plugins.runtime().memory_limit() / 2);

@@ -13,6 +13,7 @@ use super::SchemaChecks;
 use crate::StoredTypes;
 use fields::Root;
 use futures::future::BoxFuture;
+use millrace_config::builtin::Builtin;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key};
 use millrace_config::{Problem, Problems};
 use millrace_control::ControlError;
@@ -144,9 +145,11 @@ impl SchemaChecks {
         let mut findings = Findings::default();
         let values = self.values(image, topic, at, &mut findings).await;
         if let Some(attachment) = topic.attachments.get(at) {
-            findings.refusals.extend(self.reason_against_tags(image, &values, &Configured::new(attachment)).await);
+            findings
+                .refusals
+                .extend(self.reason_against_tags(image, &values, &Configured::new(attachment, self.builtins)).await);
             findings.refusals.extend(self.reason_against_inputs(image, topic, attachment).await);
-            findings.check(&values, attachment);
+            findings.check(&values, attachment, self.builtins);
         }
         (findings, values)
     }
@@ -172,7 +175,7 @@ impl SchemaChecks {
     /// Finds the schemas of the plugin at a position of a topic.
     async fn values<'a>(&self, image: &'a Image, topic: &'a Topic, at: usize, findings: &mut Findings) -> Values<'a> {
         let source = image.source(topic);
-        let (first, earlier) = upstream(image, source);
+        let (first, earlier) = upstream(image, source, self.builtins);
         let mut values = Values {
             source,
             read: self.schema_versions(image, first, Part::Value, VERSIONS).await,
@@ -191,7 +194,9 @@ impl SchemaChecks {
         let is_earlier = |(at, it): &(usize, &Attachment)| {
             it.stage == attachment.stage && (attachment.follow.is_none() || at + in_chain >= earlier.len())
         };
-        values.earlier.extend(earlier.iter().enumerate().filter(is_earlier).map(|(_, it)| Configured::new(it)));
+        values
+            .earlier
+            .extend(earlier.iter().enumerate().filter(is_earlier).map(|(_, it)| Configured::new(it, self.builtins)));
         let reshaping = values.earlier.iter().find(|it| RESHAPING.contains(&it.name) && attachment.follow.is_some());
         let [_, of_values] = &mut values.untyped_by;
         *of_values = of_values.or(reshaping.map(|it| it.name));
@@ -251,14 +256,14 @@ impl SchemaChecks {
 }
 
 /// Returns the topic from which the records of an internal one come, and the plugins that have had them, in their order.
-fn upstream<'a>(image: &'a Image, mut topic: &'a Topic) -> (&'a Topic, Vec<Configured<'a>>) {
+fn upstream<'a>(image: &'a Image, mut topic: &'a Topic, builtins: &[Builtin]) -> (&'a Topic, Vec<Configured<'a>>) {
     let mut plugins = Vec::new();
     while topic.name.starts_with(REPARTITION_PREFIX) && plugins.len() < REPARTITIONS {
         let own = image.topics_of_file(topic_of_file(&topic.name));
         let mut all = own.flat_map(|topic| topic.chains().into_iter().map(move |it| (&**topic, it)));
         let writes = |chain: &[&Attachment]| chain.last().is_some_and(|it| it.outputs.contains(&topic.name));
         let Some((input, chain)) = all.find(|(_, chain)| writes(chain)) else { break };
-        plugins.splice(..0, chain.into_iter().filter(|it| !it.is_feed()).map(Configured::new));
+        plugins.splice(..0, chain.into_iter().filter(|it| !it.is_feed()).map(|it| Configured::new(it, builtins)));
         topic = input;
     }
     (topic, plugins)
@@ -298,7 +303,7 @@ impl Findings {
         }
     }
 
-    fn check(&mut self, values: &Values<'_>, attachment: &Attachment) {
+    fn check(&mut self, values: &Values<'_>, attachment: &Attachment, builtins: &[Builtin]) {
         let (name, source) = (attachment.plugin.name.as_str(), &values.source.name);
         if let Some((target, _)) = values.written.as_ref().filter(|_| values.keeps_schema && RESHAPING.contains(&name))
         {
@@ -313,7 +318,7 @@ impl Findings {
                  the record causes a fault; to leave the field out instead, {AS_JSON}"
             ));
         }
-        let (plugin, mut tagged) = (Configured::new(attachment), Vec::new());
+        let (plugin, mut tagged) = (Configured::new(attachment, builtins), Vec::new());
         for tag in PipelineTraits::tags_in(&plugin.config).iter().filter(|_| HIDING.contains(&name)) {
             tagged.extend(self.tagged(values, name, tag));
         }

@@ -4,7 +4,6 @@ use super::decode::Decoded;
 use super::invalid;
 use crate::RecordService;
 use millrace_access::Caller;
-use millrace_builtins::builtins;
 use millrace_control::{ControlError, required};
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Image, Limits, PluginReference, Stage};
 use millrace_model::record::Records;
@@ -79,7 +78,7 @@ impl Search {
 
 async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Result<Sandbox, ControlError> {
     let plugins = required(&service.sandboxes)?;
-    let builtin = builtins().iter().find(|builtin| builtin.name == PLUGIN);
+    let builtin = plugins.builtins().iter().find(|builtin| builtin.name == PLUGIN);
     let builtin = builtin.ok_or_else(|| ControlError::UnknownPlugin(PLUGIN.to_owned()))?;
     let memory_bytes = SANDBOX_MEMORY.min(plugins.runtime().memory_limit() / 2);
     let attachment = Attachment {

@@ -10,6 +10,7 @@ use millrace_access::{
     Authorizer, Caller, Denied, Event, Operation, RecordHolder, Resource, ResourceType, Right, rights,
 };
 use millrace_cluster::ClusterHandle;
+use millrace_config::builtin::Builtin;
 use millrace_metadata::Image;
 use std::sync::Arc;
 use tracing::Span;
@@ -24,6 +25,7 @@ pub struct Guard {
     metadata: Arc<dyn ClusterMetadata>,
     /// Knows whether this node's ACLs are current.
     cluster: Option<ClusterHandle>,
+    builtins: &'static [Builtin],
 }
 
 impl Guard {
@@ -33,6 +35,7 @@ impl Guard {
             authorizer: Arc::clone(&options.authorizer),
             metadata: Arc::clone(&options.metadata),
             cluster: node.map(|node| node.io.cluster.clone()),
+            builtins: options.builtins,
         }
     }
 

@@ -3,7 +3,6 @@
 use super::{Guard, feeds};
 use millrace_access::{Caller, Operation, Resource, rights};
 use millrace_api::{Backlog, Hold, OpenTransaction, PluginInfo, TopicInfo, UsageAnswer};
-use millrace_builtins::builtins;
 use millrace_connect::only_waits_for_right;
 use millrace_metadata::security::Owner;
 use millrace_metadata::{Connector, ConnectorKind, Image, Plugin, Topic};
@@ -45,7 +44,7 @@ impl Guard {
     /// Describes a plugin of the store, with the uses that the caller may see.
     pub fn visible_plugin(&self, caller: &Caller, image: &Image, plugin: &Plugin) -> PluginInfo {
         let mut info = PluginInfo::new(plugin, image);
-        info.built_in = builtins().iter().any(|it| it.name == plugin.name && it.version == plugin.version);
+        info.built_in = self.builtins.iter().any(|it| it.name == plugin.name && it.version == plugin.version);
         info.topics.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
         info
     }

@@ -6,10 +6,10 @@ use super::member::Member;
 use super::processing::{Processing, Workers};
 use super::reports::Reports;
 use super::upkeep::Upkeep;
+use crate::Control;
 use crate::metadata::AppliedMetadata;
 use crate::plugin_store::SharedPlugins;
 use millrace_cluster::ClusterHandle;
-use crate::Control;
 use millrace_control::{ControlOptions, Defaults, NodeHandles};
 use millrace_node_base::tasks::keep_running;
 use millrace_node_reports::Scraper;
@@ -40,6 +40,7 @@ pub(super) fn assemble(
             partitions: i32::try_from(options.settings.default_partitions).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
         },
+        builtins: seams.builtins,
         state_limits: options.plugins.state,
         authorizer: Arc::clone(authorizer),
     };

@@ -15,7 +15,10 @@ const LAST: TopicPartition =
 /// Starts the parts of a node up to its partitions. The gate can hold back the work on the logs.
 async fn start(dir: &Path, is_open: bool) -> (ClusterHandle, Arc<DataDirs>, Partitions, Arc<Gate>) {
     let overrides = Overrides { data_dir: Some(dir.to_owned()), ..Overrides::default() };
-    let (options, seams) = (NodeOptions::from_text(None, &overrides).unwrap(), Seams::of_this_machine(Some(1)));
+    let (options, seams) = (
+        NodeOptions::from_text(None, &overrides).unwrap(),
+        Seams::of_this_machine(Some(1), millrace_builtins::builtins()),
+    );
     let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
     let address = HostPort { host: "localhost".into(), port: 9092 };
     let requests = NodeRequests::new(options.node_id, NodeServices::default());

@@ -58,7 +58,8 @@ impl Bench {
     async fn start(dir: &Path) -> Self {
         let overrides = Overrides { data_dir: Some(dir.join("data")), ..Overrides::default() };
         let options = NodeOptions::from_text(None, &overrides).unwrap();
-        let seams = Seams { compiler: Compiler::InProcess, ..Seams::of_this_machine(Some(1)) };
+        let seams =
+            Seams { compiler: Compiler::InProcess, ..Seams::of_this_machine(Some(1), millrace_builtins::builtins()) };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let advertised = HostPort { host: "127.0.0.1".to_owned(), port: address.port() };

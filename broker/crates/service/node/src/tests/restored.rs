@@ -81,7 +81,7 @@ async fn node(dir: &Path, file: &str) -> (NodeOptions, Seams, Arc<SimStore>) {
     let overrides = Overrides { data_dir: Some(dir.join("data")), ..Overrides::default() };
     let mut options = NodeOptions::from_text(Some(("node.toml", file, dir)), &overrides).unwrap();
     options.bucket = Some(BucketOptions::directory(&dir.join("bucket"), "0123456789abcdef0123456789abcdef"));
-    let machine = Seams::of_this_machine(Some(1));
+    let machine = Seams::of_this_machine(Some(1), millrace_builtins::builtins());
     let store = SimStore::new(Arc::clone(&machine.random));
     let seams = Seams { store: Some(Arc::<SimStore>::clone(&store)), dial: Arc::new(millrace_peer::NoDial), ..machine };
     fill(&store, &options, &seams).await;

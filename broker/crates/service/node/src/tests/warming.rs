@@ -50,7 +50,8 @@ async fn start(dir: &Path, seams: Seams) -> (SocketAddr, JoinHandle<Node>) {
 #[test]
 fn a_broker_that_returns_does_not_lead_before_its_plugins_have_started() {
     let dir = tempfile::tempdir().unwrap();
-    let seams = || Seams { compiler: Compiler::InProcess, ..Seams::of_this_machine(Some(1)) };
+    let seams =
+        || Seams { compiler: Compiler::InProcess, ..Seams::of_this_machine(Some(1), millrace_builtins::builtins()) };
     // Each start has a runtime of its own, as a process has.
     new_runtime().unwrap().block_on(async {
         let node = start(dir.path(), seams()).await.1.await.unwrap();

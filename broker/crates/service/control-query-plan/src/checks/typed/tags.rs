@@ -34,7 +34,8 @@ impl SchemaChecks {
         for attachment in stored_by.chain(values.earlier.iter().map(|it| it.attachment)) {
             // A plugin that does not start is reported by the check of that.
             let Ok(effects) = self.store.effects(&values.source.name, attachment).await else { continue };
-            let (earlier, is_stored) = (Configured::new(attachment), attachment.stage != plugin.attachment.stage);
+            let (earlier, is_stored) =
+                (Configured::new(attachment, self.builtins), attachment.stage != plugin.attachment.stage);
             if let Some(reason) = loses_tags(image, attachment, effects.as_ref(), name).filter(|_| !is_stored) {
                 return Some(reason);
             }

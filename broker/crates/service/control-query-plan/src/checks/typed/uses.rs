@@ -1,7 +1,7 @@
 //! What the config of a first-party plugin does with fields, and where in the stored record those are.
 
 use json_scan::path;
-use millrace_builtins::builtins;
+use millrace_config::builtin::Builtin;
 use millrace_metadata::Attachment;
 use millrace_schema::Part;
 use serde_json::Value;
@@ -69,8 +69,8 @@ pub(super) struct Origin {
 }
 
 impl<'a> Configured<'a> {
-    pub fn new(attachment: &'a Attachment) -> Self {
-        let is_current = builtins().iter().any(|builtin| builtin.hash == attachment.plugin.hash);
+    pub fn new(attachment: &'a Attachment, builtins: &[Builtin]) -> Self {
+        let is_current = builtins.iter().any(|builtin| builtin.hash == attachment.plugin.hash);
         Self {
             attachment,
             name: &attachment.plugin.name,
