@@ -68,15 +68,13 @@ pub struct RestoreService {
     turn: tokio::sync::Mutex<()>,
 }
 
-impl From<RestoreError> for ControlError {
-    fn from(error: RestoreError) -> Self {
-        let kind = match error {
-            RestoreError::NotFound(_) => ErrorKind::NotFound,
-            _ if error.is_outage() => ErrorKind::Unavailable,
-            _ => ErrorKind::Conflict,
-        };
-        refusal(kind, error)
-    }
+fn failure(error: RestoreError) -> ControlError {
+    let kind = match error {
+        RestoreError::NotFound(_) => ErrorKind::NotFound,
+        _ if error.is_outage() => ErrorKind::Unavailable,
+        _ => ErrorKind::Conflict,
+    };
+    refusal(kind, error)
 }
 
 /// Fails unless the cluster has owned its bucket under this incarnation until now. A fenced cluster would create the topic without
@@ -168,7 +166,7 @@ impl RestoreService {
             RestorePoint::Time(ms) => PointChoice::Time(Timestamp::new(ms)),
         });
         let (backup, _) = self.backup()?;
-        let stored = backup.find_topic(former, choice, &self.metadata.image()).await?;
+        let stored = backup.find_topic(former, choice, &self.metadata.image()).await.map_err(failure)?;
         let image = self.metadata.image();
         let former = (&stored.loaded.image, &*stored.topic);
         let mut definition = Definition::new(former, name, &image, &*self.random)?;
@@ -293,7 +291,7 @@ impl RestoreService {
         let keys = io.keys.with_dynamic(image.cluster_config(), image.broker_config(self.node));
         let (index, now, random) = (image.index(), io.clock.now(), &*self.random);
         let copy = TopicCopy { id, incarnation, index, keys: &keys, now, random, copied };
-        Ok(backup.copy_topic(stored, &copy).await?)
+        backup.copy_topic(stored, &copy).await.map_err(failure)
     }
 
     /// Brings the components of the topic's plugins to all brokers. Those that were deleted from the store come from the bucket.
@@ -301,7 +299,7 @@ impl RestoreService {
         let (backup, _) = self.backup()?;
         for (hash, key) in &stored.loaded.point.plugins {
             if definition.missing_plugins.iter().any(|plugin| plugin.hash == *hash) {
-                let component = backup.component(*hash, key).await.map_err(RestoreError::from)?;
+                let component = backup.component(*hash, key).await.map_err(|error| failure(error.into()))?;
                 self.store.store(*hash, component).await?;
             }
         }

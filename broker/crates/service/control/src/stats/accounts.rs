@@ -32,7 +32,9 @@ const STOPPING: [Code; 6] =
 /// The groups of which accounts are taken.
 #[derive(Clone, Copy, Debug)]
 pub enum AccountScope<'a> {
+    /// All groups of the cluster.
     All,
+    /// The group with this name.
     Group(&'a str),
     /// Those that this node coordinates.
     Coordinated,

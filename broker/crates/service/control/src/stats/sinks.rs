@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// The topics and views that each sink reads, by its group.
 #[derive(Debug, Default)]
-pub(crate) struct SinkTopics(BTreeMap<String, BTreeSet<String>>);
+pub struct SinkTopics(BTreeMap<String, BTreeSet<String>>);
 
 impl ClusterStats {
     /// Returns the topics of all sinks. Their patterns are matched once for each version of the metadata.
@@ -42,6 +42,7 @@ impl ClusterStats {
 }
 
 impl SinkTopics {
+    /// Returns true if the sink with this group reads the topic.
     pub fn contains(&self, group: &str, topic: &str) -> bool {
         self.0.get(group).is_some_and(|topics| topics.contains(topic))
     }
