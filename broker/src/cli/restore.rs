@@ -96,8 +96,8 @@ pub(super) fn run(arguments: &RestoreArguments, output: &mut Output) -> Result<E
     start_log("info");
     in_runtime(async {
         let seams = Seams::of_this_machine(Some(1), millrace_builtins::builtins());
-        let backup =
-            || open_backup(&node, &seams).and_then(|it| it.ok_or(RestoreFailure::NoBucket)).map_err(restore_error);
+        let open = || -> Result<Backup, RestoreFailure> { open_backup(&node, &seams)?.ok_or(RestoreFailure::NoBucket) };
+        let backup = || open().map_err(restore_error);
         if arguments.list {
             list(&backup()?, output).await?;
         } else if arguments.verify {

@@ -4,6 +4,7 @@ use super::local_bucket::LocalBucket;
 use super::quickstart;
 use super::runtime::{in_runtime, start_log};
 use clap::Args;
+use millrace_api::ErrorAnswer;
 use millrace_api::bundle::Bundle;
 use millrace_builtins::builtins;
 use millrace_cli_base::error::CliError;
@@ -184,7 +185,7 @@ pub(super) fn serve(arguments: &NodeArguments, output: &mut Output) -> Result<Ex
                 }
                 Some(Err(problems)) => {
                     running.shutdown().await.map_err(CliError::new)?;
-                    return Err(problems.into());
+                    return Err(ErrorAnswer::from(problems).into());
                 }
                 None => return running.shutdown().await.map(|()| ExitCode::SUCCESS).map_err(CliError::new),
             }
@@ -291,7 +292,7 @@ fn quickstart_secure(dir: &Path, bucket: Option<&LocalBucket>, output: &mut Outp
                 let applied =
                     running.node().control().files.at_start(&running.node().caller(), &Bundle::of_node(topics)).await;
                 working.finish_and_clear();
-                applied?;
+                applied.map_err(ErrorAnswer::from)?;
             }
             running.open();
             output.line(format!(
@@ -316,7 +317,7 @@ async fn run_quickstart(running: &Running, bucket: Option<&LocalBucket>, output:
     let working = compiling("starting; the first start compiles the plugins", output);
     let applied = running.node().control().files.at_start(&running.node().caller(), &Ok(quickstart::bundle())).await;
     working.finish_and_clear();
-    applied?;
+    applied.map_err(ErrorAnswer::from)?;
     running.open();
     let kafka = kafka_of(running)?;
     quickstart::run(kafka, output).await?;

@@ -50,7 +50,7 @@ impl Cluster {
         let applied = self.on_any(|running| async move {
             let node = running.node();
             if let Some(files) = files {
-                node.control().files.at_start(&node.caller(), &Ok(files)).await?;
+                node.control().files.at_start(&node.caller(), &Ok(files)).await.map_err(ErrorAnswer::from)?;
             }
             Ok::<_, CliError>(node.cluster().image().index())
         });

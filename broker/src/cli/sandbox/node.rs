@@ -11,6 +11,7 @@ use futures::channel::{mpsc, oneshot};
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt, StreamExt};
 use millrace_cli_base::error::CliError;
+use millrace_cli_base::runtime::no_threads;
 use millrace_files::NodeOptions;
 use millrace_node::faults::Faults;
 use millrace_node::{Running, Seams, new_runtime};
@@ -44,7 +45,6 @@ pub(super) struct NodeThread {
 impl NodeThread {
     /// Begins to start a node. It accepts no clients until a job opens it.
     pub(super) fn spawn(options: NodeOptions, shared: Shared) -> Result<Self, CliError> {
-        let no_threads = |error| CliError::new(format!("no threads can be started: {error}"));
         let ((jobs, queue), (life, killed), (end, ended)) = (mpsc::unbounded(), oneshot::channel(), oneshot::channel());
         let builder = std::thread::Builder::new().name(format!("node-{}", options.node_id)).stack_size(STACK);
         let run = move || {

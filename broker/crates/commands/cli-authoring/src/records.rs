@@ -3,7 +3,7 @@
 use crate::caller::JsonCaller;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::Record;
-use millrace_cli_topics::format::{Bytes, JsonHeader};
+use millrace_cli_topics::json::{Bytes, JsonHeader};
 use millrace_model::record::RecordView;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use serde::{Deserialize, Serialize};

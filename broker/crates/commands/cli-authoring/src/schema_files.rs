@@ -4,7 +4,7 @@ use crate::project::Project;
 use crate::records::JsonRecord;
 use crate::typed::{Shape, Types};
 use millrace_cli_base::error::CliError;
-use millrace_cli_topics::format::Bytes;
+use millrace_cli_topics::json::Bytes;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
 use millrace_config::{Problem, Problems};
 use millrace_files::schema_file::{parse_schemas, read_schema};

@@ -5,8 +5,9 @@
 
 pub mod consume;
 pub mod dead_letters;
-pub mod format;
+mod format;
 pub mod groups;
+pub mod json;
 mod lines;
 pub mod produce;
 mod queue;

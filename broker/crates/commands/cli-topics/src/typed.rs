@@ -49,6 +49,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// Creates a reader. With `guesses`, it also tries the records of a topic that does not say what they are.
     pub fn new(http: &'a Connection, topic: &str, guesses: bool) -> Self {
         Self { http, topic: topic.to_owned(), guesses, is_exact: false, known: None, failures: 0 }
     }

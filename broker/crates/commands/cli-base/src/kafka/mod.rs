@@ -87,6 +87,9 @@ pub fn named(topic: &str, partition: i32) -> PartitionRef {
     PartitionRef { topic: topic.into(), topic_id: TopicId::NIL, index: PartitionId::new(partition) }
 }
 
+/// The outcome of one or more requests.
+pub type Reply<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
+
 /// The session of a command with a cluster.
 #[derive(Debug)]
 pub struct Kafka {
@@ -99,13 +102,13 @@ pub struct Kafka {
 
 impl Kafka {
     /// Connects to `HOST:PORT` without TLS and SASL, and asks for the other brokers.
-    pub fn connect(address: &str) -> BoxFuture<'_, Result<Self, ClientError>> {
+    pub fn connect(address: &str) -> Reply<'_, Self> {
         Box::pin(async move { Self::connect_with(&[address.to_owned()], Security::none(Arc::new(TcpDial))).await })
     }
 
     /// Connects to the first address that answers, and asks for the other brokers.
-    pub(crate) async fn connect_with(addresses: &[String], security: Security) -> Result<Self, ClientError> {
-        Self::open(client(addresses, &security), security).await
+    pub fn connect_with(addresses: &[String], security: Security) -> Reply<'_, Self> {
+        Box::pin(async move { Self::open(client(addresses, &security), security).await })
     }
 
     /// Connects through the HTTP port of a node. `security` is that of the Kafka ports, for the case that the node fails.
@@ -127,7 +130,7 @@ impl Kafka {
     }
 
     /// Replaces all connections. Fails if no broker answers.
-    pub fn reconnect(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+    pub fn reconnect(&mut self) -> Reply<'_, ()> {
         Box::pin(async move {
             self.client.disconnect();
             self.cluster_id().await.map(drop)
@@ -155,7 +158,7 @@ impl Kafka {
     }
 
     /// Returns the id of the cluster.
-    pub fn cluster_id(&mut self) -> BoxFuture<'_, Result<Option<String>, ClientError>> {
+    pub fn cluster_id(&mut self) -> Reply<'_, Option<String>> {
         Box::pin(async move { Ok(self.client.metadata(Some(&[])).await?.cluster_id.map(|id| id.to_string())) })
     }
 
@@ -181,10 +184,7 @@ impl Kafka {
     }
 
     /// Returns the partitions of a topic. Fails with UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
-    pub fn partitions<'a>(
-        &'a mut self,
-        topic: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<MetadataResponsePartition>, ClientError>> {
+    pub fn partitions<'a>(&'a mut self, topic: &'a str) -> Reply<'a, Vec<MetadataResponsePartition>> {
         Box::pin(async move { self.client.partitions(topic).await })
     }
 
@@ -204,10 +204,7 @@ impl Kafka {
     }
 
     /// Returns the configs of a topic that have a value.
-    pub fn topic_configs<'a>(
-        &'a mut self,
-        topic: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, ClientError>> {
+    pub fn topic_configs<'a>(&'a mut self, topic: &'a str) -> Reply<'a, BTreeMap<String, String>> {
         Box::pin(async move {
             let resource = DescribeConfigsResource::default()
                 .with_resource_type(TOPIC_RESOURCE)
@@ -226,7 +223,7 @@ impl Kafka {
     }
 
     /// Returns a numeric config of a topic.
-    pub fn topic_config<'a>(&'a mut self, topic: &'a str, key: &'a str) -> BoxFuture<'a, Result<usize, ClientError>> {
+    pub fn topic_config<'a>(&'a mut self, topic: &'a str, key: &'a str) -> Reply<'a, usize> {
         Box::pin(async move {
             let value = self.topic_configs(topic).await?.get(key).and_then(|value| value.parse().ok());
             value.ok_or_else(|| ClientError::Incomplete {
@@ -237,12 +234,7 @@ impl Kafka {
     }
 
     /// Produces a batch with `acks=all`. Returns the offset of its first record.
-    pub fn produce<'a>(
-        &'a mut self,
-        topic: &'a str,
-        partition: i32,
-        batch: &'a Batch,
-    ) -> BoxFuture<'a, Result<Offset, ClientError>> {
+    pub fn produce<'a>(&'a mut self, topic: &'a str, partition: i32, batch: &'a Batch) -> Reply<'a, Offset> {
         Box::pin(async move {
             let (retry, acks) = (self.retry(), Acks::All { timeout_ms: TIMEOUT_MS });
             let producer = match &mut self.producer {
@@ -282,7 +274,7 @@ impl Kafka {
         &'a mut self,
         topic: &'a str,
         next_offsets: &'a mut BTreeMap<i32, Offset>,
-    ) -> BoxFuture<'a, Result<Vec<Record>, ClientError>> {
+    ) -> Reply<'a, Vec<Record>> {
         Box::pin(async move {
             let (records, advanced) =
                 self.client.retry(&self.retry(), || self.fetch_once(topic, next_offsets.clone())).await?;
@@ -344,7 +336,7 @@ impl Kafka {
         topic: &'a str,
         partitions: &'a [i32],
         timestamp: i64,
-    ) -> BoxFuture<'a, Result<BTreeMap<i32, Offset>, ClientError>> {
+    ) -> Reply<'a, BTreeMap<i32, Offset>> {
         Box::pin(async move {
             let end = match self.isolation {
                 Isolation::ReadCommitted => OffsetSpec::LastStable,
@@ -374,10 +366,7 @@ impl Kafka {
     }
 
     /// Returns the committed offsets of a group, by topic and partition.
-    pub fn committed<'a>(
-        &'a mut self,
-        group: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<(String, i32), Offset>, ClientError>> {
+    pub fn committed<'a>(&'a mut self, group: &'a str) -> Reply<'a, BTreeMap<(String, i32), Offset>> {
         Box::pin(async move {
             Ok(self.committed_with_metadata(group).await?.into_iter().map(|(at, (offset, _))| (at, offset)).collect())
         })
@@ -387,7 +376,7 @@ impl Kafka {
     pub fn committed_with_metadata<'a>(
         &'a mut self,
         group: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<(String, i32), (Offset, String)>, ClientError>> {
+    ) -> Reply<'a, BTreeMap<(String, i32), (Offset, String)>> {
         Box::pin(async move {
             let attempt = || self.client.group_offsets(group, None, PendingOffsets::Ignore);
             let offsets = self.client.retry(&self.retry(), attempt).await?.into_iter();
@@ -403,7 +392,7 @@ impl Kafka {
         group: &'a str,
         topic: &'a str,
         next_offsets: &'a BTreeMap<i32, Offset>,
-    ) -> BoxFuture<'a, Result<(), ClientError>> {
+    ) -> Reply<'a, ()> {
         Box::pin(async move {
             let offsets = next_offsets.iter().map(|(partition, offset)| GroupOffset {
                 topic: topic.into(),

@@ -1,7 +1,7 @@
 //! A member of a share group that reads one topic, and the counts of a share group.
 
 use super::records::{self, MAX_BYTES, Record};
-use super::{FETCH_WAIT_MS, Kafka, check, named};
+use super::{FETCH_WAIT_MS, Kafka, Reply, check, named};
 use futures::future::BoxFuture;
 use millrace_client::{ClientError, CoordinatorKind, Destination, group_id, text, topic_name};
 use millrace_model::{Batch, Offset, PartitionId, Random, SystemRandom, TopicId};
@@ -25,10 +25,7 @@ const RECORD_LIMIT: i8 = 1;
 
 impl Kafka {
     /// Returns the counts of each partition that a share group reads. The start offset is -1 before its first fetch.
-    pub fn queue_counts<'a>(
-        &'a mut self,
-        group: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<(String, i32), QueueCounts>, ClientError>> {
+    pub fn queue_counts<'a>(&'a mut self, group: &'a str) -> Reply<'a, BTreeMap<(String, i32), QueueCounts>> {
         Box::pin(async move {
             let attempt = || async {
                 let coordinator = self.client.coordinator(CoordinatorKind::Group, group).await?;
@@ -105,11 +102,7 @@ impl<'a> Worker<'a> {
     /// Gets up to `most` records. If there are none, waits for up to half a second.
     ///
     /// It asks one broker after the other, because records that it gave back would count as failed.
-    pub fn fetch<'f>(
-        &'f mut self,
-        kafka: &'f mut Kafka,
-        most: usize,
-    ) -> BoxFuture<'f, Result<Option<Delivery>, ClientError>> {
+    pub fn fetch<'f>(&'f mut self, kafka: &'f mut Kafka, most: usize) -> Reply<'f, Option<Delivery>> {
         Box::pin(async move {
             if self.epoch == 0 || Instant::now() >= self.next_heartbeat {
                 self.heartbeat(kafka).await?;
@@ -159,11 +152,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Tells the group that records are done with.
-    pub fn accept<'f>(
-        &'f mut self,
-        kafka: &'f mut Kafka,
-        delivery: Delivery,
-    ) -> BoxFuture<'f, Result<(), ClientError>> {
+    pub fn accept<'f>(&'f mut self, kafka: &'f mut Kafka, delivery: Delivery) -> Reply<'f, ()> {
         Box::pin(async move {
             let epoch = self.sessions.remove(&delivery.leader).unwrap_or(LAST);
             let topics = vec![AcknowledgeTopic { topic_id: self.topic_id.get(), partitions: delivery.acquired }];

@@ -3,7 +3,7 @@
 mod directory;
 mod texts;
 
-pub(crate) use directory::{ADMIN_CONFIG, Addresses, Directory, NODE_LIFETIME};
+pub use directory::{ADMIN_CONFIG, Addresses, Directory, NODE_LIFETIME};
 
 use clap::{Args, Subcommand};
 use directory::{DAY, NODE_DAYS};
@@ -27,6 +27,7 @@ Examples:
         /// The name or the address of each node, by which clients and the other nodes reach it
         #[arg(value_name = "HOST", default_value = "localhost", value_parser = host)]
         hosts: Vec<String>,
+        /// The directory, and the validity of new certificates.
         #[command(flatten)]
         options: DirectoryOptions,
     },
@@ -35,6 +36,7 @@ Examples:
         /// The name or the address of the node
         #[arg(value_parser = host)]
         host: String,
+        /// The directory, and the validity of new certificates.
         #[command(flatten)]
         options: DirectoryOptions,
     },
@@ -83,6 +85,7 @@ fn host(text: &str) -> Result<String, String> {
     }
 }
 
+/// Runs one of the commands.
 pub fn run(command: &SecurityCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
         SecurityCommand::Init { hosts, options } => init(hosts, options, output),

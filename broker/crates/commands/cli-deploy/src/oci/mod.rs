@@ -26,7 +26,7 @@ use std::path::PathBuf;
 
 /// What a reference has resolved to.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Pulled {
+pub struct Pulled {
     /// The reference as the file writes it.
     reference: String,
     /// The digest of the manifest, with which a file can pin the component.

@@ -16,7 +16,7 @@ use millrace_dead_letter_format::headers::{CONNECTOR_HEADERS, PLUGIN_HEADERS, QU
 use millrace_dead_letter_format::times::Header;
 use millrace_model::Offset;
 use millrace_query_rows::dead_letter_rows;
-use redrive::{self, DiscardOptions, RedriveOptions};
+use redrive::{DiscardOptions, RedriveOptions};
 use std::collections::BTreeMap;
 
 /// `millrace dead-letters …`

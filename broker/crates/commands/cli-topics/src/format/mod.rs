@@ -1,12 +1,10 @@
 //! The formats in which `consume` writes records and `produce` reads them. Their escapes are those of rpk.
 
-mod json;
 mod read;
 #[cfg(test)]
 mod tests;
 mod write;
 
-pub use json::{Bytes, JsonHeader};
 pub use read::{NewRecord, RecordReader};
 pub use write::RecordWriter;
 

@@ -3,8 +3,8 @@
 //! A format without lengths, binary numbers and `\r` reads text: a byte order mark is skipped, UTF-16 is decoded, and all
 //! line ends are `\n`. Other formats read the bytes as they are.
 
-use super::json::{Bytes, JsonHeader};
 use super::{Digits, Encoding, Format, Number, Piece, Text};
+use crate::json::{Bytes, JsonHeader};
 use crate::lines::Lines;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

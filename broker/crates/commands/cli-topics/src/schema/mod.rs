@@ -53,6 +53,7 @@ Examples:
     Import(import::ImportOptions),
 }
 
+/// Runs one of the commands.
 pub fn run(command: &SchemaCommand, output: &mut Output) -> Result<ExitCode, CliError> {
     in_runtime(async {
         match command {
