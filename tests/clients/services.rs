@@ -96,6 +96,7 @@ impl Behaviour {
 /// A service on loopback.
 struct Service {
     server: Server,
+    keys: usize,
     seen: Arc<Mutex<Requests>>,
     /// A listener that no plugin is granted.
     other: TcpListener,
@@ -111,7 +112,7 @@ impl Service {
         let server = Server::concurrent(move |request, connection| {
             behaviour.reply(&request, connection.local_addr().unwrap().port())
         });
-        Self { server, seen, other }
+        Self { server, keys, seen, other }
     }
 
     /// Gives new connections TLS, with a certificate for a host.

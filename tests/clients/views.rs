@@ -8,11 +8,10 @@ use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library, seen};
 use millrace_tests::patience::PATIENCE;
 use millrace_tests::record::Record;
-use millrace_tests::{paths, session, tools};
+use millrace_tests::{guests, paths, session, tools};
 use serde_json::{Value, json};
 
 use crate::commands::{done, run};
-use crate::guests;
 
 const PARTITIONS: i32 = 2;
 

@@ -35,9 +35,17 @@ fn expand(names: &[String], test: TokenStream) -> Result<TokenStream, String> {
     tokens.push(declaring.into());
 
     let reason = format!("this machine lacks {}", missing.join("; "));
-    let mut expanded = if missing.is_empty() { TokenStream::new() } else { code(&format!("#[ignore = {reason:?}]")) };
+    // The compiler warns of a second `#[ignore]`.
+    let must_ignore = !missing.is_empty() && !tokens.iter().any(is_ignore);
+    let mut expanded = if must_ignore { code(&format!("#[ignore = {reason:?}]")) } else { TokenStream::new() };
     expanded.extend(tokens);
     Ok(expanded)
+}
+
+/// Returns true for the brackets of the attribute `#[ignore]`.
+fn is_ignore(token: &TokenTree) -> bool {
+    let TokenTree::Group(group) = token else { return false };
+    group.delimiter() == Delimiter::Bracket && group.stream().to_string().starts_with("ignore")
 }
 
 fn code(text: &str) -> TokenStream {

@@ -7,10 +7,8 @@ use base64::Engine as _;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::{FetchRequest, MetadataRequest};
 use millrace_tests::node::Node;
-use millrace_tests::{patience, wire};
+use millrace_tests::{guests, patience, wire};
 use serde_json::{Value, json};
-
-use crate::guests;
 
 pub struct Site(pub Node);
 

@@ -10,7 +10,7 @@ use millrace_protocol::messages::{
 };
 use millrace_tests::application::Application;
 use millrace_tests::node::Node;
-use millrace_tests::{broker, kafka, ports, tools, wire};
+use millrace_tests::{broker, kafka, patience, ports, tools, wire};
 use millrace_tls::Validity;
 
 use crate::certificates::Certificates;
