@@ -236,3 +236,6 @@ impl Environment {
         &self.misspelled
     }
 }
+
+#[cfg(test)]
+mod tests;
