@@ -304,6 +304,14 @@ fn the_kafka_core_and_its_tests_build_without_wasmtime() {
     assert!(wrong.is_empty(), "{wrong:?} depend on wasmtime: take the plain types from plugin-types");
 }
 
+/// The crate changes with every file of a plugin or an SDK.
+#[test]
+fn only_the_binary_depends_on_the_built_in_components() {
+    let tree = cargo("tree --locked --edges normal --invert millrace-builtins --prefix none --format {p}");
+    let users: Vec<_> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(users, ["millrace-builtins", "millrace"]);
+}
+
 #[test]
 fn the_pipeline_does_not_know_the_types_of_the_http_port() {
     assert!(!crates()["plugins"].contains("api"));
@@ -334,7 +342,7 @@ fn the_commands_for_a_running_broker_build_without_the_node_and_the_planner() {
     let used: BTreeSet<_> = tree.lines().filter_map(|line| line.split(' ').next()?.strip_prefix("millrace-")).collect();
     assert!(used.contains("api"), "{tree}");
     let wrong: Vec<_> =
-        ["control", "http", "node", "server", "sql"].into_iter().filter(|it| used.contains(it)).collect();
+        ["control", "http", "node-base", "server", "sql"].into_iter().filter(|it| used.contains(it)).collect();
     assert!(wrong.is_empty(), "the commands depend on {wrong:?}");
 }
 

@@ -136,7 +136,7 @@ fn each_snippet_works_after_those_before_it() {
     let mut reader = Reader::new();
     // Cargo has already built the binary, and the second command is the one that runs this test.
     let [quickstart, tests] = reader.commands();
-    assert!(quickstart.starts_with("cargo run -- quickstart  ") && tests.starts_with("cargo test --workspace  "));
+    assert!(quickstart.starts_with("cargo run -- quickstart  ") && tests.starts_with("cargo tests  "));
     reader.start_quickstart();
     reader.preparation = reader.commands::<2>().join("\n");
 
