@@ -461,7 +461,13 @@ fn time_randomness_threads_and_files_come_through_seams() {
             }
         }
         // The connectors have a runtime of their own, which is not simulated, and whose pool also serves their other files.
-        let pools = ["node-base/src/seams.rs", "storage/src/io/handover.rs", "plugin-host/src/connector/file_watch.rs"];
+        // Nor is the runtime of the commands.
+        let pools = [
+            "cli-base/src/runtime.rs",
+            "node-base/src/seams.rs",
+            "storage/src/io/handover.rs",
+            "plugin-host/src/connector/file_watch.rs",
+        ];
         if text.contains("spawn_blocking") && !pools.contains(&short) {
             wrong.push(format!("{path} uses spawn_blocking: take model::Offload"));
         }

@@ -183,7 +183,7 @@ fn keep_an_iceberg_table(reader: &mut Reader) {
     assert!(table["last_commit"]["snapshot_id"].is_i64() && table["state"] == "RUNNING", "{table}");
     assert!(reader.path("lake/millrace/orders/metadata/version-hint.text").is_file());
     let printed = reader.run(&describe);
-    for text in ["last commit", "in DuckDB:", "in Spark:", "in pyiceberg:"] {
+    for text in ["LAST COMMIT", "in DuckDB:", "in Spark:", "in pyiceberg:"] {
         assert!(printed.contains(text), "no {text:?} in:\n{printed}");
     }
 }

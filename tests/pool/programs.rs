@@ -9,8 +9,10 @@ use std::{env, io};
 pub struct Program {
     /// The name of its target, such as `clients` or `millrace_storage`.
     pub name: String,
+    /// The name of its package.
+    pub package: String,
     /// The folder of its package.
-    pub package: PathBuf,
+    pub folder: PathBuf,
     pub executable: PathBuf,
     /// True for the unit tests of a library or a binary.
     pub has_unit_tests: bool,
@@ -20,7 +22,8 @@ impl Program {
     /// Returns a command that starts the program where cargo would.
     pub fn command(&self) -> Command {
         let mut command = without_own_package(Command::new(&self.executable));
-        command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
+        command.current_dir(&self.folder);
+        command.env("CARGO_MANIFEST_DIR", &self.folder).env("CARGO_PKG_NAME", &self.package);
         command
     }
 }
@@ -61,9 +64,12 @@ fn program(line: &str) -> Option<Program> {
     if !message.pointer("/profile/test")?.as_bool()? {
         return None;
     }
+    // An id ends with `#NAME@VERSION`, because no package of ours has the name of its folder.
+    let (_, package) = text("/package_id")?.rsplit_once('#')?;
     Some(Program {
+        package: package.split('@').next()?.to_owned(),
         name: text("/target/name")?.to_owned(),
-        package: Path::new(text("/manifest_path")?).parent()?.to_owned(),
+        folder: Path::new(text("/manifest_path")?).parent()?.to_owned(),
         executable: text("/executable")?.into(),
         has_unit_tests: text("/target/kind/0")? != "test",
     })

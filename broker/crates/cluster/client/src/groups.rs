@@ -48,6 +48,9 @@ pub enum PendingOffsets {
     Ignore,
 }
 
+/// The name of a group, and its offsets or the reason why they are unknown.
+type OffsetsOfGroup = (String, Result<Vec<GroupOffset>, ClientError>);
+
 impl Client {
     /// Returns the offsets that a group has committed in these partitions, or in all.
     pub fn group_offsets<'a>(
@@ -70,7 +73,7 @@ impl Client {
         groups: &'a [&'a str],
         wanted: Option<&'a [(Arc<str>, i32)]>,
         pending: PendingOffsets,
-    ) -> BoxFuture<'a, Result<Vec<(String, Result<Vec<GroupOffset>, ClientError>)>, ClientError>> {
+    ) -> BoxFuture<'a, Result<Vec<OffsetsOfGroup>, ClientError>> {
         Box::pin(async move {
             let mut all = Vec::new();
             for group in groups {

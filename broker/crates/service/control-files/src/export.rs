@@ -129,7 +129,7 @@ impl<'a> Exporter<'a> {
             .extend((!names.is_empty()).then(|| ExportNote { file: None, text: format!("{text}: {first}") }));
     }
 
-    fn add_topic(&mut self, topic: &Topic, is_registered: fn(&PluginReference) -> bool) {
+    fn add_topic(&mut self, topic: &Topic, is_registered: impl Fn(&PluginReference) -> bool) {
         let declared = self.queues.get(topic.name.as_str()).map_or(&[][..], Vec::as_slice);
         let shown = declared.iter().copied().filter(|it| self.may(Operation::DescribeConfigs, Resource::group(it)));
         let shown: Vec<_> = shown.collect();

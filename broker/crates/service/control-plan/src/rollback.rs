@@ -27,7 +27,7 @@ pub struct Rollback {
 
 impl Rollback {
     /// Finds the last change of a file's plugins. The topic of a `repartition = N` stands only for itself.
-    pub fn of(topic: &Topic, image: &Image, limits: StateLimits) -> Result<Self, String> {
+    pub fn of(topic: &Topic, image: &Image, limits: StateLimits, builtins: &[Builtin]) -> Result<Self, String> {
         let (name, file) = (topic.name.as_str(), topic_of_file(&topic.name));
         if is_merged(name) {
             return Err(format!("they belong to the file of {file}; use `millrace plugin rollback {file}`"));
@@ -45,7 +45,7 @@ impl Rollback {
         // The two sides of a `repartition` have offsets of their own, so the first can go back without the second.
         let is_separable =
             changed.len() > 1 && last == Some(topic.generation) && !changed.iter().any(|it| is_merged(&it.name));
-        let Some(Err(reason)) = is_separable.then(|| whole.plan(image, limits)) else { return Ok(whole) };
+        let Some(Err(reason)) = is_separable.then(|| whole.plan(image, limits, builtins)) else { return Ok(whole) };
         let warning = format!("the steps after `repartition` are not rolled back: {reason}");
         Ok(Self { warning: Some(warning), ..alone() })
     }

@@ -23,7 +23,7 @@ pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, built
         let mut added = new.clone();
         added.retain(|step| step.has_state() && step.within(&old).is_none());
         warnings.extend(compare(&old, &new, &added));
-        warnings.extend(new.iter().filter_map(|&step| roll_ups::misfit(step, before, after)));
+        warnings.extend(new.iter().filter_map(|&step| roll_ups::misfit(step, before, after, builtins)));
     }
     warnings
 }
@@ -71,8 +71,7 @@ fn steps<'a>(image: &'a Image, file: &str, builtins: &[Builtin]) -> Vec<FileStep
         for (attachment, follow) in topic.followers().filter(|(_, follow)| follow.query.is_none()) {
             let next = attachment.next_steps(&topic.name).filter(|name| topic_of_file(name) == file);
             topics.extend(next.filter_map(|name| image.topic(name)));
-            let is_first_party = first_party(builtins, &attachment.plugin.name, &attachment.plugin.version).is_some();
-            steps.push(FileStep { topic: &topic.name, attachment, follow, is_first_party });
+            steps.push(FileStep::new(&topic.name, attachment, follow, builtins));
         }
     }
     steps
@@ -186,7 +185,12 @@ fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<String> {
     ))
 }
 
-impl FileStep<'_> {
+impl<'a> FileStep<'a> {
+    fn new(topic: &'a str, attachment: &'a Attachment, follow: &'a Follow, builtins: &[Builtin]) -> Self {
+        let is_first_party = first_party(builtins, &attachment.plugin.name, &attachment.plugin.version).is_some();
+        Self { topic, attachment, follow, is_first_party }
+    }
+
     const fn has_state(self) -> bool {
         self.follow.state_bytes.is_some()
     }

@@ -74,7 +74,7 @@ fn cluster_with(lists: &[&str]) -> Image {
 }
 
 fn rollback_of(image: &Image, topic: &str) -> Result<Plan, String> {
-    Rollback::of(image.topic(topic).unwrap(), image, StateLimits::DEFAULT)?.plan(
+    Rollback::of(image.topic(topic).unwrap(), image, StateLimits::DEFAULT, builtins())?.plan(
         image,
         StateLimits::DEFAULT,
         builtins(),

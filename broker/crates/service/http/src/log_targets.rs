@@ -185,7 +185,7 @@ mod tests {
     fn a_name_of_an_earlier_release_selects_the_lines_that_have_moved() {
         let (logs, audit) = ("millrace_node::plugin_logs", "millrace_topic_io::audit");
         let (operate, promote) = ("millrace_control_plugins::operate", "millrace_control_topics::topics::promote");
-        let cases: [(&str, &[&str]); 17] = [
+        let cases: [(&str, &[&str]); 18] = [
             ("writers", &[logs, audit]),
             ("writers::audit", &[audit]),
             ("writers::audit::topic", &[audit]),

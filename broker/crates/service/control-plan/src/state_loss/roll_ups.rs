@@ -1,20 +1,22 @@
 //! Warns of windows that span the midnight of the calendar windows into which they are rolled up.
 
 use super::{FileStep, WindowShape};
+use millrace_config::builtin::Builtin;
 use millrace_metadata::Image;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Returns a warning if a step with calendar windows gets the results of such windows, and one of the two has changed.
-pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image) -> Option<String> {
+pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image, builtins: &[Builtin]) -> Option<String> {
     let Some(WindowShape::Calendar { rules: Some(rules), .. }) = step.windows() else { return None };
     let is_new = |it: FileStep<'_>| before.topic(it.topic).is_none_or(|old| !old.attachments.contains(it.attachment));
     let periods = periods_of(rules);
     let fits = |size: Duration| periods.iter().all(|it| (u128::from(*it) * 1000).is_multiple_of(size.as_millis()));
     let spans_midnight =
         |it: FileStep<'_>| matches!(it.windows(), Some(WindowShape::Hopping { size, .. }) if !fits(size));
-    let first =
-        windows_before(after, step.topic).into_iter().find(|&it| spans_midnight(it) && (is_new(it) || is_new(step)))?;
+    let first = windows_before(after, step.topic, builtins)
+        .into_iter()
+        .find(|&it| spans_midnight(it) && (is_new(it) || is_new(step)))?;
     Some(format!(
         "{} has windows that span midnight in the time zone of {}, which counts each of them as a whole in the day in \
          which it ends; use windows that end at that midnight, such as tumbling = \"15m\"",
@@ -24,15 +26,16 @@ pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image) -> Optio
 }
 
 /// Returns the last step with windows on each path to a topic.
-fn windows_before<'a>(image: &'a Image, topic: &'a str) -> Vec<FileStep<'a>> {
+fn windows_before<'a>(image: &'a Image, topic: &'a str, builtins: &[Builtin]) -> Vec<FileStep<'a>> {
     let (mut found, mut seen, mut next) = (Vec::new(), BTreeSet::from([topic]), vec![topic]);
     while let Some(output) = next.pop() {
         for source in image.topics() {
             let topic = source.name.as_str();
             for (_, last) in source.followers().filter(|(it, _)| it.outputs.iter().any(|name| name == output)) {
                 let steps = source.chain_of(&last.name).into_iter();
-                let mut steps = steps
-                    .filter_map(|attachment| Some(FileStep { topic, attachment, follow: attachment.follow.as_ref()? }));
+                let mut steps = steps.filter_map(|attachment| {
+                    Some(FileStep::new(topic, attachment, attachment.follow.as_ref()?, builtins))
+                });
                 if let Some(step) = steps.rfind(|it| it.windows().is_some()) {
                     found.push(step);
                 } else if seen.insert(topic) {

@@ -20,7 +20,6 @@ use millrace_metadata::{Image, TargetState, Topic};
 use millrace_model::{NodeId, Offset, PartitionId};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::Arc;
 
 /// The most queries of one request. Only the watch sends a leader several; otherwise the other readers have their lag as an upper bound.

@@ -21,7 +21,7 @@ impl SchemaChecks {
     ) -> Option<String> {
         let (follow, own) = (attachment.follow.as_ref()?, topic_of_file(&topic.name));
         // Other steps before the aggregate can give the records of the file's topic any keys.
-        let earlier = upstream(image, topic).1;
+        let earlier = upstream(image, topic, self.builtins).1;
         let keeps_keys = !earlier.is_empty() && earlier.iter().all(|step| is_known_to_keep_keys(step.name));
         let inputs = follow.open_inputs().filter(|input| !input.broadcast).map(|input| input.topic.as_str());
         let inputs = Vec::from_iter(keeps_keys.then_some(own).into_iter().chain(inputs));
