@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 /// The most jobs for each processor. Waiting jobs can all wake up at once, and must then still meet the broker's timeouts.
-const MAX_JOBS_PER_PROCESSOR: usize = 4;
+const MAX_JOBS_PER_PROCESSOR: usize = 3;
 /// The time over which the processors are observed. A new job needs about as long to show how busy it is.
 const WINDOW: Duration = Duration::from_millis(250);
 /// The share of a processor that must have been idle.
@@ -42,10 +42,11 @@ impl Load {
     }
 }
 
-/// Returns for how long all processors together have had nothing to do, or only work of low priority.
+/// Returns for how long all processors together have had nothing to do. Work of low priority counts as busy, because
+/// the broker compiles plugins and runs queries that way, and further jobs would starve them.
 fn idle_time() -> Option<Duration> {
     let statistics = fs::read_to_string("/proc/stat").ok()?;
     let ticks: Vec<u64> = statistics.split_whitespace().skip(1).map_while(|field| field.parse().ok()).collect();
-    let [_user, nice, _system, idle, waiting_for_disks, ..] = ticks[..] else { return None };
-    Some(Duration::from_millis(10 * (nice + idle + waiting_for_disks)))
+    let [_user, _nice, _system, idle, waiting_for_disks, ..] = ticks[..] else { return None };
+    Some(Duration::from_millis(10 * (idle + waiting_for_disks)))
 }
