@@ -12,7 +12,7 @@ use millrace_cluster::{PluginError, ProposeError, StartProgress};
 use millrace_control::{ClusterMetadata, ControlOptions, Defaults, Guard, PluginStore};
 use millrace_files::follow::StateLimits;
 use millrace_files::topic::SourceFile;
-use millrace_http::{Answer, Call, HttpContext, HttpPort, Method, Route, Rule, json, serve, to};
+use millrace_http::{Answer, Call, HttpContext, HttpPort, Method, Route, Rule, StartedNode, json, serve, to};
 use millrace_http_client::{Request, Response, exchange};
 use millrace_login::{Environment, Sessions};
 use millrace_metadata::{Attachment, BrokerRegistration, Command, ContentHash, Image, NewTopic, Placement};
@@ -270,8 +270,9 @@ impl Port {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap());
-        let port = HttpPort::new(context.admission.clone(), StartProgress::default());
-        port.open(context);
+        let admission = context.admission.clone();
+        let (_, started) = tokio::sync::watch::channel(Some(StartedNode::new(context)));
+        let port = HttpPort::new(admission, StartProgress::default(), started);
         tokio::spawn(serve(Arc::new(listener), port, Box::pin(std::future::pending())));
         Self { base, metadata, store, options: control_options, token }
     }

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -129,36 +129,48 @@ impl Lasting {
 /// How long a request waits for the start of the node, unless it is a probe.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// What the port needs from a node that has started.
+#[derive(Debug)]
+pub struct StartedNode {
+    router: Router,
+    /// Audits refused handshakes.
+    authorizer: Option<Arc<Authorizer>>,
+}
+
+impl StartedNode {
+    /// Builds all paths.
+    pub fn new(context: HttpContext) -> Self {
+        let authorizer = Some(Arc::clone(context.guard.authorizer()));
+        Self { router: routes::router(context), authorizer }
+    }
+}
+
 /// The paths of the port. Only probes are answered before the node has started.
 #[derive(Debug)]
 pub struct HttpPort {
     starting: Router,
-    started: watch::Sender<Option<Router>>,
-    /// Audits refused handshakes, once the node has started.
-    authorizer: OnceLock<Arc<Authorizer>>,
+    started: watch::Receiver<Option<StartedNode>>,
 }
 
 impl HttpPort {
-    /// Returns the paths of a node that starts.
-    pub fn new(admission: guard::Admission, progress: StartProgress) -> Arc<Self> {
-        Arc::new(Self {
-            starting: probes::starting(admission, progress),
-            started: watch::Sender::new(None),
-            authorizer: OnceLock::new(),
-        })
+    /// Returns the paths of a node that starts. All paths are served as soon as `started` has a value.
+    pub fn new(
+        admission: guard::Admission,
+        progress: StartProgress,
+        started: watch::Receiver<Option<StartedNode>>,
+    ) -> Arc<Self> {
+        Arc::new(Self { starting: probes::starting(admission, progress), started })
     }
 
-    /// Begins to serve all paths.
-    pub fn open(&self, context: HttpContext) {
-        self.authorizer.get_or_init(|| Arc::clone(context.guard.authorizer()));
-        self.started.send_replace(Some(routes::router(context)));
+    fn authorizer(&self) -> Option<Arc<Authorizer>> {
+        self.started.borrow().as_ref().and_then(|node| node.authorizer.clone())
     }
 
     async fn router(&self, path: &str) -> TowerToHyperService<Router> {
         let limit = if guard::is_probe(path) { Duration::ZERO } else { START_TIMEOUT };
-        let mut started = self.started.subscribe();
+        let mut started = self.started.clone();
         let router = match tokio::time::timeout(limit, started.wait_for(Option::is_some)).await {
-            Ok(Ok(router)) => router.clone(),
+            Ok(Ok(node)) => node.as_ref().map(|node| node.router.clone()),
             _ => None,
         };
         TowerToHyperService::new(router.unwrap_or_else(|| self.starting.clone()))
@@ -239,11 +251,12 @@ async fn open(
     let Some(https) = https else {
         return serve_connection(Box::new(stream), Peer::new(from), port, stop, state).await;
     };
+    let authorizer = port.authorizer();
     let accepted = tokio::select! {
         biased;
         () = state.close.notified() => None,
         () = stop.clone() => None,
-        accepted = https.accept(stream, from, port.authorizer.get().map(|it| &**it)) => accepted,
+        accepted = https.accept(stream, from, authorizer.as_deref()) => accepted,
     };
     match accepted {
         Some((stream, peer)) => serve_connection(Box::new(stream), peer, port, stop, state).await,
@@ -365,8 +378,9 @@ mod tests {
         for (token, expected) in
             [(None, "starting: all seeds must answer: b:1 is down\n"), (Some("secret"), "starting\n")]
         {
-            let port =
-                HttpPort::new(guard::Admission { token: token.map(Arc::from), ..Default::default() }, progress.clone());
+            let admission = guard::Admission { token: token.map(Arc::from), ..Default::default() };
+            let (_starting, started) = watch::channel(None);
+            let port = HttpPort::new(admission, progress.clone(), started);
             let serving = tokio::spawn(serve(Arc::clone(&listener), port, Box::pin(std::future::pending())));
             let get = async |path: &str| {
                 let mut stream = TcpStream::connect(address).await.unwrap();
@@ -446,8 +460,9 @@ mod tests {
     #[tokio::test]
     async fn a_response_that_the_client_reads_is_not_cut_off_by_new_connections() {
         const LENGTH: usize = 16 << 20;
-        let port = HttpPort::new(guard::Admission::default(), StartProgress::default());
-        port.started.send_replace(Some(Router::new().fallback(async || vec![b'x'; LENGTH])));
+        let router = Router::new().fallback(async || vec![b'x'; LENGTH]);
+        let (_, started) = watch::channel(Some(StartedNode { router, authorizer: None }));
+        let port = HttpPort::new(guard::Admission::default(), StartProgress::default(), started);
         let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_addr().unwrap();
         let serving = tokio::spawn(serve(listener, port, Box::pin(std::future::pending())));

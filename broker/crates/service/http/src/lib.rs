@@ -45,7 +45,7 @@ mod uploads;
 
 pub use call::{Call, Endpoint, Handler, applied, counted, json, json_with, paged, partial, select_by, to, to_service};
 pub use connect::LogLevels;
-pub use connections::{HttpPort, Lasting, serve, serve_with};
+pub use connections::{HttpPort, Lasting, StartedNode, serve, serve_with};
 pub use console::ConsoleFiles;
 pub use credentials::Credentials;
 pub use error::{ApiError, failure, status};

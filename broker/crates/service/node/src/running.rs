@@ -10,7 +10,7 @@ use millrace_config::builtin::Builtin;
 use millrace_control_files::FileService;
 use millrace_files::NodeOptions;
 use millrace_files::http_port::HttpLogin;
-use millrace_http::{Admission, ConsoleFiles, HttpContext, HttpPort};
+use millrace_http::{Admission, ConsoleFiles, HttpContext, HttpPort, StartedNode};
 use millrace_login::Sessions;
 use millrace_model::Offload;
 use millrace_node_base::tasks::{keep_running, once};
@@ -116,7 +116,8 @@ impl Running {
             let offload = Arc::clone(&seams.offload);
             let (stop, stopped) = watch::channel(false);
             // The HTTP port answers before the node has started, because the start may wait for other nodes.
-            let port = HttpPort::new(admission.clone(), seams.progress.clone());
+            let started = watch::Sender::new(None);
+            let port = HttpPort::new(admission.clone(), seams.progress.clone(), started.subscribe());
             let https = gates::of_http(options, &seams)?;
             let serving = http_listener.map(|listener| {
                 let handles = (Arc::new(listener), Arc::clone(&port), stopped.clone());
@@ -129,7 +130,7 @@ impl Running {
             let opened_http = HostPort { port: http.map_or(0, |address| address.port()), ..options.http.clone() };
             let node = Node::start_on(&NodeOptions { http: opened_http, ..options.clone() }, seams, listeners).await;
             let node = node.inspect_err(|_| serving.iter().for_each(JoinHandle::abort))?;
-            port.open(context(&node, admission, files, options, (opened, stopped)));
+            started.send_replace(Some(StartedNode::new(context(&node, admission, files, options, (opened, stopped)))));
             let topics = (node.cluster().clone(), Arc::clone(&node.control().files));
             let mut tasks = vec![
                 keep_running("topic files", topics, |(cluster, files)| watch_topics(cluster, files)),
@@ -188,14 +189,17 @@ impl Running {
     /// # Errors
     /// Fails if a log cannot be closed. The next start then checks the logs.
     pub fn shutdown(self) -> BoxFuture<'static, Result<(), StorageError>> {
-        Box::pin(async move {
-            self.stop.send_replace(true);
-            for task in self.tasks {
-                task.abort();
-            }
-            drop(self.watchdog);
-            self.node.shutdown().await
-        })
+        Box::pin(self.stop_parts())
+    }
+
+    /// This is a function, because an async block would drop the fields that it does not name before it runs.
+    async fn stop_parts(self) -> Result<(), StorageError> {
+        self.stop.send_replace(true);
+        for task in self.tasks {
+            task.abort();
+        }
+        drop(self.watchdog);
+        self.node.shutdown().await
     }
 }
 
