@@ -327,12 +327,13 @@ fn copy(executable: &Path) -> PathBuf {
     copy
 }
 
-/// Removes the copies of earlier builds, with the plugins that they have compiled. No campaign runs for a day.
+/// Removes the copies of earlier builds, but not the folders with the plugins that they have compiled. No campaign runs
+/// for a day.
 fn remove_old(copies: &Path) {
     for entry in std::fs::read_dir(copies).into_iter().flatten().flatten() {
         let age = entry.metadata().and_then(|it| it.modified()).ok().and_then(|time| time.elapsed().ok());
         if age.is_some_and(|age| age > Duration::from_hours(24)) {
-            drop(std::fs::remove_file(entry.path()).or_else(|_| std::fs::remove_dir_all(entry.path())));
+            drop(std::fs::remove_file(entry.path()));
         }
     }
 }
