@@ -539,6 +539,33 @@ fn tests_wait_for_events_and_leave_limits_on_time_to_benchmarks() {
     }
 }
 
+/// A crate without unit tests has `test = false`, so that it is not compiled a second time. Examples in doc comments
+/// are not run at all, because rustdoc would read every crate again.
+#[test]
+fn no_test_stands_where_it_is_never_run() {
+    let mut never_run = Vec::new();
+    for (name, group) in groups() {
+        let folder = format!("broker/crates/{group}/{name}");
+        let manifest = fs::read_to_string(root().join(&folder).join("Cargo.toml")).unwrap();
+        let has_no_tests = manifest.contains("\ntest = false\n");
+        for (path, code) in sources(&folder) {
+            let has_test = code.contains("#[test]") || code.contains("#[tokio::test");
+            if (has_no_tests && has_test) || has_doc_example(&fs::read_to_string(root().join(&path)).unwrap()) {
+                never_run.push(path);
+            }
+        }
+    }
+    assert!(never_run.is_empty(), "these files have tests that are never run: {never_run:?}");
+    assert!(has_doc_example("/// ```text\n/// a\n/// ```\n/// ```\n/// b();\n/// ```"));
+}
+
+/// Returns true if a doc comment has a block of code that rustdoc takes for Rust.
+fn has_doc_example(text: &str) -> bool {
+    let comments = text.lines().map(str::trim).filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+    let fences = comments.filter_map(|line| line.trim().strip_prefix("```"));
+    fences.step_by(2).any(|language| ["", "rust", "no_run", "compile_fail", "should_panic"].contains(&language))
+}
+
 #[test]
 fn cargo_run_means_the_broker() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();

@@ -1,6 +1,6 @@
 //! Divides the tests into jobs, each of which is one process.
 
-use crate::programs::{Program, cargo_test};
+use crate::programs::Program;
 use std::collections::BTreeMap;
 use std::io;
 use std::process::Command;
@@ -38,17 +38,6 @@ pub fn of_program(program: &Program, arguments: &[String]) -> io::Result<Vec<Job
         job
     };
     Ok(divide(&tests).into_iter().map(sequential).collect())
-}
-
-/// Returns the job for the examples in doc comments, unless cargo's options select other targets.
-pub fn of_documentation(options: &[String]) -> Option<Job> {
-    let selects = |option: &String| ["--lib", "--bin", "--test"].iter().any(|prefix| option.starts_with(prefix));
-    if options.iter().any(selects) {
-        return None;
-    }
-    let mut command = cargo_test(options);
-    command.args(["--doc", "--no-fail-fast"]);
-    Some(Job { name: "doc tests".to_owned(), tests: MAX_TESTS, command })
 }
 
 fn list(program: &Program, arguments: &[String]) -> io::Result<Vec<String>> {

@@ -46,9 +46,6 @@ fn run() -> io::Result<bool> {
     for program in programs::build(&for_cargo)? {
         jobs.extend(jobs::of_program(&program, &for_tests)?);
     }
-    if for_tests.is_empty() {
-        jobs.extend(jobs::of_documentation(&for_cargo));
-    }
     if jobs.is_empty() {
         return Err(io::Error::other(format!("no test matches {}", for_tests.join(" "))));
     }

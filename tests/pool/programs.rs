@@ -29,7 +29,7 @@ impl Program {
 }
 
 /// Returns `cargo test` for the workspace.
-pub fn cargo_test(options: &[String]) -> Command {
+fn cargo_test(options: &[String]) -> Command {
     let mut command = without_own_package(Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into())));
     command.args(["test", "--workspace"]).args(options);
     command
