@@ -1,7 +1,8 @@
 //! Runs the simulation with many seeds. Each run checks that every acknowledged record is stored exactly once, whatever
 //! faults occur. Some seeds run twice, and both runs must have the same history, byte for byte.
 //!
-//! By default each scenario runs one of its seeds, and with `MILLRACE_FULL=1` all of them.
+//! By default a scenario runs one of its seeds, and with `MILLRACE_FULL=1` all of them. The scenarios that are not ignored
+//! have each kind of work between them.
 //! `MILLRACE_SEED` selects one seed, `MILLRACE_SEEDS` sets the number of seeds for each scenario. `MILLRACE_REPLAY=1` runs every seed twice.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -9,17 +10,18 @@
 mod variants;
 
 use millrace_tests::extent;
+use std::fs::{self, File};
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 use variants::{VARIABLE, VARIANTS, Variant};
 
 /// If all seeds run, each multiple of this number runs twice. `MILLRACE_REPLAY` sets another number.
 const REPLAYED: u64 = 10;
 /// The scenarios whose seed runs twice if each runs only one.
-const REPLAYED_SCENARIOS: [&str; 3] = ["calm-cluster", "cluster", "copies-crash"];
+const REPLAYED_SCENARIOS: [&str; 2] = ["cluster", "copies-crash"];
 /// The number of failures after which a test ends.
 const MOST_FAILURES: u64 = 10;
 /// The most seeds that are tried until a broken variant is noticed.
@@ -87,13 +89,22 @@ fn seeds(usual: RangeInclusive<u64>) -> RangeInclusive<u64> {
 }
 
 /// All runs share the compiled plugins. The run that compiles them has a different history from later ones.
+///
+/// Each test may have its own process, so a file tells for which build of the simulation they are compiled.
 fn compile_plugins() {
-    static COMPILED: Once = Once::new();
-    COMPILED.call_once(|| {
-        for scenario in ["copies-crash", "pipelines-crash"] {
-            drop(run(Path::new(SIMULATION), "", scenario, 1));
-        }
-    });
+    let simulation = Path::new(SIMULATION);
+    let dir = simulation.with_file_name("simulation-plugins");
+    fs::create_dir_all(&dir).unwrap();
+    let lock = File::create(dir.with_extension("lock")).unwrap();
+    lock.lock().unwrap();
+    let build = format!("{:?}", fs::metadata(simulation).unwrap().modified().unwrap());
+    if fs::read_to_string(dir.join("build")).is_ok_and(|compiled| compiled == build) {
+        return;
+    }
+    for scenario in ["copies-crash", "pipelines-crash"] {
+        drop(run(simulation, "", scenario, 1));
+    }
+    fs::write(dir.join("build"), build).unwrap();
 }
 
 /// Runs the seeds from 1 to `count`, or one of them. Each run checks its own records.
@@ -149,6 +160,7 @@ fn transactions_are_whole_or_absent_when_their_links_are_cut() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_cluster_without_faults_is_the_same_every_time() {
     every_seed_passes("calm-cluster", 10);
 }
@@ -164,6 +176,7 @@ fn a_queue_ends_every_record_once_when_its_node_crashes() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_queue_ends_every_record_once_whatever_happens_to_its_nodes_and_links() {
     every_seed_passes("queues-cluster", 10);
 }
@@ -174,6 +187,7 @@ fn crossed_queues_account_for_every_job_and_standstill_when_their_node_restarts(
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn crossed_queues_account_for_every_job_and_standstill_whatever_happens_to_their_cluster() {
     every_seed_passes("crossings-cluster", 3);
 }
@@ -234,11 +248,13 @@ fn a_revoked_right_never_comes_back() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn other_nodes_take_over_from_one_whose_disk_is_full() {
     every_seed_passes("cluster-full-disk", 10);
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_node_whose_second_disk_is_emptied_copies_its_replicas_again() {
     every_seed_passes("cluster-emptied-disk", 10);
     let history = run(Path::new(SIMULATION), "", "cluster-emptied-disk", 1).unwrap();
@@ -261,6 +277,7 @@ fn pipelines_have_the_results_of_their_model_when_the_node_crashes() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn pipelines_have_the_results_of_their_model_whatever_happens_to_the_nodes_and_links_of_a_cluster() {
     every_seed_passes("pipelines-cluster", 3);
 }
@@ -310,6 +327,7 @@ fn tiered_topics_keep_their_history_and_leave_no_garbage_whatever_happens_to_the
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn tiered_topics_accept_records_at_once_whatever_happens_to_the_store() {
     every_seed_passes("tiered-outages", 1);
 }
@@ -320,6 +338,7 @@ fn a_restored_cluster_has_whole_transactions_and_the_results_of_its_restored_inp
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_cluster_of_five_nodes_loses_and_duplicates_nothing() {
     every_seed_passes("large-cluster", 10);
 }
@@ -330,6 +349,7 @@ fn a_cluster_loses_and_duplicates_nothing_while_nodes_join_are_drained_and_get_l
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_counters_of_plugins_equal_the_records_in_the_topics() {
     every_seed_passes("copies-calm", 2);
 }
@@ -340,11 +360,13 @@ fn a_cluster_goes_on_when_addresses_move_and_names_are_slow_or_wrong() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_cluster_goes_on_when_a_node_is_cut_off_in_one_direction_or_from_one_side() {
     every_seed_passes("live-one-way", 6);
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_clock_that_steps_by_days_deletes_nothing_and_stops_nothing() {
     every_seed_passes("live-clocks", 3);
 }
@@ -360,16 +382,19 @@ fn a_healthy_majority_of_three_nodes_goes_on_whatever_ails_the_third() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_healthy_majority_of_five_nodes_goes_on_or_names_what_stands_still() {
     every_seed_passes("live-large-cluster", 2);
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn plugins_go_on_with_a_healthy_majority_or_are_named() {
     every_seed_passes("live-copies", 1);
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn pipelines_go_on_with_a_healthy_majority_or_are_named() {
     every_seed_passes("live-pipelines", 1);
 }
