@@ -49,6 +49,9 @@ mod actions;
 mod bucket_owner;
 mod checking;
 mod controller;
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../harness/extent.rs"]
+mod extent;
 mod flaws;
 mod groups;
 mod idempotence;

@@ -56,6 +56,11 @@ fn assert_holds(protocol: Protocol) {
     }
 }
 
+/// Checks the first protocol, or all of them if the tests run all their cases.
+fn assert_each_holds<const N: usize>(protocols: [Protocol; N]) {
+    protocols.into_iter().take(extent::pick(1, N)).for_each(assert_holds);
+}
+
 #[test]
 #[ignore = "a further case: .ci/campaign full"]
 fn three_replicas_lose_no_committed_record() {
@@ -71,12 +76,15 @@ fn three_replicas_lose_no_committed_record() {
 
 #[test]
 fn two_replicas_lose_no_committed_record() {
-    assert_holds(Protocol::new(2, 2, Limits { appends: 1, power_losses: 1, fences: 1, ..CALM }));
-    assert_holds(Protocol::new(2, 1, Limits { crashes: 1, fences: 1, ..CALM }));
-    assert_holds(Protocol::new(2, 1, Limits { proposals: 2, fences: 1, lost_answers: 1, elections: 1, ..CALM }));
+    assert_each_holds([
+        Protocol::new(2, 2, Limits { appends: 1, power_losses: 1, fences: 1, ..CALM }),
+        Protocol::new(2, 1, Limits { crashes: 1, fences: 1, ..CALM }),
+        Protocol::new(2, 1, Limits { proposals: 2, fences: 1, lost_answers: 1, elections: 1, ..CALM }),
+    ]);
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn records_can_be_committed_again_after_all_failures() {
     let limits = Limits { crashes: 1, fences: 1, ..CALM };
     assert_holds(Protocol { is_live: true, ..Protocol::new(2, 2, limits) });
@@ -84,24 +92,30 @@ fn records_can_be_committed_again_after_all_failures() {
 
 #[test]
 fn an_idempotent_producer_has_no_gap_and_no_duplicate() {
-    assert_holds(Protocol::new(2, 1, Limits { connections: 2, ..CRASH }).with(Idempotent));
-    assert_holds(Protocol::new(2, 2, Limits { connections: 2, proposals: 1, ..FENCE }).with(Idempotent));
-    assert_holds(Protocol::new(2, 1, Limits { connections: 2, ..RETURN }).with(Idempotent));
+    assert_each_holds([
+        Protocol::new(2, 1, Limits { connections: 2, ..CRASH }).with(Idempotent),
+        Protocol::new(2, 2, Limits { connections: 2, proposals: 1, ..FENCE }).with(Idempotent),
+        Protocol::new(2, 1, Limits { connections: 2, ..RETURN }).with(Idempotent),
+    ]);
 }
 
 #[test]
 fn transactions_are_whole_or_invisible() {
     for (workload, timeouts) in [(TransactionData, 1), (TransactionState, 0)] {
-        assert_holds(Protocol::new(2, 1, Limits { appends: 1, timeouts, overdue: 1, ..FENCE }).with(workload));
-        assert_holds(Protocol::new(1, 1, CRASH).with(workload));
+        assert_each_holds([
+            Protocol::new(1, 1, CRASH).with(workload),
+            Protocol::new(2, 1, Limits { appends: 1, timeouts, overdue: 1, ..FENCE }).with(workload),
+        ]);
     }
 }
 
 #[test]
 fn a_group_loses_no_commit() {
-    assert_holds(Protocol::new(2, 1, RETURN).with(Group));
-    assert_holds(Protocol::new(2, 2, Limits { power_losses: 1, ..CALM }).with(Group));
-    assert_holds(Protocol::new(3, 2, FENCE).with(Group));
+    assert_each_holds([
+        Protocol::new(2, 2, Limits { power_losses: 1, ..CALM }).with(Group),
+        Protocol::new(2, 1, RETURN).with(Group),
+        Protocol::new(3, 2, FENCE).with(Group),
+    ]);
 }
 
 #[test]

@@ -16,8 +16,14 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use wasmparser::{Parser, Payload};
 
-fn options() -> RuntimeOptions {
+fn without_cache() -> RuntimeOptions {
     RuntimeOptions { instances: 64, ..RuntimeOptions::default() }
+}
+
+/// Returns options that keep compiled code between the runs of the tests, because compiling takes long.
+fn options() -> RuntimeOptions {
+    let dir = std::env::current_exe().unwrap().parent().unwrap().with_file_name("test-plugins");
+    RuntimeOptions { cache: Some(dir), shared_cache: Some(1 << 30), ..without_cache() }
 }
 
 fn start(options: RuntimeOptions) -> Runtime {
@@ -575,7 +581,8 @@ fn with_fuel_a_loop_ends_at_the_same_place_each_time() {
 fn a_compiled_plugin_is_kept_on_disk_and_a_broken_file_is_compiled_anew() {
     let dir = tempfile::tempdir().unwrap();
     let component = guest("dynamic-filter");
-    let load = || start(RuntimeOptions { cache: Some(dir.path().to_owned()), ..options() }).load(&component).unwrap();
+    let load =
+        || start(RuntimeOptions { cache: Some(dir.path().to_owned()), ..without_cache() }).load(&component).unwrap();
     let plugin = load();
     let files: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
     assert_eq!(files.len(), 1);
@@ -594,12 +601,12 @@ fn precompiled_code_is_used_if_it_suits_the_engine() {
         start(RuntimeOptions { cache: Some(dir.path().to_owned()), ..options }).load(&component).map(|it| it.hash())
     };
     // The binary of these tests is no compiler, so a child cannot compile.
-    let unable = || RuntimeOptions { compiler: Compiler::ChildProcesses, ..options() };
+    let unable = || RuntimeOptions { compiler: Compiler::ChildProcesses, ..without_cache() };
     assert!(load(unable()).is_err());
     let hash = load(RuntimeOptions { precompiled, ..unable() }).unwrap();
     let interruption = Interruption::Fuel { per_millisecond: 1000 };
     assert!(load(RuntimeOptions { precompiled, interruption, ..unable() }).is_err());
-    assert_eq!(load(RuntimeOptions { precompiled, interruption, ..options() }), Ok(hash));
+    assert_eq!(load(RuntimeOptions { precompiled, interruption, ..without_cache() }), Ok(hash));
 }
 
 #[test]
@@ -610,7 +617,8 @@ fn a_shared_cache_keeps_the_newest_files_whoever_uses_them() {
         file.set_len(40 << 20).unwrap();
         file.set_modified(std::time::SystemTime::now() - Duration::from_secs(age)).unwrap();
     }
-    let runtime = start(RuntimeOptions { cache: Some(dir.path().into()), shared_cache: Some(64 << 20), ..options() });
+    let runtime =
+        start(RuntimeOptions { cache: Some(dir.path().into()), shared_cache: Some(64 << 20), ..without_cache() });
     runtime.load(&guest("dynamic-filter")).unwrap();
     runtime.retain_compiled(|_| false).unwrap();
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
@@ -630,7 +638,7 @@ fn what_is_not_a_plugin_is_refused_with_what_it_is() {
     let mut cut = guest("dynamic-filter");
     cut.truncate(cut.len() / 2);
     assert!(matches!(runtime.load(&cut).unwrap_err(), LoadError::Compile(_)));
-    let small = start(RuntimeOptions { component_bytes: 100, ..options() });
+    let small = start(RuntimeOptions { component_bytes: 100, ..without_cache() });
     assert!(matches!(small.load(&guest("dynamic-filter")).unwrap_err(), LoadError::Size { limit: 100, .. }));
 }
 
@@ -659,7 +667,7 @@ fn with_instances(component: &[u8], module: &[u8], instances: usize) -> Vec<u8> 
 fn components_with_several_memories_and_many_instances_run_as_those_of_python_and_javascript_do() {
     let [empty, with_memory, _] = MODULES;
     let component = with_instances(&with_instances(&guest("dynamic-filter"), empty, 40), with_memory, 2);
-    let runtime = start(options());
+    let runtime = start(without_cache());
     let plugin = runtime.load(&component).unwrap();
     let attachment = runtime.attach(&plugin, setting("{}", ample()), &CancelToken::default()).unwrap();
     assert_eq!(values(&run(&attachment, &["a", "drop"], OnRejection::Drop).unwrap()), [some(0, "a")]);

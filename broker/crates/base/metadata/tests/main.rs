@@ -10,5 +10,8 @@
 
 mod bucket;
 mod delta;
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../../../../../tests/harness/extent.rs"]
+mod extent;
 mod image;
 mod replication;

@@ -230,7 +230,7 @@ mod tests {
             for end in 0..seed.len() {
                 target(&seed[..end]);
             }
-            for at in (0..seed.len()).step_by(2) {
+            for at in (0..seed.len()).step_by(crate::extent::pick(11, 2)) {
                 for byte in [b'9', b'"', 0xff] {
                     let mut changed = seed.clone();
                     changed[at] = byte;

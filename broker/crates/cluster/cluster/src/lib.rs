@@ -127,6 +127,10 @@ mod versions;
 mod voters;
 
 #[cfg(test)]
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../../../../../tests/harness/extent.rs"]
+mod extent;
+#[cfg(test)]
 mod quorum_tests;
 #[cfg(test)]
 mod tests;

@@ -351,7 +351,7 @@ async fn a_broker_that_was_down_leads_its_partitions_again_after_a_while() {
 
 #[tokio::test(start_paused = true)]
 async fn five_nodes_elect_a_controller_after_every_loss_whatever_the_seed() {
-    for seed in seed()..seed() + 20 {
+    for seed in seed()..seed() + crate::extent::pick(3, 20) {
         let network = MemoryNetwork::default();
         let (mut machines, mut nodes) = form(&network, 5, seed).await;
         for round in 0..2 {

@@ -20,6 +20,10 @@
 //!    the `.txnindex` files.
 
 mod admission;
+#[cfg(test)]
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../../../../../tests/harness/extent.rs"]
+mod extent;
 pub mod group;
 pub mod groups;
 mod markers;

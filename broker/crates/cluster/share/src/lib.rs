@@ -40,6 +40,10 @@ mod declared;
 mod deliveries;
 mod error;
 mod expiry;
+#[cfg(test)]
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../../../../../tests/harness/extent.rs"]
+mod extent;
 mod fetch;
 mod holds;
 mod inspect;

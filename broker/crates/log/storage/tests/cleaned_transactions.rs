@@ -465,7 +465,7 @@ fn read_into(batch: &Batch, from: i64, entries: &mut Entries) {
 
 #[test]
 fn read_committed_returns_exactly_the_committed_records_of_a_compacted_log() {
-    seeds(40, |seed| {
+    seeds(crate::extent::pick(6, 40), |seed| {
         let mut world = World::new(seed);
         for step in 0..120 {
             let what = format!("seed {seed} step {step}");
@@ -603,7 +603,8 @@ impl World {
 #[test]
 fn a_full_disk_at_any_operation_of_a_round_loses_no_record() {
     let (mut refused, mut failed) = (0, 0);
-    for seed in 0..2 {
+    let count = crate::extent::pick(1, 2);
+    for seed in 0..count {
         for at in 0.. {
             let mut world = prepared(seed);
             world.flush().unwrap();
@@ -631,7 +632,10 @@ fn a_full_disk_at_any_operation_of_a_round_loses_no_record() {
             }
         }
     }
-    assert!(refused > 20 && failed > 0 && failed < refused, "{refused} refused, of them {failed} within a swap");
+    assert!(
+        refused > 10 * count && failed > 0 && failed < refused,
+        "{refused} refused, of them {failed} within a swap"
+    );
 }
 
 fn compacting() -> LogConfig {

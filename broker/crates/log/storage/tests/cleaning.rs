@@ -283,7 +283,7 @@ impl World {
 
 #[test]
 fn a_compacted_log_has_the_last_record_of_each_key_after_appends_restarts_and_crashes() {
-    seeds(80, |seed| {
+    seeds(crate::extent::pick(12, 80), |seed| {
         let mut world = World::new(seed);
         let mut rounds = 0;
         for step in 0..60 {
@@ -337,8 +337,8 @@ fn prepared(seed: u64) -> World {
 
 #[test]
 fn a_crash_at_any_operation_of_a_round_and_of_its_recovery_neither_loses_nor_restores_records() {
-    let mut finished = 0_u32;
-    for seed in 0..2 {
+    let (mut finished, count) = (0_u64, crate::extent::pick(1, 2));
+    for seed in 0..count {
         for crash in [Crash::Process, Crash::Power] {
             for at in 0.. {
                 let mut world = prepared(seed);
@@ -364,7 +364,7 @@ fn a_crash_at_any_operation_of_a_round_and_of_its_recovery_neither_loses_nor_res
                     }
                 }
                 world.disk.clear_hook();
-                finished += u32::from(!over);
+                finished += u64::from(!over);
                 assert_eq!(world.files(".swap").len() + world.files(".cleaned").len(), 0);
                 assert_eq!(world.log().end_offset().get(), world.appended.last_key_value().unwrap().0 + 1);
                 world.check();
@@ -383,7 +383,7 @@ fn a_crash_at_any_operation_of_a_round_and_of_its_recovery_neither_loses_nor_res
             }
         }
     }
-    assert!(finished > 50, "{finished} crashes");
+    assert!(finished > 25 * count, "{finished} crashes");
 }
 
 /// Runs a round. Returns the offset up to which the log is clean.

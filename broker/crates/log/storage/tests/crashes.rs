@@ -446,7 +446,7 @@ fn a_log_keeps_all_acknowledged_batches_through_disk_errors_and_crashes() {
     if let Some(seed) = number("MILLRACE_SEED") {
         return run(seed);
     }
-    for seed in 0..number("MILLRACE_SEEDS").unwrap_or(400) {
+    for seed in 0..crate::extent::variable("MILLRACE_SEEDS", 80, 400) {
         let outcome = std::panic::catch_unwind(|| run(seed));
         if let Err(panic) = outcome {
             println!("MILLRACE_SEED={seed} replays it");

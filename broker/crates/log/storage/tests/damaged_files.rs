@@ -174,7 +174,7 @@ fn a_log_with_damaged_files_opens_or_fails_and_returns_only_written_records() {
     if let Some(seed) = number("MILLRACE_SEED") {
         return run(seed);
     }
-    for seed in 0..number("MILLRACE_SEEDS").unwrap_or(1500) {
+    for seed in 0..crate::extent::variable("MILLRACE_SEEDS", 300, 1500) {
         if let Err(panic) = std::panic::catch_unwind(|| run(seed)) {
             println!("MILLRACE_SEED={seed} replays it");
             std::panic::resume_unwind(panic);

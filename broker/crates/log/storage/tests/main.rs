@@ -13,6 +13,9 @@ mod cleaning;
 mod common;
 mod crashes;
 mod damaged_files;
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../../../../../tests/harness/extent.rs"]
+mod extent;
 mod failed_syncs;
 mod generations;
 mod legacy;

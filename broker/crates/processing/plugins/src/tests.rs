@@ -45,8 +45,11 @@ impl Room {
     fn with(threads: Arc<dyn GuestThreads>, clock: Arc<dyn Clock>, options: RuntimeOptions) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let random: Arc<dyn Random> = Arc::new(SystemRandom);
-        let cache = options.cache.map(|name| dir.path().join(name));
-        let options = RuntimeOptions { instances: options.instances.min(64), cache, ..options };
+        let (cache, shared_cache) = match &options.cache {
+            Some(name) => (Some(dir.path().join(name)), None),
+            None => (Some(compiled_plugins()), Some(1 << 30)),
+        };
+        let options = RuntimeOptions { instances: options.instances.min(64), cache, shared_cache, ..options };
         let runtime = Runtime::new(options, Arc::clone(&clock), random).unwrap();
         let options = Options {
             dir: dir.path().join("plugins"),
@@ -68,6 +71,11 @@ impl Room {
         let _entered = self.tokio.enter();
         self.plugins.batch_stage(topic).unwrap()
     }
+}
+
+/// Returns the directory in which tests keep compiled code between their runs, because compiling takes long.
+fn compiled_plugins() -> std::path::PathBuf {
+    std::env::current_exe().unwrap().parent().unwrap().with_file_name("test-plugins")
 }
 
 fn room() -> &'static Room {

@@ -18,6 +18,10 @@ pub mod connect;
 mod conversion;
 mod error;
 mod exact;
+#[cfg(test)]
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../../../../../tests/harness/extent.rs"]
+mod extent;
 mod field_types;
 mod input;
 pub mod json;

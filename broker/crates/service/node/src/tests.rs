@@ -24,8 +24,18 @@ use millrace_model::Offload;
 use millrace_model::{PartitionId, TopicId, TopicPartition};
 use millrace_node_dirs::{first_start, joining};
 use millrace_node_reports::counters;
+use millrace_plugin_host::Compiler;
 use std::collections::BTreeMap;
 use tokio::runtime::Handle;
+
+/// Returns seams that compile plugins in this process, and keep their code between the runs of the tests.
+fn compiling_seams() -> Seams {
+    Seams {
+        compiler: Compiler::InProcess,
+        compiled_plugins: Some(std::env::current_exe().unwrap().parent().unwrap().with_file_name("test-plugins")),
+        ..Seams::of_this_machine(Some(1), millrace_builtins::builtins())
+    }
+}
 
 /// Runs jobs only while it is open.
 #[derive(Debug)]

@@ -244,6 +244,10 @@ mod tests {
         }
     }
 
+    fn large_session() -> Session {
+        Session { by_id: true, entries: (0..300_000).map(|p| entry(p, 0)).collect(), ..Session::default() }
+    }
+
     fn order(session: &Session) -> Vec<i32> {
         session.entries.iter().map(|entry| entry.partition.get()).collect()
     }
@@ -279,14 +283,13 @@ mod tests {
     #[test]
     fn sessions_whose_partitions_need_too_much_memory_are_not_kept() {
         let sessions = Arc::<Sessions>::default();
-        let large = || Session::once(true, (0..300_000).map(|p| entry(p, 0)).collect());
-        let mut kept: Vec<_> = (0..10).map(|_| large()).collect();
+        let mut kept: Vec<_> = (0..10).map(|_| large_session()).collect();
         kept.iter_mut().for_each(|session| session.keep(5, &sessions, 1000));
         kept.retain(Session::is_kept);
         assert!((1..8).contains(&kept.len()), "{}", kept.len());
         let mut small = Session::default();
         small.keep(6, &sessions, 1000);
-        assert!(small.is_kept() && !small.update((0..900_000).map(|p| entry(p, 0)).collect()));
+        assert!(small.is_kept() && !small.update(large_session().entries));
         drop((kept, small));
         assert_eq!((sessions.open.load(Ordering::Relaxed), sessions.bytes.load(Ordering::Relaxed)), (0, 0));
     }
@@ -294,7 +297,7 @@ mod tests {
     #[test]
     fn large_requests_wait_only_while_there_is_memory_for_them() {
         let sessions = Arc::<Sessions>::default();
-        let large = Session::once(true, (0..300_000).map(|p| entry(p, 0)).collect());
+        let large = large_session();
         let mut waiting: Vec<_> = (0..10).map(|_| large.reserve(&sessions)).collect();
         waiting.retain(Option::is_some);
         assert!((1..8).contains(&waiting.len()), "{}", waiting.len());

@@ -149,7 +149,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(crate::extent::pick(300, 2_000)))]
     #[test]
     fn a_leader_has_every_committed_record(min_insync in 1_u8..4, events in prop::collection::vec(events(), 1..100)) {
         let mut model = Model::new(min_insync);

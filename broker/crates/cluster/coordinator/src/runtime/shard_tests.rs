@@ -459,7 +459,7 @@ async fn leadership(
 
 #[tokio::test(start_paused = true)]
 async fn what_clients_were_told_survives_every_change_of_the_leader() {
-    for seed in 0..50 {
+    for seed in 0..crate::extent::pick(10, 50) {
         println!("seed {seed}");
         let (mut dice, mut batches, mut told) = (seed, Vec::new(), BTreeMap::new());
         for _ in 0..6 {

@@ -450,7 +450,7 @@ impl Dice {
 
 #[test]
 fn random_requests_get_one_reply_each_and_a_replay_restores_the_same_state() {
-    for seed in 0..200 {
+    for seed in 0..crate::extent::pick(30, 200) {
         let mut dice = Dice(seed);
         let mut bench = Bench::new();
         let mut known = vec![bench.init()];

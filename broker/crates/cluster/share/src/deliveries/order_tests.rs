@@ -297,7 +297,7 @@ impl World {
 
 #[test]
 fn the_jobs_of_a_key_are_delivered_one_at_a_time_and_in_order() {
-    for seed in 0..40 {
+    for seed in 0..crate::extent::pick(5, 40) {
         let mut world = World::new(seed, true);
         (0..1_200).for_each(|_| world.step(false));
         world.drain();
@@ -306,7 +306,7 @@ fn the_jobs_of_a_key_are_delivered_one_at_a_time_and_in_order() {
 
 #[test]
 fn the_order_can_be_turned_on_and_off_while_jobs_are_held_or_scheduled() {
-    for seed in 0..40 {
+    for seed in 0..crate::extent::pick(5, 40) {
         let mut world = World::new(seed, false);
         (0..1_200).for_each(|_| world.step(true));
         world.drain();
@@ -315,7 +315,7 @@ fn the_order_can_be_turned_on_and_off_while_jobs_are_held_or_scheduled() {
 
 #[test]
 fn without_an_order_expired_and_cancelled_jobs_are_not_delivered_and_all_others_are() {
-    for seed in 0..40 {
+    for seed in 0..crate::extent::pick(5, 40) {
         let mut world = World::new(seed, false);
         (0..1_200).for_each(|_| world.step(false));
         world.drain();

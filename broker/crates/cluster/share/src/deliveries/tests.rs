@@ -209,7 +209,7 @@ impl World {
 
 #[test]
 fn through_failovers_and_failed_writes_no_record_is_lost_or_comes_early_or_after_its_end() {
-    for seed in 0..60 {
+    for seed in 0..crate::extent::pick(8, 60) {
         let mut world = World::new(seed);
         (0..1_500).for_each(|_| world.step());
         world.drain();

@@ -18,7 +18,6 @@ use millrace_model::{
     Batch, Clock, Compression, PartitionId, ProducerEpoch, ProducerId, SystemClock, partition_of_key, rewrite,
 };
 use millrace_peer::Peer;
-use millrace_plugin_host::Compiler;
 use millrace_plugin_types::RefusalInfo;
 use millrace_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -58,8 +57,7 @@ impl Bench {
     async fn start(dir: &Path) -> Self {
         let overrides = Overrides { data_dir: Some(dir.join("data")), ..Overrides::default() };
         let options = NodeOptions::from_text(None, &overrides).unwrap();
-        let seams =
-            Seams { compiler: Compiler::InProcess, ..Seams::of_this_machine(Some(1), millrace_builtins::builtins()) };
+        let seams = super::compiling_seams();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let advertised = HostPort { host: "127.0.0.1".to_owned(), port: address.port() };

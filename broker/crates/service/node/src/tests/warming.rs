@@ -6,7 +6,7 @@ use millrace_config::HostPort;
 use millrace_files::topic::SourceFile;
 use millrace_files::{NodeOptions, Overrides};
 use millrace_peer::Peer;
-use millrace_plugin_host::{Compiler, GuestThreads, Lane};
+use millrace_plugin_host::{GuestThreads, Lane};
 use millrace_protocol::messages::MetadataRequest;
 use millrace_server::net::Tcp;
 use std::net::SocketAddr;
@@ -50,8 +50,7 @@ async fn start(dir: &Path, seams: Seams) -> (SocketAddr, JoinHandle<Node>) {
 #[test]
 fn a_broker_that_returns_does_not_lead_before_its_plugins_have_started() {
     let dir = tempfile::tempdir().unwrap();
-    let seams =
-        || Seams { compiler: Compiler::InProcess, ..Seams::of_this_machine(Some(1), millrace_builtins::builtins()) };
+    let seams = super::compiling_seams;
     // Each start has a runtime of its own, as a process has.
     new_runtime().unwrap().block_on(async {
         let node = start(dir.path(), seams()).await.1.await.unwrap();

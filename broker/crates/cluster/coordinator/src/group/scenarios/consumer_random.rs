@@ -98,7 +98,7 @@ fn no_partition_ever_has_two_owners_and_in_the_end_all_are_assigned() {
     if let Some(seed) = std::env::var("MILLRACE_SEED").ok().and_then(|seed| seed.parse().ok()) {
         return random_consumers(seed);
     }
-    for seed in 0..100 {
+    for seed in 0..crate::extent::pick(15, 100) {
         // The output appears only if the test fails. `MILLRACE_SEED=<seed>` repeats the run.
         println!("seed {seed}");
         random_consumers(seed);

@@ -93,7 +93,7 @@ fn invalid_records_do_not_break_the_replay_or_later_group_requests() {
     if let Some(seed) = std::env::var("MILLRACE_SEED").ok().and_then(|seed| seed.parse().ok()) {
         return hostile_replay(&records, seed);
     }
-    let seeds = std::env::var("MILLRACE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(100);
+    let seeds = crate::extent::variable("MILLRACE_SEEDS", 15, 100);
     for seed in 0..seeds {
         if let Err(panic) = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| hostile_replay(&records, seed))) {
             println!("MILLRACE_SEED={seed} replays it");

@@ -104,7 +104,7 @@ fn random_requests_get_one_reply_each_and_a_replay_restores_the_same_groups() {
     if let Some(seed) = std::env::var("MILLRACE_SEED").ok().and_then(|seed| seed.parse().ok()) {
         return random_life(seed);
     }
-    for seed in 0..200 {
+    for seed in 0..crate::extent::pick(30, 200) {
         // The output appears only if the test fails. `MILLRACE_SEED=<seed>` repeats the run.
         println!("seed {seed}");
         random_life(seed);

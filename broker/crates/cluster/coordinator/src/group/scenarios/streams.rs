@@ -178,7 +178,7 @@ fn a_static_member_gets_its_tasks_back_unless_its_session_has_ended() {
 
 #[test]
 fn whatever_members_and_coordinators_do_no_task_runs_twice_and_in_the_end_all_are_spread() {
-    for seed in 0..40_u64 {
+    for seed in 0..crate::extent::pick(6, 40_u64) {
         let (mut dice, options) = (seed, |it: &mut StreamsOptions| it.standbys = 1);
         let mut below = |limit: usize| {
             dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -208,7 +208,12 @@ fn check(seed: [u8; 32]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: crate::extent::variable("PROPTEST_CASES", 48, 256),
+        failure_persistence: None,
+        max_shrink_iters: 0,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn random_values_pass_unchanged_and_mutated_ones_cause_no_panic(seed: [u8; 32]) {

@@ -67,7 +67,11 @@ fn edits() -> impl Strategy<Value = Vec<(Index, Option<char>)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: crate::extent::pick(16, 64),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn a_compatible_reader_accepts_the_values_of_the_writer(

@@ -146,7 +146,12 @@ fn read(descriptor: &MessageDescriptor, bytes: &[u8]) -> DynamicMessage {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, max_shrink_iters: 0, ..ProptestConfig::with_cases(24) })]
+    #![proptest_config(ProptestConfig {
+        cases: crate::extent::pick(6, 24),
+        failure_persistence: None,
+        max_shrink_iters: 0,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn a_message_passes_through_json_unchanged_also_under_an_older_schema(seed: u64) {
