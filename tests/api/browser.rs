@@ -120,6 +120,7 @@ fn schemas_are_registered_and_compared() {
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn rights_are_given_and_explained_and_a_user_sees_only_its_own() {
     run("access.js", &mut start_secured());
 }
@@ -133,6 +134,7 @@ fn users_log_in_at_an_identity_provider_or_with_its_token() {
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn records_are_paged_found_followed_and_produced() {
     run("records.js", &mut start(1, &[]));
 }
@@ -179,6 +181,7 @@ fn screenshot_of_the_flow() {
 
 #[needs(chromium, node)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_halted_plugin_is_found_and_fixed_and_its_dead_letters_are_redriven() {
     run("workbench.js", &mut start(1, &[]));
 }

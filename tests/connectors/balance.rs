@@ -3,6 +3,7 @@
 use crate::runtime::{Target, broker, source, stored, with, write};
 use crate::support::{command, deploy, metric, push, task_in_state};
 use millrace_tests::broker::Broker;
+use millrace_tests::extent;
 use millrace_tests::guests::guest;
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ fn transforms_judge_each_record_alike_in_batches_of_any_size() {
     let is_faulty = |word: &&str| ["trap", "reject no", "allocate 99"].contains(word);
     let kept = Vec::from_iter(words().filter(|word| !is_faulty(word) && *word != "drop"));
     let mut cases = Vec::new();
-    for size in [1, 10, 1000] {
+    for size in [1, 10, 1000].into_iter().skip(extent::pick(1, 0)) {
         let polls = |topic: &str| {
             source(
                 json!({"topic": topic, "act": format!("words {WORDS}"), "count": RECORDS, "per.poll": size, "pause.ms": 1}),
@@ -63,7 +64,7 @@ fn transforms_judge_each_record_alike_in_batches_of_any_size() {
             }
             assert_eq!(
                 (target.values(4), outcomes(&broker, to, 5)),
-                (values(&broker, "source-skip-1", 4)[..4].to_vec(), [4, 1, 0, 0])
+                (values(&broker, "source-skip-10", 4)[..4].to_vec(), [4, 1, 0, 0])
             );
             continue;
         }
@@ -85,6 +86,7 @@ fn transforms_judge_each_record_alike_in_batches_of_any_size() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn no_record_is_refused_because_the_results_of_a_transform_are_too_large_together() {
     let (broker, target) = (broker(), Target::new());
     let config = json!({"texts": {"padding": "x".repeat(60_000)}}).to_string();

@@ -5,7 +5,7 @@ use crate::support::{command, deploy, produce, task_in_state};
 use millrace_tests::broker::{Broker, millrace};
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
-use millrace_tests::{paths, tools};
+use millrace_tests::{extent, paths, tools};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -143,7 +143,8 @@ fn typed(line: &str, dir: &Path, http: u16) -> (bool, String) {
 fn a_new_source_and_a_new_sink_work_as_their_readmes_say() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     succeeds(&broker, &["list"]);
-    for (kind, shown, logged) in [("source", "record 2", "continuing at 0"), ("sink", "(new)", "received 0: hello")] {
+    let kinds = [("source", "record 2", "continuing at 0"), ("sink", "(new)", "received 0: hello")];
+    for (kind, shown, logged) in kinds.into_iter().take(extent::pick(1, kinds.len())) {
         let (name, run) = (format!("own-{kind}"), |line: &str, dir: &Path| typed(line, dir, broker.http()));
         let (project, new) = (dir.path().join(&name), format!("millrace plugin new {name} --kind {kind}"));
         has(

@@ -4,6 +4,7 @@
 use crate::runtime::{Target, numbers, push_scripted, source};
 use crate::support::{committed, deploy, rest, status_when};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::extent;
 use millrace_tests::patience::until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -42,7 +43,7 @@ fn wait_until_all_advance(http: u16) {
 #[test]
 fn tasks_move_when_their_node_fails_and_nothing_is_lost_or_stored_twice() {
     let long = std::env::var("MILLRACE_CONNECTOR_KILLS").ok().map(|text| text.parse().unwrap());
-    let kills = long.unwrap_or(3);
+    let kills = long.unwrap_or_else(|| extent::pick(1, 3));
     let (mut cluster, target) = (Cluster::start(), Target::new());
     push_scripted(cluster.http(1));
     let config = json!({"count": 1_000_000, "per.poll": 5, "pause.ms": 20, "tasks.max": TASKS, "topic.creation.default.partitions": 3, "topic.creation.default.replication.factor": 3});

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use millrace_tests::broker::{Broker, Options};
-use millrace_tests::delay;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
+use millrace_tests::{delay, extent};
 use serde_json::{Value, json};
 
 use crate::runtime;
@@ -109,7 +109,7 @@ fn each_line_arrives_once_and_in_order_despite_rotations_and_kills() {
         }
         next
     };
-    for _ in 0..3 {
+    for _ in 0..extent::pick(1, 3) {
         write_and_rotate(12);
         broker.kill();
         write_and_rotate(4);

@@ -150,6 +150,7 @@ fn sinks_that_loop_leak_or_hang_pass_no_record_and_do_not_stop_their_neighbours(
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_flood_of_records_neither_fills_the_memory_of_the_broker_nor_stops_neighbours() {
     let mut broker = broker();
     let (http, pid) = (broker.http(), broker.pid().unwrap());

@@ -147,6 +147,7 @@ fn the_source_obeys_retry_after_and_keeps_its_etag_across_a_kill() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_source_stores_the_largest_page_within_the_default_memory() {
     let record = format!("\"{}\"", "x".repeat(80));
     let body = format!("[{}]", vec![record.as_str(); 100_000].join(","));

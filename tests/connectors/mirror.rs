@@ -277,6 +277,7 @@ fn followers_accept_the_gaps_that_transactions_leave_in_a_mirror_topic() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_mirror_loses_no_record_when_nodes_are_killed_and_doubles_none_inbound() {
     let kills = std::env::var("MILLRACE_CONNECTOR_KILLS").map_or(3, |text| text.parse().unwrap());
     let (mut cluster, mut other) = (Cluster::start(), millrace());

@@ -14,6 +14,7 @@ use millrace_protocol::messages::{
     TopicName,
 };
 use millrace_tests::broker::Broker;
+use millrace_tests::extent;
 use millrace_tests::guests::guest;
 use millrace_tests::patience::until;
 use millrace_tests::record::{Record, Seen};
@@ -121,15 +122,17 @@ fn records_pass_from_a_source_to_a_sink_in_order() {
     let (broker, target) = (broker(), Target::new());
     // The sink exists before its topic.
     deploy(broker.http(), "out", target.config(json!({"topics.regex": "num.*", "tasks.max": 2})));
-    let more = json!({"count": 5000, "tasks.max": 3, "topic.creation.default.partitions": 4, "producer.override.compression.type": "lz4"});
+    let count = extent::pick(1000_u64, 5000);
+    let more = json!({"count": count, "tasks.max": 3, "topic.creation.default.partitions": 4, "producer.override.compression.type": "lz4"});
     deploy(broker.http(), "in", source(more));
-    let (values, records) = (target.values(15_000), committed(&broker.bootstrap(), "numbers"));
+    let total = usize::try_from(3 * count).unwrap();
+    let (values, records) = (target.values(total), committed(&broker.bootstrap(), "numbers"));
     for task in 0..3 {
         let delivered =
             values.iter().map(|text| serde_json::from_str::<Value>(text).unwrap()).filter(|it| it["task"] == task);
         assert!(
-            delivered.map(|it| it["n"].as_u64().unwrap()).eq(0..5000)
-                && numbers(&records, task).into_iter().eq(0..5000)
+            delivered.map(|it| it["n"].as_u64().unwrap()).eq(0..count)
+                && numbers(&records, task).into_iter().eq(0..count)
         );
     }
     assert_eq!(rest(broker.http(), "GET", "/connectors/in/topics", None).1, json!({"in": {"topics": ["numbers"]}}));
@@ -137,7 +140,7 @@ fn records_pass_from_a_source_to_a_sink_in_order() {
     until(
         || {
             ["in", "out"]
-                .map(|name| metrics().contains(&format!(r#"connector_records_total{{connector=\"{name}\"}} 15000"#)))
+                .map(|name| metrics().contains(&format!(r#"connector_records_total{{connector=\"{name}\"}} {total}"#)))
         },
         |found| *found == [true; 2],
     );

@@ -7,7 +7,7 @@ use std::process::Command;
 use millrace_tests::broker::Broker;
 use millrace_tests::patience::until;
 use millrace_tests::seed::Seed;
-use millrace_tests::{ports, tools};
+use millrace_tests::{extent, ports, tools};
 use serde_json::{Value, json};
 
 use crate::support::{committed, deploy, refusal, task_in_state};
@@ -83,6 +83,7 @@ fn the_messages_of_logger_are_parsed_in_each_format_and_framing() {
 #[test]
 fn all_messages_of_each_connection_arrive_in_order_and_stay_after_a_kill() {
     let mut receiver = Receiver::start(&[("syslog.max.connections", "3")]);
+    let each = extent::pick(600, 3000);
     let frame = |sender: usize, number: usize| match format!("<14>1 - - {sender} - - - {number}") {
         message if number.is_multiple_of(2) => format!("{} {message}", message.len()),
         message => message + "\n",
@@ -90,22 +91,22 @@ fn all_messages_of_each_connection_arrive_in_order_and_stay_after_a_kill() {
     std::thread::scope(|scope| {
         for sender in 0..8 {
             let mut stream = receiver.connect();
-            let frames: String = (0..3000).map(|number| frame(sender, number)).collect();
+            let frames: String = (0..each).map(|number| frame(sender, number)).collect();
             scope.spawn(move || stream.write_all(frames.as_bytes()).unwrap());
         }
     });
-    until(|| receiver.all().len(), |count| *count >= 24_000);
+    until(|| receiver.all().len(), |count| *count >= 8 * each);
     receiver.broker.kill();
     receiver.broker.restart();
-    receiver.send(frame(0, 3000));
-    receiver.find("3000");
+    receiver.send(frame(0, each));
+    receiver.find(&each.to_string());
     let mut next = [0; 8];
     for value in receiver.all() {
         let sender: usize = value["app_name"].as_str().unwrap().parse().unwrap();
         assert_eq!(value["message"], next[sender].to_string());
         next[sender] += 1;
     }
-    assert_eq!(next, [3001, 3000, 3000, 3000, 3000, 3000, 3000, 3000]);
+    assert_eq!(next, [each + 1, each, each, each, each, each, each, each]);
 }
 
 #[test]

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use kafka_protocol::protocol::Request;
-use millrace_metadata::security::{Operation, Permission};
+use millrace_metadata::security::{Operation, Permission, ResourceType};
 use millrace_protocol::ApiKey;
 use millrace_server::api::{Api, TABLE};
 use millrace_tests::node::Node;
 use millrace_tests::rights::{ADMIN, Ask, CONFIG, Guarded, NAMES, TYPES, acl, each_request, is_refusal};
-use millrace_tests::{paths, tools};
+use millrace_tests::{extent, paths, tools};
 
 fn node() -> Node {
     node_with("")
@@ -34,6 +34,21 @@ impl<F: FnMut(&str, &Api, &str)> Ask for Walk<'_, F> {
             if let Some(response) = self.broker.ask(self.host, version, &build(self.broker, version)) {
                 (self.judge)(case, api, &format!("{} {version}, {case}: {:#?}", api.key, response.unwrap()));
             }
+        }
+    }
+}
+
+/// Leaves out the requests whose rows state other rights, except in the full extent.
+struct Needing<'a, F> {
+    rights: &'a [(Operation, ResourceType)],
+    walk: Walk<'a, F>,
+}
+
+impl<F: FnMut(&str, &Api, &str)> Ask for Needing<'_, F> {
+    fn ask<R: Request<Response: Debug>>(&mut self, case: &str, build: impl Fn(&Guarded, i16) -> R) {
+        let api = ApiKey::from_code(R::KEY).and_then(Api::of);
+        if extent::is_full() || api.is_some_and(|api| api.needs == self.rights) {
+            self.walk.ask(case, build);
         }
     }
 }
@@ -96,7 +111,7 @@ fn the_rights_that_a_row_of_the_table_states_are_needed_and_suffice() {
             let is_refused = is_refusal(&response.replace("topic_config_error_code", "")) && !is_of_brokers;
             assert!(api.needs != rights || !is_refused, "{rights:?}: {response}");
         };
-        each_request(&mut Walk { broker: &mut broker, host, judge });
+        each_request(&mut Needing { rights, walk: Walk { broker: &mut broker, host, judge } });
         broker.renew();
     }
     for (host, right) in lacks {
@@ -179,6 +194,7 @@ fn the_manual_names_each_request_that_needs_a_right() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn kafkas_tool_adds_lists_and_removes_acls_that_outlast_a_restart() {
     let java = tools::java();
     let file = "listen = \"127.0.0.1:<kafka>\"\n[config]\n\"super.users\" = \"User:ANONYMOUS\"\n\

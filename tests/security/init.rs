@@ -197,6 +197,7 @@ fn a_restart_does_not_bring_back_the_first_password_of_the_administrator() {
 
 #[needs(kcat)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn two_rolling_restarts_secure_a_running_cluster_without_errors_for_its_producers() {
     let page = fs::read_to_string(paths::root().join("broker/docs/security/README.md")).unwrap();
     let lines = page.split("```").nth(1).unwrap().lines().skip(1).map(str::trim);

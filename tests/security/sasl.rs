@@ -13,7 +13,7 @@ use millrace_tests::delay;
 use millrace_tests::node::Node;
 use millrace_tests::patience::PATIENCE;
 use millrace_tests::wire::Wire;
-use millrace_tests::{patience, rest};
+use millrace_tests::{extent, patience, rest};
 
 use crate::sasl_client::{FAILED, SaslClient, text, upsertion};
 
@@ -113,7 +113,7 @@ fn a_reference_in_the_jaas_line_is_never_the_password_itself() {
 }
 
 #[test]
-fn a_thousand_wrong_passwords_take_little_memory_and_keep_nobody_out() {
+fn hundreds_of_wrong_passwords_take_little_memory_and_keep_nobody_out() {
     let node = Node::with(SASL);
     let upsertions = vec![upsertion("alice", Sha256, "secret")];
     admin(&node).ask(&AlterUserScramCredentialsRequest::default().with_upsertions(upsertions));
@@ -124,7 +124,7 @@ fn a_thousand_wrong_passwords_take_little_memory_and_keep_nobody_out() {
     };
     let (memory, threads) = (gauge("process_resident_memory_bytes"), gauge("process_threads"));
     // In rounds, so that the default limit of open files suffices.
-    for _ in 0..4 {
+    for _ in 0..extent::pick(1, 4) {
         let mut guesses = Vec::from_iter((0..250).map(|_| SaslClient::connect(node.port("sasl"))));
         guesses.iter_mut().for_each(|client| assert_eq!(client.handshake("PLAIN"), 0));
         for client in &mut guesses {

@@ -29,6 +29,7 @@ fn the_types_and_placeholders_of_postgres_reach_a_table_in_every_format() {
 
 #[needs(python, java, postgres)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn tables_equal_their_database_after_kills_lost_answers_and_foreign_compactions() {
     let class_path = tools::iceberg_catalog().class_path();
     eprintln!("{}", tools::stdout(driver("pgbench").env("ICEBERG_CLASS_PATH", class_path)));

@@ -145,6 +145,7 @@ fn a_table_stops_at_deleted_records_also_of_new_partitions_and_one_command_conti
 
 #[needs(python)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_table_that_merges_its_partitions_stops_at_deleted_records() {
     stops_at_each_gap(&json!({"key.columns": "id"}));
 }

@@ -121,6 +121,7 @@ fn a_table_that_is_new_in_the_publication_or_replaced_is_read() {
 
 #[needs(postgres)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_snapshot_and_a_large_transaction_are_continued_in_their_middle() {
     const ROWS: usize = 6000;
     let mut server = Postgres::start();

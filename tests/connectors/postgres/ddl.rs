@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_tests::broker::Broker;
+use millrace_tests::extent;
 use millrace_tests::patience::until;
 use serde_json::{Map, Value, json};
 
@@ -110,7 +111,8 @@ fn check_cases(version: Version) {
     let server = Postgres::with(Options { version, ..Options::default() });
     let broker = Broker::start();
     let http = broker.http();
-    let cases = |time: &'static str| (0..).zip(CASES).map(move |(at, case)| (format!("{time}_{at:02}"), case));
+    let chosen = || CASES.iter().enumerate().step_by(extent::pick(3, 1));
+    let cases = |time: &'static str| chosen().map(move |(at, case)| (format!("{time}_{at:02}"), case));
     let run = |time, is_change: bool| {
         let each = cases(time).map(|(name, case)| if is_change { case.1 } else { case.0 }.replace('@', &name) + ";");
         server.sql("a", &each.collect::<String>());
@@ -182,7 +184,7 @@ fn what_reading_again_cannot_fix_stops_the_task_with_its_cause() {
     let broker = Broker::start();
     let http = broker.http();
     server.sql("a", "CREATE SCHEMA other");
-    for (at, (table, settings, change, words)) in failures().into_iter().enumerate() {
+    for (at, (table, settings, change, words)) in failures().into_iter().enumerate().step_by(extent::pick(2, 1)) {
         let name = format!("t{at}");
         server.sql("a", &table.replace('@', &name));
         let own = json!({"topic.prefix": name, "table.include.list": format!("public.{name}(_2)?")});

@@ -1,6 +1,6 @@
 //! Generated SQL expressions have the types, the values and the errors that they have in PostgreSQL 18.
 //!
-//! Each is planned and evaluated in this process. Those of the first four tables and of every ninth also run in the plugin
+//! Each is planned and evaluated in this process. Those of the first tables and of every ninth also run in the plugin
 //! `sql` of a broker, where `usize` has 32 bits and the mathematical functions come from another library.
 
 mod differences;
@@ -13,7 +13,7 @@ use crate::support::produce;
 use millrace_tests::broker::Broker;
 use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
-use millrace_tests::{flights, paths, rest};
+use millrace_tests::{extent, flights, paths, rest};
 use round::{Answer, CASES, Case, Oracle, Table};
 use serde_json::{Value, json};
 
@@ -79,7 +79,7 @@ fn generated_expressions_agree_with_postgres() {
     for round in 0..rounds {
         let table = if round % 4 == 3 { oracle.table_of_flights(&flights) } else { oracle.generated_table() };
         let agreed = oracle.round(&table);
-        if round < 4 || round % 9 == 0 {
+        if round < extent::pick(1, 4) || round % 9 == 0 {
             in_broker += compare_in_broker(&mut oracle, &broker, &format!("t{round}"), &table, &agreed);
         }
     }

@@ -89,6 +89,7 @@ fn check_tables(version: Version, mode: &str) {
 
 #[needs(postgres)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_table_without_a_replica_identity_is_named_and_copied_and_stays_writable() {
     check_tables(Version::Debian, "filtered");
 }

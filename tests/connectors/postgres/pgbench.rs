@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use millrace_tests::broker::Broker;
 use millrace_tests::cluster::Cluster;
-use millrace_tests::delay;
 use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::seed::Seed;
+use millrace_tests::{delay, extent};
 use serde_json::{Value, json};
 
 use super::server::{Postgres, run};
@@ -106,7 +106,7 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
     let (mut original, mut copy) = (Postgres::start(), Postgres::start());
     let mut seed = Seed::from_environment("pgbench");
     let long = std::env::var("MILLRACE_CONNECTOR_KILLS").ok().map(|kills| kills.parse::<u64>().unwrap());
-    let (kills, rate, least) = long.map_or((6, "250", 0), |kills| (kills, "1500", HOUR));
+    let (kills, rate, least) = long.map_or_else(|| (extent::pick(4, 6), "250", 0), |kills| (kills, "1500", HOUR));
     let script = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&script, ORDERS).unwrap();
     let orders = "CREATE TABLE orders (id int PRIMARY KEY, n int)";
@@ -142,7 +142,7 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
         delay::before_fault(Duration::from_millis(seed.between(0, if kill < 2 { 200 } else { 1000 })));
         during_snapshot += u32::from(progress(http).0["ranges"] != json!([]));
         eprintln!("kill {kill} after {:.0?}, at {}", began.elapsed(), seen.1);
-        // The first six kills hit every kind of victim.
+        // The first four kills hit every kind of victim.
         match if kill < 6 { kill % 4 } else { seed.between(0, 4) } {
             0 => {
                 original.kill();

@@ -224,6 +224,7 @@ fn two_rows_with_one_key_are_noticed_across_batches() {
 
 #[needs(postgres, postgres_18)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn two_rows_with_one_key_are_noticed_across_restarts() {
     run(Version::V18, &["overlaps"], Pace::Restarting);
 }

@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 use millrace_tests::broker::Broker;
+use millrace_tests::extent;
 use millrace_tests::patience::until;
 use millrace_tests::ports;
 use millrace_tests::record::Record;
@@ -159,7 +160,8 @@ fn each_mode_connects_or_fails_as_in_libpq() {
 fn a_table_is_copied_over_tls_by_a_role_with_many_iterations() {
     let setup = Setup::start(Version::V18);
     let (http, server) = (setup.broker.http(), &setup.server);
-    server.sql("a", &format!("SET scram_iterations = 100001; ALTER ROLE encrypted PASSWORD $${PASSWORD}$$"));
+    let iterations = extent::pick(10_001, 100_001);
+    server.sql("a", &format!("SET scram_iterations = {iterations}; ALTER ROLE encrypted PASSWORD $${PASSWORD}$$"));
     ["a", "b"].into_iter().for_each(|it| drop(server.sql(it, "CREATE TABLE t (id int PRIMARY KEY, v text)")));
     let insert = |from| {
         format!(

@@ -1,6 +1,7 @@
 //! The source derives and registers schemas, and the sink uses their types. Confluent's serializers for Python read and write the records.
 
 use millrace_tests::broker::Broker;
+use millrace_tests::extent;
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
 
@@ -213,7 +214,7 @@ fn what_confluents_serializers_write_gets_columns_of_its_types() {
         ("PROTOBUF", PROTOBUF, format!("{common}, text, numeric(20,0)"), format!("{row},,18446744073709551615")),
         ("JSON", JSON_SCHEMA, "bigint, timestamp with time zone, uuid".to_owned(), format!("{at},{reference}")),
     ];
-    for (format, class, types, row) in cases {
+    for (format, class, types, row) in cases.into_iter().take(extent::pick(1, usize::MAX)) {
         let table = format!("in_{}", format.to_lowercase());
         produce_orders(&broker, format, &table);
         let config = json!({"topics": table, "key.converter": AVRO, "value.converter": class, "auto.create": true, "pk.fields": "id", "pk.mode": "record_key"});

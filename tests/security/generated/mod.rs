@@ -10,6 +10,7 @@ mod world;
 
 use std::fs;
 
+use millrace_tests::extent;
 use millrace_tests::seed::Seed;
 
 use oracle::Marker;
@@ -34,7 +35,7 @@ struct Findings {
 
 #[test]
 fn no_record_gets_past_an_acl() {
-    run(&[1, 2, 3, 4]);
+    run(&Vec::from_iter(1..=extent::pick(2, 4)));
 }
 
 #[test]
