@@ -1,4 +1,4 @@
-//! Aggregates and tables. `MILLRACE_FOLLOW_KILLS` sets the number of kills; each comes with 5,000 records, or with `MILLRACE_FOLLOW_RECORDS`.
+//! Aggregates and tables. `MILLRACE_FOLLOW_KILLS` sets the number of kills; `MILLRACE_FOLLOW_RECORDS` that of the records for each.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -168,7 +168,10 @@ fn operate(http: u16, turn: i64) {
 /// Routes flights by origin, enriches them, and counts them by destination. Some arrive out of order, and some too late. `crash` kills a node and starts it again.
 fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
     let kills: i64 = extent::variable("MILLRACE_FOLLOW_KILLS", 3, 4);
-    let each: i64 = std::env::var("MILLRACE_FOLLOW_RECORDS").map_or(5000, |text| text.parse().unwrap());
+    // The milliseconds of event time between two records. Each kill comes after five seconds of it, in both extents.
+    let step: i64 = extent::pick(4, 1);
+    let (each, per_second) = (extent::variable("MILLRACE_FOLLOW_RECORDS", 5000 / step, 5000), 1000 / step);
+    let records = kills * each + per_second;
     let mut routed = BTreeMap::<_, Vec<_>>::new();
     let (mut seed, lines) = (Seed::from_environment("aggregates"), flights::lines());
     let producer: Closing<BaseProducer> =
@@ -188,8 +191,8 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
     // Retention must not delete the records, so they are from yesterday.
     let first = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 / 3 * 3000 - 86_400_000;
     let (mut counts, mut stream_time, mut late) = (BTreeMap::<_, u64>::new(), [0; 3], 0);
-    for (number, line) in (1..=kills * each + 1000).zip(lines.iter().cycle()) {
-        let (airport, time) = (flights::field(line, "dest"), first + number - seed.between(0, 200) as i64);
+    for (number, line) in (1..=records).zip(lines.iter().cycle()) {
+        let (airport, time) = (flights::field(line, "dest"), first + step * (number - seed.between(0, 200) as i64));
         let (partition, start) = (partitions[airport], time / 3000 * 3000);
         send(partition, airport, line, time);
         let output = if flights::field(line, "origin").contains("EWR") { "newark" } else { "others" };
@@ -207,7 +210,7 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
         }
         if number % each == each / 2 {
             operate(http, number / each);
-        } else if number % each == each - 1000 {
+        } else if number % each == each - per_second {
             // The plugin has state to restore, and is at work, when the node is killed.
             producer.flush(PATIENCE).unwrap();
             let closed = counts.keys().filter(|(_, start)| start + 3500 < time).count();
@@ -248,11 +251,7 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
         }
         times.len()
     });
-    eprintln!(
-        "aggregates: {} records, {kills} kills, {} windows, {late} late records",
-        kills * each + 1000,
-        counts.len()
-    );
+    eprintln!("aggregates: {records} records, {kills} kills, {} windows, {late} late records", counts.len());
 }
 
 #[test]

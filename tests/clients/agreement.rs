@@ -5,14 +5,20 @@ use crate::commands::{self, done};
 use crate::first_party::{awkward, run, text_or_hex};
 use crate::new_plugin::results;
 use millrace_tests::broker::{Broker, skipped_on_kafka};
+use millrace_tests::extent;
 use millrace_tests::guests::plugin;
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
 
-/// Runs the awkward values and a tombstone through a plugin, and checks that none is a fault. Returns the descriptions with the results.
-pub fn with_awkward_values(name: &str, run: impl Fn(&[Value]) -> Vec<Value>) -> Vec<(&'static str, Value)> {
+/// Runs the awkward values of up to `longest` bytes and a tombstone through a plugin, and checks that none is a fault.
+/// Returns the descriptions with the results.
+pub fn with_awkward_values(
+    name: &str,
+    longest: usize,
+    run: impl Fn(&[Value]) -> Vec<Value>,
+) -> Vec<(&'static str, Value)> {
     let (mut values, mut records) = (vec!["a tombstone"], vec![json!({"key": "k"})]);
-    for (description, value) in awkward::all() {
+    for (description, value) in awkward::all().into_iter().filter(|(_, value)| value.len() <= longest) {
         values.push(description);
         records.push(json!({"key": "k", "value": text_or_hex(&value)}));
     }
@@ -28,7 +34,9 @@ pub fn with_awkward_values(name: &str, run: impl Fn(&[Value]) -> Vec<Value>) -> 
 pub fn check_json_plugin(name: &str, unsupported: &[&str], run: impl Fn(&[Value]) -> Vec<Value>) {
     let [invalid, ambiguous] = [awkward::invalid(), awkward::ambiguous()]
         .map(|values| Vec::from_iter(values.into_iter().map(|(description, _)| description)));
-    for (value, result) in with_awkward_values(name, run) {
+    // The few values of a megabyte take most of the time.
+    let longest = if name == "mask-fields" { usize::MAX } else { extent::pick(64 << 10, usize::MAX) };
+    for (value, result) in with_awkward_values(name, longest, run) {
         let reason = result["rejected"].as_str().unwrap_or_default();
         for (start, values) in
             [("invalid JSON", &invalid[..]), ("ambiguous JSON", &ambiguous), ("unsupported JSON", unsupported)]

@@ -9,14 +9,23 @@ use millrace_tests::broker::{Broker, skipped_on_kafka, skipped_on_several_nodes}
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::patience::until;
 use millrace_tests::seed::Seed;
-use millrace_tests::session;
+use millrace_tests::{extent, session};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const SIZES: [usize; 3] = [1, 10, 1000];
-const RECORDS: usize = 1000;
-/// The position of the first record at fault, which is in the middle of a batch.
-const FIRST_FAULT: usize = 505;
+fn record_count() -> usize {
+    extent::pick(300, 1000)
+}
+
+/// Returns the sizes of the batches. The largest one has all records.
+fn sizes() -> Vec<usize> {
+    extent::pick(vec![1, record_count()], vec![1, 10, record_count()])
+}
+
+/// Returns the position of the first record at fault, which is in the middle of a batch.
+fn first_fault() -> usize {
+    record_count() / 2 + 5
+}
 
 /// The records on which the guest `dynamic` fails, each with the kind of its fault and a part of the reason.
 const FAULTS: [(&str, &str, &str); 5] = [
@@ -36,18 +45,22 @@ fn start() -> Option<Broker> {
 /// Returns records that pass alone, but exceed the limits on time and memory together, and a few that are at fault.
 fn records(test: &str) -> Vec<String> {
     let mut seed = Seed::from_environment(test);
-    let mut valid = |at| match seed.between(0, 100) {
+    let (count, first_fault) = (record_count(), first_fault());
+    // In both extents, about 50 records take time and 20 hold memory.
+    let mut valid = |at| match seed.between(0, count as u64 / 10) {
         0..5 => "work 1".to_owned(),
         5..7 => "hold 1".to_owned(),
         7..20 => format!("drop {at}"),
         _ => format!("upper {at}"),
     };
-    let mut records = Vec::from_iter((0..RECORDS).map(&mut valid));
+    let mut records = Vec::from_iter((0..count).map(&mut valid));
     for word in FAULTS.map(|(word, ..)| word).into_iter().chain([REJECTED, REJECTED, "trap"]) {
-        records[seed.between(FIRST_FAULT as u64 + 2, RECORDS as u64) as usize] = word.to_owned();
+        let mut places = std::iter::repeat_with(|| seed.between(first_fault as u64 + 2, count as u64) as usize);
+        let free = places.find(|at| reason(&records[*at]).is_none()).unwrap();
+        records[free] = word.to_owned();
     }
     let first = ["trap", "loop", REJECTED][seed.between(0, 3) as usize];
-    records.splice(FIRST_FAULT..FIRST_FAULT + 2, [first.to_owned(), "after".to_owned()]);
+    records.splice(first_fault..first_fault + 2, [first.to_owned(), "after".to_owned()]);
     records
 }
 
@@ -150,7 +163,9 @@ fn expect_all(broker: &Broker, (topic, output): (&str, &str), records: &[String]
 
 /// Returns the name, the fault policy and the batch size of a topic for each combination.
 fn cases<const N: usize>(policies: [&'static str; N]) -> Vec<(String, &'static str, usize)> {
-    policies.iter().flat_map(|policy| SIZES.map(|size| (format!("{policy}-{size}"), *policy, size))).collect()
+    let of_policy =
+        |policy: &'static str| sizes().into_iter().map(move |size| (format!("{policy}-{size}"), policy, size));
+    policies.into_iter().flat_map(of_policy).collect()
 }
 
 #[test]
@@ -187,12 +202,12 @@ fn a_view_judges_each_record_alike_in_batches_of_any_size() {
     let view = |(name, policy, size): &(String, &str, usize)| {
         (name.clone(), format!("kind = 'view'\nof = 'source-{size}'\n{}", plugin("fetch", policy, name)))
     };
-    let sources = SIZES.map(|size| (format!("source-{size}"), String::new()));
+    let sources = sizes().into_iter().map(|size| (format!("source-{size}"), String::new()));
     apply_all(&broker, &Vec::from_iter(cases.iter().map(view).chain(sources)));
-    SIZES.into_iter().for_each(|size| drop(produce(&broker, &format!("source-{size}"), &records, size)));
+    sizes().into_iter().for_each(|size| drop(produce(&broker, &format!("source-{size}"), &records, size)));
     let mut client = session::open(Library::Librdkafka, &broker.bootstrap());
     for (name, policy, size) in cases {
-        if policy != "halt" && size == RECORDS {
+        if policy != "halt" && size == records.len() {
             expect_all(&broker, (&name, &name), &records, policy);
             continue;
         }
@@ -210,10 +225,10 @@ fn a_view_judges_each_record_alike_in_batches_of_any_size() {
             let seen = client.consume(&name, 0, from as i64, count).into_iter();
             Vec::from_iter(seen.map(|seen| String::from_utf8(seen.record.value.unwrap()).unwrap()))
         };
-        let before = results(&records[..FIRST_FAULT], policy);
+        let before = results(&records[..first_fault()], policy);
         assert_eq!(values(0, before.len()), before, "{name}");
-        assert_eq!(values(FIRST_FAULT + 1, 1), ["after"], "a consumer of {name} can skip the record");
-        let halted = json!({"op": "consume", "topic": name, "partition": 0, "offset": FIRST_FAULT, "count": 1, "timeout_ms": 60_000});
+        assert_eq!(values(first_fault() + 1, 1), ["after"], "a consumer of {name} can skip the record");
+        let halted = json!({"op": "consume", "topic": name, "partition": 0, "offset": first_fault(), "count": 1, "timeout_ms": 60_000});
         assert!(client.attempt(&halted).is_err(), "{name}");
     }
 }
@@ -233,10 +248,10 @@ fn the_stage_follow_judges_each_record_alike_in_batches_of_any_size() {
             expect_all(&broker, (&name, &format!("{name}-out")), &records, policy);
             continue;
         }
-        let place = format!("{name}/0@{FIRST_FAULT}");
+        let place = format!("{name}/0@{}", first_fault());
         until(|| done(&broker, &["plugin", "refusals", &name], ""), |refusals| refusals.contains(&place));
-        expect_topic(&broker, &format!("{name}-out"), &results(&records[..FIRST_FAULT], policy));
-        expect_balance(&broker, &name, &records[..FIRST_FAULT], policy);
+        expect_topic(&broker, &format!("{name}-out"), &results(&records[..first_fault()], policy));
+        expect_balance(&broker, &name, &records[..first_fault()], policy);
     }
 }
 

@@ -51,6 +51,7 @@ fn the_console_consumer_reads_what_the_console_producer_writes() {
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_topic_tool_lists_describes_and_deletes() {
     let mut topics = tool(TOPICS);
     tools::stdout(topics.args([

@@ -64,7 +64,7 @@ fn kill_again_and_again(broker: &mut Broker, seed: &mut Seed, until: Instant) ->
 #[needs(go, java, python)]
 #[test]
 fn a_killed_broker_keeps_every_acked_record_once_and_in_order() {
-    let seconds = extent::variable("MILLRACE_CRASH_SECONDS", 6, 15);
+    let seconds = extent::variable("MILLRACE_CRASH_SECONDS", 4, 15);
     let mut seed = Seed::from_environment("crash");
     let mut broker = Broker::with(Options::default());
     let topic = "crash";

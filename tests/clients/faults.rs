@@ -32,7 +32,7 @@ use millrace_tests::patience::{self, Closing, until};
 use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
 use millrace_tests::wire::ask;
-use millrace_tests::{flights, session};
+use millrace_tests::{extent, flights, session};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
@@ -306,7 +306,7 @@ impl Workload {
 /// Harms the cluster until the time is over. Returns how often each kind of fault occurred.
 fn harm(cluster: &mut Cluster, seed: &mut Seed, kinds: &str, seconds: u64) -> BTreeMap<String, u32> {
     let kinds: Vec<&str> = kinds.split(',').collect();
-    let longest = (1_000 * seconds / 8).min(30_000);
+    let longest = (1_000 * seconds.max(25) / 8).min(30_000);
     let (began, mut counts) = (Instant::now(), BTreeMap::new());
     while began.elapsed() < Duration::from_secs(seconds) {
         delay::before_fault(Duration::from_millis(seed.between(200, 2_000)));
@@ -399,7 +399,7 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
     let producers = [("small", Library::Librdkafka, 50, 150), ("large", Library::Librdkafka, 3_000, 20)];
     let work = Workload::start(&cluster, &producers);
 
-    let counts = harm(&mut cluster, &mut seed, &kinds, campaign.unwrap_or(25));
+    let counts = harm(&mut cluster, &mut seed, &kinds, campaign.unwrap_or_else(|| extent::pick(8, 25)));
     cluster.wait_until_in_sync();
     let (acked, _) = work.finish(&cluster);
     eprintln!("faults: {acked} records copied by each job through {counts:?}");

@@ -42,7 +42,7 @@ pub fn text_or_hex(bytes: &[u8]) -> Value {
 #[test]
 fn aggregates_that_do_not_parse_values_count_every_awkward_one() {
     let emitted = |name: &str, config: &str| {
-        let results = with_awkward_values(name, |records| {
+        let results = with_awkward_values(name, usize::MAX, |records| {
             run(name, config, &[records, records].concat()).split_off(records.len())
         });
         results.iter().filter(|(_, result)| result["emitted"].is_array()).count()

@@ -16,6 +16,7 @@ use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_sever
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::cluster::Usage;
 use millrace_tests::delay;
+use millrace_tests::extent;
 use millrace_tests::guests::{guest, plugin};
 use millrace_tests::patience::until;
 use millrace_tests::session;
@@ -266,7 +267,8 @@ fn at_every_stage_bad_components_are_refused_and_a_looping_one_is_replaced_at_on
             let (code, _, error) = apply(component, &patient);
             assert!(code == 1 && error.contains(reason), "{stage}: {error}");
         }
-        assert_eq!(apply(&huge, &patient).0, 0, "{stage}");
+        let accepted = if stage == "produce" { &huge } else { extent::pick(&good, &huge) };
+        assert_eq!(apply(accepted, &patient).0, 0, "{stage}");
         let before = Usage::of(pid).cpu;
         std::thread::scope(|scope| {
             scope.spawn(|| {

@@ -110,26 +110,35 @@ impl Author {
     }
 }
 
-#[needs(clang, go, node, python)]
+#[needs(clang)]
 #[test]
-fn a_new_plugin_processes_records_after_the_commands_of_its_readme_in_every_language() {
+fn a_new_plugin_in_c_processes_records_after_the_commands_of_its_readme() {
     let Some(author) = Author::new() else { return };
+    author.follows_the_readme("c", "route");
+    check_sdk("c");
+}
+
+#[test]
+fn the_readme_of_the_repository_creates_a_plugin_as_these_tests_do() {
     let readme = std::fs::read_to_string(paths::root().join("README.md")).expect("README.md");
     let new = "millrace plugin new my-plugin --lang rust --kind transform";
-    assert!(commands(&readme).any(|line| line == new), "README.md shows another command than this test types");
+    assert!(commands(&readme).any(|line| line == new), "README.md shows another command than these tests type");
+}
+
+#[needs(go, node, python)]
+#[test]
+#[ignore = "a further case: .ci/campaign full"]
+fn a_new_plugin_in_the_other_languages_processes_records_after_the_commands_of_its_readme() {
+    let Some(author) = Author::new() else { return };
     at_once(
-        &[
-            &[("rust", "filter"), ("js", "aggregate")][..],
-            &[("c", "route"), ("go", "aggregate")],
-            &[("python", "transform")],
-        ],
+        &[&[("rust", "filter"), ("js", "aggregate")][..], &[("go", "aggregate")], &[("python", "transform")]],
         |projects| {
             for (language, kind) in projects.iter() {
                 author.follows_the_readme(language, kind);
             }
         },
     );
-    at_once(extent::pick(&["c"][..], &["c", "go", "js"]), |language| check_sdk(language));
+    at_once(&["go", "js"], |language| check_sdk(language));
 }
 
 #[test]
@@ -231,7 +240,7 @@ fn check_sdk(language: &str) {
     for value in texts.into_iter().chain(["eda080", "c080", "61c3"].map(|hex| json!({"hex": hex}))) {
         pairs.push((json!({"value": value}), json!({"key": value, "headers": [added], "timestamp": 1})));
     }
-    for (at, length) in [1_000_000].into_iter().chain([20_000; 1000]).enumerate() {
+    for (at, length) in [1_000_000].into_iter().chain(std::iter::repeat_n(20_000, extent::pick(50, 1000))).enumerate() {
         let text = format!("{at:05}").repeat(length / 5);
         pairs.push((json!({"value": text}), json!({"key": text, "headers": [added], "timestamp": 1})));
     }

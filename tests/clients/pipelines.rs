@@ -11,8 +11,9 @@ fn compare(divisor: u32, options: &[&str]) {
         return;
     }
     // Five cases in a row have each kind of cluster, and the 40 cases from the first seed on have every kind of step.
-    let cases = extent::variable("MILLRACE_CASES", 10_u32, 40).div_ceil(divisor);
-    let seed = std::env::var("MILLRACE_SEED").unwrap_or_else(|_| "1".to_owned());
+    // The seed 4 runs on three nodes with kills, and the next two share one node.
+    let cases = extent::variable("MILLRACE_CASES", 3_u32, 40).div_ceil(divisor);
+    let seed = std::env::var("MILLRACE_SEED").unwrap_or_else(|_| extent::pick("4", "1").to_owned());
     let mut command = Command::new(tools::duckdb());
     command.arg("-B").arg(paths::root().join("tests/clients/python/pipelines")).arg(millrace());
     command.args(["--seed", &seed, "--cases", &cases.to_string()]).args(options);

@@ -22,7 +22,7 @@ use millrace_tests::librdkafka::{Context, Reports, config};
 use millrace_tests::patience::{Closing, PATIENCE, until};
 use millrace_tests::queue::ask_coordinator;
 use millrace_tests::seed::Seed;
-use millrace_tests::{flights, segments, session, tools};
+use millrace_tests::{extent, flights, segments, session, tools};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseRecord, Producer as _, ThreadedProducer};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
@@ -33,8 +33,6 @@ pub const FLIGHTS: &str = "flights";
 const COUNTS: &str = "flights-by-carrier";
 const REPARTITION: &str = "flight-counts-by-carrier-repartition";
 const CHANGELOG: &str = "flight-counts-counts-changelog";
-/// The time between two records.
-const PACE: Duration = Duration::from_millis(3);
 
 /// The number of flights of each carrier.
 type Model = BTreeMap<String, u64>;
@@ -98,7 +96,7 @@ fn produce(bootstrap: &str, mut seed: Seed, sent: &AtomicU64, stop: &AtomicBool)
         producer.send(record).expect("the queue has room for every flight");
         *model.entry(flights::field(flight, "carrier").trim_matches('"').to_owned()).or_default() += 1;
         sent.fetch_add(1, Ordering::Relaxed);
-        delay::pace(PACE);
+        delay::pace(Duration::from_millis(extent::pick(12, 3)));
     }
     producer.flush(PATIENCE).expect("every flight is sent");
     assert_eq!(acks.bad.load(Ordering::Relaxed), 0, "flights that were refused");
@@ -213,7 +211,7 @@ fn kill_in_turn(
     (source, follower): (&Source, &Follower),
 ) {
     for kill in 0..kills {
-        delay::before_fault(Duration::from_millis(seed.between(300, 3_000)));
+        delay::before_fault(Duration::from_millis(seed.between(300, extent::pick(1_000, 3_000))));
         let both = kill > 1 && seed.between(0, 4) == 0;
         let began = Instant::now();
         if both || kill % 2 == 0 {

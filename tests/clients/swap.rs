@@ -13,6 +13,7 @@ use millrace_tests::broker::{millrace, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::delay;
+use millrace_tests::extent;
 use millrace_tests::guests::guest;
 use millrace_tests::librdkafka::{config, next_message};
 use millrace_tests::load::{Account, Ledger};
@@ -172,8 +173,8 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
     if skipped_on_kafka("it has no plugins") {
         return;
     }
-    let variable = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (rate, kills) = (variable("MILLRACE_SWAP_RATE", 200), variable("MILLRACE_SWAP_KILLS", 1));
+    let rate: u64 = extent::variable("MILLRACE_SWAP_RATE", 50, 200);
+    let kills: u64 = extent::variable("MILLRACE_SWAP_KILLS", 1, 1);
     let (mut cluster, versions, acks) = (Cluster::start(), [0, 1].map(version), tempfile::tempdir().unwrap());
     let [first, second] = versions.each_ref().map(|dir| dir.path().to_str().unwrap());
     let follow_hashes = [second, first].map(|dir| {

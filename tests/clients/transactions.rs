@@ -17,7 +17,7 @@ use millrace_tests::delay;
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, within};
 use millrace_tests::seed::Seed;
-use millrace_tests::{segments, session};
+use millrace_tests::{extent, segments, session};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaError};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
@@ -290,7 +290,7 @@ impl Transactions {
 #[needs(java)]
 #[test]
 fn committed_transactions_are_read_once_and_whole_and_aborted_ones_never_though_the_broker_is_killed() {
-    let seconds = std::env::var("MILLRACE_TXN_SECONDS").map_or(12, |text| text.parse().expect("a number of seconds"));
+    let seconds = extent::variable("MILLRACE_TXN_SECONDS", 8, 12);
     let mut seed = Seed::from_environment("txn");
     let mut broker = Broker::with(Options::default());
     let work = Transactions::start(&broker.bootstrap(), Duration::ZERO, &mut seed);
@@ -316,9 +316,11 @@ fn committed_transactions_are_read_once_and_whole_and_aborted_ones_never_though_
     broker.stop();
     let verdict = segments::check(&broker.data_dir(), TOPIC);
     // Kafka's tool reads the transaction log. The last record of each id must be a state without open transaction.
+    let log = segments::transaction_state(&broker.data_dir());
     for n in 0..WORKERS {
-        let said = segments::transaction(&broker.data_dir(), &format!("w{n}"));
-        let statuses: Vec<_> = said.iter().map(|payload| payload["transactionStatus"].as_str()).collect();
+        let id = format!("w{n}");
+        let said = log.iter().filter(|(key, _)| key["data"]["transactionalId"] == id);
+        let statuses: Vec<_> = said.map(|(_, payload)| payload["transactionStatus"].as_str()).collect();
         assert!(
             matches!(statuses.last(), Some(Some("Empty" | "CompleteCommit" | "CompleteAbort"))),
             "w{n}: {statuses:?}"

@@ -125,6 +125,7 @@ fn stored_records_are_all_counted_after_repartitions_and_in_an_ordinary_topic_an
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn counts_after_two_repartitions_are_exact_though_each_of_three_nodes_is_killed() {
     if skipped_on_kafka("it has no plugins") {
         return;

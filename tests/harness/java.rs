@@ -67,7 +67,7 @@ impl Java {
         self.short_lived("-Xmx256m", class)
     }
 
-    fn short_lived(&self, option: &str, class: &str) -> Command {
+    pub(crate) fn short_lived(&self, option: &str, class: &str) -> Command {
         // Another version of Java ignores the archive, and would say so on standard output.
         let archive = self.archive.as_ref().map(|file| format!("-XX:SharedArchiveFile={}", file.display()));
         let jvm = SHORT_LIVED.into_iter().chain([option, "-Xlog:disable"]).chain(archive.as_deref());

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{ports, tools};
+use crate::{extent, ports, tools};
 
 /// Writes the configuration of a single node and formats its storage. Returns the path of the configuration. `config` takes precedence,
 /// and `<port>` in its values stands for the port.
@@ -61,9 +61,15 @@ pub fn data_dir(dir: &Path) -> PathBuf {
 }
 
 /// Returns the command that runs a formatted node.
+///
+/// Only the campaigns give it all compilers of the JVM, so only they may measure it. Otherwise it runs too briefly for them.
 pub fn run(properties: &Path) -> Command {
     let java = tools::java();
-    let mut command = java.class(&["-Xmx1g", "-XX:+UseG1GC"], "kafka.Kafka");
+    let mut command = if extent::is_full() {
+        java.class(&["-Xmx1g", "-XX:+UseG1GC"], "kafka.Kafka")
+    } else {
+        java.short_lived("-Xmx1g", "kafka.Kafka")
+    };
     command.arg(properties);
     command
 }

@@ -58,9 +58,10 @@ pub fn within<T>(limit: Duration, mut get: impl FnMut() -> T, is_reached: impl F
 }
 
 /// Returns the pause between two attempts. It adds about a twentieth to the time of a wait. An expensive attempt,
-/// such as one that starts a process, is repeated less often, so that it leaves the processors to the broker.
+/// such as one that starts a process, is repeated less often, so that it leaves the processors to the broker. That
+/// adds up to a fifth.
 fn backoff(waited: Duration, attempt: Duration) -> Duration {
-    let by_cost = (4 * attempt).min(Duration::from_millis(100));
+    let by_cost = (4 * attempt).min((waited / 5).clamp(Duration::from_millis(100), Duration::from_millis(400)));
     (waited / 20).clamp(Duration::from_millis(5), Duration::from_millis(500)).max(by_cost)
 }
 

@@ -66,7 +66,6 @@ fn check_with(data_dir: &Path, topic: &str, gaps: bool) -> Verdict {
     // The length of the argument list is limited, and a short list makes it easier to find a damaged file.
     for some in all.chunks(200) {
         let list: Vec<String> = some.iter().map(|path| path.display().to_string()).collect();
-        // This runs for a long time, so all compilers of the JVM are enabled.
         let mut dump = java.tool("org.apache.kafka.tools.DumpLogSegments");
         dump.args(["--deep-iteration", "--files", &list.join(",")]);
         judge(&tools::stdout(&mut dump), gaps, &mut verdict);
@@ -76,8 +75,13 @@ fn check_with(data_dir: &Path, topic: &str, gaps: bool) -> Verdict {
 
 /// Returns all records of a transactional id in the transaction log, as Kafka decodes them.
 pub fn transaction(data_dir: &Path, id: &str) -> Vec<Value> {
-    let said = decoded(data_dir, "__transaction_state", "--transaction-log-decoder");
+    let said = transaction_state(data_dir);
     said.into_iter().filter(|(key, _)| key["data"]["transactionalId"] == id).map(|(_, payload)| payload).collect()
+}
+
+/// Returns the key and the payload of each record in the transaction log, as Kafka decodes them.
+pub fn transaction_state(data_dir: &Path) -> Vec<(Value, Value)> {
+    decoded(data_dir, "__transaction_state", "--transaction-log-decoder")
 }
 
 /// Returns the key (with its type) and the payload of each record in the offsets topic, as Kafka decodes them.

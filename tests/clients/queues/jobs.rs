@@ -72,7 +72,7 @@ fn works_through_a_queue(library: &'static str) {
     let mut expected = BTreeMap::new();
     for codec in ["none", "zstd"] {
         let producer = producer(&bootstrap, codec);
-        for n in 0..600 {
+        for n in 0..extent::pick(120, 600) {
             let value = format!("{}-{codec}{n:040}", KINDS[n % 4]);
             producer.send(BaseRecord::<str, str>::to(TOPIC).partition((n % 3) as i32).payload(&value)).unwrap();
             expected.insert(value, ["1", "1", "1 2 3", "1 2"][n % 4].to_owned());
@@ -176,7 +176,7 @@ fn feed(bootstrap: &str, mut seed: Seed, is_over: &AtomicBool) -> BTreeMap<Strin
         let record = BaseRecord::<str, str>::to(TOPIC).partition((sent.len() % 2) as i32).payload(&value);
         producer.send(if due > 0 { record.headers(header) } else { record }).unwrap();
         sent.insert(value, due);
-        delay::pace(Duration::from_millis(4));
+        delay::pace(Duration::from_millis(extent::pick(16, 4)));
     }
     producer.flush(PATIENCE).unwrap();
     sent
@@ -220,7 +220,7 @@ fn every_record_ends_accepted_or_as_a_letter_while_consumers_and_nodes_fail() {
         }
         let (began, own, bootstrap, is_fed) = (Instant::now(), Seed::new(seed.number()), &bootstrap, &is_fed);
         let feeder = scope.spawn(move || feed(bootstrap, own, is_fed));
-        while began.elapsed().as_secs() < seconds || kills < 3 {
+        while began.elapsed().as_secs() < seconds || kills < extent::pick(2, 3) {
             delay::before_fault(Duration::from_millis(seed.between(500, 2_500)));
             cluster.kill(kills % 3 + 1);
             if let Some(consumer) = consumers.get_mut(seed.between(0, 4) as usize) {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::commands::run;
 use crate::problems::await_problem;
+use millrace_tests::extent;
 use millrace_tests::patience::until;
 use millrace_tests::queue::{ACCEPT, REJECT, RELEASE};
 use serde_json::json;
@@ -135,14 +136,15 @@ fn records_that_fit_their_topic_only_with_its_codec_get_their_letters() {
 #[test]
 fn many_scattered_letters_of_large_batches_are_whole_and_go_back_once() {
     let Some(broker) = start("dead-letter-topic = 'dlq.jobs'") else { return };
-    produce(&broker, 0..30_000);
+    let records: i64 = extent::pick(6_000, 30_000);
+    produce(&broker, 0..records);
     let mut worker = join(&broker);
-    for first in (0..30_000).step_by(1_500) {
+    for first in (0..records).step_by(1_500) {
         worker.take(1_500);
         worker.acknowledge(&[(first, first + 1_499, &[REJECT, ACCEPT, ACCEPT].repeat(500))]).unwrap();
     }
-    until(|| counts(&broker, GROUP), |counts| *counts == [0, 0, 0, 10_000]);
-    let expected = String::from_iter((0..30_000).step_by(3).map(|n| format!("{n}\n")));
+    until(|| counts(&broker, GROUP), |counts| *counts == [0, 0, 0, records / 3]);
+    let expected = String::from_iter((0..records).step_by(3).map(|n| format!("{n}\n")));
     assert!(done(&broker, &["consume", LETTERS, "--values"], "") == expected);
     done(&broker, &["dead-letters", "redrive", LETTERS], "");
     assert!(done(&broker, &["consume", TOPIC, "--queue", GROUP, "--values"], "") == expected);

@@ -13,7 +13,7 @@ fn no_hidden_marker_reaches_a_reader_and_all_other_fields_are_what_the_formats_r
     }
     let (python, java) = (tools::serializers(), tools::avro_streams());
     let seed = std::env::var("MILLRACE_SEED").unwrap_or_else(|_| "1".to_owned());
-    let cases = extent::variable("MILLRACE_CASES", 150, 2000).to_string();
+    let cases = extent::variable("MILLRACE_CASES", 60, 2000).to_string();
     let mut command = Command::new(python);
     command.arg("-B").arg(paths::root().join("tests/clients/python/hiding")).arg(millrace());
     command.arg("--jars").arg(java.jar("avro").parent().unwrap());
