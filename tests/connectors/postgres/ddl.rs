@@ -120,7 +120,7 @@ fn check_cases(version: Version) {
     server.sql("a", "CREATE SCHEMA other");
     ["stopped", "running"].into_iter().for_each(|time| run(time, false));
     deploy(http, "source", source_config(&server, &json!({"schema.include.list": "public"})));
-    wait_until_read(http, &cases("stopped").last().unwrap().0);
+    wait_until_read(http, &cases("stopped").next_back().unwrap().0);
     stop(http, &server);
     run("stopped", true);
     resume(http);
