@@ -292,13 +292,24 @@ async fn batches_of_all_sizes_are_the_same_when_they_come_from_the_cache() {
     for value in &values {
         let mut batch = BatchBuilder::new();
         batch.append(Timestamp::new(0), None, Some(value.as_bytes()), HeaderSource::None).unwrap();
-        views.client.ask(&produce("orders", views.orders, 0, batch.build().unwrap().into_bytes())).await.unwrap();
+        let request = produce("orders", views.orders, 0, batch.build().unwrap().into_bytes()).with_timeout_ms(60_000);
+        let answer = views.client.ask(&request).await.unwrap();
+        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
     }
     let expected = Vec::from_iter((0..).zip(values.iter().map(|value| value.replace("secret", "******"))));
     for from in [0, 0, 7] {
-        let request = views.fetch(from, Duration::ZERO);
-        let answer = read(&mut views.client, 12, &request).await;
-        assert_eq!(shown(only(&answer).records.as_ref()), expected[from as usize..]);
+        let (request, expected) = (views.fetch(from, Duration::ZERO), &expected[from as usize..]);
+        // A response has only the batches that the plugins finish within a second. Later ones find those in the cache.
+        for attempt in 1.. {
+            let began = Instant::now();
+            let answer = read(&mut views.client, 12, &request).await;
+            let (took, batches) = (began.elapsed(), shown(only(&answer).records.as_ref()));
+            assert_eq!((only(&answer).error_code, &batches[..]), (0, &expected[..batches.len()]));
+            if batches.len() == expected.len() {
+                break;
+            }
+            assert!(took >= Duration::from_secs(1) && attempt < 60, "{} batches after {took:?}", batches.len());
+        }
     }
     assert_eq!(views.runs(), values.len());
 }
