@@ -91,6 +91,7 @@ fn records_can_be_committed_again_after_all_failures() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn an_idempotent_producer_has_no_gap_and_no_duplicate() {
     assert_each_holds([
         Protocol::new(2, 1, Limits { connections: 2, ..CRASH }).with(Idempotent),
@@ -110,6 +111,7 @@ fn transactions_are_whole_or_invisible() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_group_loses_no_commit() {
     assert_each_holds([
         Protocol::new(2, 2, Limits { power_losses: 1, ..CALM }).with(Group),

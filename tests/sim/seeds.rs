@@ -10,9 +10,10 @@
 mod variants;
 
 use millrace_tests::extent;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -30,7 +31,19 @@ const MOST_SEEDS_OF_VARIANT: u64 = 2_000;
 const SIMULATION: &str = env!("CARGO_BIN_EXE_simulation");
 
 /// Runs a seed in its own process. Returns its history, or the reason why it failed.
+///
+/// A run that compiles a plugin has another history than later ones, so it is repeated.
 fn run(program: &Path, variant: &str, scenario: &str, seed: u64) -> Result<String, String> {
+    loop {
+        let before = compiled_plugins(program);
+        let outcome = run_once(program, variant, scenario, seed);
+        if compiled_plugins(program) == before {
+            return outcome;
+        }
+    }
+}
+
+fn run_once(program: &Path, variant: &str, scenario: &str, seed: u64) -> Result<String, String> {
     let mut command = Command::new(program);
     let output = command.args([scenario, &seed.to_string()]).env(VARIABLE, variant).output().unwrap();
     let history = String::from_utf8(output.stdout).unwrap();
@@ -88,23 +101,26 @@ fn seeds(usual: RangeInclusive<u64>) -> RangeInclusive<u64> {
     }
 }
 
-/// All runs share the compiled plugins. The run that compiles them has a different history from later ones.
-///
-/// Each test may have its own process, so a file tells for which build of the simulation they are compiled.
+/// Returns the directory in which all runs of a program keep their compiled plugins.
+fn plugins_dir(program: &Path) -> PathBuf {
+    program.with_file_name("simulation-plugins")
+}
+
+fn compiled_plugins(program: &Path) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(plugins_dir(program)).into_iter().flatten().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "cwasm")).collect()
+}
+
+/// Compiles the plugins if there are none yet, so that not all tests do it at once. Each test may have its own process.
 fn compile_plugins() {
     let simulation = Path::new(SIMULATION);
-    let dir = simulation.with_file_name("simulation-plugins");
-    fs::create_dir_all(&dir).unwrap();
-    let lock = File::create(dir.with_extension("lock")).unwrap();
+    let lock = File::create(plugins_dir(simulation).with_extension("lock")).unwrap();
     lock.lock().unwrap();
-    let build = format!("{:?}", fs::metadata(simulation).unwrap().modified().unwrap());
-    if fs::read_to_string(dir.join("build")).is_ok_and(|compiled| compiled == build) {
-        return;
+    if compiled_plugins(simulation).is_empty() {
+        for scenario in ["copies-crash", "pipelines-crash"] {
+            drop(run_once(simulation, "", scenario, 1));
+        }
     }
-    for scenario in ["copies-crash", "pipelines-crash"] {
-        drop(run(simulation, "", scenario, 1));
-    }
-    fs::write(dir.join("build"), build).unwrap();
 }
 
 /// Runs the seeds from 1 to `count`, or one of them. Each run checks its own records.
@@ -322,6 +338,7 @@ fn tiered_topics_keep_their_history_and_leave_no_garbage_when_the_node_restarts_
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn tiered_topics_keep_their_history_and_leave_no_garbage_whatever_happens_to_the_cluster_and_the_store() {
     every_seed_passes("tiered-cluster", 3);
 }
@@ -355,6 +372,7 @@ fn the_counters_of_plugins_equal_the_records_in_the_topics() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_cluster_goes_on_when_addresses_move_and_names_are_slow_or_wrong() {
     every_seed_passes("live-addresses", 6);
 }

@@ -58,6 +58,10 @@ mod certificates;
 mod clients;
 mod cut;
 mod disk;
+#[cfg(test)]
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../../../tests/harness/extent.rs"]
+mod extent;
 mod facts;
 mod files;
 mod groups;
@@ -207,7 +211,7 @@ mod tests {
     #[test]
     fn no_mutation_of_a_seed_makes_a_decoder_panic_or_lie() {
         let seed = number("MILLRACE_SEED").unwrap_or(0x5eed);
-        let rounds = number("MILLRACE_ROUNDS").unwrap_or(200);
+        let rounds = extent::variable("MILLRACE_ROUNDS", 50_u64, 200);
         println!("MILLRACE_SEED={seed} replays this");
         let mut dice = Dice(seed);
         for target in TARGETS {

@@ -165,12 +165,13 @@ mod tests {
 
     #[test]
     fn thinning_spares_the_last_point_of_a_deleted_topic() {
-        let mut points = Vec::new();
-        for (number, time) in (1..=4000).zip((0..).step_by(5)) {
+        let (mut points, (count, spared)) = (Vec::new(), crate::extent::pick((1000, 3), (4000, 12)));
+        for (number, time) in (1..=count).zip((0..).step_by(5)) {
             points.push(PointRef { precedes_deletion: number % 333 == 0, ..point(number, 1, time) });
             thin(&mut points);
         }
-        assert_eq!((points.len(), points.iter().filter(|point| point.precedes_deletion).count()), (MOST_POINTS, 12));
+        let before_deletions = points.iter().filter(|point| point.precedes_deletion).count();
+        assert_eq!((points.len(), before_deletions), (MOST_POINTS, spared));
     }
 
     #[test]

@@ -28,6 +28,10 @@ mod archiver;
 mod catch_up;
 mod context;
 mod expiry;
+#[cfg(test)]
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../../../../../tests/harness/extent.rs"]
+mod extent;
 mod history;
 mod owner;
 mod packer;

@@ -69,6 +69,8 @@ struct Machine {
     /// The port for clients.
     port: u16,
     session: Duration,
+    /// How often it elects the preferred leaders as the controller.
+    balance: Duration,
     only_controller: bool,
     disk: SimDisk,
     clock: Arc<dyn millrace_model::Clock>,
@@ -101,6 +103,7 @@ impl Machine {
             name: None,
             port: 9091 + u16::try_from(node).unwrap(),
             session: SESSION,
+            balance: BALANCE,
             only_controller: false,
             seeds,
             directory: u128::from(node.unsigned_abs()),
@@ -142,7 +145,7 @@ impl Machine {
             forms: true,
             requests,
             session_timeout: self.session,
-            balance_interval: Some(BALANCE),
+            balance_interval: Some(self.balance),
             only_controller: self.only_controller,
             max_version: millrace_metadata::MetadataVersion::NEWEST,
             clock: Arc::clone(&self.clock),
@@ -322,7 +325,10 @@ async fn the_cluster_survives_the_loss_of_its_controller_and_takes_it_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_broker_that_was_down_leads_its_partitions_again_after_a_while() {
-    let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    let (network, balance) = (MemoryNetwork::default(), crate::extent::pick(Duration::from_secs(60), BALANCE));
+    let mut machines = [1, 2, 3].map(|node| Machine { balance, ..Machine::new(&network, node, &[1, 2, 3], seed()) });
+    let started = join_all(machines.iter().map(Machine::start)).await;
+    let mut nodes: Vec<_> = started.into_iter().map(|node| node.unwrap()).collect();
     nodes[0].cluster.propose(replicated_topic("t", 3)).await.unwrap();
     let partition = |node: &Running| node.cluster.image().topic("t").unwrap().partitions[0].clone();
     let preferred = partition(&nodes[0]).leader;
@@ -343,9 +349,9 @@ async fn a_broker_that_was_down_leads_its_partitions_again_after_a_while() {
     let altered =
         nodes[0].cluster.propose(Command::AlterPartitions { broker, partitions: vec![change] }).await.unwrap();
     assert!(matches!(altered, Response::Altered(partitions) if partitions[0].is_ok()));
-    tokio::time::sleep(BALANCE / 2).await;
+    tokio::time::sleep(balance / 2).await;
     assert_eq!(partition(&nodes[0]).leader, leader);
-    tokio::time::sleep(BALANCE).await;
+    tokio::time::sleep(balance).await;
     assert_eq!(partition(&nodes[0]).leader, preferred);
 }
 
@@ -435,6 +441,7 @@ async fn a_controller_whose_disk_takes_no_writes_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "a further case: .ci/campaign full"]
 async fn large_commands_get_entries_of_their_own_and_too_large_ones_are_refused() {
     let (_machines, nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
     let config = |key: &str, bytes| Command::SetClusterConfig {

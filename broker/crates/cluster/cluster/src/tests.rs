@@ -200,8 +200,10 @@ async fn acknowledged_changes_survive_a_crash_at_any_disk_operation() {
     work(&whole).await;
     let operations = whole.operations();
     assert!(operations > 30, "{operations}");
-    for crash in [Crash::Process, Crash::Power] {
-        for at in 0..operations {
+    // Each operation gets one kind of crash in turn, or both kinds.
+    let stride = crate::extent::pick(2, 1);
+    for (turn, crash) in [Crash::Process, Crash::Power].into_iter().enumerate() {
+        for at in (0..operations).skip(turn % stride).step_by(stride) {
             let disk = sim();
             disk.crash_at(at);
             let (answered, asked) = work(&disk).await;

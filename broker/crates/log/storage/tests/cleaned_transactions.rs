@@ -465,7 +465,7 @@ fn read_into(batch: &Batch, from: i64, entries: &mut Entries) {
 
 #[test]
 fn read_committed_returns_exactly_the_committed_records_of_a_compacted_log() {
-    seeds(crate::extent::pick(6, 40), |seed| {
+    seeds(crate::extent::pick(3, 40), |seed| {
         let mut world = World::new(seed);
         for step in 0..120 {
             let what = format!("seed {seed} step {step}");
@@ -548,9 +548,12 @@ fn prepared(seed: u64) -> World {
 #[test]
 fn read_committed_is_correct_after_a_crash_at_any_operation_of_two_rounds() {
     seeds(1, |seed| {
-        let mut crashes = 0_u32;
-        for (crash, checkpointed) in [(Crash::Process, false), (Crash::Power, false), (Crash::Power, true)] {
-            for at in 0.. {
+        let mut crashes = 0_usize;
+        let kinds = [(Crash::Process, false), (Crash::Power, false), (Crash::Power, true)];
+        // Each operation gets one kind of crash in turn, or all kinds.
+        let stride = crate::extent::pick(kinds.len(), 1);
+        for (turn, (crash, checkpointed)) in kinds.into_iter().enumerate() {
+            for at in (0..).skip(turn % stride).step_by(stride) {
                 let mut world = prepared(seed);
                 world.flush().unwrap();
                 if checkpointed {
@@ -576,7 +579,7 @@ fn read_committed_is_correct_after_a_crash_at_any_operation_of_two_rounds() {
                 crashes += 1;
             }
         }
-        assert!(crashes > 50, "{crashes} crashes");
+        assert!(crashes * stride > 50, "{crashes} crashes");
     });
 }
 
@@ -749,7 +752,7 @@ fn read_committed_returns_no_aborted_record_during_rounds() {
         })
         .collect();
     let (mut clean, mut rng) = (None, Rng(0));
-    for sequence in 0..150 {
+    for sequence in 0..crate::extent::pick(30, 150) {
         for producer in 1..5 {
             let commit = rng.one_in(2);
             let value: &[u8] = if commit { b"committed" } else { b"aborted" };

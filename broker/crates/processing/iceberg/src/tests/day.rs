@@ -43,7 +43,7 @@ async fn commit_steadily(commits: usize, options: TableOptions, keys: Option<usi
 
 #[tokio::test(start_paused = true)]
 async fn files_and_snapshots_are_bounded() {
-    let commits = super::extent::pick(80, 200);
+    let commits = super::extent::pick(50, 200);
     for keys in [None, Some(2000)] {
         commit_steadily(commits, TableOptions { snapshot_retention: 30 * SECOND, ..TableOptions::default() }, keys)
             .await;

@@ -162,8 +162,9 @@ async fn run(seed: u64) -> BTreeMap<String, u64> {
 #[test]
 fn the_table_equals_the_model_under_faults_and_erases_all_else() {
     let setting = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let (first, mut events) = (setting("MILLRACE_SEED").unwrap_or(0), BTreeMap::<_, u64>::new());
-    let count = super::extent::variable("MILLRACE_SEEDS", 2_u64, 8);
+    let (first, mut events) =
+        (setting("MILLRACE_SEED").unwrap_or(super::extent::pick(1, 0)), BTreeMap::<_, u64>::new());
+    let count = super::extent::variable("MILLRACE_SEEDS", 1_u64, 8);
     for seed in (0..count).map(|it| first.wrapping_add(it)) {
         println!("MILLRACE_SEED={seed}");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
