@@ -255,7 +255,6 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
 }
 
 #[test]
-#[ignore = "a further case: .ci/campaign full"]
 fn enriched_counts_equal_the_batch_computation_though_the_broker_is_killed() {
     if skipped_on_kafka("it has no plugins") {
         return;
@@ -269,6 +268,7 @@ fn enriched_counts_equal_the_batch_computation_though_the_broker_is_killed() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn enriched_counts_equal_the_batch_computation_though_each_of_three_nodes_is_killed() {
     if skipped_on_kafka("it has no plugins") {
         return;

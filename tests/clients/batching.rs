@@ -161,11 +161,12 @@ fn expect_all(broker: &Broker, (topic, output): (&str, &str), records: &[String]
     expect_balance(broker, topic, records, policy);
 }
 
-/// Returns the name, the fault policy and the batch size of a topic for each combination.
+/// Returns the name, the fault policy and the batch size of a topic for each combination. The usual extent has only the
+/// first two policies.
 fn cases<const N: usize>(policies: [&'static str; N]) -> Vec<(String, &'static str, usize)> {
     let of_policy =
         |policy: &'static str| sizes().into_iter().map(move |size| (format!("{policy}-{size}"), policy, size));
-    policies.into_iter().flat_map(of_policy).collect()
+    policies.into_iter().take(extent::pick(2, N)).flat_map(of_policy).collect()
 }
 
 #[test]
@@ -198,7 +199,7 @@ fn the_stage_produce_judges_each_record_alike_in_batches_of_any_size() {
 #[test]
 fn a_view_judges_each_record_alike_in_batches_of_any_size() {
     let Some(broker) = start() else { return };
-    let (records, cases) = (records("batching-fetch"), cases(["drop", "pass", "halt"]));
+    let (records, cases) = (records("batching-fetch"), cases(["drop", "halt", "pass"]));
     let view = |(name, policy, size): &(String, &str, usize)| {
         (name.clone(), format!("kind = 'view'\nof = 'source-{size}'\n{}", plugin("fetch", policy, name)))
     };
@@ -236,7 +237,7 @@ fn a_view_judges_each_record_alike_in_batches_of_any_size() {
 #[test]
 fn the_stage_follow_judges_each_record_alike_in_batches_of_any_size() {
     let Some(broker) = start() else { return };
-    let (records, cases) = (records("batching-follow"), cases(["dead-letter", "drop", "pass", "halt"]));
+    let (records, cases) = (records("batching-follow"), cases(["pass", "halt", "dead-letter", "drop"]));
     let files = |(name, policy, _): &(String, &str, _)| {
         let attached = format!("{}outputs = ['{name}-out']", plugin("follow", policy, name));
         [(name.clone(), attached), (format!("{name}-out"), String::new()), (format!("{name}-letters"), String::new())]

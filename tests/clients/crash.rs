@@ -22,13 +22,14 @@ struct Producer {
 
 fn producers(broker: &Broker, topic: &str, dir: &std::path::Path) -> Vec<Producer> {
     let mut producers = Vec::new();
-    for (library, codec, bytes) in [
+    let all = [
         (Library::Librdkafka, "none", 300),
         (Library::Librdkafka, "lz4", 3_000),
         (Library::Java, "zstd", 500),
         (Library::Go, "snappy", 200),
         (Library::Python, "gzip", 100),
-    ] {
+    ];
+    for (library, codec, bytes) in all.into_iter().take(extent::pick(2, all.len())) {
         let mut client = session::open(library, &broker.bootstrap());
         let producer = format!("{}-{codec}", library.name());
         let acks = dir.join(&producer);

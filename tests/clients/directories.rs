@@ -189,6 +189,7 @@ fn the_last_complete_replica_is_not_created_again_while_its_disk_is_not_mounted(
 
 #[needs(java)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn kafkas_tool_moves_a_replica_to_another_directory_at_a_limited_rate() {
     let Some(mut cluster) = start() else { return };
     let file = cluster.file(1).with_file_name("moves.json");

@@ -396,10 +396,11 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
     let counting = campaign.map(|_| Counting::start(&bootstrap, dir.path(), &mut seed));
     let verifiable = campaign.map(|_| Verifiable::start(&bootstrap, dir.path()));
     let transactions = campaign.map(|_| Transactions::start(&bootstrap, Duration::from_millis(200), &mut seed));
-    let producers = [("small", Library::Librdkafka, 50, 150), ("large", Library::Librdkafka, 3_000, 20)];
+    let (small, large) = extent::pick((50, 8), (150, 20));
+    let producers = [("small", Library::Librdkafka, 50, small), ("large", Library::Librdkafka, 3_000, large)];
     let work = Workload::start(&cluster, &producers);
 
-    let counts = harm(&mut cluster, &mut seed, &kinds, campaign.unwrap_or_else(|| extent::pick(8, 25)));
+    let counts = harm(&mut cluster, &mut seed, &kinds, campaign.unwrap_or_else(|| extent::pick(5, 25)));
     cluster.wait_until_in_sync();
     let (acked, _) = work.finish(&cluster);
     eprintln!("faults: {acked} records copied by each job through {counts:?}");

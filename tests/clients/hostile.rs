@@ -176,6 +176,7 @@ fn plugin_faults_are_handled_by_the_policy_and_do_not_stop_the_broker() {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn every_fault_costs_only_its_record_at_the_stages_fetch_and_follow() {
     let Some((broker, topics)) = start() else { return };
     let at = |stage| attached("drop").replace("produce", stage).replace("\"4MiB\"", "\"4MiB\", time = \"200ms\"");

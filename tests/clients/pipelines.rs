@@ -28,6 +28,7 @@ fn generated_pipelines_equal_duckdb_also_on_three_nodes_and_with_kills() {
 
 #[needs(python)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn generated_queries_equal_duckdb_also_on_three_nodes_and_with_kills() {
     compare(if std::env::var_os("MILLRACE_CASES").is_some() { 1 } else { 2 }, &["--sql"]);
 }

@@ -5,6 +5,7 @@ use millrace_tests::application::Application;
 use std::time::Duration;
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn each_change_goes_live_and_a_mistake_leaves_the_last_build_attached() {
     let Some(mut author) = Author::new() else { return };
     let project = author.creates("edited", "rust", "transform");

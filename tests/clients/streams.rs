@@ -7,6 +7,7 @@
 //! random choices, but not the scheduling of the processes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -202,15 +203,17 @@ impl Counting {
     }
 }
 
-/// Kills the application, the broker, or both, and waits each time until the application has caught up.
+/// Kills the application (even numbers), the broker (odd ones) or both, and waits each time until the application has
+/// caught up.
 fn kill_in_turn(
-    kills: u64,
+    kills: Range<u64>,
     seed: &mut Seed,
     broker: &mut Broker,
     application: &mut Application,
     (source, follower): (&Source, &Follower),
 ) {
-    for kill in 0..kills {
+    let end = kills.end;
+    for kill in kills {
         delay::before_fault(Duration::from_millis(seed.between(300, extent::pick(1_000, 3_000))));
         let both = kill > 1 && seed.between(0, 4) == 0;
         let began = Instant::now();
@@ -226,7 +229,7 @@ fn kill_in_turn(
             application.restart();
         }
         follower.reaches(source.sent(), application);
-        eprintln!("streams: kill {} of {kills}, caught up after {:?}", kill + 1, began.elapsed());
+        eprintln!("streams: kill {} of {end}, caught up after {:?}", kill + 1, began.elapsed());
     }
 }
 
@@ -248,7 +251,15 @@ fn a_streams_group_counts_every_flight_once_through_kills_and_moves_its_tasks_to
     let mut client = session::open(Library::Librdkafka, &bootstrap);
     client.create(FLIGHTS, PARTITIONS, json!({}));
     let mut counting = Counting::with_protocol(&bootstrap, dir.path(), &mut seed, "streams");
-    kill_in_turn(kills(), &mut seed, &mut broker, &mut counting.application, (&counting.source, &counting.follower));
+    // The first kill is one of the application, which is also killed below.
+    let kills = extent::pick(1, 0)..kills();
+    kill_in_turn(
+        kills.clone(),
+        &mut seed,
+        &mut broker,
+        &mut counting.application,
+        (&counting.source, &counting.follower),
+    );
     assert_eq!(client.must(json!({"op": "configs", "topic": CHANGELOG}))["configs"]["cleanup.policy"], "compact");
 
     let tool = |line: &str| {
@@ -266,13 +277,18 @@ fn a_streams_group_counts_every_flight_once_through_kills_and_moves_its_tasks_to
     });
     let members = tool("--describe --group flight-counts --members");
     assert!(members.matches("ACTIVE").count() == 4 && members.contains("STANDBY"), "{members}");
-    assert!(tool("--describe --group flight-counts --offsets").contains(REPARTITION));
+    // Each call of the tool starts a JVM.
+    if extent::is_full() {
+        assert!(tool("--describe --group flight-counts --offsets").contains(REPARTITION));
+    }
     std::mem::replace(&mut counting.application, second).kill();
     let flights = counting.finish();
-    until(|| tool("--list --state"), |listed| listed.contains("Empty"));
-    let deleted = tool("--delete --group flight-counts --delete-all-internal-topics");
-    assert!(deleted.contains("was successful"), "{deleted}");
-    eprintln!("streams group: {} kills, {flights} flights", kills() + 1);
+    if extent::is_full() {
+        until(|| tool("--list --state"), |listed| listed.contains("Empty"));
+        let deleted = tool("--delete --group flight-counts --delete-all-internal-topics");
+        assert!(deleted.contains("was successful"), "{deleted}");
+    }
+    eprintln!("streams group: {} kills, {flights} flights", kills.count() + 1);
 }
 
 #[needs(java)]
@@ -287,7 +303,7 @@ fn a_streams_application_counts_every_flight_once_though_it_and_its_broker_are_k
     client.create(FLIGHTS, PARTITIONS, json!({}));
     let counting = Counting::start(&broker.bootstrap(), dir.path(), &mut seed);
     let Counting { mut application, source, follower } = counting;
-    kill_in_turn(kills, &mut seed, &mut broker, &mut application, (&source, &follower));
+    kill_in_turn(0..kills, &mut seed, &mut broker, &mut application, (&source, &follower));
     let first = |at| json!({"op": "times", "topic": REPARTITION, "partition": at, "timestamps": [-2]});
     application.wait("what was read of the repartition topic is deleted", PATIENCE, || {
         let deleted = (0..PARTITIONS).any(|at| client.must(first(at))["offsets"][0].as_i64() > Some(0));

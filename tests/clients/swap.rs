@@ -109,7 +109,7 @@ fn start_producers(bootstrap: &str, rate: u64, dir: &Path) -> Vec<(Box<dyn Clien
         }));
         Some((client, Account { producer: library.name().to_owned(), sent: 0, acks }))
     };
-    [Library::Librdkafka, Library::Java, Library::Go].into_iter().filter_map(start).collect()
+    [Library::Librdkafka, Library::Go, Library::Java].into_iter().take(extent::pick(2, 3)).filter_map(start).collect()
 }
 
 /// Starts a command with the node that is never killed.

@@ -124,6 +124,7 @@ fn assert_neighbours_copy(http: u16) {
 }
 
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn sinks_that_loop_leak_or_hang_pass_no_record_and_do_not_stop_their_neighbours() {
     let (broker, target) = (broker(), Target::new());
     let http = broker.http();

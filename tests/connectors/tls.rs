@@ -12,7 +12,7 @@ use millrace_tests::broker::Broker;
 use millrace_tests::needs;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
-use millrace_tests::{ports, tools};
+use millrace_tests::{extent, ports, tools};
 use serde_json::{Value, json};
 
 use crate::runtime::{broker, source, with};
@@ -35,7 +35,8 @@ pub fn assert_stops(http: u16, config: Value, state: &str, cause: &str) {
 
 /// Writes values to the topic `t`, some of which are larger than a record of TLS and than a read.
 fn produce_values(broker: &Broker) -> Vec<Vec<u8>> {
-    let values = Vec::from_iter((0..40).map(|n| format!("{n},").repeat(1 + n % 4 * 30_000).into_bytes()));
+    let values =
+        Vec::from_iter((0..extent::pick(8, 40)).map(|n| format!("{n},").repeat(1 + n % 4 * 30_000).into_bytes()));
     produce(&broker.bootstrap(), "t", &Vec::from_iter(values.iter().map(|it| Record::new(None, Some(it), 1))));
     values
 }
@@ -189,7 +190,8 @@ fn syslog_is_received_from_trusted_senders_while_others_stall_in_the_handshake()
         send(&format!("-CAfile ca.pem {options}"), &["untrusted".to_owned()]);
     }
     let _stalled = [&b""[..], b"\x16\x03\x01\x02\x00\x01", b""].map(connect);
-    let sent = Vec::from_iter((0..300).map(|n| format!("{n}\n.").repeat(1 + n % 100 * 100)));
+    let repeats = |n: usize| if n.is_multiple_of(extent::pick(11, 1)) { 1 + n % 100 * 100 } else { 1 };
+    let sent = Vec::from_iter((0..300).map(|n| format!("{n}\n.").repeat(repeats(n))));
     assert!(send("-CAfile ca.pem -cert client.pem -key client.key", &sent[..200]));
     until(|| values(&broker, "syslog").len(), |count| *count >= 200);
     assert!(send("-CAfile ca.pem -cert bare.pem -key bare.key -tls1_2", &sent[200..]));

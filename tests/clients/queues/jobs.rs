@@ -208,8 +208,8 @@ fn every_record_ends_accepted_or_as_a_letter_while_consumers_and_nodes_fail() {
         &["apply", crate::aggregates::files(&[(TOPIC, file)]).path().to_str().unwrap()],
     );
     let bootstrap = cluster.bootstrap();
-    let mut consumers =
-        Vec::from_iter(["java", "franz-go"].into_iter().map(|it| consumer(it, dir.path(), [&bootstrap, GROUP, TOPIC])));
+    let libraries = ["java", "franz-go"].into_iter().skip(extent::pick(1, 0));
+    let mut consumers = Vec::from_iter(libraries.map(|it| consumer(it, dir.path(), [&bootstrap, GROUP, TOPIC])));
     let (ledger, [is_fed, is_over], mut kills) = (Mutex::default(), [const { AtomicBool::new(false) }; 2], 0);
     let sent = std::thread::scope(|scope| {
         let (ledger, is_over, _ending, feeding) = (&ledger, &is_over, Ending(&is_over), Ending(&is_fed));

@@ -6,6 +6,7 @@ use super::{aliases, await_problem, await_records, config_of, fill, millrace, mi
 use crate::support::{command, committed, deploy, produce, rest, status_when};
 use millrace_tests::broker::Broker;
 use millrace_tests::client::Commands as _;
+use millrace_tests::extent;
 use millrace_tests::librdkafka::Librdkafka;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
@@ -108,9 +109,10 @@ fn a_topic_without_an_id_that_is_created_anew_or_loses_records_never_joins_its_c
     // Kafka 2.8 has ids only in its metadata, which the mirror may have from before the deletion.
     let stale = Behaviour { release: Release::V2_8, topic_id: Some(Uuid::from_u128(7)), ..Behaviour::default() };
     let stale = StandIn::before(&from, stale);
-    let topics = ["stale", "more", "equal", "fewer", "running", "released", "expired", "wider", "cut"];
+    let all = ["stale", "fewer", "running", "expired", "more", "equal", "released", "wider", "cut"];
+    let topics = all[extent::pick(4, 0)..].iter().copied();
     let mut length = 0;
-    for topic in topics {
+    for topic in topics.clone() {
         client.create(topic, 2, json!({}));
         produce(&from, topic, &records(0..5, 1));
         length = segment(&source, topic).metadata().unwrap().len();
@@ -121,14 +123,14 @@ fn a_topic_without_an_id_that_is_created_anew_or_loses_records_never_joins_its_c
         let proxy = if topic == "stale" { &stale } else { &old };
         deploy(http, topic, mirror("source", &proxy.address(), json!({"topics": topic})));
     }
-    for topic in topics {
+    for topic in topics.clone() {
         until(|| range(&to, topic, 0), |range| range.as_ref().is_some_and(|range| range.end == 10));
         if topic != "running" {
             turn(http, topic, "stop");
         }
     }
     forget_anchors(http, "released");
-    for topic in topics.into_iter().filter(|topic| *topic != "cut") {
+    for topic in topics.clone().filter(|topic| *topic != "cut") {
         client.must(json!({"op": "delete", "topic": topic}));
         let (partitions, configs) =
             if topic == "wider" { (3, json!({"retention.bytes": "5000000"})) } else { (2, json!({})) };
@@ -144,7 +146,7 @@ fn a_topic_without_an_id_that_is_created_anew_or_loses_records_never_joins_its_c
     cut(&mut source, "cut", length);
     produce(&from, "cut", &records(100..130, 1));
     commit(&from, "shop", "more", 7);
-    topics.iter().for_each(|topic| turn(http, topic, "resume"));
+    topics.clone().for_each(|topic| turn(http, topic, "resume"));
     for topic in topics {
         await_problem(http, topic, REPLACED);
         assert_eq!(

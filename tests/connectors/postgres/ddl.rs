@@ -199,6 +199,7 @@ fn what_reading_again_cannot_fix_stops_the_task_with_its_cause() {
 
 #[needs(postgres, postgres_18)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_publication_of_postgres_18_that_was_missing_or_narrower_leaves_no_gap() {
     let server = Postgres::with(Options { version: Version::V18, ..Options::default() });
     let broker = Broker::start();

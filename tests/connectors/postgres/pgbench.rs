@@ -106,7 +106,8 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
     let (mut original, mut copy) = (Postgres::start(), Postgres::start());
     let mut seed = Seed::from_environment("pgbench");
     let long = std::env::var("MILLRACE_CONNECTOR_KILLS").ok().map(|kills| kills.parse::<u64>().unwrap());
-    let (kills, rate, least) = long.map_or_else(|| (extent::pick(4, 6), "250", 0), |kills| (kills, "1500", HOUR));
+    let (kills, rate, least) =
+        long.map_or_else(|| (extent::pick(4, 6), extent::pick("100", "250"), 0), |kills| (kills, "1500", HOUR));
     let script = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&script, ORDERS).unwrap();
     let orders = "CREATE TABLE orders (id int PRIMARY KEY, n int)";
@@ -117,14 +118,15 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
     let mut brokers = if long.is_some() {
         Brokers::Three(Cluster::start().into())
     } else {
-        original.sql("a", "DELETE FROM pgbench_accounts WHERE aid % 4 > 0");
+        original.sql("a", &format!("DELETE FROM pgbench_accounts WHERE aid % {} > 0", extent::pick(10, 4)));
         Brokers::One(Broker::start().into())
     };
     let (began, http, mut pgbench) = (Instant::now(), brokers.http(), load(&original, rate, script.path()));
     let sink = json!({"topics.regex": "a[.]public[.].*", "tasks.max": "2", "auto.evolve": "true"});
     deploy(http, "sink", sink_config(&copy, &sink));
     // The limit makes the snapshot last for several kills.
-    let source = json!({"limits.rate": "10000", "topic.creation.default.partitions": "3"});
+    let limit = if long.is_some() { "10000" } else { extent::pick("4000", "10000") };
+    let source = json!({"limits.rate": limit, "topic.creation.default.partitions": "3"});
     deploy(http, "source", source_config(&original, &source));
     let (mut seen, mut during_snapshot) = (progress(http), 0);
     for kill in 0..kills {

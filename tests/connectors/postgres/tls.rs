@@ -97,21 +97,24 @@ fn each_mode_connects_or_fails_as_in_libpq() {
     setup.files.openssl("pkcs8 -topk8 -nocrypt -in client.key -outform DER -out plain.pk8");
     setup.files.openssl("pkcs8 -topk8 -passout pass:barley -in client.key -outform DER -out encrypted.pk8");
     setup.files.openssl("pkcs8 -topk8 -scrypt -passout pass:barley -in client.key -out scrypt.key");
-    for (settings, is_encrypted) in [
+    let verify_ca = format!("sslmode=verify-ca {by_address}");
+    let connections = [
         ("", false),
         ("user=encrypted", true),
         ("sslmode=prefer", true),
         ("sslmode=prefer user=unencrypted", false),
         ("sslmode=prefer sslrootcert=@other.pem", false),
         ("sslmode=require channelBinding=disable", true),
-        (&format!("sslmode=verify-ca {by_address}"), true),
+        (verify_ca.as_str(), true),
         ("sslmode=verify-full sslrootcert=@ca.pem channelBinding=require", true),
         ("user=client sslcert=@client.pem sslkey=@plain.pk8", true),
         ("user=client sslcert=@client.pem sslkey=@encrypted.pk8 sslpassword=barley", true),
-    ] {
+    ];
+    for (settings, is_encrypted) in connections.into_iter().step_by(extent::pick(2, 1)) {
         assert_eq!(setup.is_encrypted(settings), is_encrypted, "{settings}");
     }
-    for (settings, cause) in [
+    let verify_full = format!("sslmode=verify-full {by_address}");
+    let failures = [
         ("sslmode=disable user=encrypted", "no pg_hba.conf entry"),
         ("sslmode=require user=unencrypted", "no pg_hba.conf entry"),
         (
@@ -119,14 +122,15 @@ fn each_mode_connects_or_fails_as_in_libpq() {
             "not issued by a trusted authority; add that to connection.sslrootcert",
         ),
         ("sslrootcert=system", "connection.sslrootcert"),
-        (&format!("sslmode=verify-full {by_address}"), r#"is for ["localhost"], not for "127.0.0.1""#),
+        (verify_full.as_str(), r#"is for ["localhost"], not for "127.0.0.1""#),
         ("sslmode=prefer sslrootcert=/etc/none/ca.pem", "`grants.read` must contain /etc/none"),
         ("sslmode=require sslcert=@stranger.pem sslkey=@stranger.key", "it does not trust the authority"),
         ("sslcert=@client.pem sslkey=@scrypt.key sslpassword=barley", "takes too much work"),
         ("user=client", "requires a valid client certificate"),
         ("user=plain channelBinding=require", "requires channel binding"),
         ("user=postgres channelBinding=require", "requires channel binding"),
-    ] {
+    ];
+    for (settings, cause) in failures.into_iter().step_by(extent::pick(2, 1)) {
         setup.assert_fails(settings, cause);
     }
 
@@ -157,6 +161,7 @@ fn each_mode_connects_or_fails_as_in_libpq() {
 
 #[needs(openssl, postgres, postgres_18)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn a_table_is_copied_over_tls_by_a_role_with_many_iterations() {
     let setup = Setup::start(Version::V18);
     let (http, server) = (setup.broker.http(), &setup.server);

@@ -135,6 +135,7 @@ fn a_table_is_copied_in_json_schema() {
 
 #[needs(postgres, python)]
 #[test]
+#[ignore = "a further case: .ci/campaign full"]
 fn the_results_of_transforms_keep_their_types_and_a_null_makes_no_version() {
     let server = Postgres::start();
     let broker = Broker::start();
