@@ -313,7 +313,6 @@ fn check(language: &str, lint: &str) {
 
 #[needs(clang)]
 #[test]
-#[ignore = "a further case: .ci/campaign full"]
 fn windows_in_c_are_those_of_the_rust_sdk() {
     check("c", "true");
 }

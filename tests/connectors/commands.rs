@@ -140,7 +140,6 @@ fn typed(line: &str, dir: &Path, http: u16) -> (bool, String) {
 }
 
 #[test]
-#[ignore = "a further case: .ci/campaign full"]
 fn a_new_source_and_a_new_sink_work_as_their_readmes_say() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     succeeds(&broker, &["list"]);

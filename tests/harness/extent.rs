@@ -1,7 +1,7 @@
 //! How many cases a test runs: a few by default, and all with `MILLRACE_FULL=1`, which the campaigns set.
 //!
 //! A test that loops over libraries, languages or seeds, or that has a size, states both extents with [`pick`] or
-//! [`variable`]. Its assertions are the same in both.
+//! [`variable`]. Its assertions are the same in both, except those that need more cases or another JVM.
 //!
 //! An expensive test that is as a whole a further case of another one has the following attribute.
 //! `.ci/campaign full` finds it by that text.

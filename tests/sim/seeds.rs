@@ -32,13 +32,13 @@ const SIMULATION: &str = env!("CARGO_BIN_EXE_simulation");
 
 /// Runs a seed in its own process. Returns its history, or the reason why it failed.
 ///
-/// A run that compiles a plugin has another history than later ones, so it is repeated.
+/// A run that compiles a plugin has another history than later ones, so it is repeated if it has passed.
 fn run(program: &Path, variant: &str, scenario: &str, seed: u64) -> Result<String, String> {
     loop {
         let before = compiled_plugins(program);
-        let outcome = run_once(program, variant, scenario, seed);
+        let history = run_once(program, variant, scenario, seed)?;
         if compiled_plugins(program) == before {
-            return outcome;
+            return Ok(history);
         }
     }
 }

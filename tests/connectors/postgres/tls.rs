@@ -161,7 +161,6 @@ fn each_mode_connects_or_fails_as_in_libpq() {
 
 #[needs(openssl, postgres, postgres_18)]
 #[test]
-#[ignore = "a further case: .ci/campaign full"]
 fn a_table_is_copied_over_tls_by_a_role_with_many_iterations() {
     let setup = Setup::start(Version::V18);
     let (http, server) = (setup.broker.http(), &setup.server);

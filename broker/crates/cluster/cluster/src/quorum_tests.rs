@@ -441,7 +441,6 @@ async fn a_controller_whose_disk_takes_no_writes_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "a further case: .ci/campaign full"]
 async fn large_commands_get_entries_of_their_own_and_too_large_ones_are_refused() {
     let (_machines, nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
     let config = |key: &str, bytes| Command::SetClusterConfig {

@@ -266,7 +266,6 @@ async fn the_copy_of_a_running_node_is_refused_whatever_address_it_advertises() 
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "a further case: .ci/campaign full"]
 async fn a_new_node_with_an_address_or_the_directory_of_another_one_does_not_serve() {
     let network = MemoryNetwork::default();
     let (machines, nodes) = form_named(&network).await;

@@ -182,7 +182,6 @@ fn long_chains_and_shared_subschemas_are_compared_without_stack_or_exponential_t
 }
 
 #[test]
-#[ignore = "a further case: .ci/campaign full"]
 fn a_large_union_can_grow_and_a_comparison_beyond_the_limit_says_so() {
     let union =
         |values: std::ops::Range<u32>| json!({"oneOf": Value::from_iter(values.map(|it| json!({"const": it})))});
