@@ -4,6 +4,7 @@ use crate::client::{ALLOW_PLAINTEXT, Account, HttpUrl, TokenSource};
 use crate::kafka_keys::{KeyError, TlsSettings};
 use millrace_metadata::Settings;
 use millrace_metadata::security::Hidden;
+use millrace_model::IntoOrdered as _;
 use millrace_plugin_types::FieldProblem;
 use std::collections::BTreeMap;
 
@@ -65,7 +66,7 @@ impl RegistrySettings {
         }
         let own =
             properties.iter().filter_map(|(key, text)| Some((key.strip_prefix(PREFIX)?.to_owned(), text.clone())));
-        let tls = TlsSettings::from_properties(&own.collect());
+        let tls = TlsSettings::from_properties(&own.into_map());
         let tls = tls.map_err(|error: KeyError| problem(&format!("{PREFIX}{}", error.key()), error))?;
         Ok(Self { urls, login, tls })
     }

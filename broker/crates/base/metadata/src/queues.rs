@@ -2,6 +2,7 @@
 
 use crate::security::Owner;
 use crate::{Command, DEAD_LETTER_TOPIC, Image, Relation, Response};
+use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,7 +54,10 @@ impl Image {
             }
             QueueChange::SetOwner(None) => drop(Arc::make_mut(&mut self.queue_owners).remove(group)),
             QueueChange::GiveUp(topic) => {
-                self.keep_links([(Relation::GivenUpByQueue(group.to_owned()), topic.clone())].into(), &BTreeSet::new());
+                self.keep_links(
+                    [(Relation::GivenUpByQueue(group.to_owned()), topic.clone())].into_set(),
+                    &BTreeSet::new(),
+                );
             }
         }
         Response::Done

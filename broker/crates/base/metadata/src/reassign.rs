@@ -18,7 +18,7 @@
 use crate::election::ElectionRules;
 use crate::replicas::Drafts;
 use crate::{ApplyError, Image, MetadataVersion, Move, Partition, Reassignment, Response, Topic};
-use millrace_model::{LeaderEpoch, NodeId};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId};
 use std::sync::Arc;
 
 impl Partition {
@@ -160,7 +160,7 @@ impl Image {
     /// Pins or unpins all partitions.
     pub(crate) fn pin_all(&mut self, is_pinned: bool) -> Response {
         for topic in self.clone().topics() {
-            let pinned = topic.numbered().map(|(id, _)| id).filter(|_| is_pinned).collect();
+            let pinned = topic.numbered().map(|(id, _)| id).filter(|_| is_pinned).into_set();
             self.put_topic(Arc::new(Topic { pinned, ..Topic::clone(topic) }));
         }
         Response::Done

@@ -4,7 +4,7 @@
 //! recovered metadata continues far above the last known ones.
 
 use crate::{Image, MetadataVersion, Partition, Topic};
-use millrace_model::{LeaderEpoch, NodeId};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId};
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -47,7 +47,7 @@ impl Image {
                 } else if let Some(stale) = before.best_survivor(&brokers) {
                     let survivors: Vec<_> = partition.replicas.iter().filter(|id| brokers.contains(id)).collect();
                     if survivors.len() > 1 && self.version >= MetadataVersion::V3 {
-                        partition.last_known_elr = survivors.into_iter().map(|id| (*id, None)).collect();
+                        partition.last_known_elr = survivors.into_iter().map(|id| (*id, None)).into_map();
                         (partition.isr, partition.elr) = Default::default();
                     } else {
                         partition.isr = vec![stale];

@@ -129,7 +129,7 @@ impl Image {
         let first_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS * i64::from(restores));
         let factors = self.topics().filter(|topic| self.has_own_factor(topic));
         let factors = factors.map(|topic| (topic.id, self.intended_factor(topic).min(most_replicas)));
-        let factors = factors.filter(|(_, factor)| *factor > 1).collect();
+        let factors = factors.filter(|(_, factor)| *factor > 1).into_map();
         let (id, directory) = (broker.id, broker.incarnation);
         let broker = Broker {
             registration: broker,
@@ -199,7 +199,7 @@ impl Image {
     /// Forgets the replication factors that topics have regained, so that a lower one which is chosen later remains.
     pub(crate) fn forget_regained_factors(&mut self) {
         if !self.restores.factors.is_empty() {
-            let factors = self.lacking_replicas().map(|(topic, factor)| (topic.id, factor)).collect();
+            let factors = self.lacking_replicas().map(|(topic, factor)| (topic.id, factor)).into_map();
             Arc::make_mut(&mut self.restores).factors = factors;
         }
     }

@@ -1,7 +1,7 @@
 //! Topics and their partitions.
 
 use crate::{Attachment, Follow, FollowControl, LogEnd, MirrorSource, QueryBuild};
-use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,7 +123,7 @@ impl Topic {
     pub(crate) fn note_followers(&mut self, index: u64) {
         let names = self.followers().map(|(_, follow)| &follow.name);
         let since = |name: &String| (name.clone(), self.followed_since.get(name).copied().unwrap_or(index));
-        self.followed_since = names.map(since).collect();
+        self.followed_since = names.map(since).into_map();
         self.controls.retain(|name, _| self.followed_since.contains_key(name));
     }
 

@@ -6,7 +6,7 @@
 use super::balance::{self, BalanceCounter, Labels, RecordBalance};
 use super::snapshot::{family, gauge};
 use super::{Durations, PluginUsage};
-use millrace_model::{LeaderEpoch, Offset, PartitionId, lock};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, lock};
 use millrace_plugin_types::Fault;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
@@ -155,7 +155,7 @@ impl PluginMetrics {
             faults: Fault::KINDS
                 .iter()
                 .map(|kind| (*kind, families.faults.get_or_create_owned(&label.with_kind(kind))))
-                .collect(),
+                .into_map(),
             balance: BalanceCounter::default(),
             in_doubt: Mutex::default(),
             lags: Mutex::default(),

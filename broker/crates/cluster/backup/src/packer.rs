@@ -14,7 +14,7 @@ use crate::Context;
 use crate::archiver::must_rewrite;
 use crate::progress::{CopyProgress, LARGEST_BACKLOG, quota_note};
 use millrace_bucket::{Extent, PackBuilder, PackRef, Stream, StreamId, keys};
-use millrace_model::{Offset, join_all};
+use millrace_model::{IntoOrdered as _, Offset, join_all};
 use millrace_partition::{Cut, PartitionHandle};
 use millrace_storage::io::bulk;
 use serde::{Deserialize, Serialize};
@@ -143,7 +143,7 @@ impl Packer {
             }
             self.pin(cuts);
         }
-        let needed_from = cuts.iter().map(|cut| ((cut.partition.id(), cut.leader_epoch), tail_start(cut))).collect();
+        let needed_from = cuts.iter().map(|cut| ((cut.partition.id(), cut.leader_epoch), tail_start(cut))).into_map();
         Ok(Stream { id, packs: self.tails.retain(&needed_from), next: self.next })
     }
 }

@@ -28,7 +28,7 @@ use millrace_config::bucket::ReadReplicaOptions;
 use millrace_metadata::schemas::Schemas;
 use millrace_metadata::{BucketChange, Command, MetadataVersion, MirrorSource, NewTopic, Placement, Settings, Topic};
 use millrace_metrics::{ConnectorFamilies, MirrorLag};
-use millrace_model::{Offload, Offset, PartitionId, Random, TopicId, join_all};
+use millrace_model::{IntoOrdered as _, Offload, Offset, PartitionId, Random, TopicId, join_all};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::{Code, Slot};
 use newest::NewestPoint;
@@ -244,7 +244,7 @@ impl ReadReplicas {
         };
         let Some(topic) = self.cluster.image().topic(name).cloned() else {
             let set = config_changes(source, newest, stored, &Settings::new());
-            let config = set.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+            let config = set.into_iter().filter_map(|(key, value)| Some((key, value?))).into_map();
             return self.create(name, config, stored, wanted).await;
         };
         check_original(topic.replica_of(), &wanted)?;

@@ -11,7 +11,7 @@ use millrace_config::client::HttpUrl;
 use millrace_http_client::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use millrace_http_client::{Body, Connection, Request, SendError, StatusCode, full, read_body};
 use millrace_metadata::security::Hidden;
-use millrace_model::{NodeId, lock};
+use millrace_model::{IntoOrdered as _, NodeId, lock};
 use millrace_peer::{AnyRequest, Dial, PeerError, RawResponse};
 use millrace_protocol::header::SIZE_LEN;
 use millrace_protocol::messages::{ApiVersionsRequest, MetadataRequest};
@@ -79,7 +79,7 @@ impl HttpTransport {
             let answer = self.send(to, &ask, 3, "millrace").await?.decode::<ApiVersionsRequest>();
             let keys = answer.map_err(|error| self.no_response(error))?.api_keys.into_iter();
             let keys = keys.map(|it| (it.api_key, Versions { min: it.min_version, max: it.max_version }));
-            lock(&self.served).insert(to, keys.collect());
+            lock(&self.served).insert(to, keys.into_map());
         }
         let key = request.key();
         let theirs = lock(&self.served).get(&to).and_then(|served| served.get(&key).copied());

@@ -3,7 +3,7 @@
 use crate::{Client, ClientError, Retry, Transport, check, check_with, text, topic_name};
 use futures::future::BoxFuture;
 use millrace_metadata::{NO_LEADER, Topic};
-use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::find_coordinator_response::Coordinator;
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -134,7 +134,7 @@ impl Client {
             Ok(ClusterMetadata {
                 cluster_id: format!("{:.100}", metadata.cluster_id.as_deref().unwrap_or_default()),
                 brokers: metadata.brokers.iter().map(|broker| NodeId::new(broker.node_id.0)).collect(),
-                topics: topics.map(|topic| (Arc::clone(&topic.name), Arc::new(topic))).collect(),
+                topics: topics.map(|topic| (Arc::clone(&topic.name), Arc::new(topic))).into_map(),
             })
         })
     }

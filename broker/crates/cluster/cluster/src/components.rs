@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, try_join_all};
 use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::{NodeId, TopicId, join_all};
+use millrace_model::{IntoOrdered as _, NodeId, TopicId, join_all};
 use millrace_plugin_types::{MAX_COMPONENT, RefusalInfo, ShadowReport};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -178,7 +178,7 @@ impl ClusterHandle {
     /// Asks all other brokers what their plugins have done. Returns the response of each, or the reason why there is none.
     pub fn plugin_usage(&self) -> BoxFuture<'_, Vec<(NodeId, Result<Vec<PluginUsage>, String>)>> {
         Box::pin(async move {
-            let brokers = self.image().brokers().map(|broker| broker.id()).collect();
+            let brokers = self.image().brokers().map(|broker| broker.id()).into_set();
             self.reports(brokers, &NodeRequest::PluginUsage).await
         })
     }

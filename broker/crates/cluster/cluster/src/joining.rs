@@ -78,7 +78,7 @@ pub(super) async fn find_cluster(
             let answer = if *seed == me.address { Ok(me.status.clone()) } else { ask(peers, seed).await };
             (seed.clone(), answer)
         }));
-        match decide(me, &answers.await.into_iter().collect())? {
+        match decide(me, &answers.await.into_map())? {
             Decision::Wait { reason } => {
                 progress.set(&reason);
                 if logged.as_ref().is_none_or(|(at, last)| at.elapsed() >= LOG_INTERVAL || *last != reason) {
@@ -196,7 +196,7 @@ fn form(me: &NodeStatus, address: &str, known: &[(&String, &NodeStatus)]) -> Res
         Some((u64::try_from(id.get()).ok()?, member))
     };
     let cluster = former.first().map(|(cluster, _)| (*cluster).to_owned());
-    Ok(Decision::Start(Origin::Formed { cluster, voters: by_id.iter().filter_map(member).collect() }))
+    Ok(Decision::Start(Origin::Formed { cluster, voters: by_id.iter().filter_map(member).into_map() }))
 }
 
 #[cfg(test)]

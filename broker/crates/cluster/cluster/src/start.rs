@@ -431,7 +431,7 @@ async fn joined(
         Origin::Formed { cluster, voters } => {
             let cluster = cluster.unwrap_or_else(|| new_cluster_id(random));
             tracing::info!(node, cluster, voters = ?voters.keys().collect::<Vec<_>>(), "forming a new cluster");
-            let membership = Membership::new(vec![voters.keys().copied().collect()], voters);
+            let membership = Membership::new(vec![voters.keys().copied().into_set()], voters);
             let first = Entry { log_id: LogId::default(), payload: EntryPayload::Membership(membership) };
             Ok(state(cluster, VecDeque::from([first])))
         }

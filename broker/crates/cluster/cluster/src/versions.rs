@@ -67,7 +67,7 @@ impl ClusterHandle {
         Box::pin(async move {
             let nodes = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).into_set();
             let asked: Vec<_> = nodes.iter().map(|node| self.version_of(*node)).collect();
-            nodes.into_iter().zip(join_all(asked).await).collect()
+            nodes.into_iter().zip(join_all(asked).await).into_map()
         })
     }
 

@@ -246,7 +246,7 @@ impl Quorum {
     /// The caller must hold the lock `membership`.
     async fn store_address(&self, node: NodeId, (id, member): (u64, Member)) -> Result<(), VoterError> {
         tracing::info!(%node, address = member.addr, "a node has a new address");
-        self.change_members(ChangeMembers::SetNodes([(id, member)].into())).await
+        self.change_members(ChangeMembers::SetNodes([(id, member)].into_map())).await
     }
 
     /// Removes a silent node from the Raft group if it has no vote and is no registered broker. Otherwise every node that was ever removed would

@@ -5,6 +5,7 @@ use super::frames::{Frames, LARGEST_RESPONSE};
 use super::introduction::Welcome;
 use super::request::{AnyRequest, RawResponse, newest_version};
 use bytes::{Bytes, BytesMut};
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::message::{common_versions, decode_response, encode_request};
 use millrace_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use millrace_protocol::{ApiKey, ErrorCode, Request, StrBytes};
@@ -71,7 +72,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             return Err(PeerError::Refused(error));
         }
         peer.input = Frames::with_limit(limit);
-        peer.served = versions.api_keys.iter().map(|key| (key.api_key, (key.min_version, key.max_version))).collect();
+        peer.served = versions.api_keys.iter().map(|key| (key.api_key, (key.min_version, key.max_version))).into_map();
         Ok(peer)
     }
 

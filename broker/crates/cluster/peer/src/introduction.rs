@@ -2,7 +2,7 @@
 
 use super::error::PeerError;
 use super::frames::Frames;
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_protocol::node::{encode_request, response_text};
 use millrace_protocol::{ApiKey, DecodeError};
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ impl Welcome {
     /// Returns the response of a node that serves all requests of this build.
     pub fn new(introduction: Introduction) -> Self {
         let versions = ApiKey::ALL.iter().map(|key| (key.code(), key.understood()));
-        Self { introduction, versions: versions.map(|(key, range)| (key, (range.min, range.max))).collect() }
+        Self { introduction, versions: versions.map(|(key, range)| (key, (range.min, range.max))).into_map() }
     }
 }
 

@@ -10,7 +10,7 @@
 use super::selection::Selection;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{Command, Image, MetadataVersion};
-use millrace_model::{NodeId, TopicPartition};
+use millrace_model::{IntoOrdered as _, NodeId, TopicPartition};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_storage::data_dir::Condition;
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ pub(super) async fn watch(cluster: ClusterHandle, partitions: Partitions) {
 
 /// Returns the replicas without which their partitions can commit records.
 fn spare(replicas: &[PartitionHandle], image: &Image, node: NodeId) -> Replicas {
-    replicas.iter().map(PartitionHandle::id).filter(|at| image.commits_without(*at, node)).collect()
+    replicas.iter().map(PartitionHandle::id).filter(|at| image.commits_without(*at, node)).into_set()
 }
 
 /// Tells the controller how the replicas that are offline differ from those that it knows.

@@ -5,7 +5,7 @@
 
 use super::partitions::Partitions;
 use futures::future::BoxFuture;
-use millrace_model::TopicId;
+use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -99,7 +99,7 @@ impl Partitions {
         Box::pin(async move {
             self.nearly_in_line_with(index).await;
             let state = self.local().applied.0.borrow();
-            state.unfinished.range(..=(index, u64::MAX)).map(|(_, topic)| *topic).collect()
+            state.unfinished.range(..=(index, u64::MAX)).map(|(_, topic)| *topic).into_set()
         })
     }
 }

@@ -3,7 +3,7 @@
 
 use super::deletion::StartCheckpoint;
 use super::heavy::HeavyWork;
-use millrace_model::{Offload, lock};
+use millrace_model::{IntoOrdered as _, Offload, lock};
 use millrace_storage::data_dir::{DataDirs, DirIndex};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -73,7 +73,7 @@ pub(super) struct AllLanes {
 
 impl AllLanes {
     pub(super) fn new(dirs: &DataDirs, offload: &Arc<dyn Offload>) -> Self {
-        let further = dirs.iter().skip(1).map(|(dir, _)| (dir, Lanes::new(offload))).collect();
+        let further = dirs.iter().skip(1).map(|(dir, _)| (dir, Lanes::new(offload))).into_map();
         Self { first: Lanes::new(offload), further }
     }
 

@@ -75,7 +75,7 @@ impl Partitions {
         Box::pin(async move {
             let starts = self.options().dirs.iter().flat_map(|(_, dir)| dir.trimmed_logs());
             let trimmed = starts.filter_map(|(name, index)| Some(((name.into(), index), image.topic(name)?.id)));
-            *lock(&self.local().openings.trimmed) = trimmed.collect();
+            *lock(&self.local().openings.trimmed) = trimmed.into_map();
             let deferred = self.deferrable(image);
             if deferred.len() <= few {
                 self.follow(image).await;
@@ -85,7 +85,7 @@ impl Partitions {
                 logs = deferred.len(),
                 "logs are opened in the background, first those that clients ask for"
             );
-            let (names, states) = (deferred.keys().cloned().collect(), &self.local().openings.states);
+            let (names, states) = (deferred.keys().cloned().into_set(), &self.local().openings.states);
             states.send_replace(deferred);
             self.apply(image).await;
             self.until_none(|state| state == State::Opening).await;
@@ -222,7 +222,7 @@ impl OpeningBatch {
             names.retain(|partition_name| openings.get(partition_name).is_none_or(|state| *state == State::Failed));
             openings.extend(names.iter().map(|partition_name| (partition_name.clone(), State::Opening)));
         });
-        Self { partitions: partitions.clone(), names: names.into_iter().collect(), is_deferred: false }
+        Self { partitions: partitions.clone(), names: names.into_set(), is_deferred: false }
     }
 
     fn spawn(self) {

@@ -21,7 +21,7 @@ use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use millrace_config::kafka_keys::{BrokerKeys, RetentionHold, TopicSettings, retention_holds};
 use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
-use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{ClosedLog, StorageError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -316,7 +316,7 @@ impl Partitions {
             }
             self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics, holds }));
             let (names, lost) =
-                (deleted.iter().map(|topic| Arc::clone(&topic.name)).collect(), self.0.lost(&delta.topics));
+                (deleted.iter().map(|topic| Arc::clone(&topic.name)).into_set(), self.0.lost(&delta.topics));
             // This comes first, because a new topic of the same name needs the names of the directories.
             self.begin_removal(Removal { partitions: gone, topics: names, replicas: lost }, image.index());
             self.open(missing);

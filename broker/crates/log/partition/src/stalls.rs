@@ -61,7 +61,7 @@ impl StallDetector {
                 }
             }
         }
-        self.partitions.local().stalled.store(Arc::new(stalled.iter().map(|(dir, _)| *dir).collect()));
+        self.partitions.local().stalled.store(Arc::new(stalled.iter().map(|(dir, _)| *dir).into_set()));
         let dirs = &self.partitions.options().dirs;
         stalled.into_iter().map(|(dir, operation)| (dirs.get(dir).path().to_owned(), operation)).into_set()
     }

@@ -20,7 +20,7 @@ use bytes::BytesMut;
 use millrace_model::batch::{add_sequence, crc};
 use millrace_model::control::Marker;
 use millrace_model::wire::{Reader, WireError, Writer};
-use millrace_model::{BatchHeader, Offset, ProducerEpoch, ProducerId, Timestamp};
+use millrace_model::{BatchHeader, IntoOrdered as _, Offset, ProducerEpoch, ProducerId, Timestamp};
 use std::collections::BTreeMap;
 
 /// How many batches of a producer are stored: as many as an idempotent client can have in flight.
@@ -314,7 +314,7 @@ impl Producers {
             offset: producer.written().last().map(|last| Offset::new(last.last_offset)),
             epoch: producer.epoch,
         };
-        self.0.iter().map(|(&id, producer)| (id, last(producer))).collect()
+        self.0.iter().map(|(&id, producer)| (id, last(producer))).into_map()
     }
 
     /// Returns all producers.

@@ -7,6 +7,7 @@
 use crate::certificate::Certificate;
 use crate::pem;
 use crate::rustls::pki_types::CertificateDer;
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 use x509_parser::prelude::{ParsedExtension, ReasonCode, X509Certificate, X509Error, X509Extension};
 
@@ -116,7 +117,7 @@ impl List {
         }
         let revoked = list.iter_revoked_certificates();
         let revoked = revoked.filter(|it| it.reason_code().is_none_or(|(_, code)| code != ReasonCode::RemoveFromCRL));
-        let serials = revoked.map(|entry| entry.serial().to_bytes_be()).collect();
+        let serials = revoked.map(|entry| entry.serial().to_bytes_be()).into_set();
         Ok(Self { issuer, serials, next_update: list.next_update().map(|time| time.timestamp()) })
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn internal_config(results: &Topic, name: &str) -> Settings {
     let policy = ("cleanup.policy", if super::is_query_table(name) { "compact" } else { "delete" });
     let inherited = INHERITED.into_iter().filter_map(|key| Some((key, results.config.get(key)?.as_str())));
     let all = inherited.chain(CONFIG).chain([policy]);
-    all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    all.map(|(key, value)| (key.to_owned(), value.to_owned())).into_map()
 }
 
 impl QueryBuild {

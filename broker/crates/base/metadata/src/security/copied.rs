@@ -42,7 +42,7 @@ impl Copied {
         let change = |id @ (entity, key): &(QuotaEntity, String)| {
             let (before, now, present) =
                 (seen.get(id), source.get(id), here.quotas.get(entity).and_then(|it| it.get(key)));
-            let set = [(key.clone(), now.copied())].into();
+            let set = [(key.clone(), now.copied())].into_map();
             (before != now && present == before).then(|| SecurityChange::SetQuotas { entity: entity.clone(), set })
         };
         let changes = seen.keys().chain(source.keys()).into_set().into_iter().filter_map(change).collect();

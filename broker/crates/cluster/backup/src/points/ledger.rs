@@ -38,7 +38,7 @@ fn essence(image: &Image) -> Image {
 
 impl Ledger {
     pub(super) fn new(term: u64, head: Head, previous: Option<Point>) -> Self {
-        let components = previous.iter().flat_map(|point| point.plugins.iter().cloned()).collect();
+        let components = previous.iter().flat_map(|point| point.plugins.iter().cloned()).into_map();
         Self {
             term,
             head,
@@ -130,7 +130,7 @@ impl Ledger {
         let mut head = head.with_point(newest, &point);
         expiry::thin(&mut head.points);
         self.write_head(context, head).await?;
-        self.components = point.plugins.iter().cloned().collect();
+        self.components = point.plugins.iter().cloned().into_map();
         (self.previous, self.current_with) = (Some(point), None);
         Ok(LastPoint { number, time, current_at: time })
     }

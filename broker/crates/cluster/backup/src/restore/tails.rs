@@ -29,7 +29,7 @@ impl<'a> Tails<'a> {
         let streams = point.streams.iter().enumerate().filter(|(number, _)| wanted.contains(number));
         let packs =
             streams.flat_map(|(number, stream)| stream.packs.iter().map(move |pack| (number, stream.id, *pack)));
-        let lacking = with_tail().map(|(number, source)| (source.at, (number, source.archive.end))).collect();
+        let lacking = with_tail().map(|(number, source)| (source.at, (number, source.archive.end))).into_map();
         Self { sources, packs: packs.collect(), lacking, unreadable: Vec::new() }
     }
 

@@ -5,6 +5,7 @@ use super::consumer::{ConsumerGroup, ConsumerMember};
 use super::machine::{Group, GroupMachine, Kind};
 use super::records::{CurrentValue, Epochs, Partitions};
 use super::types::{ConsumerGroupDescription, ConsumerMemberDescription, GroupDescription, GroupError, GroupOverview};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -107,7 +108,7 @@ fn had(current: &CurrentValue) -> Partitions {
 
 /// Partitions without their epochs.
 pub(super) fn numbers(epochs: &Epochs) -> Partitions {
-    epochs.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
+    epochs.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().into_set())).into_map()
 }
 
 impl ConsumerGroupDescription {

@@ -13,7 +13,9 @@ use arc_swap::ArcSwap;
 use futures::FutureExt as _;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{ApplyError, Change, Command, Delta, Image, NewTopic, Placement, Response, Topic};
-use millrace_model::{Clock, LeaderEpoch, NodeId, Offload, PartitionId, Random, TopicId, TopicPartition, lock};
+use millrace_model::{
+    Clock, IntoOrdered as _, LeaderEpoch, NodeId, Offload, PartitionId, Random, TopicId, TopicPartition, lock,
+};
 use millrace_partition::{PartitionHandle, Partitions};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -353,7 +355,7 @@ impl<M: Machine> Shards<M> {
             id: TopicId::new(node_context.random.uuid()),
             name: (*name).to_owned(),
             placement: Placement::Spread { partitions: *partitions, factor, seed: node_context.random.u64() },
-            config: config.into_iter().chain(min_insync).chain(retention).chain(size).collect(),
+            config: config.into_iter().chain(min_insync).chain(retention).chain(size).into_map(),
             attachments: Vec::new(),
         };
         match node_context.cluster.propose(Command::CreateTopics { topics: vec![topic] }).await {

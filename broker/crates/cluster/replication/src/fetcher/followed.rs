@@ -14,7 +14,7 @@ use super::{FAILED_PAUSE, METADATA_PAUSE};
 use crate::FollowedChanges;
 use crate::session::Session;
 use futures::future::BoxFuture;
-use millrace_model::TopicPartition;
+use millrace_model::{IntoOrdered as _, TopicPartition};
 use millrace_partition::NextFetch;
 use millrace_peer::{Peer, PeerError};
 use millrace_protocol::messages::fetch_response::FetchResponse;
@@ -73,7 +73,7 @@ impl Followed {
     pub(super) fn begin_session(&mut self) {
         let now = Instant::now();
         (self.session, self.changed) = (Session::default(), now);
-        self.due = self.all.iter().map(|at| (*at, now)).collect();
+        self.due = self.all.iter().map(|at| (*at, now)).into_map();
     }
 
     /// Waits until the set of partitions changes or work ends, and applies that.

@@ -3,7 +3,7 @@
 
 use super::PendingRead;
 use arc_swap::ArcSwap;
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ impl Prefetcher {
         offload.run(Box::new(move || {
             // An error occurs again when the reader repeats its read.
             reads.iter().for_each(|read| drop(read.run()));
-            prefetcher.loaded.store(Arc::new(reads.iter().map(first_offset).collect()));
+            prefetcher.loaded.store(Arc::new(reads.iter().map(first_offset).into_set()));
             prefetcher.is_running.store(false, Ordering::Release);
             prefetcher.end.notify_one();
         }));

@@ -3,7 +3,7 @@
 use crate::StorageError;
 use crate::checkpoint_text;
 use crate::io::{Disk, Open, is_full, read_if_exists};
-use millrace_model::{Offset, PartitionId, lock};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::io::{self, IoSlice};
@@ -141,7 +141,7 @@ fn parse_checkpoint(text: &str) -> Option<Offsets> {
             return None;
         }
     }
-    Some(Offsets(topics.into_iter().map(|(topic, offsets)| (topic.to_owned(), offsets)).collect()))
+    Some(Offsets(topics.into_iter().map(|(topic, offsets)| (topic.to_owned(), offsets)).into_map()))
 }
 
 /// Reads a text file. Returns `None` if it does not exist.

@@ -13,7 +13,7 @@ use super::{DELETED, DataDir, STRAY, decode_uuid, encode_uuid, free_name, set_as
 use crate::io::handover::lock;
 use crate::io::{Disk, overlapped};
 use crate::{DeletedDir, StorageError, checkpoint_text};
-use millrace_model::{PartitionId, SharedSort as _, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, PartitionId, SharedSort as _, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -230,7 +230,7 @@ fn parse(text: &str) -> Option<BTreeMap<TopicPartition, String>> {
         let partition = PartitionId::new(fields.next()?.parse().ok()?);
         Some((TopicPartition { topic, partition }, fields.next()?.to_owned()))
     };
-    checkpoint_text::lines(text)?.into_iter().map(entry).collect()
+    Some(checkpoint_text::lines(text)?.into_iter().map(entry).collect::<Option<Vec<_>>>()?.into_map())
 }
 
 impl DataDir {

@@ -11,7 +11,7 @@
 //! The same seed and the same operations have the same result.
 
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat};
-use millrace_model::lock;
+use millrace_model::{IntoOrdered as _, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -131,7 +131,7 @@ struct State {
 impl SimDisk {
     /// Creates a file system with an empty root directory.
     pub fn new(seed: u64) -> Self {
-        let root = Tree::from([(PathBuf::from("/"), Node::Dir)]);
+        let root = [(PathBuf::from("/"), Node::Dir)].into_map();
         let state = State { random: seed, tree: root.clone(), synced_tree: root, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)), generation: 0 }
     }
@@ -459,7 +459,7 @@ fn set_len(data: &mut Vec<u8>, len: usize) {
 fn take_subtree(tree: &mut Tree, root: &Path) -> Tree {
     let paths = tree.range(root.to_owned()..).map(|(path, _)| path).take_while(|path| path.starts_with(root));
     let paths: Vec<_> = paths.cloned().collect();
-    paths.iter().filter_map(|path| tree.remove_entry(path)).collect()
+    paths.iter().filter_map(|path| tree.remove_entry(path)).into_map()
 }
 
 fn apply(tree: &mut Tree, change: &Change) {

@@ -8,7 +8,7 @@ use crate::io::Open;
 use crate::reader::Shared;
 use crate::segment::Kind;
 use crate::{LogReader, StorageError};
-use millrace_model::Offset;
+use millrace_model::{IntoOrdered as _, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
@@ -101,7 +101,7 @@ impl LogCopy {
     /// Makes the copy equal to the log, which must not change meanwhile.
     fn complete(&mut self) -> Result<(), StorageError> {
         let (disk, dir) = (Arc::clone(&self.shared.dir.disk), self.shared.dir.path());
-        let mut names = BTreeSet::from_iter(disk.list(&dir).map_err(StorageError::io("list", &dir))?);
+        let mut names = disk.list(&dir).map_err(StorageError::io("list", &dir))?.into_set();
         names.retain(|name| !name.ends_with(".deleted") && !name.ends_with(".cleaned"));
         for path in self.lengths.keys().filter(|name| !names.contains(*name)).map(|name| self.path.join(name)) {
             disk.remove_file(&path).map_err(StorageError::io("remove", path))?;

@@ -17,7 +17,7 @@ use crate::group::records::{
 use crate::group::types::{ExplainedError, GroupError};
 use bytes::Bytes;
 use millrace_metadata::Image;
-use millrace_model::Timestamp;
+use millrace_model::{IntoOrdered as _, Timestamp};
 use std::sync::Arc;
 
 impl GroupMachine {
@@ -125,8 +125,9 @@ fn settled(
         }),
     };
     let has = with_ids(&assignment.partitions, image).into_iter();
-    let assigned =
-        has.map(|(topic, partitions)| (topic, partitions.into_iter().map(|index| (index, epoch)).collect())).collect();
+    let assigned = has
+        .map(|(topic, partitions)| (topic, partitions.into_iter().map(|index| (index, epoch)).into_map()))
+        .into_map();
     let state = MemberState::Stable;
     let current = CurrentValue { epoch, previous_epoch: epoch, state, assigned, revoking: Default::default() };
     ConsumerMember { id: id.into(), metadata, current }

@@ -105,7 +105,7 @@ fn next(
         waits |= !taken.is_empty();
         put(&mut assigned, topic, kept);
         put(&mut revoking, topic, gone);
-        put(&mut fresh, topic, free.into_iter().map(|partition| (partition, goal.epoch)).collect());
+        put(&mut fresh, topic, free.into_iter().map(|partition| (partition, goal.epoch)).into_map());
     }
     if has_any(goal.reported, &revoking) {
         let state = MemberState::UnrevokedPartitions;

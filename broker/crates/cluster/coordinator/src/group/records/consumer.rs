@@ -18,7 +18,7 @@ use crate::group::types::Protocol;
 use crate::record_error::{Field, RecordError};
 use bytes::Bytes;
 use millrace_model::wire::{Reader, Writer};
-use millrace_model::{Timestamp, TopicId};
+use millrace_model::{IntoOrdered as _, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -367,7 +367,7 @@ fn decode_epochs(from: &mut Reader<'_>, unknown: i32) -> Result<Epochs, RecordEr
         let partitions = numbers(from)?;
         let epochs = tag_zero(from)?.map_or(Ok(Vec::new()), |mut field| numbers(&mut field))?;
         let epochs = epochs.into_iter().chain(std::iter::repeat(unknown));
-        all.insert(topic, partitions.into_iter().zip(epochs).collect());
+        all.insert(topic, partitions.into_iter().zip(epochs).into_map());
     }
     Ok(all)
 }

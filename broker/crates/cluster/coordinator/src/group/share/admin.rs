@@ -6,6 +6,7 @@ use crate::group::classic::Token;
 use crate::group::machine::{Group, GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{Partitions, ShareRecord};
 use crate::group::types::{ExplainedError, GroupError, ShareGroupDescription, SharePartitions};
+use millrace_model::IntoOrdered as _;
 use std::sync::Arc;
 
 impl GroupMachine {
@@ -75,7 +76,7 @@ impl GroupMachine {
             SharePartitions::Add(added) => {
                 // Otherwise the other partitions of these topics would later seem to have been added.
                 let whole =
-                    added.keys().filter_map(|id| Some(all_partitions(&image, image.topic_by_id(*id)?))).collect();
+                    added.keys().filter_map(|id| Some(all_partitions(&image, image.topic_by_id(*id)?))).into_map();
                 [epoch_record(group.epoch)].into_iter().chain(group.with_partitions(&whole, &image)).collect()
             }
             SharePartitions::Remove(topics) if topics.is_empty() => Vec::new(),

@@ -8,6 +8,7 @@ use crate::group::timers::{Due, Key};
 use crate::group::types::{ConsumerHeartbeatReply, ExplainedError, GroupError, ShareHeartbeat, ShareHeartbeatReply};
 use millrace_config::kafka_keys::own_config;
 use millrace_metadata::Image;
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::StrBytes;
 use millrace_protocol::stored::share_group_current_member_assignment_value::TopicPartitions;
 use millrace_protocol::stored::{ShareGroupCurrentMemberAssignmentValue, ShareGroupMemberMetadataValue};
@@ -194,7 +195,7 @@ fn updated(before: &ShareGroupMemberMetadataValue, beat: &ShareHeartbeat) -> Sha
 /// Returns all partitions of a member's topics, and whether all of these topics exist.
 fn assign(member: &ShareGroupMemberMetadataValue, image: &Image) -> (Partitions, bool) {
     let topics = member.subscribed_topic_names.iter().filter_map(|name| image.topic(name));
-    let partitions: Partitions = topics.map(|topic| all_partitions(image, topic)).collect();
+    let partitions: Partitions = topics.map(|topic| all_partitions(image, topic)).into_map();
     let has_all = partitions.len() == member.subscribed_topic_names.len();
     (partitions, has_all)
 }

@@ -12,7 +12,7 @@ mod heartbeat;
 use super::records::{Partitions, ShareRecord};
 use super::types::ShareMemberDescription;
 use millrace_metadata::{Image, Topic};
-use millrace_model::TopicId;
+use millrace_model::{IntoOrdered as _, TopicId};
 use millrace_protocol::StrBytes;
 use millrace_protocol::stored::share_group_state_partition_metadata_value::TopicPartitionsInfo;
 use millrace_protocol::stored::{
@@ -44,7 +44,7 @@ struct ShareMember {
 impl ShareMember {
     fn assignment(&self) -> Partitions {
         let topics = self.current.assigned_partitions.iter();
-        topics.map(|it| (TopicId::new(it.topic_id), it.partitions.iter().copied().collect())).collect()
+        topics.map(|it| (TopicId::new(it.topic_id), it.partitions.iter().copied().into_set())).into_map()
     }
 
     fn describe(&self, id: &Arc<str>) -> ShareMemberDescription {
@@ -82,9 +82,7 @@ impl ShareGroup {
                 let ShareGroupStatePartitionMetadataValue { initializing_topics, initialized_topics, .. } =
                     value.unwrap_or_default();
                 let read = |topics: Vec<TopicPartitionsInfo>| {
-                    Partitions::from_iter(
-                        topics.into_iter().map(|it| (TopicId::new(it.topic_id), it.partitions.into_iter().collect())),
-                    )
+                    topics.into_iter().map(|it| (TopicId::new(it.topic_id), it.partitions.into_set())).into_map()
                 };
                 (self.added, self.partitions) = (read(initializing_topics), read(initialized_topics));
                 add(&mut self.partitions, &self.added);
@@ -141,7 +139,7 @@ fn partitions_record(all: &Partitions, added: &Partitions, image: &Image) -> Sha
 }
 
 fn all_partitions(image: &Image, topic: &Topic) -> (TopicId, BTreeSet<i32>) {
-    (topic.id, (0..).take(image.source(topic).partitions.len()).collect())
+    (topic.id, (0..).take(image.source(topic).partitions.len()).into_set())
 }
 
 fn add(partitions: &mut Partitions, added: &Partitions) {
@@ -151,5 +149,5 @@ fn add(partitions: &mut Partitions, added: &Partitions) {
 fn without(partitions: &Partitions, others: &Partitions) -> Partitions {
     let rest =
         partitions.iter().map(|(topic, own)| (*topic, others.get(topic).map_or_else(|| own.clone(), |it| own - it)));
-    rest.filter(|(_, rest)| !rest.is_empty()).collect()
+    rest.filter(|(_, rest)| !rest.is_empty()).into_map()
 }

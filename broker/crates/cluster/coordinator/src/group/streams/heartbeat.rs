@@ -109,7 +109,7 @@ impl Draft {
     /// Returns the topology of the group. The first member brings it, and later ones must have the same or an older one.
     fn adopt(&mut self, brought: Option<&Topology>) -> Result<Arc<StreamsGroupTopologyValue>, ExplainedError> {
         let by_id = |topology: &StreamsGroupTopologyValue| -> BTreeMap<_, _> {
-            topology.subtopologies.iter().map(|it| (it.subtopology_id.clone(), it.clone())).collect()
+            topology.subtopologies.iter().map(|it| (it.subtopology_id.clone(), it.clone())).into_map()
         };
         let brought =
             brought.map(|it| StreamsGroupTopologyValue { epoch: it.epoch, subtopologies: it.subtopologies.clone() });
@@ -148,7 +148,7 @@ impl Transient {
             plan.shapes.get(&it.subtopology_id).is_some_and(|shape| (0..shape.tasks).contains(&it.partition))
         };
         let by_task = |offsets: &[TaskOffset]| {
-            offsets.iter().filter(exists).map(|it| ((it.subtopology_id.clone(), it.partition), it.offset)).collect()
+            offsets.iter().filter(exists).map(|it| ((it.subtopology_id.clone(), it.partition), it.offset)).into_map()
         };
         if let Some(offsets) = &beat.task_offsets {
             self.reports.entry(Arc::clone(member)).or_default().offsets = by_task(offsets);
@@ -159,7 +159,7 @@ impl Transient {
         }
         let warmups = group.members.get(member).into_iter().flat_map(|member| &member.current.assigned.warmup);
         report.warming_since =
-            warmups.map(|task| (task.clone(), report.warming_since.get(task).copied().unwrap_or(now.tick))).collect();
+            warmups.map(|task| (task.clone(), report.warming_since.get(task).copied().unwrap_or(now.tick))).into_map();
     }
 }
 
@@ -248,7 +248,7 @@ impl Round<'_> {
         );
         let caught_up = report.map(|report| {
             let tasks = report.ends.keys().chain(report.warming_since.keys());
-            tasks.filter(|task| report.is_caught_up(task, self.options.acceptable_lag, self.now)).cloned().collect()
+            tasks.filter(|task| report.is_caught_up(task, self.options.acceptable_lag, self.now)).cloned().into_set()
         });
         let tag = |key: &String| {
             member.metadata.client_tags.iter().find(|tag| *tag.key == **key).map(|tag| tag.value.clone())
@@ -256,7 +256,7 @@ impl Round<'_> {
         Candidate {
             process: processes.binary_search(&&member.metadata.process_id).unwrap_or_default(),
             tags: self.options.tags.iter().map(tag).collect(),
-            has_state: report.iter().flat_map(|report| report.offsets.keys().cloned()).collect(),
+            has_state: report.iter().flat_map(|report| report.offsets.keys().cloned()).into_set(),
             before,
             caught_up,
         }

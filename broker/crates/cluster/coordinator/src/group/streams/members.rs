@@ -7,6 +7,7 @@ use crate::group::machine::{Group, GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{GroupRecord, StreamsRecord};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{ExplainedError, GroupError, StreamsHeartbeat};
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::StreamsGroupHeartbeatRequest;
 use millrace_protocol::stored::{StreamsGroupMemberMetadataValue, StreamsGroupTargetAssignmentMetadataValue};
@@ -170,7 +171,7 @@ impl GroupMachine {
             return Ok(self.remove_streams_member(id, &member_id));
         }
         // It keeps its tasks until its session expires. Its successor may commit for them with any epoch.
-        let since = member.current.assigned.active.iter().map(|task| (task.clone(), 0)).collect();
+        let since = member.current.assigned.active.iter().map(|task| (task.clone(), 0)).into_map();
         let away = Current { epoch: AWAY, revoking: Tasks::default(), since, ..member.current.clone() };
         Ok(vec![StreamsRecord::Current(member_id, Some(away.to_stored()))])
     }

@@ -152,8 +152,10 @@ impl<'a> Planner<'a> {
     /// Unless its partitions are set, a repartition topic gets as many as the largest topic that its writer reads.
     fn repartition(&mut self) -> Result<(), Failure> {
         let read = || self.subtopologies.iter().flat_map(|it| &it.repartition_source_topics);
-        self.decided =
-            read().filter(|topic| topic.partitions != 0).map(|topic| (topic.name.as_str(), topic.partitions)).collect();
+        self.decided = read()
+            .filter(|topic| topic.partitions != 0)
+            .map(|topic| (topic.name.as_str(), topic.partitions))
+            .into_map();
         let external =
             |it: &Subtopology| it.source_topics.iter().filter_map(|name| partitions_of(self.image, name)).max();
         let writers = self.subtopologies.iter().filter(|it| !it.repartition_sink_topics.is_empty());

@@ -5,6 +5,7 @@
 
 use super::tasks::{Current, Phase, Task, Tasks};
 use super::{Member, StreamsGroup};
+use millrace_model::IntoOrdered as _;
 
 /// Returns what a member runs after a heartbeat in which it says that it `owns` these tasks.
 pub(super) fn step(group: &StreamsGroup, id: &str, member: &Member, owns: Option<&Tasks>) -> Current {
@@ -31,7 +32,7 @@ pub(super) fn step(group: &StreamsGroup, id: &str, member: &Member, owns: Option
         }
     };
     let active = next.assigned.active.iter().chain(&next.revoking.active);
-    next.since = active.map(|task| (task.clone(), current.since.get(task).copied().unwrap_or(next.epoch))).collect();
+    next.since = active.map(|task| (task.clone(), current.since.get(task).copied().unwrap_or(next.epoch))).into_map();
     next
 }
 

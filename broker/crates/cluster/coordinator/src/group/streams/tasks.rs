@@ -106,10 +106,10 @@ impl Current {
                     it.assignment_epochs.iter().flatten().copied().chain(std::iter::repeat(value.member_epoch));
                 it.partitions.iter().map(|partition| (it.subtopology_id.clone(), *partition)).zip(epochs)
             });
-            each.collect()
+            each.into_map()
         };
         let tasks = |roles: [&Vec<StoredIds>; 3]| {
-            let [active, standby, warmup] = roles.map(|ids| with_epochs(ids).into_keys().collect());
+            let [active, standby, warmup] = roles.map(|ids| with_epochs(ids).into_keys().into_set());
             Tasks { active, standby, warmup }
         };
         Self {
@@ -128,7 +128,7 @@ impl Current {
             since: with_epochs(&value.active_tasks)
                 .into_iter()
                 .chain(with_epochs(&value.active_tasks_pending_revocation))
-                .collect(),
+                .into_map(),
         }
     }
 
