@@ -20,7 +20,7 @@ use millrace_coordinator::share_state::StateKey;
 use millrace_coordinator::transactions::TxnCoordinator;
 use millrace_coordinator::txn::{ListTxns, TxnDescription, TxnState};
 use millrace_metrics::ProcessUsage;
-use millrace_model::{Clock, Timestamp, TopicId};
+use millrace_model::{Clock, IntoOrdered as _, SharedSort as _, Timestamp, TopicId};
 use millrace_node_bucket::RunningBucket;
 use millrace_partition::{Directory, PartitionHandle, TopicPartitions};
 use millrace_protocol::queues::QueueCounts;
@@ -138,7 +138,7 @@ impl NodeReporter {
             self.add_mirror_lags(log);
         }
         if !logs.is_empty() {
-            let mut by_topic: BTreeMap<_, _> = logs.iter_mut().map(|log| (log.topic, log)).collect();
+            let mut by_topic: BTreeMap<_, _> = logs.iter_mut().map(|log| (log.topic, log)).into_map();
             self.traffic.read(|entry| {
                 if let Some(log) = by_topic.get_mut(&entry.topic) {
                     log.bytes_in += entry.produced().1;
@@ -177,7 +177,7 @@ impl NodeReporter {
         for partition in held {
             let producers = partition.producers().unwrap_or_default().into_iter();
             let mut open = Vec::from_iter(producers.filter_map(|it| Some((it.transaction_start?, it))));
-            open.sort_by_key(|(first, _)| *first);
+            open.shared_sort_by_key(|(first, _)| *first);
             all.extend(open.into_iter().take(MOST_OPEN).map(|(first, producer)| OpenTransactionReport {
                 topic: partition.topic().to_string(),
                 partition: partition.index().get(),
@@ -241,7 +241,7 @@ impl NodeReporter {
             let offsets = topic.partitions.iter().map(|it| (it.partition, it.offset.get()));
             let offsets = offsets.filter(|(_, offset)| *offset >= 0).collect();
             let of_redrive = topic.partitions.iter().filter(|it| is_redrive && !it.metadata.is_empty());
-            let metadata = of_redrive.map(|it| (it.partition, it.metadata.clone())).collect();
+            let metadata = of_redrive.map(|it| (it.partition, it.metadata.clone())).into_map();
             TopicOffsetsReport { topic: topic.name.to_string(), offsets, metadata, ..TopicOffsetsReport::default() }
         });
         topics.collect()

@@ -13,7 +13,7 @@ use millrace_metrics::{
     CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, QueueSample, ReaderSample, ReplicationSample,
     SchemaSample, Snapshot,
 };
-use millrace_model::{NodeId, lock};
+use millrace_model::{NodeId, SharedSort as _, lock};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::Code;
 use millrace_server::telemetry::Telemetry;
@@ -103,7 +103,7 @@ impl Scraper {
             }
         };
         drop(tokio::time::timeout(GROUPS_WITHIN, collect).await);
-        samples.sort_by(|one, other| one.names.cmp(&other.names));
+        samples.shared_sort_by(|one, other| one.names.cmp(&other.names));
         samples
     }
 

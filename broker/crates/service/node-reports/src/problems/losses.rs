@@ -5,7 +5,7 @@
 
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{Command, Image, Loss, MOST_LOSSES, MetadataVersion};
-use millrace_model::{Clock, Timestamp};
+use millrace_model::{Clock, IntoOrdered as _, Timestamp};
 use millrace_problems::{Problem, UnstoredLoss, cause_of_loss};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -65,7 +65,7 @@ async fn store(cluster: &ClusterHandle, batch: &[&UnstoredLoss], now: Timestamp)
 
 /// Returns the codes and the subjects of the losses in an image.
 fn keys(image: &Image, now: Timestamp) -> BTreeSet<(&str, &str)> {
-    image.losses(now.get()).map(|loss| (loss.code.as_str(), loss.subject.as_str())).collect()
+    image.losses(now.get()).map(|loss| (loss.code.as_str(), loss.subject.as_str())).into_set()
 }
 
 fn is_among(keys: &BTreeSet<(&str, &str)>, loss: &UnstoredLoss) -> bool {
@@ -83,6 +83,6 @@ fn entry(loss: &UnstoredLoss, now: Timestamp) -> Loss {
         earlier: loss.earlier,
         cause: loss.cause.clone(),
         next_step: loss.next_step.clone(),
-        counted: loss.counted.iter().map(|(at, end)| (Loss::key_of(*at), end.get())).collect(),
+        counted: loss.counted.iter().map(|(at, end)| (Loss::key_of(*at), end.get())).into_map(),
     }
 }

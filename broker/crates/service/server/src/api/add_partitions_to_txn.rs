@@ -96,7 +96,7 @@ async fn decide(cx: &RequestContext, wanted: &Wanted<'_>, codes: &mut BTreeMap<T
     let ask = AddPartitions {
         id: wanted.id.into(),
         producer: wanted.producer,
-        partitions: codes.keys().cloned().collect(),
+        partitions: codes.keys().cloned().into_set(),
         version: if cx.version > 3 { TxnVersion::V2 } else { TxnVersion::V0 },
     };
     let outcome = if wanted.verify_only {

@@ -23,7 +23,7 @@ pub(super) async fn handle(
     let image = cx.server.cluster.image();
     let mut names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).into_set();
     if request.topics.is_empty() {
-        names = image.topics().map(|topic| topic.name.as_str()).filter(|name| cx.sees(name)).collect();
+        names = image.topics().map(|topic| topic.name.as_str()).filter(|name| cx.sees(name)).into_set();
     }
     let (from_topic, mut from_partition) = match &request.cursor {
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index.max(0)),

@@ -7,7 +7,7 @@ use super::once::each_topic_once;
 use super::{RequestContext, errors, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{Command, ElectionKind, Image, Response};
-use millrace_model::{PartitionId, TopicPartition};
+use millrace_model::{IntoOrdered as _, PartitionId, TopicPartition};
 use millrace_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use millrace_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use millrace_protocol::{ErrorCode, StrBytes};
@@ -55,7 +55,7 @@ pub(super) async fn handle(cx: RequestContext, request: ElectLeadersRequest) -> 
         Ok(_) => return refuse(cx.version, wanted, ErrorCode::UnknownServerError, "The election has no result."),
         Err(error) => return refuse(cx.version, wanted, errors::propose(&error), &error.to_string()),
     };
-    let results: Results = results.collect();
+    let results: Results = results.into_map();
     for (at, _) in results.iter().filter(|(_, (error, _))| error.is_none()) {
         let topic = image.topic_by_id(at.topic).map_or("", |topic| &topic.name);
         cx.changed(&format!("leader of partition {topic}-{}", at.partition));

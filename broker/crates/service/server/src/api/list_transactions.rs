@@ -35,7 +35,7 @@ pub(super) async fn handle(cx: RequestContext, request: ListTransactionsRequest)
     let state = |name: &str| TxnState::ALL.into_iter().find(|state| state.name() == name);
     let filters = &request.state_filters;
     let named: BTreeSet<&str> = filters.iter().map(|name| name.as_str()).into_set();
-    let producers = request.producer_id_filters.iter().map(|id| ProducerId::new(id.0)).collect();
+    let producers = request.producer_id_filters.iter().map(|id| ProducerId::new(id.0)).into_set();
     let unknown = filters.iter().filter(|name| state(name).is_none() && !PASSING.contains(&name.as_str()));
     let unknown = once(unknown.cloned());
     let states = TxnState::ALL.into_iter().filter(|state| named.contains(state.name())).collect();

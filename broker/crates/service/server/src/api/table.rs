@@ -91,8 +91,9 @@ const fn api(key: ApiKey, needs: &'static [Right], handler: fn(&Arc<Context>, Ca
 }
 
 /// All requests that are served. The four most frequent come first, the others in the order of their keys.
+// As a constant, it would make each crate that reads it compile the handlers again.
 #[rustfmt::skip]
-pub const TABLE: &[Api] = &[
+pub static TABLE: &[Api] = &[
     api(ApiKey::Produce, needs![Write Topic, Write TransactionalId], produce::handle).pipelined(produce::can_batch, produce::handle_batch),
     api(ApiKey::Fetch, needs![Read Topic], fetch::handle),
     api(ApiKey::ShareFetch, needs![Read Group, Read Topic], share::fetch::handle),

@@ -5,7 +5,7 @@ use super::{Context, RequestContext};
 use crate::stalls::{Hindrance, Obstacle};
 use millrace_coordinator::txn::{AddPartitions, ProducerIdentity, TxnError, TxnPartition, TxnVersion};
 use millrace_metadata::TRANSACTION_STATE;
-use millrace_model::{ProducerEpoch, ProducerId};
+use millrace_model::{IntoOrdered as _, ProducerEpoch, ProducerId};
 use millrace_protocol::{ApiKey, ErrorCode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -99,7 +99,7 @@ pub(super) async fn admit(
     partitions: BTreeSet<TxnPartition>,
     adds: bool,
 ) -> BTreeMap<TxnPartition, Option<TxnError>> {
-    let all = |partitions: BTreeSet<TxnPartition>, error| partitions.into_iter().map(|it| (it, error)).collect();
+    let all = |partitions: BTreeSet<TxnPartition>, error| partitions.into_iter().map(|it| (it, error)).into_map();
     // Without this topic there was never a transaction, and no coordinator. A produce request must not create the topic.
     if context.cluster.image().topic(TRANSACTION_STATE).is_none() {
         return all(partitions, Some(TxnError::NotAvailable));
@@ -107,7 +107,7 @@ pub(super) async fn admit(
     let version = if adds { TxnVersion::V2 } else { TxnVersion::V0 };
     let ask = AddPartitions { id: Arc::from(id), producer, partitions: partitions.clone(), version };
     match context.transactions.admit(ask, adds).await {
-        Ok(verdicts) => verdicts.into_iter().collect(),
+        Ok(verdicts) => verdicts.into_map(),
         Err(error) => all(partitions, Some(error)),
     }
 }
