@@ -13,6 +13,7 @@ use millrace_metadata::security::{
     Acl, AclFilter, Permission, Quota, QuotaEntity, QuotaName, Security, SecurityChange, Subject,
 };
 use millrace_metadata::{ApplyError, Command, Image, MetadataVersion};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a change is planned while other requests change the same, at most.
@@ -157,7 +158,7 @@ fn remove_user(name: &str, image: &Image) -> Changes {
     ]);
     let own = Some(QuotaName::Named(name.to_owned()));
     for (entity, quotas) in security.quotas.iter().filter(|(entity, _)| entity.user == own) {
-        let set = quotas.keys().map(|key| (key.clone(), None)).collect();
+        let set = quotas.keys().map(|key| (key.clone(), None)).into_map();
         changes.push(SecurityChange::SetQuotas { entity: entity.clone(), set });
     }
     Ok(changes)
@@ -175,7 +176,7 @@ fn set_quotas(
     for (key, value) in values {
         value.map_or(Ok(()), |value| quota::check(entity, key, value)).map_err(invalid)?;
     }
-    let set = values.iter().map(|(key, value)| (key.clone(), value.map(Quota::new))).collect();
+    let set = values.iter().map(|(key, value)| (key.clone(), value.map(Quota::new))).into_map();
     Ok(SecurityChange::SetQuotas { entity: entity.clone(), set })
 }
 

@@ -6,6 +6,7 @@ use millrace_access::{Caller, Ground, Identity, Operation, Proof, Resource, Reso
 use millrace_api::{CheckAnswer, CheckRequest, ErrorKind, QuotaInfo, RightsQuery, UserInfo};
 use millrace_control::ControlError;
 use millrace_metadata::security::{Acl, Subject};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
@@ -42,7 +43,7 @@ impl AccessService {
         let image = self.metadata.image();
         let all = image.security().quotas.iter().map(|(entity, values)| QuotaInfo {
             entity: entity.clone(),
-            values: values.iter().map(|(key, value)| (key.clone(), value.get())).collect(),
+            values: values.iter().map(|(key, value)| (key.clone(), value.get())).into_map(),
         });
         Ok(all.collect())
     }

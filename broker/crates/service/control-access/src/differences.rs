@@ -4,6 +4,7 @@ use millrace_api::{Action, Difference};
 use millrace_config::quota;
 use millrace_files::access::rights;
 use millrace_metadata::security::{ScramMechanism, Security, Subject};
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use millrace_secrets::HIDDEN;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +46,7 @@ pub(super) fn between(before: &Security, after: &Security) -> Vec<Difference> {
     for token in before.tokens.values().filter(|token| !after.tokens.contains_key(&token.id)) {
         push(subject(&token.owner), "delegation token".to_owned(), [Some(token.id.clone()), None]);
     }
-    all.sort_by(|a, b| a.topic.cmp(&b.topic));
+    all.shared_sort_by(|a, b| a.topic.cmp(&b.topic));
     all
 }
 
@@ -80,7 +81,7 @@ fn subject(principal: &str) -> String {
 }
 
 fn keys<'a, K: Ord, V>(one: &'a BTreeMap<K, V>, other: &'a BTreeMap<K, V>) -> BTreeSet<&'a K> {
-    one.keys().chain(other.keys()).collect()
+    one.keys().chain(other.keys()).into_set()
 }
 
 fn listed<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {

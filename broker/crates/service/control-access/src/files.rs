@@ -13,6 +13,7 @@ use millrace_files::access::{AccessFile, Password, parse_access};
 use millrace_files::topic::SourceFile;
 use millrace_metadata::Image;
 use millrace_metadata::security::{Acl, AclFilter, ScramMechanism, Security, SecurityChange, Subject};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ impl AccessService {
             let (files, security) = (parse_access(files)?, image.security());
             files.iter().try_for_each(|file| self.authorize_comparison(caller, file))?;
             if self.guard.may(caller, Operation::Describe, Resource::CLUSTER) {
-                let named: BTreeSet<_> = files.iter().map(|file| &file.subject.value).collect();
+                let named = files.iter().map(|file| &file.subject.value).into_set();
                 let unnamed = security.described.iter().filter(|it| !named.contains(it) && security.knows(it));
                 // The file of the first administrator is in the directory of a node.
                 let is_admin = |it: &Subject| matches!(it, Subject::User(name) if self.guard.authorizer().is_super_user(&format!("User:{name}")));
@@ -129,7 +130,7 @@ fn of_file(file: &AccessFile, present: &BTreeSet<Acl>, security: &Security) -> V
     if let Some(entity) = subject.entity() {
         let stored = security.quotas.get(&entity).cloned().unwrap_or_default();
         let set = stored.keys().chain(file.quotas.keys()).map(|key| (key.clone(), file.quotas.get(key).copied()));
-        changes.extend((*stored != file.quotas).then(|| SecurityChange::SetQuotas { entity, set: set.collect() }));
+        changes.extend((*stored != file.quotas).then(|| SecurityChange::SetQuotas { entity, set: set.into_map() }));
     }
     changes
 }
@@ -138,5 +139,5 @@ fn of_file(file: &AccessFile, present: &BTreeSet<Acl>, security: &Security) -> V
 pub(super) fn of_credentials(user: &str, wanted: &Credentials, security: &Security) -> Vec<SecurityChange> {
     let differs = |it: &ScramMechanism| security.users.get(user).and_then(|own| own.get(it)) != wanted.get(it);
     let changed = ScramMechanism::ALL.into_iter().filter(differs);
-    security.credential_changes(user, changed.map(|mechanism| (mechanism, wanted.get(&mechanism).cloned())).collect())
+    security.credential_changes(user, changed.map(|mechanism| (mechanism, wanted.get(&mechanism).cloned())).into_map())
 }

@@ -29,7 +29,7 @@ use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, Nod
 use millrace_control_plan::Plan;
 use millrace_metadata::security::{Security, SecurityChange, Subject};
 use millrace_metadata::{Command, Image, MetadataVersion};
-use millrace_model::{NodeId, Random};
+use millrace_model::{IntoOrdered as _, NodeId, Random};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ impl AccessService {
 
     /// Authorizes changes, tries them on a copy of the image, and returns their plan.
     fn review(&self, caller: &Caller, image: &Image, changes: Vec<SecurityChange>) -> Result<Plan, ControlError> {
-        for operation in BTreeSet::from_iter(changes.iter().map(needed_right)) {
+        for operation in changes.iter().map(needed_right).into_set() {
             self.guard.authorize(caller, operation, Resource::CLUSTER)?;
         }
         let expected = SecurityChange::ExpectRevision(image.security().revision);

@@ -6,7 +6,7 @@ use millrace_api::{MoveInfo, MovesAnswer, MovesRequest};
 use millrace_cluster::ProposeError;
 use millrace_control::ControlError;
 use millrace_metadata::Move;
-use millrace_model::NodeId;
+use millrace_model::{NodeId, SharedSort as _};
 
 /// The partitions that move at the same time.
 const BATCH: usize = 100;
@@ -36,7 +36,7 @@ impl ClusterService {
             Some(MoveInfo { topic, partition: at.partition.get(), before, after })
         };
         let mut moves: Vec<_> = plan.moves.into_iter().filter_map(info).collect();
-        moves.sort();
+        moves.shared_sort();
         let pinned = image.topics().map(|topic| topic.pinned.len()).sum();
         Ok(MovesAnswer { moves, moving: plan.moving, stalled: plan.stalled, pinned, done })
     }

@@ -6,13 +6,13 @@
 //! - The rows from a view can be those of its earlier plugins. So their counts, sizes and offsets need READ on the source.
 //! - A caller gets metadata only: no file, no credential and no setting of a connector.
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use millrace_access::{Caller, Denied, Operation, RecordHolder, Right, rights};
 use millrace_api::ErrorKind;
 use millrace_connect::{Connectors, IcebergTable, LoadedTable, TableName, iceberg_topics};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_metadata::{Connector, Image, Relation};
-use millrace_model::Clock;
+use millrace_model::{Clock, join_all};
 use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;

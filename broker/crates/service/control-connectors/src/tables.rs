@@ -3,7 +3,6 @@
 
 use super::ConnectorService;
 use super::attach::{NodeCatalog, attach_lines};
-use futures::future::join_all;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{Backlog, IcebergCommit, IcebergTableFilter, IcebergTableInfo, Page, PageQuery};
 use millrace_connect::{Connectors, IcebergTable, LoadedTable};
@@ -12,6 +11,7 @@ use millrace_control::stats::Accounts;
 use millrace_control::{ControlError, WITHHELD, required};
 use millrace_files::iceberg::CATALOG;
 use millrace_metadata::Connector;
+use millrace_model::join_all;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 

@@ -20,7 +20,7 @@ use millrace_control_plan::planner::refused;
 use millrace_control_plan::{Desired, FileGuard, Plan, settle_grants, unusable_grants};
 use millrace_files::topic::{PluginUse, named_topic};
 use millrace_metadata::{ApplyError, Attachment, Command, ConnectorChange, ContentHash, Image};
-use millrace_model::{TopicId, lock};
+use millrace_model::{IntoOrdered as _, TopicId, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -203,7 +203,7 @@ impl FileService {
     async fn wait_until_in_force(&self, applied: &[Desired]) -> Result<(), Problems> {
         let image = self.metadata.image();
         let name = |topic: &Desired| Some((image.topic(&topic.file.name.value)?.id, topic.file.name.place.clone()));
-        let mut places: BTreeMap<TopicId, FileLocation> = applied.iter().filter_map(name).collect();
+        let mut places: BTreeMap<TopicId, FileLocation> = applied.iter().filter_map(name).into_map();
         for inputs in applied.iter().flat_map(|it| &it.file.plugins).flat_map(|it| &it.follow).map(|it| &it.inputs) {
             for input in inputs.value.iter().filter_map(|input| image.topic(&input.topic)) {
                 places.entry(input.id).or_insert_with(|| inputs.place.clone());

@@ -14,6 +14,7 @@ use millrace_files::connector::{ConnectorFile, parse_connectors};
 use millrace_files::durations::with_forms;
 use millrace_files::topic::{Component, parse_all};
 use millrace_metadata::{Command, Connector, ConnectorChange, ConnectorSpec, Image, PluginReference, Settings};
+use millrace_model::{IntoOrdered as _, join_all};
 use std::collections::BTreeSet;
 
 impl FileService {
@@ -64,7 +65,7 @@ impl FileService {
                 file.name.place.problem(reason),
             ))
         });
-        let stopped = futures::future::join_all(started).await.into_iter().flatten();
+        let stopped = join_all(Vec::from_iter(started)).await.into_iter().flatten();
         let (waiting, failed): (Vec<_>, Vec<_>) = stopped.partition(|(waits, _)| *waits);
         Problems::check(failed.into_iter().map(|(_, problem)| problem).collect())?;
         Ok(waiting.iter().map(|(_, problem)| problem.to_string()).collect())
@@ -85,7 +86,7 @@ async fn plan_file(
     let Some(connectors) = connectors else {
         return Err(Problems::from(file.name.place.problem("this node runs no connectors")).into());
     };
-    let mut settings: Settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).collect();
+    let mut settings: Settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).into_map();
     settings.insert("name".to_owned(), name.clone());
     for (key, component) in &file.components {
         let (plugin, register) = match native(&component.value, image) {

@@ -17,6 +17,7 @@ use millrace_files::topic::{SourceFile, check_plugin_version};
 use millrace_metadata::schemas::SubjectConfig;
 use millrace_metadata::security::{Acl, Subject};
 use millrace_metadata::{Image, PluginReference, Topic};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -268,7 +269,7 @@ impl<'a> Exporter<'a> {
 
     /// Notes what the cluster has and no file can describe.
     fn note_the_rest(&mut self) {
-        let (image, used) = (self.image, BTreeSet::from_iter(self.export.bundle.components.iter().map(|it| it.hash)));
+        let (image, used) = (self.image, self.export.bundle.components.iter().map(|it| it.hash).into_set());
         let unused = image
             .plugins()
             .filter(|it| !used.contains(&it.hash) && first_party(self.builtins, &it.name, &it.version).is_none());
@@ -282,7 +283,7 @@ impl<'a> Exporter<'a> {
         self.note("the configs of these groups are left out, because no topic has them as a queue", &groups);
         if self.may(Operation::DescribeConfigs, Resource::CLUSTER) {
             let of_brokers = image.brokers().filter_map(|it| image.broker_config(it.id())).flat_map(BTreeMap::keys);
-            let keys = Vec::from_iter(BTreeSet::from_iter(image.cluster_config().keys().chain(of_brokers)));
+            let keys = Vec::from_iter(image.cluster_config().keys().chain(of_brokers).into_set());
             self.note(
                 "no file has dynamic configs of brokers; set these with kafka-configs.sh or in the node files",
                 &keys,

@@ -19,6 +19,7 @@ use millrace_files::connector::ConnectorFile;
 use millrace_files::iceberg::{WAREHOUSE, connector_of, relative_warehouse};
 use millrace_files::query::{Definition, plugin_tables};
 use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, Settings, Topic};
+use millrace_model::IntoOrdered as _;
 use sql_expr::Type;
 use std::collections::BTreeSet;
 
@@ -119,7 +120,7 @@ fn completed(
         check_types(&columns).map_err(|reason| whole.problem(reason))?;
         file.settings.insert(COLUMNS.to_owned(), Located { value: declaration(&columns), place: whole.clone() });
     }
-    let settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).collect();
+    let settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).into_map();
     for (key, implied) in iceberg_grants(&settings) {
         let place = table.settings.get(WAREHOUSE).filter(|_| key == WRITE).map_or(whole, |it| &it.place).clone();
         let list = file.settings.entry(key).or_insert(Located { value: String::new(), place });

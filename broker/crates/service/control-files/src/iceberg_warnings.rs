@@ -6,6 +6,7 @@ use millrace_connect::{Connectors, IcebergTable};
 use millrace_control_query_plan::StoredTypes;
 use millrace_files::iceberg::{CATALOG, WAREHOUSE};
 use millrace_metadata::{Attachment, Connector, Image, Topic};
+use millrace_model::IntoOrdered as _;
 use serde_json::Value;
 use sql_expr::Type;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +62,7 @@ fn agree(one: &Connector, other: &Connector, keys: &[&str]) -> bool {
 
 fn columns(sink: &Connector) -> BTreeMap<String, Type> {
     let declared = millrace_sql::parse_columns(setting(sink, COLUMNS)).unwrap_or_default();
-    declared.into_iter().map(|it| (it.field.name, it.field.shape.sql_type())).collect()
+    declared.into_iter().map(|it| (it.field.name, it.field.shape.sql_type())).into_map()
 }
 
 fn appends(sink: &Connector) -> bool {
@@ -172,7 +173,7 @@ fn changed_layout(old: &Connector, new: &Connector) -> Option<String> {
 
 fn second_writer(sink: &Connector, own: &[IcebergTable], all: &[(&Connector, Vec<IcebergTable>)]) -> Option<String> {
     let others = all.iter().filter(|(other, _)| other.name != sink.name && agree(other, sink, &PLACE));
-    let taken = BTreeSet::from_iter(others.flat_map(|(_, tables)| tables).map(|table| &table.name));
+    let taken = others.flat_map(|(_, tables)| tables).map(|table| &table.name).into_set();
     let table = own.iter().find(|table| taken.contains(&table.name))?;
     Some(format!("another connector also writes {}, so one of them stops; {NEW_TABLE}", table.name))
 }

@@ -19,6 +19,7 @@ use millrace_metadata::schemas::{
     Compatibility, SchemaChange, SchemaReference, SchemaType, SubjectConfig, Version, qualify, split,
 };
 use millrace_metadata::{Command, Image};
+use millrace_model::IntoOrdered as _;
 use millrace_registry::{
     Conflict, FieldChange, Prepared, Registration, Registry, RegistryError, VERSION_PROPERTY, format_of,
 };
@@ -71,7 +72,7 @@ impl FileService {
             ..self.schema_planner(caller, image)?
         };
         let latest = schemas.iter().filter(|schema| schema.version.is_none());
-        let latest = BTreeMap::from_iter(latest.map(|schema| (&schema.subject.value, schema)));
+        let latest = latest.map(|schema| (&schema.subject.value, schema)).into_map();
         let mut problems = Vec::new();
         for schema in &schemas {
             let (file, path) = (&schema.path.place.file, &schema.path.value);
@@ -91,7 +92,7 @@ impl FileService {
         }
         Problems::check(problems)?;
         let described = latest.into_iter().map(|(subject, schema)| (subject.clone(), schema.path.place.clone()));
-        Ok(SchemaPlan { plan: planner.plan, image: planner.image, described: described.collect() })
+        Ok(SchemaPlan { plan: planner.plan, image: planner.image, described: described.into_map() })
     }
 
     fn schema_planner<'a>(&'a self, caller: &'a Caller, image: &Image) -> Result<Planner<'a>, ControlError> {

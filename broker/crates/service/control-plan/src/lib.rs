@@ -53,7 +53,7 @@ use millrace_metadata::{
     ApplyError, Attachment, Command, Follow, Image, MirrorSource, NewPartitions, NewTopic, Placement, Plugin,
     QueryChange, REPARTITION_PREFIX, StartAt, Topic, chains, is_merged, topic_of_file,
 };
-use millrace_model::{NodeId, PartitionId, Random, TopicId};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, Random, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -201,7 +201,7 @@ fn placement(
     }
     if let Some(Located { value: lists, .. }) = &file.replica_assignment {
         differences.push("replica-assignment", None, Some(lists.clone().into()));
-        return Ok(Placement::Assigned((0..).map(PartitionId::new).zip(node_ids(lists)).collect()));
+        return Ok(Placement::Assigned((0..).map(PartitionId::new).zip(node_ids(lists)).into_map()));
     }
     let source = image.topic(topic_of_file(&file.name.value)).filter(|_| is_merged(&file.name.value));
     let default = source.and_then(|it| i32::try_from(it.partitions.len()).ok()).unwrap_or(defaults.partitions);
@@ -240,7 +240,7 @@ fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random)
     let configs = topic.file.configs();
     if existing.config != configs {
         differences.configs(&existing.config, &configs);
-        let set = configs.into_iter().map(|(key, text)| (key, Some(text))).collect();
+        let set = configs.into_iter().map(|(key, text)| (key, Some(text))).into_map();
         commands.push(Command::SetTopicConfig { topic: existing.id, set, replace: true });
     }
     differences.query_of(Some(existing), topic);

@@ -5,6 +5,7 @@ use millrace_config::FileLocation;
 use millrace_config::kafka_keys::declared_topics;
 use millrace_connect::is_sink_of;
 use millrace_metadata::{Attachment, DELETE_ON_DISABLE, Follow, Image, REMOTE_STORAGE, Stage, Topic, topic_of_file};
+use millrace_model::SharedSort as _;
 use std::collections::BTreeMap;
 
 /// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
@@ -114,7 +115,7 @@ pub(super) fn of_shared_outputs(desired: &[Desired], before: &Image) -> Vec<Stri
     }
     let mut warnings = Vec::new();
     for ((_, output), mut writers) in by_output {
-        writers.sort_by_key(|it| it.place.line);
+        writers.shared_sort_by_key(|it| it.place.line);
         for (at, later) in writers.iter().enumerate() {
             let Some(earlier) = writers.iter().take(at).rfind(|it| it.is_new || later.is_new) else { continue };
             let (first, line, second) = (earlier.name, earlier.place.line, later.name);

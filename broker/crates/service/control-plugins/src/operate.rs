@@ -12,7 +12,7 @@ use millrace_control_plan::impact::Counter;
 use millrace_control_plan::{FileGuard, Plan, Rollback};
 use millrace_files::topic::parse_all;
 use millrace_metadata::{Command, Follow, FollowAction, Image, Stage, StartAt, Topic};
-use millrace_model::TopicId;
+use millrace_model::{IntoOrdered as _, TopicId};
 use millrace_plugin_types::ShadowReport;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -187,7 +187,7 @@ impl PluginService {
             .iter()
             .try_for_each(|it| self.guard.require(caller, &rights::of_attachment(&image, name, name, it)))?;
         // Otherwise the brokers would begin at different times, each when it has compiled them.
-        share(&*self.store, attachments.iter().map(|attachment| attachment.plugin.hash).collect()).await?;
+        share(&*self.store, attachments.iter().map(|attachment| attachment.plugin.hash).into_set()).await?;
         self.guard.authorizer().audit_read(&image, caller, "shadow", name);
         let report = self.store.shadow(&topic, &attachments, Duration::from_millis(*time_ms)).await;
         report.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })

@@ -34,7 +34,7 @@ use millrace_control_query_plan::{AdHocReads, SchemaChecks};
 use millrace_control_records::{RecordService, StreamSlot, panicked};
 use millrace_files::topic::Component;
 use millrace_metadata::{Attachment, Image};
-use millrace_model::Clock;
+use millrace_model::{Clock, IntoOrdered as _};
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugins::Plugins;
 use millrace_sql::Plan;
@@ -179,7 +179,7 @@ impl SqlService {
         }
         settle_grants(&*self.store, &mut desired, image).await;
         let names = file.functions.iter().map(|function| function.name.value.clone());
-        Ok(names.zip(desired.into_iter().flat_map(|it| it.attachments)).collect())
+        Ok(names.zip(desired.into_iter().flat_map(|it| it.attachments)).into_map())
     }
 }
 

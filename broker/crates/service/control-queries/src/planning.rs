@@ -10,7 +10,7 @@ use millrace_control_query_plan::{AdHocReads, TopicColumns, describe_steps, pars
 use millrace_files::TopicFile;
 use millrace_files::query::GRACE;
 use millrace_metadata::Image;
-use millrace_model::Timestamp;
+use millrace_model::{IntoOrdered as _, Timestamp};
 use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, SqlError};
 use sql_plan::Stateful;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,7 @@ impl ParsedRequest {
             steps: describe_steps(&plan),
             warnings: self.warnings(&plan)?,
         };
-        let reads = self.sources.iter().map(|(name, it)| (name.clone(), AdHocReads::new(&plan, name, it))).collect();
+        let reads = self.sources.iter().map(|(name, it)| (name.clone(), AdHocReads::new(&plan, name, it))).into_map();
         Ok((plan, description, reads))
     }
 

@@ -11,7 +11,7 @@ use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_connect::run_of_dead_letter;
 use millrace_dead_letter_format::{DeadLetter, Progress};
 use millrace_metadata::{MetadataVersion, Topic};
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId};
 use millrace_topic_io::{TopicError, TopicIo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -209,7 +209,7 @@ impl RedrivePlan {
             Verdict::Send(target, _) => Some(Arc::clone(target)),
             _ => None,
         };
-        verdicts.filter_map(target).collect()
+        verdicts.filter_map(target).into_set()
     }
 
     /// Returns the report of a redrive in which no record is refused.

@@ -21,7 +21,7 @@ use millrace_control::{
 use millrace_control_plan::FileGuard;
 use millrace_files::follow::StateLimits;
 use millrace_metadata::{Archive, Command, Image, RestoreChange};
-use millrace_model::{NodeId, PartitionId, Random, Timestamp, TopicId, lock};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, Random, Timestamp, TopicId, lock};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -303,7 +303,7 @@ impl RestoreService {
                 self.store.store(*hash, component).await?;
             }
         }
-        let components = definition.topic.attachments.iter().map(|attachment| attachment.plugin.hash).collect();
+        let components = definition.topic.attachments.iter().map(|attachment| attachment.plugin.hash).into_set();
         share(&*self.store, components).await
     }
 

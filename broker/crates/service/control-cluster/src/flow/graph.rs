@@ -1,8 +1,8 @@
 //! The whole flow, with the rates of its edges and the order in which its parts are shown.
 
 use millrace_api::{FlowEdge, FlowPart, PartState, UnansweredBroker};
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 /// The longest time between two counters of which a rate is made, in milliseconds.
 const LONGEST_INTERVAL: i64 = 60_000;
@@ -47,14 +47,14 @@ impl Graph {
         if let Some(previous) = previous.filter(|previous| silent(previous) == silent(self)) {
             let earlier =
                 previous.edges.iter().map(|Edge { shown: it, .. }| ((it.from.as_str(), it.to.as_str(), it.kind), it));
-            let earlier: BTreeMap<_, _> = earlier.collect();
+            let earlier = earlier.into_map();
             for Edge { shown: it, .. } in &mut self.edges {
                 let rate =
                     earlier.get(&(it.from.as_str(), it.to.as_str(), it.kind)).and_then(|earlier| rate(earlier, it));
                 it.records_per_second = rate;
             }
         }
-        self.edges.sort_by_key(|edge| Reverse(edge.weight()));
+        self.edges.shared_sort_by_key(|edge| Reverse(edge.weight()));
         // A part is as busy as its busiest edge, and one without edges comes last.
         let mut weights = vec![None; self.parts.len()];
         for edge in &self.edges {
@@ -64,7 +64,7 @@ impl Graph {
         }
         let gravity = |part: &Part| Some(part.shown.state).filter(|state| *state >= PartState::Warning);
         let mut ranked: Vec<_> = self.parts.iter().map(gravity).zip(weights).zip(0..).collect();
-        ranked.sort_by_key(|(rank, _)| Reverse(*rank));
+        ranked.shared_sort_by_key(|(rank, _)| Reverse(*rank));
         self.order = ranked.into_iter().map(|(_, part)| part).collect();
     }
 }

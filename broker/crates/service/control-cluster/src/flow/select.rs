@@ -2,6 +2,7 @@
 
 use super::graph::Graph;
 use millrace_api::{Flow, FlowEdge, FlowQuery, PartKind, PartState};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeSet, VecDeque};
 
 const DEFAULT_LIMIT: u32 = 100;
@@ -49,7 +50,7 @@ impl<'a> VisibleGraph<'a> {
         let id = format!("topic {topic}");
         let own = self.graph.parts.iter().position(|it| it.shown.id == id).filter(|it| self.is_visible(*it));
         let mut waiting = VecDeque::from_iter(own.into_iter().flat_map(|own| [(own, true), (own, false)]));
-        let (mut reached, mut all) = (BTreeSet::from_iter(waiting.clone()), Vec::new());
+        let (mut reached, mut all) = (waiting.clone().into_set(), Vec::new());
         self.visible.fill(false);
         while let Some((part, is_downstream)) = waiting.pop_front() {
             if self.visible.get_mut(part).is_some_and(|it| !std::mem::replace(it, true)) {

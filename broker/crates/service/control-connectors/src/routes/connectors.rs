@@ -14,6 +14,7 @@ use millrace_http::{
     Call, Content, IntoResponse, Method, Parameter, Route, StatusCode, counted, header, json, json_with, to_service,
 };
 use millrace_metadata::{Settings, TargetState};
+use millrace_model::IntoOrdered as _;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -192,7 +193,7 @@ async fn list(service: Arc<ConnectorService>, call: Call) -> Answer {
     };
     let list = match expanded.is_empty() {
         true => ConnectorList::Names(entries.into_iter().map(|connector| connector.info.name).collect()),
-        false => ConnectorList::Expanded(entries.into_iter().map(entry).collect()),
+        false => ConnectorList::Expanded(entries.into_iter().map(entry).into_map()),
     };
     Ok(counted(total, &list))
 }
@@ -312,7 +313,7 @@ async fn restart_task(service: Arc<ConnectorService>, call: Call) -> Answer {
 
 async fn topics(service: Arc<ConnectorService>, call: Call) -> Answer {
     let topics = or_empty(service.connector_topics(&call.caller, call.name()))?;
-    Ok(json(&BTreeMap::from([(call.name(), UsedTopics { topics })])))
+    Ok(json(&[(call.name(), UsedTopics { topics })].into_map()))
 }
 
 async fn reset_topics(service: Arc<ConnectorService>, call: Call) -> Answer {

@@ -6,7 +6,7 @@ use millrace_api::Impact;
 use millrace_connect::Connectors;
 use millrace_connector_config::ConnectorSettings;
 use millrace_metadata::{Connector, ConnectorKind, Image, StartAt, Topic, redrive_group};
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId};
 use millrace_plugin_types::ConnectorOffset;
 use millrace_topic_io::TopicError;
 use serde_json::Value;
@@ -154,7 +154,7 @@ impl Counter<'_> {
                         (self.sink_offsets(connector, &topic).await?, self.starts(&topic, start_of(connector)).await?);
                     let after = match &changes {
                         Some(changes) => {
-                            changes.iter().filter_map(|(at, to)| Some((*at, to.or(fresh.get(at).copied())?))).collect()
+                            changes.iter().filter_map(|(at, to)| Some((*at, to.or(fresh.get(at).copied())?))).into_map()
                         }
                         None => fresh,
                     };

@@ -11,7 +11,7 @@ use millrace_config::kafka_keys::{TopicSettings, declared_topics, held_bytes};
 use millrace_control::Guard;
 use millrace_control::stats::{ClusterStats, Logs, count};
 use millrace_metadata::{Command, DEAD_LETTER_TOPIC, Image, Topic, redrive_group};
-use millrace_model::{NodeId, PartitionId};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, SharedSort as _};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -209,7 +209,7 @@ impl Deletions<'_> {
             Deletion::Topic => (stored(&leaders), false),
             Deletion::Processed => (stored(&leaders), true),
             Deletion::History => {
-                (leaders.iter().map(|log| (log.partition, log.start..log.local_start)).collect(), false)
+                (leaders.iter().map(|log| (log.partition, log.start..log.local_start)).into_map(), false)
             }
             Deletion::Retention(new) | Deletion::Hold(new) => {
                 (self.expired(topic, new, &leaders, until).await, !new.compact)
@@ -252,7 +252,7 @@ impl Deletions<'_> {
             };
             (log.partition, log.start..if deletes_history(settings) { end.max(log.local_start) } else { end })
         };
-        leaders.iter().map(expired).collect()
+        leaders.iter().map(expired).into_map()
     }
 
     /// Returns the logs of the leaders of a topic or a view, if all have answered.
@@ -265,7 +265,7 @@ impl Deletions<'_> {
     /// for those that are too many, or that the caller may not describe.
     fn named(&self, topic: &Topic, mut readers: Unread) -> Vec<(String, Option<u64>)> {
         readers.retain(|(_, offsets)| *offsets != Some(0));
-        readers.sort_by_key(|(_, offsets)| std::cmp::Reverse(*offsets));
+        readers.shared_sort_by_key(|(_, offsets)| std::cmp::Reverse(*offsets));
         let visible = readers.iter().filter(|(reader, _)| {
             self.guard.may(self.caller, Operation::Describe, Resource::group(&reader.group))
                 && self.guard.may_topic(self.caller, Operation::Describe, &reader.topic)
@@ -339,7 +339,7 @@ fn keeps_less(old: &TopicSettings, new: &TopicSettings) -> bool {
 }
 
 fn stored(leaders: &[ReplicaReport]) -> DeletedOffsets {
-    leaders.iter().map(|log| (log.partition, log.start..log.end)).collect()
+    leaders.iter().map(|log| (log.partition, log.start..log.end)).into_map()
 }
 
 /// Returns how many of these offsets a reader has not finished. A consumer group reads only the partitions in which it has

@@ -15,7 +15,7 @@ use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
 use millrace_connect::{Connectors, MirrorError};
 use millrace_dead_letters::inbox;
 use millrace_metadata::{CONSUMER_OFFSETS, Command, Image, StartAt, Topic};
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId};
 use millrace_topic_io::{TopicError, TopicIo};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -123,7 +123,7 @@ impl<'a> Counter<'a> {
     /// Returns the offsets at which a reader of a topic or a view would begin.
     async fn starts(&self, topic: &Topic, from: StartAt) -> Result<Offsets, TopicError> {
         let starts = self.io.starts(self.image.source(topic), from).await?;
-        Ok((0..).map(PartitionId::new).zip(starts).collect())
+        Ok((0..).map(PartitionId::new).zip(starts).into_map())
     }
 
     /// Returns the offsets at which a group continues, or begins at `from`.
@@ -136,7 +136,7 @@ impl<'a> Counter<'a> {
     /// Counts the committed records from some offsets to others. A partition without both does not count.
     async fn between(&self, topic: &Topic, from: &Offsets, to: &Offsets) -> Result<Count, TopicError> {
         let ranges = from.iter().filter_map(|(partition, from)| Some((*partition, *from..*to.get(partition)?)));
-        let ranges: BTreeMap<_, Range<Offset>> = ranges.filter(|(_, range)| !range.is_empty()).collect();
+        let ranges: BTreeMap<_, Range<Offset>> = ranges.filter(|(_, range)| !range.is_empty()).into_map();
         let (source, partitions) = (self.image.source(topic), Vec::from_iter(ranges.keys().copied()));
         let starts = self.io.client.offsets(source, &partitions, OffsetSpec::LogStart).await?;
         let ends = self.io.client.offsets(source, &partitions, OffsetSpec::LastStable).await?;
@@ -200,5 +200,5 @@ const fn harmless(subject: String, reason: String) -> Impact {
 }
 
 fn offsets(saved: &[GroupOffset]) -> Offsets {
-    saved.iter().map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).collect()
+    saved.iter().map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).into_map()
 }

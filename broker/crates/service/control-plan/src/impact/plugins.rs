@@ -9,7 +9,7 @@ use millrace_metadata::{
     Attachment, Command, Follow, FollowAction, Image, MetadataVersion, REPARTITION_PREFIX, StartAt, Topic, chain_of,
     is_merged, topic_of_file,
 };
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId};
 use millrace_topic_io::TopicError;
 
 /// A plugin at the follow stage, with its topic.
@@ -165,7 +165,7 @@ impl Counter<'_> {
         let has_joined = plugin.follow.continues.is_some() || plugin.chain().any(|step| step.since() != plugin.since());
         let first = |metadata: &str| VersionHistory::parse(metadata).1.first().filter(|_| !has_joined);
         let first = |metadata: &str| first(metadata).unwrap_or(Offset::ZERO);
-        let first = saved.iter().map(|it| (PartitionId::new(it.partition), first(&it.metadata))).collect();
+        let first = saved.iter().map(|it| (PartitionId::new(it.partition), first(&it.metadata))).into_map();
         Ok(Progress { since, first, next: offsets(&saved) })
     }
 
@@ -178,7 +178,7 @@ impl Counter<'_> {
         }
         let Progress { first, next, .. } = self.progress(old).await?;
         let again =
-            starts.iter().map(|(at, start)| (*at, first.get(at).map_or(*start, |first| *first.max(start)))).collect();
+            starts.iter().map(|(at, start)| (*at, first.get(at).map_or(*start, |first| *first.max(start)))).into_map();
         let mut next_offsets = self.starts(topic, StartAt::Beginning).await?;
         next_offsets.extend(&next);
         Ok([self.between(topic, &again, &next).await?, self.between(topic, &next_offsets, &starts).await?])

@@ -5,21 +5,21 @@ use millrace_api::Impact;
 use millrace_client::OffsetSpec;
 use millrace_follow::VersionHistory;
 use millrace_metadata::{Follow, Image, StartAt, Topic};
-use millrace_model::PartitionId;
+use millrace_model::{IntoOrdered as _, PartitionId};
 use std::collections::BTreeMap;
 use tokio::time::timeout_at;
 
 /// Returns one step of the query of a topic for each of its sources.
 fn readers<'a>(image: &'a Image, results: Option<&Topic>) -> BTreeMap<&'a str, &'a Follow> {
     let steps = results.map(|results| image.query_steps(results)).unwrap_or_default();
-    steps.into_iter().filter_map(|(.., follow)| Some((follow.query.as_ref()?.source.as_deref()?, follow))).collect()
+    steps.into_iter().filter_map(|(.., follow)| Some((follow.query.as_ref()?.source.as_deref()?, follow))).into_map()
 }
 
 impl Counter<'_> {
     pub(super) async fn of_queries(&self, after: &Image) -> Vec<Impact> {
         let mut impacts = Vec::new();
         let all = self.image.topics().chain(after.topics()).filter(|topic| topic.build.is_some());
-        let all = BTreeMap::from_iter(all.map(|topic| (topic.name.clone(), topic.id)));
+        let all = all.map(|topic| (topic.name.clone(), topic.id)).into_map();
         for (name, id) in all {
             let [old, new] = [self.image, after].map(|image| image.topic_by_id(id).map(|topic| &**topic));
             let [before, next] = [old, new].map(|topic| topic?.build.as_ref());

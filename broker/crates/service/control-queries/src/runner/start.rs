@@ -4,6 +4,7 @@ use super::time::TaskTime;
 use super::{Destination, PlanInput, PlanRunner, RunningStep};
 use millrace_control_query_plan::step_config;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, Limits, LookupTable, PluginReference, Stage};
+use millrace_model::SharedSort as _;
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Stores};
 use millrace_sql::{Plan, Program, Step, Task, TaskInput, TaskOutput};
@@ -114,7 +115,7 @@ fn inputs(plan: &Plan, phases: &[usize]) -> (Vec<Arc<str>>, Vec<PlanInput>) {
             inputs.push(PlanInput { topic, position, phase, task });
         }
     }
-    inputs.sort_by_key(|input| input.phase);
+    inputs.shared_sort_by_key(|input| input.phase);
     (topics, inputs)
 }
 

@@ -10,9 +10,8 @@ use millrace_api::{ErrorKind, Job, ReceiveAnswer, ReceiveRequest};
 use millrace_client::{Client, ClientError};
 use millrace_control::requests::invalid;
 use millrace_control::{ControlError, required};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_protocol::jobs::{JobAction, JobReceipt, JobsRequest, JobsResponse};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -53,7 +52,7 @@ impl UnsentJobs {
     /// Gives back the jobs that are not in the response.
     fn keep_only(&mut self, jobs: &[Job], action: JobAction) {
         if jobs.len() < self.request.receipts.len() {
-            let kept = BTreeSet::from_iter(jobs.iter().map(|job| (job.record.partition, job.record.offset)));
+            let kept = jobs.iter().map(|job| (job.record.partition, job.record.offset)).into_set();
             let others = self.request.receipts.extract_if(.., |it| !kept.contains(&(it.partition, it.offset)));
             let receipts = Vec::from_iter(others);
             let request = self.request.clone().with_action(action.code()).with_receipts(receipts);

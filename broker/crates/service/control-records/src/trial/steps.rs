@@ -7,7 +7,7 @@ use millrace_access::{Operation, Resource, rights};
 use millrace_api::{RecordOrder, RecordsQuery, TrialOutcome, TrialRecord, TrialResult};
 use millrace_control::{ControlError, required};
 use millrace_metadata::{Follow, REPARTITION_PREFIX, is_merged};
-use millrace_model::{Batch, PartitionId};
+use millrace_model::{Batch, IntoOrdered as _, PartitionId, SharedSort as _};
 use millrace_partition::{RecordOffsets, StageContext};
 use millrace_plugins::{END_OF_INPUT, RecordOrigin, RecordOrigins, Stores};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +58,7 @@ fn merged(topics: Vec<(Option<String>, Vec<Found>)>) -> Vec<(Option<String>, Fou
             all.push((time, topic.clone(), found));
         }
     }
-    all.sort_by_key(|(time, ..)| *time);
+    all.shared_sort_by_key(|(time, ..)| *time);
     all.into_iter().map(|(_, topic, found)| (topic, found)).collect()
 }
 
@@ -257,6 +257,6 @@ impl Trial<'_> {
         let of_topic = || self.pipelines.iter().enumerate().filter(|(_, it)| it.topic == topic);
         let later = of_topic().find(|(_, it)| is_writer(it)).map(|(at, _)| at);
         let readers = of_topic().filter(|(at, it)| later.map_or(!it.is_later_step, |later| later == *at));
-        Ok(readers.map(|(at, _)| (at, vec![StepInput { record: record.clone(), origin: origin.clone() }])).collect())
+        Ok(readers.map(|(at, _)| (at, vec![StepInput { record: record.clone(), origin: origin.clone() }])).into_map())
     }
 }

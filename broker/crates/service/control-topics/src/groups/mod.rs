@@ -19,6 +19,7 @@ use millrace_control::stats::{AccountScope, Accounts, ClusterStats, REPORT_LIMIT
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, required};
 use millrace_group_reader as read;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
+use millrace_model::SharedSort as _;
 use millrace_share::Queues;
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
@@ -195,7 +196,7 @@ pub(crate) fn summary(
     is_shown: impl Fn(&str) -> bool,
 ) -> GroupSummary {
     let mut shown: Vec<_> = report.topics.iter().filter(|it| is_shown(&it.topic)).collect();
-    shown.sort_by_key(|it| std::cmp::Reverse(it.lag));
+    shown.shared_sort_by_key(|it| std::cmp::Reverse(it.lag));
     let lag = shown.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.lag?)));
     let lag = lag.filter(|_| !shown.is_empty());
     let (name, mut topics) = (&report.group.name, accounts.topics_of(&report.group.name));

@@ -11,7 +11,7 @@ use millrace_control::stats::count;
 use millrace_control::{ControlError, required};
 use millrace_control_plan::impact::Counter;
 use millrace_metadata::Image;
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -82,7 +82,7 @@ impl GroupService {
         topics: &[ChosenPartitions],
         committed: &CommittedOffsets,
     ) -> Result<Vec<PartitionRef>, ControlError> {
-        let mut wanted = BTreeSet::from_iter(topics.iter().map(|it| (it.topic.as_str(), it.partitions.as_deref())));
+        let mut wanted = topics.iter().map(|it| (it.topic.as_str(), it.partitions.as_deref())).into_set();
         if wanted.is_empty() {
             let read = committed.keys().map(|(topic, _)| topic.as_str()).filter(|it| image.topic(it).is_some());
             wanted.extend(read.map(|topic| (topic, None)));
@@ -122,7 +122,7 @@ impl GroupService {
 async fn committed_offsets(client: &Client, group: Option<&GroupState>) -> Result<CommittedOffsets, ControlError> {
     let Some(group) = group else { return Ok(CommittedOffsets::new()) };
     match read::committed_offsets(client, group, &[]).await {
-        Ok((all, None)) => Ok(all.into_iter().map(|it| ((it.topic.clone(), it.partition), it)).collect()),
+        Ok((all, None)) => Ok(all.into_iter().map(|it| ((it.topic.clone(), it.partition), it)).into_map()),
         Ok((_, Some(error))) | Err(error) => Err(failed(&group.name, &error)),
     }
 }

@@ -13,6 +13,7 @@ use millrace_control_plan::{Differences, lost_history, reordered_keys};
 use millrace_files::durations::{as_numbers, forms};
 use millrace_files::iceberg::connector_of;
 use millrace_metadata::{Command, Image, REPARTITION_PREFIX, Topic};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -85,7 +86,7 @@ impl TopicService {
             return Err(refusal(ErrorKind::InvalidRequest, "the request names no config to set or to delete"));
         }
         let (io, stats) = (required(&self.io)?, required(&self.stats)?);
-        let owned = changes.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned))).collect();
+        let owned = changes.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned))).into_map();
         let commands = [Command::SetTopicConfig { topic: topic.id, set: owned, replace: false }];
         let impacts = Deletions { guard: &self.guard, caller, io, stats, image: &image }.of_commands(&commands).await;
         let altered = client_for(&self.io, caller)?.alter_topic_configs(name, &changes, *dry_run).await;

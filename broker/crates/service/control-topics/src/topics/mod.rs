@@ -18,7 +18,7 @@ use millrace_control::{
 };
 use millrace_follow::committed_time;
 use millrace_metadata::{Image, NO_LEADER, Partition, Topic, is_merged};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -162,7 +162,7 @@ impl TopicService {
 
     /// Returns the largest lag in each of these topics, among the groups that the caller may describe.
     fn largest_lags<'a>(&self, caller: &Caller, groups: &GroupStats, topics: &[&'a Topic]) -> Lags<'a> {
-        let mut lags: Lags<'a> = topics.iter().map(|topic| (topic.name.as_str(), None)).collect();
+        let mut lags: Lags<'a> = topics.iter().map(|topic| (topic.name.as_str(), None)).into_map();
         for (name, group) in &groups.by_name {
             for committed in &group.topics {
                 if let Some(largest) = lags.get_mut(committed.topic.as_str()).filter(|it| **it < committed.lag)

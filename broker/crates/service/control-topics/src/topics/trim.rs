@@ -9,6 +9,7 @@ use millrace_control::requests::{chosen, client_for, failure, offsets, refusal};
 use millrace_control::{ControlError, required};
 use millrace_control_plan::impact::{Counter, Deletions};
 use millrace_metadata::Topic;
+use millrace_model::IntoOrdered as _;
 
 impl TopicService {
     /// Deletes the records before a place, or only counts them.
@@ -28,7 +29,7 @@ impl TopicService {
             (it.records, exact) = (counted.records, exact && !counted.is_bound);
         }
         let deletions = Deletions { guard: &self.guard, caller, io, stats: required(&self.stats)?, image: &image };
-        let deleted = partitions.iter().map(|it| (it.partition, it.before..it.after)).collect();
+        let deleted = partitions.iter().map(|it| (it.partition, it.before..it.after)).into_map();
         let warnings = deletions.of_trim(topic, &deleted).await;
         if !request.dry_run {
             let subject = format!("the trim of {name} is incomplete, and some partitions may be trimmed");

@@ -9,7 +9,7 @@
 
 use super::groups::GroupStats;
 use super::{ClusterStats, answering, brokers, count, merged, owner_of_group, step_of_group};
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use millrace_api::reports::{
     BacklogQuery, BacklogReport, ConsumerReport, GroupReport, QueueReport, Report, ReportRequest,
 };
@@ -17,7 +17,7 @@ use millrace_api::{Backlog, GroupOwner, Hold, OpenTransaction, UnansweredBroker}
 use millrace_dead_letter_format::Progress;
 use millrace_group_reader::lag_in;
 use millrace_metadata::{Image, TargetState, Topic};
-use millrace_model::{NodeId, Offset, PartitionId};
+use millrace_model::{NodeId, Offset, PartitionId, SharedSort as _, join_all};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl LeaderFacts {
         let answered = queries.into_iter().zip(report.backlogs).filter_map(|(query, answer)| Some((query, answer?)));
         self.backlogs.extend(answered);
         report.problems.retain(|it| rank(&it.code).is_some());
-        report.problems.sort_by_key(|it| rank(&it.code));
+        report.problems.shared_sort_by_key(|it| rank(&it.code));
         for problem in report.problems {
             let connector = problem.subject.rsplit_once(", task ").filter(|_| problem.code == Code::TaskFailed.name());
             let subject = connector.map_or(problem.subject.as_str(), |(connector, _)| connector).to_owned();
@@ -199,7 +199,7 @@ impl ClusterStats {
                 topics.entry(position.topic.name.clone()).or_default().push(account);
             }
             for accounts in partitions.values_mut().flat_map(BTreeMap::values_mut) {
-                accounts.sort_by_key(|it| it.partition);
+                accounts.shared_sort_by_key(|it| it.partition);
             }
             groups.unanswered = unanswered;
             Accounts { groups, partitions }

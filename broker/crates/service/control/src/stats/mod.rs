@@ -21,12 +21,12 @@ pub use readers::kind_of;
 pub use transactions::{HANGING, Transactions};
 
 use crate::{ClusterMetadata, NodeHandles};
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use millrace_api::UnansweredBroker;
 use millrace_api::reports::{ReplicaReport, Report, ReportRequest};
 use millrace_cluster::{ClusterHandle, Reporter};
 use millrace_metadata::{Image, Topic, topic_of_file};
-use millrace_model::{Clock, NodeId, TopicId};
+use millrace_model::{Clock, IntoOrdered as _, NodeId, TopicId, join_all};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -106,7 +106,7 @@ pub fn count(offsets: i64) -> u64 {
 
 /// Returns the nodes of several lists, each once.
 pub fn merged(lists: &[&[UnansweredBroker]]) -> Vec<UnansweredBroker> {
-    let by_id: BTreeMap<_, _> = lists.iter().copied().flatten().map(|node| (node.id, node)).collect();
+    let by_id = lists.iter().copied().flatten().map(|node| (node.id, node)).into_map();
     by_id.into_values().cloned().collect()
 }
 

@@ -8,7 +8,7 @@ use millrace_connect::topics_of_sink;
 use millrace_connector_config::ConnectorSettings;
 use millrace_coordinator::runtime::shards::partition_of;
 use millrace_metadata::{CONSUMER_OFFSETS, ConnectorKind, Image};
-use millrace_model::{NodeId, lock};
+use millrace_model::{IntoOrdered as _, NodeId, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -75,7 +75,7 @@ impl SinkTopics {
         let Some((sink, topics)) = image.sink_of_group(name).zip(self.0.get(name)) else { return };
         let begins_at_end = ConnectorSettings::read(ConnectorKind::Sink, &sink.spec.settings).0.begins_at_end;
         let committed = group.topics.iter().flat_map(|it| it.offsets.iter().map(move |at| (&it.topic, at.0)));
-        let committed = BTreeSet::from_iter(committed);
+        let committed = committed.into_set();
         // A table begins at the end only in a topic that is new to it.
         let whole =
             topics.iter().filter(|it| !begins_at_end || sink.spec.plugin.is_iceberg() && sink.topics.contains(*it));

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use millrace_api::reports::{OpenTransactionReport, ReportRequest};
 use millrace_api::{Hold, OpenTransaction, TransactionInfo, TransactionPartition, UnansweredBroker};
 use millrace_metadata::TRANSACTION_STATE;
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId, SharedSort as _};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +57,7 @@ impl Transactions {
             let age_ms = it.age_ms.filter(|age| *age >= HOLDING_AGE_MS)?;
             Some((it.producer_id, Hold::PendingOffsets { id: it.id.clone(), client: it.client.clone(), age_ms }))
         };
-        self.all.iter().filter_map(hold).collect()
+        self.all.iter().filter_map(hold).into_map()
     }
 }
 
@@ -114,7 +114,7 @@ impl ClusterStats {
 
 /// Adds what the leaders know to what the coordinators know. A transaction that only leaders know gets the given state.
 fn joined(coordinated: Vec<TransactionInfo>, open: Vec<OpenTransactionReport>, state: &str) -> Vec<TransactionInfo> {
-    let mut all = BTreeMap::from_iter(coordinated.into_iter().map(|it| (it.producer_id, it)));
+    let mut all = coordinated.into_iter().map(|it| (it.producer_id, it)).into_map();
     for OpenTransactionReport { topic, partition, first_offset, producer_id, producer_epoch, idle_ms, client } in open {
         let transaction = all.entry(producer_id).or_insert_with(|| TransactionInfo {
             id: None,
@@ -137,7 +137,7 @@ fn joined(coordinated: Vec<TransactionInfo>, open: Vec<OpenTransactionReport>, s
         }
     }
     let mut all = Vec::from_iter(all.into_values());
-    all.sort_by_key(|it| Reverse(it.age_ms));
+    all.shared_sort_by_key(|it| Reverse(it.age_ms));
     all
 }
 
