@@ -308,7 +308,8 @@ impl Feed {
     pub fn aliases(&self, settings: &ConnectorSettings) -> Result<BTreeMap<Arc<str>, String>, Failure> {
         let topics = self.partitions.values().map(Assigned::origin).into_set();
         let routed = topics.into_iter().map(|topic| (Arc::clone(topic), settings.route(topic)));
-        routed.filter(|(topic, alias)| **topic != *alias).map(|it| check_routed(&it.1).map(|()| it)).collect()
+        let checked = routed.filter(|(topic, alias)| **topic != *alias).map(|it| check_routed(&it.1).map(|()| it));
+        Ok(checked.collect::<Result<Vec<_>, Failure>>()?.into_map())
     }
 
     /// Makes the sink know its topics by their aliases. Fails if two would have one name, because the sink would mix up their offsets.
@@ -445,8 +446,8 @@ impl Feed {
             self.fetches = JoinSet::new();
             self.asked.clear();
         }
-        let busy: BTreeSet<_> = self.asked.values().flat_map(|open| open.partitions.keys()).collect();
-        let ends = BTreeMap::from_iter(fetched.iter().map(|it| (it.at, (it.chunk.next, it.chunk.last_epoch))));
+        let busy: BTreeSet<_> = self.asked.values().flat_map(|open| open.partitions.keys()).into_set();
+        let ends = fetched.iter().map(|it| (it.at, (it.chunk.next, it.chunk.last_epoch))).into_map();
         for (at, partition) in
             self.partitions.iter().filter(|(at, it)| !it.is_queue_full && !busy.contains(at) && !is_held(at))
         {
@@ -468,7 +469,7 @@ impl Feed {
             self.turn += 1;
             let first = self.turn % wanted.len();
             wanted.rotate_left(first);
-            let partitions = wanted.iter().map(|it| (it.partition.id(), it.offset)).collect();
+            let partitions = wanted.iter().map(|it| (it.partition.id(), it.offset)).into_map();
             self.asked.insert(leader, OpenFetch { partitions, is_long, is_short });
             let (io, most) = (Arc::clone(&self.io), self.most);
             // A view can show each principal other records.

@@ -10,6 +10,7 @@ use crate::class::problem;
 use access::{Access, address_of};
 use millrace_connector_config::{CLASS, for_plugin};
 use millrace_metadata::{ConnectorKind, Settings};
+use millrace_model::IntoOrdered as _;
 use millrace_plugin_types::{Address, Field, FieldProblem, FieldType, Grants};
 use millrace_secrets::has_references;
 use std::path::{Path, PathBuf};
@@ -60,7 +61,7 @@ pub(crate) fn missing_grants(
     fields: &[Field],
     (stored, resolved): (&Settings, &Settings),
 ) -> Vec<MissingGrant> {
-    let config = Settings::from_iter(for_plugin(fields, resolved));
+    let config = for_plugin(fields, resolved).into_map();
     let is_password = |key: &str| fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key));
     // A setting that is not stored may have been translated from any other.
     let is_secret = |key: &str| match stored.get(key) {

@@ -9,6 +9,7 @@ use crate::rows::Rows;
 use crate::run_starts::RunStarts;
 use crate::transforms::Transforms;
 use crate::typed::{Converters, Registries};
+use futures::future::BoxFuture;
 use millrace_client::GroupOffset;
 use millrace_connector_config::{ConnectorSettings, is_of_registry_access};
 use millrace_metadata::{Connector, ConnectorKind};
@@ -65,7 +66,17 @@ impl SinkProgress {
 impl Connectors {
     /// Runs numbered records through the transforms and converters of a source. Adds the numbers of those that are
     /// refused to `refused`. The records were polled for the topic `polled`, and can be stored only in `topic`.
-    pub async fn transform(
+    pub fn transform<'a>(
+        &'a self,
+        name: &'a str,
+        [polled, topic]: [&'a str; 2],
+        records: Vec<(usize, OwnedRecord)>,
+        refused: &'a mut BTreeMap<usize, String>,
+    ) -> BoxFuture<'a, Result<Vec<(usize, OwnedRecord)>, TaskError>> {
+        Box::pin(self.run_transforms(name, [polled, topic], records, refused))
+    }
+
+    async fn run_transforms(
         &self,
         name: &str,
         [polled, topic]: [&str; 2],

@@ -18,7 +18,7 @@ use millrace_client::{GroupOffset, OffsetSpec, Producer};
 use millrace_connector_config::ConnectorSettings;
 use millrace_dead_letters::inbox;
 use millrace_metadata::{ConnectorChange, RunState};
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::{Failure, Outcome, Position, Unconfirmed};
 use millrace_problems::Code;
 use millrace_topic_io::TopicError;
@@ -179,7 +179,7 @@ impl<'a> SinkTask<'a> {
         let fetched = Rows::new(records, (0..offsets.len()).collect());
         let exclusions = match &origins {
             Some(origins) => self.target.exclude(&self.feed, at, (&fetched, origins)).await?,
-            None => needless.into_iter().map(|position| (position, Exclusion::Needless)).collect(),
+            None => needless.into_iter().map(|position| (position, Exclusion::Needless)).into_map(),
         };
         let transformed = self.transform(&fetched, (&topic, at), origins.as_ref().unwrap_or(&offsets)).await?;
         let is_changed = transformed.is_some() || !exclusions.is_empty();

@@ -17,7 +17,7 @@ use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_metadata::{ConnectorChange, MOST_CONNECTOR_TOPICS, check_topic_name};
 use millrace_metrics::RecordBalance;
 use millrace_model::record::NewRecord;
-use millrace_model::{PartitionId, Timestamp, partition_of_key};
+use millrace_model::{IntoOrdered as _, PartitionId, Timestamp, partition_of_key};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::{ConnectorInstance, Failure, Polled, SourceOffset};
 use millrace_problems::{Code, Slot};
@@ -353,7 +353,7 @@ impl SourceTask<'_> {
         from: usize,
         written: &mut Written,
     ) -> Result<(Vec<OutputBatch>, Effects), StoreError> {
-        let polled: BTreeSet<_> = round.polls.iter().flat_map(|polled| &polled.topics).map(String::as_str).collect();
+        let polled: BTreeSet<_> = round.polls.iter().flat_map(|polled| &polled.topics).map(String::as_str).into_set();
         self.check_polled(&polled)?;
         let is_typed = polled.iter().any(|topic| self.transforms.typed.converts(topic));
         let mut routing = match self.transforms.uses_topics() || is_typed {

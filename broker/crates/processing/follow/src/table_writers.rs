@@ -25,7 +25,7 @@ use crate::{FollowError, VersionHistory};
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_metadata::{Connector, ConnectorKind, Follow, Image, MetadataVersion, RunState, Topic};
-use millrace_model::{Offset, PartitionId, TopicId, lock};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId, TopicId, lock};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -338,6 +338,6 @@ impl Writer {
         let wanted: Vec<_> = topic.numbered().map(|(index, _)| (Arc::clone(&name), index.get())).collect();
         let saved = io.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Ignore).await?;
         let own = saved.into_iter().filter(|it| VersionHistory::parse(&it.metadata).0 == Some(self.since));
-        Ok(own.map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).collect())
+        Ok(own.map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).into_map())
     }
 }

@@ -94,7 +94,7 @@ fn is_of_store(key: &str) -> bool {
 
 fn properties(settings: &Settings) -> Properties {
     let own = settings.iter().filter(|(key, _)| kind_of(key).is_some());
-    own.map(|(key, text)| (key.strip_prefix("catalog.").unwrap_or(key).to_owned(), text.clone())).collect()
+    own.map(|(key, text)| (key.strip_prefix("catalog.").unwrap_or(key).to_owned(), text.clone())).into_map()
 }
 
 /// Returns what is wrong with one setting.

@@ -107,7 +107,7 @@ impl StructPlan {
         Self {
             width: columns.len(),
             described: members.len(),
-            by_name: fields.iter().enumerate().map(|(index, it)| (it.name.as_bytes().into(), index)).collect(),
+            by_name: fields.iter().enumerate().map(|(index, it)| (it.name.as_bytes().into(), index)).into_map(),
             required: required.map(|(at, it)| (at, it.name.clone())).collect(),
             fields,
         }

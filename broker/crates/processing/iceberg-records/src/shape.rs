@@ -223,7 +223,7 @@ pub(crate) fn has_notation(schema: &ConnectSchema) -> bool {
 
 fn fields(record: &ConnectSchema, origin: Option<Origin<'_>>, depth: usize) -> Vec<Member> {
     let types = match origin.map(Origin::common) {
-        Some(Common::Record { fields, .. }) => fields.iter().map(|it| (it.name.as_str(), it.of)).collect(),
+        Some(Common::Record { fields, .. }) => fields.iter().map(|it| (it.name.as_str(), it.of)).into_map(),
         _ => BTreeMap::new(),
     };
     let field = |field: &ConnectSchema| {

@@ -19,7 +19,7 @@ use crate::{Progress, TableError, history};
 use futures::future::BoxFuture;
 use millrace_iceberg_catalog::{CommitError, LoadedTable};
 use millrace_iceberg_format::{Commit, TableMetadata, Update};
-use std::collections::BTreeMap;
+use millrace_model::IntoOrdered as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -162,7 +162,7 @@ impl Writer {
         if edit.is_replacement && checkpoint.rows != self.contents.rows() {
             return Err(TableError::Invalid("a rewrite of files would change the number of rows".to_owned()));
         }
-        let mut updates = BTreeMap::from([checkpoint.to_property()]);
+        let mut updates = [checkpoint.to_property()].into_map();
         snapshot.summary.extend(updates.clone());
         for (name, value) in DEFAULT_PROPERTIES {
             if self.options.maintains && removal_ban(&table).is_none() && !table.properties.contains_key(name) {

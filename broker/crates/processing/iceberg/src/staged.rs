@@ -133,7 +133,7 @@ impl Staged {
         }
         if self.is_over_budget() {
             let by_size = self.changes.open.iter().map(|(partition, it)| ((it.memory, it.id), partition.clone()));
-            let (mut by_size, goal) = (BTreeMap::from_iter(by_size), self.changes.memory / 4 * 3);
+            let (mut by_size, goal) = (by_size.into_map(), self.changes.memory / 4 * 3);
             while (self.is_over_budget() || self.changes.memory > goal)
                 && let Some((_, partition)) = by_size.pop_last()
             {

@@ -6,6 +6,7 @@
 
 use crate::typed::{TypedError, Unfit};
 use bytes::Bytes;
+use millrace_model::IntoOrdered as _;
 use millrace_model::record::Records;
 use millrace_partition::RecordRejection;
 use millrace_schema::Part;
@@ -36,7 +37,7 @@ pub(super) struct KnownFaults {
 impl KnownFaults {
     pub fn of_unreadable(records: &[RecordRejection]) -> Self {
         let fault = |it: &RecordRejection| ((it.index, None), KnownFault { reason: it.reason.clone(), pass: 0 });
-        Self { all: records.iter().map(fault).collect(), pass: 0, is_typed: true }
+        Self { all: records.iter().map(fault).into_map(), pass: 0, is_typed: true }
     }
 
     /// Makes a record a fault of the plugin at a position, from the present pass on.
@@ -77,12 +78,12 @@ impl KnownFaults {
         snapshots: &[Snapshot],
         mut unfit_in: impl FnMut(&Snapshot) -> Result<Vec<Unfit>, TypedError>,
     ) -> Result<bool, TypedError> {
-        let (known, parts) = (self.all.len(), unfit.iter().map(|it| (it.index, it.part)).collect());
-        let mut open: BTreeMap<_, _> = unfit.iter().map(|it| (it.index, it.reason.clone())).collect();
+        let (known, parts) = (self.all.len(), unfit.iter().map(|it| (it.index, it.part)).into_map());
+        let mut open: BTreeMap<_, _> = unfit.iter().map(|it| (it.index, it.reason.clone())).into_map();
         self.pass += 1;
         for (position, [before, after]) in snapshots.array_windows().enumerate().rev() {
             let earlier = if position > 0 && !open.is_empty() { unfit_in(before)? } else { Vec::new() };
-            let mut earlier: BTreeMap<_, _> = earlier.into_iter().map(|it| (it.index, it.reason)).collect();
+            let mut earlier: BTreeMap<_, _> = earlier.into_iter().map(|it| (it.index, it.reason)).into_map();
             let (old, new) = (versions(before, &parts), versions(after, &parts));
             for (index, reason) in std::mem::take(&mut open) {
                 match earlier.remove(&index) {

@@ -273,7 +273,7 @@ fn differences(old: &(&str, Vec<RecordView<'_>>), new: &(&str, Vec<RecordView<'_
             kinds.extend(changed_fields(old.value(), new.value()).unwrap_or_else(|| vec!["another value".to_owned()]));
         }
     }
-    kinds.sort_unstable();
+    kinds.shared_sort();
     kinds.dedup();
     kinds
 }

@@ -144,7 +144,7 @@ impl Columns {
     pub fn names(&self, ids: &[Id]) -> String {
         const SHOWN: usize = 8;
         let mut ids = ids.to_vec();
-        ids.sort_unstable();
+        ids.shared_sort();
         let mut names = Vec::from_iter(ids.iter().map(|id| self[*id].name.replace(char::is_control, " ")));
         names.dedup();
         let more = names.split_off(names.len().min(SHOWN)).len();

@@ -8,7 +8,7 @@ use crate::fetch::Fetched;
 use crate::rows::Rows;
 use millrace_client::{Destination, OffsetSpec, PartitionRef};
 use millrace_iceberg::Doubt;
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::chunk::Chunk;
 use std::collections::BTreeMap;
@@ -185,7 +185,7 @@ impl OpenTable {
         let ways_on = &self.ways_on;
         let steps = |offset| {
             let topic = ways_on.partitions.get(&at).into_iter();
-            ways_on.steps(&topic.map(|topic| ((Arc::clone(topic), at.partition), Some(offset))).collect())
+            ways_on.steps(&topic.map(|topic| ((Arc::clone(topic), at.partition), Some(offset))).into_map())
         };
         format!(
             "the record at offset {offset} of {} is out of order: {conflict} from {}, but its time is not later. To write \

@@ -15,7 +15,7 @@ use millrace_client::{
 };
 use millrace_iceberg_format::Operation;
 use millrace_iceberg_records::Place;
-use millrace_model::{Batch, Offset, TopicPartition};
+use millrace_model::{Batch, IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::TopicError;
 use millrace_topic_io::chunk::{self, Chunk};
@@ -133,7 +133,7 @@ impl OpenTable {
             // The sink was set back, and reads the record from the topic again.
             false => Some((position, Exclusion::Needless)),
         });
-        let all = Exclusions::from_iter(all);
+        let all = all.into_map();
         let records = all.values().filter(|it| matches!(it, Exclusion::Needless)).count();
         if records > 0 {
             let (connector, topic) = (&self.context.connector.name, &*source.1.topic);

@@ -9,7 +9,7 @@ use crate::retry::retried;
 use millrace_client::{OffsetSpec, PartitionRef, check, topic_name};
 use millrace_iceberg::{Progress, TableError, TopicProgress};
 use millrace_metadata::Image;
-use millrace_model::{LeaderEpoch, Offset, TopicPartition, join_all};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, TopicPartition, join_all};
 use millrace_plugin_host::connector::Failure;
 use millrace_protocol::messages::OffsetForLeaderEpochRequest;
 use millrace_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
@@ -136,7 +136,7 @@ impl OpenTable {
                     let offset = |index| former.partitions.get(&index).filter(|_| keeps).map(|end| end.0);
                     let all =
                         image.source(topic).numbered().map(|(it, _)| ((topic.name.as_str().into(), it), offset(it)));
-                    self.ways_on.steps(&all.collect())
+                    self.ways_on.steps(&all.into_map())
                 };
                 return Err(self.ways_on.stop(&format!(
                     "{} was deleted and exists again, perhaps with records that the table has. If its records are the \

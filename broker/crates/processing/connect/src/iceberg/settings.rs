@@ -12,7 +12,7 @@ use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_format::{PartitionSpec, PartitionTerm, Schema};
 use millrace_iceberg_records::{ColumnParser, Columns, RecordColumn};
 use millrace_metadata::{Connector, ConnectorKind, IN_TOPIC_FILE, Image, Settings, Topic};
-use millrace_model::ContentHash;
+use millrace_model::{ContentHash, IntoOrdered as _};
 use millrace_plugin_types::FieldType::{Boolean, Text, Texts};
 use millrace_plugin_types::{Field, FieldProblem, FieldType};
 use millrace_secrets::has_references;
@@ -264,10 +264,10 @@ impl IcebergSettings {
     /// Returns the tables of a connector, also those of deleted topics.
     pub fn tables(&self, image: &Image, connector: &Connector, owner: &Owner) -> Vec<IcebergTable> {
         let topics: BTreeSet<_> = match &self.common.topics {
-            Topics::Named(names) => names.iter().collect(),
+            Topics::Named(names) => names.iter().into_set(),
             pattern => {
                 let known = image.topics().map(|topic| &topic.name).chain(&connector.topics);
-                known.filter(|it| pattern.contains(it) && owner.sees(image, &connector.name, it)).collect()
+                known.filter(|it| pattern.contains(it) && owner.sees(image, &connector.name, it)).into_set()
             }
         };
         let mut tables = BTreeMap::<_, Vec<_>>::new();

@@ -14,7 +14,7 @@ use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_records::Mapper;
 use millrace_metadata::{Connector, Image};
 use millrace_metrics::{IcebergMetrics, Metrics, SnapshotSample};
-use millrace_model::{Clock, LeaderEpoch, Offset, Timestamp, TopicPartition};
+use millrace_model::{Clock, IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
@@ -156,7 +156,7 @@ impl OpenTable {
             connector: connector.name.clone(),
             table: name.clone(),
             catalog: catalog.clone(),
-            partitions: partitions.iter().filter_map(|at| Some((*at, topic_of(*at)?))).collect(),
+            partitions: partitions.iter().filter_map(|at| Some((*at, topic_of(*at)?))).into_map(),
         };
         let opened = Table::open(Arc::clone(environment), Arc::clone(&catalog.catalog), name, settings.layout.clone());
         let writer = opened.await.map_err(|error| ways_on.failure(&error, None))?;

@@ -7,7 +7,7 @@ use crate::fetch::{Fetched, boundary};
 use crate::retry::retried;
 use crate::rows::Rows;
 use crate::target::{Exclusions, Flushed, Offer, Receipt, SinkTarget};
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use millrace_client::OffsetSpec;
 use millrace_iceberg_catalog::TableName;
@@ -171,7 +171,7 @@ impl SinkTarget for Tables {
                     jobs.push(Box::pin(table.note_log_ends()));
                 }
             }
-            join_all(jobs).await;
+            millrace_model::join_all(jobs).await;
             for table in &mut self.tables {
                 released.append(&mut table.release(feed).await?);
             }

@@ -131,7 +131,7 @@ impl OpenTable {
             show_age(behind_ms),
             self.ways_on.name_of(*at),
             self.ways_on.steps_to(None),
-            self.ways_on.steps(&present.into_iter().collect())
+            self.ways_on.steps(&present.into_map())
         )
     }
 }

@@ -3,7 +3,7 @@
 use crate::lake::OpenCatalog;
 use millrace_iceberg::{Progress, TableError};
 use millrace_iceberg_catalog::TableName;
-use millrace_model::{Offset, PartitionId, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,9 @@ impl WaysOn {
     /// Returns the steps after which the table continues at a progress, or else begins anew.
     pub fn steps_to(&self, progress: Option<&Progress>) -> String {
         let offset = |at: &TopicPartition| Some(progress?.topics.get(&at.topic)?.partitions.get(&at.partition)?.0);
-        self.steps(&self.partitions.iter().map(|(at, topic)| ((Arc::clone(topic), at.partition), offset(at))).collect())
+        self.steps(
+            &self.partitions.iter().map(|(at, topic)| ((Arc::clone(topic), at.partition), offset(at))).into_map(),
+        )
     }
 
     /// Returns a failure that needs an operator.

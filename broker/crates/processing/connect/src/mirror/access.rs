@@ -93,8 +93,8 @@ async fn copy(task: &MirrorTask) -> Result<Option<ClientError>, NotCopied> {
     if wanted.acls {
         let acls = task.source.acls().await?.into_iter();
         let acls: BTreeSet<_> = match &prefix {
-            Some(prefix) => acls.filter_map(|acl| for_renamed_copies(acl, prefix)).collect(),
-            None => acls.collect(),
+            Some(prefix) => acls.filter_map(|acl| for_renamed_copies(acl, prefix)).into_set(),
+            None => acls.into_set(),
         };
         acls.iter().try_for_each(Acl::check)?;
         changes.extend(copied.follow_acls(acls, here));

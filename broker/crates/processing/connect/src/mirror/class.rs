@@ -211,7 +211,7 @@ impl Saver {
     async fn save(&mut self, task: &MirrorTask, worker: &Worker) -> Result<(), Failure> {
         let version = task.io.cluster.image().version();
         let mut changes: Changes =
-            lock(&task.progress).iter().map(|(name, it)| (name.json(), it.json(version))).collect();
+            lock(&task.progress).iter().map(|(name, it)| (name.json(), it.json(version))).into_map();
         changes.retain(|partition, offset| self.saved.entries.get(partition) != offset.as_ref());
         let mut retries = retries();
         while !changes.is_empty() {

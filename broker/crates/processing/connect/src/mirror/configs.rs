@@ -124,7 +124,7 @@ async fn describe(
     let each = cluster.ask(Destination::Controller, &request).await?.results.into_iter().map(|it| {
         let checked = check_with("DescribeConfigs", it.error_code, it.error_message.as_ref());
         let configs = it.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string())));
-        (it.resource_name.to_string(), checked.map(|()| configs.collect()).map_err(Into::into))
+        (it.resource_name.to_string(), checked.map(|()| configs.into_map()).map_err(Into::into))
     });
-    Ok(each.collect())
+    Ok(each.into_map())
 }

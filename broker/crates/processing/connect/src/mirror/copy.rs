@@ -8,7 +8,7 @@ use super::progress::{PartitionName, Progress};
 use super::task::{MirrorTask, Subject};
 use millrace_client::{Acks, Destination, FetchOptions, OffsetSpec, PartitionRecords, TopicMetadata};
 use millrace_metrics::RecordBalance;
-use millrace_model::lock;
+use millrace_model::{IntoOrdered as _, lock};
 use millrace_protocol::ApiKey;
 use millrace_topic_io::chunk;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,7 @@ pub(super) async fn run(task: &Arc<MirrorTask>, stop: impl Future<Output = ()>) 
         let (topics, now) = (Arc::clone(&plans.borrow_and_update()), Instant::now());
         held.retain(|_, until| *until > now);
         let mut ready = BTreeMap::<Leaders, Vec<Member>>::new();
-        let (running, mut lanes): (BTreeSet<_>, _) = (busy.values().flatten().collect(), BTreeSet::new());
+        let (running, mut lanes): (BTreeSet<_>, _) = (busy.values().flatten().into_set(), BTreeSet::new());
         for (name, pair) in topics.partitions.iter().filter(|_| due <= now) {
             let leader = |topic: &TopicMetadata| Destination::Broker(topic.leader(name.partition));
             let leaders = (leader(&pair.source), leader(&pair.target));

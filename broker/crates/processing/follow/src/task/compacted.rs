@@ -9,7 +9,7 @@ use crate::FollowError;
 use crate::claim::Claim;
 use millrace_metadata::StepInput;
 use millrace_metrics::RecordBalance;
-use millrace_model::Offset;
+use millrace_model::{IntoOrdered as _, Offset};
 use millrace_partition::{PartitionHandle, RecordOffsets};
 use millrace_plugin_types::Effect;
 use millrace_problems::Code;
@@ -31,7 +31,7 @@ pub(super) struct KeySearch {
 
 impl KeySearch {
     pub fn new(records: impl IntoIterator<Item = Offset>) -> Self {
-        let ahead = BTreeSet::from_iter(records);
+        let ahead = records.into_set();
         let next = ahead.first().copied().unwrap_or(Offset::ZERO);
         Self { ahead, latest: BTreeMap::new(), replaced: BTreeSet::new(), next }
     }

@@ -13,7 +13,7 @@ use millrace_dead_letters::follow::{Origin, collect, reference};
 use millrace_metadata::{StepInput, topic_of_file};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::{NewRecord, Records};
-use millrace_model::{Batch, Compression, Offset};
+use millrace_model::{Batch, Compression, IntoOrdered as _, Offset, SharedSort as _};
 use millrace_partition::{RecordOffsets, RecordRejection};
 use millrace_plugins::{Processed, RecordOrigins};
 use millrace_topic_io::output::OutputBatch;
@@ -48,7 +48,7 @@ impl Task {
             return Ok(());
         }
         // Several outputs may refuse the same record.
-        dead_letters.sort_by_key(|refusal| refusal.index);
+        dead_letters.shared_sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
         let (now, rejections, producer) = (self.io.clock.now(), dead_letters.clone(), &mut work.claim.producer);
         let sources = self.source_records(step, &passage.origins, &rejections);
@@ -187,7 +187,7 @@ impl Task {
             let topic = query.source_of(&mark.step, origins.topics.get(origin.topic as usize)?)?;
             Some((index, format!("{topic} {}:{}", origin.partition, origin.offset)))
         };
-        refused.iter().filter_map(source).collect()
+        refused.iter().filter_map(source).into_map()
     }
 }
 

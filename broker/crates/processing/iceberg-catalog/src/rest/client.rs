@@ -17,6 +17,7 @@ use millrace_config::bucket::CloudOptions;
 use millrace_config::client::HttpUrl;
 use millrace_http_client::header::{self, HeaderMap, HeaderName, HeaderValue};
 use millrace_http_client::{Request, StatusCode};
+use millrace_model::IntoOrdered as _;
 use millrace_secrets::without;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -102,7 +103,9 @@ pub(crate) fn encoded(text: &str) -> String {
 /// Reads an object of properties.
 pub(super) fn texts(object: Option<&Value>) -> Properties {
     let members = object.and_then(Value::as_object).into_iter().flatten().filter(|(_, value)| !value.is_null());
-    members.map(|(key, value)| (key.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))).collect()
+    members
+        .map(|(key, value)| (key.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+        .into_map()
 }
 
 /// Returns `None` for a malformed header, and for one that the client sets itself.

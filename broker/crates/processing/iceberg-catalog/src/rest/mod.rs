@@ -15,6 +15,7 @@ use client::{Answer, Client, Server};
 use futures::future::BoxFuture;
 use millrace_http_client::StatusCode;
 use millrace_iceberg_format::{Field, FieldId, Requirement, TableMetadata, Update};
+use millrace_model::IntoOrdered as _;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -124,7 +125,7 @@ impl Rest {
                 .filter_map(move |(key, text)| Some((key.strip_prefix(prefix)?.into(), text.clone())))
         };
         let mut properties =
-            Properties::from_iter(of_catalog("table-default.").chain(properties).chain(of_catalog("table-override.")));
+            of_catalog("table-default.").chain(properties).chain(of_catalog("table-override.")).into_map();
         properties.insert("format-version".to_owned(), "2".to_owned());
         let mut body = json!({
             "name": name.name(), "schema": schema, "partition-spec": spec, "stage-create": false, "properties": properties,

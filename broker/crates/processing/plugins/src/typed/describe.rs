@@ -11,9 +11,9 @@ use super::{Session, TypedError, Typing};
 use bytes::Bytes;
 use json_scan::types::{Field, HEADER, Type, Types, Wanted};
 use json_scan::{Kind, tags};
-use millrace_model::lock;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{RecordError, RecordView, Records};
+use millrace_model::{IntoOrdered as _, lock};
 use millrace_plugin_host::{Attachment as Attached, Kind as PluginKind};
 use millrace_schema::{Datum, FieldTypes, Format, Part, Registered, TypeId, Writer, reuses_names};
 use std::borrow::Cow;
@@ -91,10 +91,10 @@ impl Describer {
         if let Some(known) = lock(&self.recent).iter().find(is_it) {
             return Arc::clone(known);
         }
-        let ([key, value], paths) = (schemas, |paths: &[Vec<String>]| BTreeSet::from_iter(paths.iter().cloned()));
+        let ([key, value], paths) = (schemas, |paths: &[Vec<String>]| paths.iter().cloned().into_set());
         let by_tag: BTreeMap<String, Vec<Vec<String>>> = serde_json::from_slice(tagged).unwrap_or_default();
         let (in_key, asked) = (paths(&self.wanted.key), paths(&self.wanted.value));
-        let in_value = asked.iter().cloned().chain(by_tag.into_values().flatten()).collect();
+        let in_value = asked.iter().cloned().chain(by_tag.into_values().flatten()).into_set();
         let (of_key, key_varies) = self.own(key.0, &in_key);
         let (of_value, value_varies) = self.own(value.0, if self.wanted.zeros { &in_value } else { &asked });
         let types = Types {

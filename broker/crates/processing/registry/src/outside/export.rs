@@ -137,7 +137,7 @@ impl Export {
 
     /// Returns the subjects of another cluster with their configs. Modes and the configs of contexts are left out.
     pub fn of(schemas: &Schemas) -> Self {
-        let mut scopes = BTreeMap::from([(String::new(), Scope::default())]);
+        let mut scopes = [(String::new(), Scope::default())].into_map();
         for version in schemas.versions_from("") {
             scopes.entry(context_scope(&version.subject)).or_default();
             let scope = scopes.entry(version.subject.to_string()).or_default();

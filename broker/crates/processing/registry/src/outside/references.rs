@@ -3,6 +3,7 @@
 use super::rest::{Link, Rest, context_of};
 use futures::{StreamExt, stream};
 use millrace_metadata::schemas::qualify;
+use millrace_model::IntoOrdered as _;
 use millrace_schema::{CatalogError, limits};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,7 @@ fn too_many() -> String {
 
 async fn fetch(rest: &Rest, direct: &[(String, SubjectVersion)]) -> Result<Fetched, CatalogError> {
     let (mut fetched, mut bytes) = (Fetched::new(), 0);
-    let mut wanted: BTreeSet<SubjectVersion> = direct.iter().map(|(_, key)| key.clone()).collect();
+    let mut wanted: BTreeSet<SubjectVersion> = direct.iter().map(|(_, key)| key.clone()).into_set();
     while !wanted.is_empty() {
         if fetched.len() + wanted.len() > limits::REFERENCES {
             return Err(refused(rest, &too_many()));

@@ -59,7 +59,7 @@ impl Note {
         }
         let items = json.get("items").or(json.get("additionalProperties")).map(Self::of_json_schema).map(Box::new);
         let properties = json.get("properties").and_then(Value::as_object).into_iter().flatten();
-        let fields = properties.map(|(name, it)| (name.clone(), Self::of_json_schema(it))).collect();
+        let fields = properties.map(|(name, it)| (name.clone(), Self::of_json_schema(it))).into_map();
         // People use titles for other things.
         let is_logical = |name: &String| name.starts_with("io.debezium.") || name.starts_with("org.apache.kafka.");
         let note = Self::of(json, "title");
@@ -95,7 +95,7 @@ impl Notes {
                 let note = self.add_avro(field.get("type")?, namespace);
                 Some((text(field, "name")?, Note { original_name: text(field, ORIGINAL_NAME), ..note }))
             };
-            let fields = fields.iter().filter_map(field).collect();
+            let fields = fields.iter().filter_map(field).into_map();
             self.records.insert(full, fields);
         }
         let items = json.get("items").or(json.get("values")).map(|items| self.add_avro(items, namespace).into());
@@ -106,7 +106,7 @@ impl Notes {
     fn add_message(&mut self, message: &[u8], scope: &str) {
         let name = Vec::from_iter([scope, &string(message, 1)].into_iter().filter(|it| !it.is_empty())).join(".");
         parts(message, 3).for_each(|nested| self.add_message(nested, &name));
-        self.records.insert(name, parts(message, 2).map(|field| (string(field, 1), field_note(field))).collect());
+        self.records.insert(name, parts(message, 2).map(|field| (string(field, 1), field_note(field))).into_map());
     }
 }
 

@@ -15,6 +15,7 @@ use crate::protobuf::Versions;
 use crate::schema::Parsed;
 use crate::{ChangeOfMeaning, Datum, Part, ReadError, Registered, Type, ValueError, Writer, json};
 use json_scan::Json;
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -51,7 +52,7 @@ impl Conversion {
         };
         let is_known = name.is_some() && others.iter().any(is_it);
         let own = short_name(&from, None).filter(|own| short_name(&to, None).is_some_and(|first| first != *own));
-        let namesakes = own.map(|own| (own.to_owned(), Target::named(&from, &to, own))).into_iter().collect();
+        let namesakes = own.map(|own| (own.to_owned(), Target::named(&from, &to, own))).into_map();
         Self { default: Target::new(&from, to), from, is_chosen, is_known, namesakes }
     }
 

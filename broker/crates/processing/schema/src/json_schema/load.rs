@@ -11,6 +11,7 @@ use super::site::{Site, TAGS};
 use super::sources::{self, ResourceId, Sources};
 use super::tree::Tree;
 use crate::SchemaError;
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The subschemas of a schema, with those that it uses of its references.
@@ -69,8 +70,8 @@ fn choices(values: &[Tree]) -> Choices {
     };
     Choices {
         first: values.iter().take(4).map(Tree::to_value).collect(),
-        digests: values.iter().map(Tree::digest).collect(),
-        kinds: values.iter().map(kind).collect(),
+        digests: values.iter().map(Tree::digest).into_set(),
+        kinds: values.iter().map(kind).into_set(),
         strings: values.iter().filter_map(Tree::as_str).map(str::to_owned).collect(),
     }
 }
@@ -247,12 +248,12 @@ impl<'a> Loader<'_, 'a> {
             if site.draft.is_modern() { ["dependentRequired", "dependentSchemas"] } else { ["dependencies"; 2] };
         let properties = self.map(site, "properties")?.into_iter().enumerate();
         let mut rules = ObjectRules {
-            properties: properties.map(|(position, (name, id))| (name, (position, id))).collect(),
+            properties: properties.map(|(position, (name, id))| (name, (position, id))).into_map(),
             additional: self.one(site, "additionalProperties")?,
             unevaluated: self.one(site, "unevaluatedProperties")?,
             names: self.one(site, "propertyNames")?,
             required: site.typed("required", "an array of names", names)?.unwrap_or_default(),
-            dependent_schemas: self.map(site, schemas)?.into_iter().collect(),
+            dependent_schemas: self.map(site, schemas)?.into_map(),
             size: site.counts("minProperties", "maxProperties")?,
             ..ObjectRules::default()
         };

@@ -11,6 +11,7 @@ use crate::tagged::cursor::{Paths, TagCursor, Walked};
 use crate::tagged::marks::{MOST_NAMES, MOST_STEPS};
 use crate::tagged::pattern::matches;
 use crate::{Registered, ValueError};
+use millrace_model::IntoOrdered as _;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,8 +38,7 @@ impl Tagged {
         let positions =
             |has: &dyn Fn(&String) -> bool| Vec::from_iter((0..).zip(wanted).filter(|it| has(it.1)).map(|it| it.0));
         let nodes = || (0..).map(NodeId).zip(&graph.nodes);
-        let mut tags =
-            BTreeMap::from_iter(nodes().map(|(id, node)| (id, positions(&|tag| node.notes.tags.contains(tag)))));
+        let mut tags = nodes().map(|(id, node)| (id, positions(&|tag| node.notes.tags.contains(tag)))).into_map();
         tags.retain(|_, tags| !tags.is_empty());
         let patterns = version
             .tags

@@ -3,6 +3,7 @@
 use super::number;
 use crate::limits;
 use json_scan::{Kind, Scanner, ValueError};
+use millrace_model::SharedSort as _;
 use serde_json::Value;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -117,7 +118,7 @@ impl Tree {
     pub fn members(&self) -> Option<Vec<&Member>> {
         let Self::Object(members) = self else { return None };
         let mut members = Vec::from_iter(members);
-        members.sort_by_key(|member| member.position);
+        members.shared_sort_by_key(|member| member.position);
         Some(members)
     }
 

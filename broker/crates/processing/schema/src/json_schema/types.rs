@@ -17,7 +17,7 @@ type Result<T> = std::result::Result<T, SchemaError>;
 /// Returns the types, and the `format` of those that have one.
 pub(super) fn of(graph: &Graph) -> Result<(Types, BTreeMap<TypeId, String>)> {
     let has_tags = graph.nodes.iter().any(|node| !node.notes.tags.is_empty());
-    let (ids, queue) = (BTreeMap::from([(Graph::ROOT, ROOT)]), vec![(Graph::ROOT, ROOT)]);
+    let (ids, queue) = ([(Graph::ROOT, ROOT)].into_map(), vec![(Graph::ROOT, ROOT)]);
     let mut builder = Builder { graph, has_tags, types: vec![Type::Any], null: None, ids, queue, steps: 0 };
     builder.refuse_tags_without_field()?;
     while let Some((node, id)) = builder.queue.pop() {
@@ -27,7 +27,7 @@ pub(super) fn of(graph: &Graph) -> Result<(Types, BTreeMap<TypeId, String>)> {
         }
     }
     let formats = builder.ids.iter().filter_map(|(node, id)| Some((*id, graph[*node].notes.format.clone()?)));
-    Ok((Types(builder.types), formats.collect()))
+    Ok((Types(builder.types), formats.into_map()))
 }
 
 /// How far a search follows the edges of the graph. Each includes those before it.

@@ -3,12 +3,13 @@
 use super::plan::{Field, Form, Kind, Message, Plan, Shape, Visibility};
 use crate::TypeId;
 use crate::tagged::identity::Pairs;
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 
 /// Adds to each message the fields of its partners whose numbers it lacks, and to the plan the messages without partners.
 pub fn borrow(plan: &mut Plan, other: &Plan, pairs: &Pairs, visibility: Visibility) {
     let partners = pairs.iter().flat_map(|(own, theirs)| theirs.iter().map(|it| (Kind::Message(it.0), own.0)));
-    let mut import = Import { known: partners.collect(), open: Vec::new(), plan, other };
+    let mut import = Import { known: partners.into_map(), open: Vec::new(), plan, other };
     for (TypeId(own), theirs) in
         pairs.iter().flat_map(|(own, all)| all.iter().map(move |it| (own, other.message(it.0))))
     {

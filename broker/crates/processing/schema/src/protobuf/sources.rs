@@ -5,6 +5,7 @@ use super::{built_in, descriptor, text};
 use crate::{Reference, SchemaError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -38,7 +39,7 @@ impl Sources {
             Err(error) => Err(SchemaError(format!("in the reference {name:.200}: {error}"))),
         };
         let references = references.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        let mut unvisited = references.iter().map(|it| (it.name.as_str(), &it.file)).collect();
+        let mut unvisited = references.iter().map(|it| (it.name.as_str(), &it.file)).into_map();
         references.iter().try_for_each(|it| refuse_circles(&it.name, &mut unvisited, &mut Vec::new()))?;
         Ok(Self { main, is_descriptor: descriptor_in(text).is_some(), references })
     }

@@ -267,7 +267,7 @@ impl Kin {
         let tags = Vec::from_iter(fields.flat_map(|it| &it.tags).chain(of_patterns).cloned().into_set());
         // A tag that no longer crosses the gap is missing beside it, or at an end.
         let gap = all.iter().position(|it| it.id == id).filter(|_| !tags.is_empty())?;
-        BTreeSet::from([0, gap.saturating_sub(1), gap, rest.len().saturating_sub(1)]).into_iter().find_map(|own| {
+        [0, gap.saturating_sub(1), gap, rest.len().saturating_sub(1)].into_set().into_iter().find_map(|own| {
             let (version, records) = (rest.get(own)?, &after.get(own)?.records);
             let had = marks::field_tags(&all, &before, all.iter().position(|it| it.id == version.id)?, &tags);
             let has = marks::field_tags(&rest, &after, own, &tags);

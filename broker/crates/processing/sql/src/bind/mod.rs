@@ -74,7 +74,7 @@ impl Typed {
 /// Returns the tags of a value that is computed from others. All their tags apply to the whole of it.
 pub(crate) fn derived_tags<'a>(sources: impl IntoIterator<Item = &'a Typed>) -> Tags {
     let all = sources.into_iter().flat_map(|source| source.tags.values()).flatten().cloned().into_set();
-    if all.is_empty() { Tags::new() } else { Tags::from([(Vec::new(), all)]) }
+    if all.is_empty() { Tags::new() } else { [(Vec::new(), all)].into_map() }
 }
 
 /// What an expression can refer to.

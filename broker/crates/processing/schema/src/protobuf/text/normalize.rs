@@ -10,7 +10,7 @@ use crate::protobuf::plan::Kind;
 use crate::protobuf::tree::{
     Block, Enum, Field, FieldType, File, Label, Message, SHARING_RANGES, Setting, Span, Syntax, Value,
 };
-use millrace_model::SharedSort as _;
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
@@ -73,7 +73,7 @@ impl<'a> Resolver<'a> {
         let last = message.messages.iter().rposition(|nested| nested.entry_types().is_none());
         let later = message.messages.split_off(last.filter(|_| self.rules == Rules::Descriptor).unwrap_or(0));
         message.messages.extend(later.into_iter().filter(|nested| nested.entry_types().is_none()));
-        let kept = message.messages.iter().map(|nested| self.inside(&nested.name).scope).collect();
+        let kept = message.messages.iter().map(|nested| self.inside(&nested.name).scope).into_set();
         self.fields(&mut message.fields, &kept)?;
         message.oneofs.retain(|oneof| !oneof.fields.is_empty());
         for oneof in &mut message.oneofs {
