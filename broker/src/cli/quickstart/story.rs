@@ -9,7 +9,7 @@ use millrace_cli_base::output::{Output, Paint};
 use millrace_cli_topics::produce::batch;
 use millrace_client::{ClientError, ErrorResponse};
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Batch, Clock, Offset, SystemClock, Timestamp};
+use millrace_model::{Batch, Clock, IntoOrdered as _, Offset, SystemClock, Timestamp};
 use millrace_protocol::ErrorCode;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -115,7 +115,7 @@ async fn send<'a>(
 /// Returns all stored records, by partition and offset.
 async fn read(client: &mut Kafka) -> Result<BTreeMap<(i32, Offset), Record>, CliError> {
     let ends = ends(client).await?;
-    let mut next_offsets: BTreeMap<i32, Offset> = ends.keys().map(|partition| (*partition, Offset::ZERO)).collect();
+    let mut next_offsets = ends.keys().map(|partition| (*partition, Offset::ZERO)).into_map();
     let mut stored = BTreeMap::new();
     while next_offsets.iter().any(|(partition, next_offset)| ends.get(partition) > Some(next_offset)) {
         let records = client.fetch(TOPIC, &mut next_offsets).await?;

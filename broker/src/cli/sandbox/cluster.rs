@@ -1,12 +1,12 @@
 //! The nodes of a sandbox: starts and kills them.
 
 use super::node::{NodeThread, Shared};
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use millrace_api::bundle::Bundle;
 use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_cli_base::error::CliError;
 use millrace_files::NodeOptions;
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId, join_all};
 use millrace_node::Running;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,7 +27,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(nodes: &[NodeOptions]) -> Self {
-        let options = nodes.iter().map(|node| (node.node_id, node.clone())).collect();
+        let options = nodes.iter().map(|node| (node.node_id, node.clone())).into_map();
         Self { shared: Shared::default(), options, threads: BTreeMap::new(), started: BTreeSet::new() }
     }
 

@@ -10,7 +10,7 @@ use millrace_cli_cluster::access::{ClientConfigs, ClientSettings, password_line}
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_files::topic::SourceFile;
 use millrace_files::{Located, NodeOptions, Overrides};
-use millrace_model::SystemRandom;
+use millrace_model::{IntoOrdered as _, SystemRandom};
 use millrace_tls::{Authority, Validity};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -163,13 +163,14 @@ impl Settings {
             ClientSettings::secured((ADMIN, &password), self.bootstrap(), self.http(), authority.certificate());
         ClientConfigs::prepare(&clients, dir, false)?.complete()?;
         self.command_config = Some(dir.join(format!("{ADMIN}.properties")).display().to_string());
-        self.client_config = BTreeMap::from([
+        self.client_config = [
             ("security.protocol", "SASL_SSL".to_owned()),
             ("sasl.mechanism", "SCRAM-SHA-512".to_owned()),
             ("sasl.username", ADMIN.to_owned()),
             ("sasl.password", password),
             ("ssl.ca.location", trusted.clone()),
-        ]);
+        ]
+        .into_map();
         let (certificate, trusted) = (quoted(&certificate.display().to_string()), quoted(&trusted));
         Ok(format!(
             "[security]\ncertificate = {certificate}\nauthority = {trusted}\nlogin = [\"password\"]\nadmins = [\"{ADMIN}\"]\n"
@@ -195,7 +196,7 @@ fn check_replicas(arguments: &SandboxArguments) -> Result<(), CliError> {
 /// Returns the `[config]` table: the defaults, and what the command line sets instead.
 fn config_table(arguments: &SandboxArguments) -> String {
     let replicas = arguments.nodes.min(3);
-    let mut keys = BTreeMap::from(DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let mut keys = DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned())).into_map();
     keys.insert(REPLICAS.to_owned(), replicas.to_string());
     keys.insert("min.insync.replicas".to_owned(), replicas.div_ceil(2).to_string());
     keys.extend(INTERNAL_TOPICS.map(|topic| (format!("{topic}.num.partitions"), arguments.nodes.to_string())));

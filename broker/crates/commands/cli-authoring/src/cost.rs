@@ -7,6 +7,7 @@ use crate::project::Project;
 use crate::records::JsonRecord;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
+use millrace_model::SharedSort as _;
 use millrace_plugin_host::{Answer, Applied, CancelToken, KeyedStore, OnRejection, Records, RuntimeOptions};
 use millrace_plugin_types::Fault;
 use rustix::time::{ClockId, clock_gettime};
@@ -107,7 +108,7 @@ fn nanoseconds(mut work: impl FnMut() -> Done) -> Result<f64, CliError> {
             time => times.push(time.as_secs_f64() * 1e9 / f64::from(repeats)),
         }
     }
-    times.sort_by(f64::total_cmp);
+    times.shared_sort_by(f64::total_cmp);
     Ok(times.get(ROUNDS / 2).copied().unwrap_or_default())
 }
 

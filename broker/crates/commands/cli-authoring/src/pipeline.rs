@@ -7,6 +7,7 @@
 use crate::records::JsonRecord;
 use crate::trial::LocalPlugin;
 use millrace_cli_base::error::CliError;
+use millrace_model::SharedSort as _;
 use millrace_plugins::END_OF_INPUT;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -81,7 +82,7 @@ fn merged(all: Vec<Passing>) -> Vec<Passing> {
         *time = record.map_or(0, |it| it.timestamp).max(*time);
         turns.push(((passing.cause.is_none(), *time), Passing { partition: 0, ..passing }));
     }
-    turns.sort_by_key(|(turn, _)| *turn);
+    turns.shared_sort_by_key(|(turn, _)| *turn);
     turns.into_iter().map(|(_, passing)| passing).collect()
 }
 

@@ -11,6 +11,7 @@ use millrace_config::Problems;
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
 use millrace_control_query_plan::{TopicColumns, Versions, plan_topic};
 use millrace_files::topic::{SourceFile, TopicFile, named_topic, parse_all, read_files};
+use millrace_model::IntoOrdered as _;
 use millrace_schema::{Catalog, Query};
 use millrace_sql::Plan;
 use std::collections::BTreeMap;
@@ -90,7 +91,7 @@ impl NearbyFiles {
         for topic in file.query.iter().flat_map(|it| millrace_sql::topics(&it.query.text.value).unwrap_or_default()) {
             inputs.insert(topic.name.clone(), self.topic(&topic.name)?);
         }
-        let columns = inputs.iter().map(|(name, topic)| (name.clone(), topic.columns.clone())).collect();
+        let columns = inputs.iter().map(|(name, topic)| (name.clone(), topic.columns.clone())).into_map();
         Ok((plan_topic(file, &columns).map_err(Problems::from)?, inputs))
     }
 }

@@ -10,6 +10,7 @@ use millrace_config::{Problem, Problems};
 use millrace_files::schema_file::{parse_schemas, read_schema};
 use millrace_files::topic::{SourceFile, TopicFile};
 use millrace_metadata::Stage;
+use millrace_model::IntoOrdered as _;
 use millrace_plugins::typed::{TypedTopic, Typing};
 use millrace_registry::format_of;
 use millrace_schema::{
@@ -80,7 +81,7 @@ impl SchemaFiles {
     /// Returns the schemas of a pipeline in the file `own`, which gets the records of `topic`. The two differ for a view.
     pub fn types(self: &Arc<Self>, topic: &TopicFile, own: &TopicFile, shape: Shape) -> Option<Types> {
         let [source, target] = [topic, own].map(|file| TypedTopic::new(&file.name.value, &file.configs()));
-        let as_json = millrace_metadata::VIEW_KEYS.map(|key| (key.to_owned(), "json".to_owned())).into();
+        let as_json = millrace_metadata::VIEW_KEYS.map(|key| (key.to_owned(), "json".to_owned())).into_map();
         let outputs = shape.outputs.iter().map(|name| TypedTopic::new(name, &as_json));
         let targets = match shape.stage {
             Stage::Follow if shape.outputs.is_empty() => vec![source.between_steps()],

@@ -32,6 +32,7 @@ use millrace_control_plan as plan;
 use millrace_control_query_plan::{TopicColumns, expand_attached};
 use millrace_files::topic::parse_all;
 use millrace_metadata::{Command, Image, MetadataVersion, Plugin, REPARTITION_PREFIX, Stage};
+use millrace_model::IntoOrdered as _;
 use millrace_plugin_types::{PluginTotals, ShadowReport};
 use millrace_plugins::LONGEST_SHADOW;
 use serde::{Serialize, Serializer};
@@ -320,7 +321,7 @@ async fn arriving_records(
     time: Duration,
     mut visit: impl FnMut(&[Record]) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let mut next_offsets = kafka.ranges(topic, None).await?.into_iter().map(|(at, range)| (at, range.end)).collect();
+    let mut next_offsets = kafka.ranges(topic, None).await?.into_iter().map(|(at, range)| (at, range.end)).into_map();
     let (began, working, mut count) = (Instant::now(), progress(format!("reading {topic} for {time:?}")), 0);
     while began.elapsed() < time {
         let records = kafka.fetch(topic, &mut next_offsets).await?;

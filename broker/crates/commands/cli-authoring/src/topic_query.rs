@@ -24,7 +24,7 @@ use millrace_metrics::Metrics;
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{SystemClock, Timestamp};
+use millrace_model::{IntoOrdered as _, SystemClock, Timestamp};
 use millrace_plugin_host::{CancelToken, OsThreads, RuntimeOptions};
 use millrace_plugins::{Options, Plugins, RecordOrigin, TracedRecords};
 use millrace_sql::Plan;
@@ -59,7 +59,7 @@ impl LocalTopicQuery {
             resolve_functions(file, &image_with(built_in_store(builtins)), &bundle.request.components, builtins);
         let attachments =
             resolved.map_err(|it| CliError::from(it).next(NO_STORE))?.into_iter().flat_map(|it| it.attachments);
-        let functions = BTreeMap::from_iter(file.functions.iter().map(|it| it.name.value.clone()).zip(attachments));
+        let functions = file.functions.iter().map(|it| it.name.value.clone()).zip(attachments).into_map();
         let (plugins, used) = (in_memory(builtins)?, Vec::from_iter(functions.values().map(|it| it.plugin.hash)));
         for component in bundle.components.iter().filter(|it| used.contains(&it.hash)) {
             let working = progress(format!("compiling {}", component.path));

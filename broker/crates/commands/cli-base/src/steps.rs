@@ -4,7 +4,8 @@ use crate::client::{Client, Connection};
 use crate::error::CliError;
 use millrace_api::{AttachmentInfo, TopicInfo};
 use millrace_metadata::{Follow, REPARTITION_PREFIX, query_of_internal, topic_of_file};
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_model::{IntoOrdered as _, SharedSort as _};
+use std::collections::BTreeMap;
 
 /// A plugin of a topic file.
 #[derive(Clone, Debug)]
@@ -54,7 +55,7 @@ impl FileStep {
 pub fn topics_of_file(name: &str, connection: &Connection) -> Result<Vec<TopicInfo>, CliError> {
     let mut topics = Client::new(connection)?.topics()?;
     topics.retain(|topic| topic_of_file(&topic.name) == topic_of_file(name));
-    topics.sort_by_key(|topic| topic.name != name);
+    topics.shared_sort_by_key(|topic| topic.name != name);
     if topics.first().is_none_or(|topic| topic.name != name) {
         return Err(CliError::not_found(format!("there is no topic {name}")).next("list topics with `millrace topics`"));
     }
@@ -74,7 +75,7 @@ pub fn behind_internal_topics(topics: &[TopicInfo]) -> BTreeMap<String, Vec<Stri
     let steps = FileStep::all(topics);
     let internal = Vec::from_iter(topics.iter().filter(|topic| topic.name.starts_with(REPARTITION_PREFIX)));
     let mut all = BTreeMap::new();
-    for file in internal.iter().map(|topic| topic_of_file(&topic.name)).collect::<BTreeSet<_>>() {
+    for file in internal.iter().map(|topic| topic_of_file(&topic.name)).into_set() {
         let of_file = pipelines(&steps, file).into_iter().flatten();
         let of_file = of_file.filter(|step| step.is_internal() && topic_of_file(&step.topic) == file);
         let paused = internal.iter().filter(|topic| topic_of_file(&topic.name) == file).flat_map(|topic| &topic.paused);

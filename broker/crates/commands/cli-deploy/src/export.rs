@@ -7,6 +7,7 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, counted, joined, printable};
 use millrace_cli_base::private;
 use millrace_files::directory::{is_toml, visible};
+use millrace_model::IntoOrdered as _;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs;
@@ -73,8 +74,8 @@ fn contents(
 ) -> Result<BTreeMap<String, Vec<u8>>, CliError> {
     let texts = bundle.files.into_iter().map(|it| (it.file, it.text));
     let texts = texts.chain(bundle.schemas.into_iter().map(|it| (it.path, it.text)));
-    let mut files: BTreeMap<_, _> = texts.map(|(path, text)| (path, text.into_bytes())).collect();
-    for (path, hash) in BTreeMap::from_iter(bundle.components.into_iter().map(|it| (it.path, it.hash))) {
+    let mut files = texts.map(|(path, text)| (path, text.into_bytes())).into_map();
+    for (path, hash) in bundle.components.into_iter().map(|it| (it.path, it.hash)).into_map() {
         match client.get_bytes(&format!("/v1/components/{hash}")) {
             Ok(bytes) => drop(files.insert(path, bytes)),
             Err(error) if error.kind == Some(ErrorKind::Forbidden) => {

@@ -8,14 +8,13 @@ use millrace_api::{TopicInfo, Upload};
 use millrace_cli_base::client::Client;
 use millrace_files::TopicFile;
 use millrace_files::topic::{Component, parse_all};
-use millrace_model::ContentHash;
+use millrace_model::{ContentHash, IntoOrdered as _};
 use millrace_toolchains::inputs_of;
 use std::collections::BTreeMap;
 
 /// Replaces each component of a topic file by an attached one that was built from the same inputs, if there is one.
 pub(crate) fn keep_attached_builds(bundle: &mut Bundle, client: &Client) {
-    let inputs: BTreeMap<_, _> =
-        bundle.components.iter().filter_map(|it| Some((it.hash, inputs_of(&it.bytes)?))).collect();
+    let inputs = bundle.components.iter().filter_map(|it| Some((it.hash, inputs_of(&it.bytes)?))).into_map();
     if inputs.is_empty() {
         return;
     }

@@ -15,7 +15,7 @@ use millrace_cli_base::output::{MOST_LISTED, Output, Paint, counted};
 use millrace_cli_base::time::age;
 use millrace_client::ClientError;
 use millrace_config::units::timestamp;
-use millrace_model::{Clock, Offset, SystemClock};
+use millrace_model::{Clock, IntoOrdered as _, Offset, SystemClock};
 use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
@@ -372,7 +372,7 @@ async fn start(
             for (partition, end) in ends.iter().filter(|(_, end)| end.get() < offset).take(MOST_LISTED) {
                 output.note(format!("note: partition {partition} ends at offset {end}, before {offset}; {result}"));
             }
-            partitions.iter().map(|partition| (*partition, Offset::new(offset))).collect()
+            partitions.iter().map(|partition| (*partition, Offset::new(offset))).into_map()
         }
         Some(StartOffset::Last(count)) => last(kafka, &options.topic, count, (&first, ends), output).await?,
         Some(StartOffset::Ago(time)) => {

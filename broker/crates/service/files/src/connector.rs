@@ -21,6 +21,7 @@ use crate::owner::NamedOwner;
 use crate::topic::{Component, SourceFile, component};
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_connector_config::{CLASS, check_connector_name};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 
 /// One connector file, or the table [`[iceberg]`](crate::iceberg) of a topic file.
@@ -94,8 +95,8 @@ impl ConnectorFile {
         let plugin = if has_class { None } else { component(&section) };
         let mut file = Self {
             name: name.unwrap_or(Located { value: String::new(), place: section.place() }),
-            components: plugin.map(|plugin| (CLASS.to_owned(), plugin)).into_iter().collect(),
-            settings: config.iter().flat_map(Section::scalars).collect(),
+            components: plugin.map(|plugin| (CLASS.to_owned(), plugin)).into_map(),
+            settings: config.iter().flat_map(Section::scalars).into_map(),
             owner: NamedOwner::read(&section),
             config: config.as_ref().unwrap_or(&section).place(),
             step_configs: BTreeMap::new(),

@@ -274,7 +274,7 @@ impl Raw {
         let has_listeners = keys.contains_key("listeners");
         let security = root.table("security").map(|section| SecurityTable::read(section, base, has_listeners));
         let security = security.unwrap_or_default();
-        let keys = security.keys.clone().into_iter().chain(keys).collect();
+        let keys = security.keys.clone().into_iter().chain(keys).into_map();
         let mut raw = Self {
             whole: FileLocation { line: 0, ..root.place() },
             node_id: root.integer("node-id", 0, i32::MAX.into()),
@@ -355,7 +355,7 @@ impl Raw {
         }
         // A table with a mistake gives no bucket either.
         let lacks_bucket = self.bucket.is_none() && problems.is_empty();
-        let set = self.keys.iter().map(|(name, text)| (name.clone(), text.value.clone())).collect();
+        let set = self.keys.iter().map(|(name, text)| (name.clone(), text.value.clone())).into_map();
         let mut complain = |error: KeyError| {
             let place = self.keys.get(error.key()).map_or(&whole, |text| &text.place);
             problems.push(place.problem(error.to_string()));

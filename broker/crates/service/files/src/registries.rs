@@ -85,7 +85,7 @@ pub(crate) fn add_confluent(all: &mut Registries, keys: &BTreeMap<String, Locate
     let own = own.filter(|(_, text)| !text.value.trim().is_empty()).into_map();
     let Some(first) = own.get(URL).or(own.values().next()) else { return Ok(()) };
     let prefixed = |key: &str| format!("{PREFIX}{}", key.trim_start_matches(PREFIX));
-    let properties = own.iter().map(|(key, text)| (prefixed(key), text.value.clone())).collect();
+    let properties = own.iter().map(|(key, text)| (prefixed(key), text.value.clone())).into_map();
     let settings = RegistrySettings::read(&properties).map_err(|FieldProblem { field, reason }| {
         let reason =
             reason.replace(&format!("set {ALLOW_PLAINTEXT}=true"), "a table [[schema-registry]] with allow-plaintext");

@@ -330,7 +330,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     }
     let config = topic.table("config").map(|section| configs(&section)).unwrap_or_default();
     let view_of = view_of(root, &topic, &config);
-    let texts = config.iter().map(|(key, text)| (key.clone(), text.value.clone())).collect();
+    let texts = config.iter().map(|(key, text)| (key.clone(), text.value.clone())).into_map();
     let settings = kafka_keys::TopicSchemas::of(name.as_ref().map_or("", |name| &name.value), &texts);
     let schemas = schema_file::read(root, Some(&settings));
     if view_of.is_some() && !schemas.is_empty() {
@@ -405,7 +405,7 @@ fn configs(section: &Section<'_, '_>) -> BTreeMap<String, Located<String>> {
         configs.insert(name, text);
     }
     // Two configs that are valid alone can contradict each other.
-    let together = configs.iter().map(|(name, text)| (name.clone(), text.value.clone())).collect();
+    let together = configs.iter().map(|(name, text)| (name.clone(), text.value.clone())).into_map();
     if let Err(error @ KeyError::Conflict { .. }) = kafka_keys::validate_topic(&together) {
         section.complain(error.key(), error.to_string());
     }
@@ -640,7 +640,7 @@ fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
     }
     let [network, dirs] = ["network", "dirs"].map(|key| section.texts(key).map(|it| it.value).unwrap_or_default());
     let env = section.table("env").map(|table| table.scalars()).unwrap_or_default();
-    Grants { network, dirs, env: env.into_iter().map(|(name, text)| (name, text.value)).collect(), state: false }
+    Grants { network, dirs, env: env.into_iter().map(|(name, text)| (name, text.value)).into_map(), state: false }
 }
 
 /// Reads the grants for the clock and for random numbers. The other grants include them. Returns those that the file does not refuse, and those

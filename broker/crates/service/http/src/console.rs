@@ -9,6 +9,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use millrace_api::ErrorKind;
 use millrace_metadata::ContentHash;
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::{Arc, OnceLock};
@@ -34,7 +35,7 @@ pub(crate) fn assets(files: ConsoleFiles) -> Assets {
     let asset = |&(path, content): &(&'static str, &'static [u8])| {
         (path, Asset { media_type: media_type(path), content, tag: OnceLock::new(), compressed: OnceLock::new() })
     };
-    Arc::new(files.iter().map(asset).collect())
+    Arc::new(files.iter().map(asset).into_map())
 }
 
 fn media_type(path: &str) -> &'static str {

@@ -6,6 +6,7 @@
 //! A name is translated in two steps: [`MOVED`] leads from a module to targets, and [`RENAMED`] from a target of an
 //! earlier release to the one that its lines have now.
 
+use millrace_model::SharedSort as _;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
@@ -77,10 +78,10 @@ const RENAMED: [(&str, &str); 43] = [
 pub fn log_filter(directives: &str) -> Result<EnvFilter, ParseError> {
     // A module and its parent can stand for the same crate, and then the later directive holds.
     let mut directives: Vec<_> = directives.split(',').collect();
-    directives.sort_by_key(|directive| directive.matches("::").count());
+    directives.shared_sort_by_key(|directive| directive.matches("::").count());
     let mut directives: Vec<_> = directives.into_iter().flat_map(translate).collect();
     // Several directives can select the same renamed target, and then the most specific one must be the last.
-    directives.sort_by_key(|directive| split_target(directive).0.len());
+    directives.shared_sort_by_key(|directive| split_target(directive).0.len());
     let directives: Vec<_> = directives.iter().map(String::as_str).flat_map(with_renamed).collect();
     EnvFilter::builder().parse(directives.join(","))
 }

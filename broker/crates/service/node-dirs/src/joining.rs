@@ -7,12 +7,11 @@ use millrace_cluster::{Cluster, ClusterHandle, ClusterOptions, NodeRequests, Oth
 use millrace_config::HostPort;
 use millrace_files::{ClusterTable, NodeOptions};
 use millrace_metadata::{Address, BrokerRegistration};
-use millrace_model::{Random, TopicId};
+use millrace_model::{IntoOrdered as _, Random, TopicId};
 use millrace_node_base::{CLUSTER_DIR, Seams, StartError};
 use millrace_peer::{Introduction, Peers};
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::{DataDir, DataDirs, Meta, decode_uuid, encode_uuid};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -61,8 +60,8 @@ async fn join_and_adopt(
     }
     let table = options.cluster.as_ref();
     let names = options.ports.clients.iter().map(|listener| listener.port.name.clone());
-    let mut listeners: BTreeMap<_, _> =
-        names.zip(advertised.iter().map(|it| Address { host: it.host.clone(), port: it.port })).collect();
+    let mut listeners =
+        names.zip(advertised.iter().map(|it| Address { host: it.host.clone(), port: it.port })).into_map();
     if listeners.keys().eq(["PLAINTEXT"]) {
         listeners.clear();
     }

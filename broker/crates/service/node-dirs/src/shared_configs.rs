@@ -6,6 +6,7 @@
 use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_config::kafka_keys::BrokerKeys;
 use millrace_metadata::{ApplyError, Command, ConfigOf};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 
 const SHARED: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
@@ -47,7 +48,7 @@ fn compare<'a>(
 ) -> (BTreeMap<String, Option<String>>, Vec<Different<'a>>) {
     let shared = file.iter().filter(|(key, _)| SHARED.contains(key));
     let (known, missing): (Vec<_>, Vec<_>) = shared.partition(|(key, _)| cluster.contains_key(*key));
-    let missing = missing.into_iter().map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect();
+    let missing = missing.into_iter().map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).into_map();
     let with_cluster = known.into_iter().filter_map(|(key, value)| Some((key, value, cluster.get(key)?.as_str())));
     (missing, with_cluster.filter(|(_, value, in_force)| value != in_force).collect())
 }

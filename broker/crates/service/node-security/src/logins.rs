@@ -9,7 +9,7 @@ use millrace_files::NodeOptions;
 use millrace_login::{CodeFlow, Connections, Environment, Login, ProviderResponse};
 use millrace_metadata::Command;
 use millrace_metadata::security::SecurityChange;
-use millrace_model::{Clock, Offload};
+use millrace_model::{Clock, IntoOrdered as _, Offload};
 use millrace_node_base::Seams;
 use millrace_node_base::tasks::keep_running;
 use millrace_problems::Code;
@@ -51,7 +51,7 @@ impl Logins {
         tasks.push(keep_running("ends of connections", Arc::clone(environment.connections()), Connections::watch));
         let ports = options.ports.clients.iter().map(|listener| &listener.port).chain([&options.ports.http]);
         let logins = ports.filter_map(|port| Some((port.name.clone(), Login::of_port(port, &environment)?)));
-        let logins = BTreeMap::from_iter(logins);
+        let logins = logins.into_map();
         for (name, login) in logins.iter().filter(|(_, login)| login.takes_bearer_tokens()) {
             let handles = (name.clone(), Arc::clone(login), cluster.clone(), Arc::clone(&seams.offload));
             tasks.push(keep_running("keys of an identity provider", handles, keep_keys_current));

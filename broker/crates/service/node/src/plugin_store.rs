@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join, join_all, pending, try_join};
+use futures::future::{BoxFuture, join, pending, try_join};
 use millrace_api::{RefusalsAnswer, UnansweredBroker};
 use millrace_cluster::{ClusterHandle, NodePlugins, PluginError};
 use millrace_control::PluginStore;
 use millrace_follow::TaskStarts;
 use millrace_metadata::{Attachment, ContentHash, HostGrants, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::{Offload, TopicId, lock};
+use millrace_model::{Offload, SharedSort as _, TopicId, join_all, lock};
 use millrace_partition::Partitions;
 use millrace_plugin_host::Need;
 use millrace_plugin_types::{RefusalInfo, ShadowReport};
@@ -152,7 +152,7 @@ impl PluginStore for SharedPlugins {
                     Err(reason) => answer.unanswered.push(UnansweredBroker { id: node.get(), reason }),
                 }
             }
-            answer.refusals.sort_by_key(|refusal| refusal.time_ms);
+            answer.refusals.shared_sort_by_key(|refusal| refusal.time_ms);
             answer
         }
         .boxed()

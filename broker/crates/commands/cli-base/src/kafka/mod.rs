@@ -12,13 +12,13 @@ mod records;
 
 use crate::error::CliError;
 pub use error::{BUCKET_ADVICE, check, describe};
-use futures::future::{BoxFuture, LocalBoxFuture, join_all};
+use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_client::{
     Acks, BootstrapOptions, Client, ClientError, CoordinatorKind, Destination, FetchOptions, FetchPosition,
     FetchedPartition, GroupOffset, HttpPort, Isolation, OffsetSpec, PartitionRef, PendingOffsets, Producer,
     RefusedBatch, Retry, Security, text,
 };
-use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
+use millrace_model::{Batch, IntoOrdered as _, LeaderEpoch, NodeId, Offset, PartitionId, TopicId, join_all};
 use millrace_peer::{LARGEST_RESPONSE, TcpDial};
 use millrace_protocol::messages::DescribeConfigsRequest;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -218,7 +218,7 @@ impl Kafka {
                 .configs
                 .iter()
                 .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())))
-                .collect())
+                .into_map())
         })
     }
 
@@ -259,7 +259,7 @@ impl Kafka {
         visit: &'a mut dyn FnMut(Record),
     ) -> LocalBoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            let mut reading = BTreeMap::from([(partition, range.start)]);
+            let mut reading = [(partition, range.start)].into_map();
             while reading.get(&partition) < Some(&range.end) {
                 let records = self.fetch(topic, &mut reading).await?;
                 records.into_iter().filter(|record| record.offset < range.end).for_each(&mut *visit);
@@ -325,7 +325,7 @@ impl Kafka {
             let partitions = chosen.map_or_else(|| (0..count).collect(), |partition| vec![partition]);
             let starts = self.offsets_at(topic, &partitions, EARLIEST).await?;
             let ends = self.offsets_at(topic, &partitions, LATEST).await?.into_values();
-            Ok(starts.into_iter().zip(ends).map(|((partition, start), end)| (partition, start..end)).collect())
+            Ok(starts.into_iter().zip(ends).map(|((partition, start), end)| (partition, start..end)).into_map())
         })
     }
 
@@ -368,7 +368,7 @@ impl Kafka {
     /// Returns the committed offsets of a group, by topic and partition.
     pub fn committed<'a>(&'a mut self, group: &'a str) -> Reply<'a, BTreeMap<(String, i32), Offset>> {
         Box::pin(async move {
-            Ok(self.committed_with_metadata(group).await?.into_iter().map(|(at, (offset, _))| (at, offset)).collect())
+            Ok(self.committed_with_metadata(group).await?.into_iter().map(|(at, (offset, _))| (at, offset)).into_map())
         })
     }
 
@@ -382,7 +382,7 @@ impl Kafka {
             let offsets = self.client.retry(&self.retry(), attempt).await?.into_iter();
             Ok(offsets
                 .map(|it| ((it.topic.to_string(), it.partition), (Offset::new(it.offset), it.metadata)))
-                .collect())
+                .into_map())
         })
     }
 

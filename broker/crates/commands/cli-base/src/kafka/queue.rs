@@ -30,7 +30,11 @@ impl Kafka {
             let attempt = || async {
                 let coordinator = self.client.coordinator(CoordinatorKind::Group, group).await?;
                 let counted = self.client.queue_counts(coordinator, group).await?;
-                counted.into_iter().map(|(partition, counts)| Ok((partition, counts?))).collect()
+                let mut all = BTreeMap::new();
+                for (partition, counts) in counted {
+                    all.insert(partition, counts?);
+                }
+                Ok::<_, ClientError>(all)
             };
             self.client.retry(&self.retry(), attempt).await
         })

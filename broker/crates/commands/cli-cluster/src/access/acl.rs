@@ -10,7 +10,7 @@ use millrace_cli_base::output::{Output, Paint, printable};
 use millrace_files::access::rights::{RESOURCE_TYPES, Resources};
 use millrace_files::access::{check_name, rights, role};
 use millrace_metadata::security::{Acl, AclFilter, Acls, Operation, Pattern, PatternFilter, Permission, ResourceType};
-use std::collections::BTreeSet;
+use millrace_model::IntoOrdered as _;
 use std::net::IpAddr;
 use std::process::ExitCode;
 
@@ -222,7 +222,7 @@ fn list(options: &ListOptions, output: &mut Output) -> Result<(), CliError> {
     if !resources.is_empty() {
         let all = Acls::from(acls);
         let applying = resources.iter().flat_map(|it| all.matching(&filter(it, PatternFilter::Match)));
-        acls = BTreeSet::from_iter(applying).into_iter().collect();
+        acls = applying.into_set().into_iter().collect();
     }
     if options.connection.json {
         return output.json(&acls);

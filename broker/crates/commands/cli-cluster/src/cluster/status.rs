@@ -12,7 +12,7 @@ use millrace_client::{ClientError, OffsetSpec, PartitionRef, topic_name};
 use millrace_cluster::VersionInfo;
 use millrace_config::HostPort;
 use millrace_config::units::show_bytes;
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_problems::{Code, Problem};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
@@ -261,7 +261,7 @@ async fn moving(kafka: &mut Kafka) -> Result<BTreeMap<(String, i32), usize>, Cli
         let name = topic.name.to_string();
         topic.partitions.into_iter().map(move |it| ((name.clone(), it.partition_index), it.adding_replicas.len()))
     });
-    Ok(partitions.collect())
+    Ok(partitions.into_map())
 }
 
 /// The log end offsets of one broker by topic and partition.
@@ -280,7 +280,7 @@ async fn add_details(kafka: &mut Kafka, status: &mut Status) {
         let end = |node: &i32| ends.get(node)?.as_ref()?.get(&(one.topic.clone(), one.partition)).copied();
         let behind = one.replicas.iter().filter(|node| !one.in_sync_replicas.contains(node));
         let lag = |node| Some((end(&one.leader?)? - end(node)?).max(0));
-        one.lag = behind.map(|node| (*node, lag(node))).collect();
+        one.lag = behind.map(|node| (*node, lag(node))).into_map();
         if !least.contains_key(&one.topic) {
             least.insert(one.topic.clone(), kafka.topic_config(&one.topic, "min.insync.replicas").await.unwrap_or(1));
         }
@@ -304,7 +304,7 @@ async fn ask(kafka: &Kafka, node: &mut Node, partitions: &[PartitionRef]) -> Opt
     }
     let ends = client.list_offsets(broker, partitions, OffsetSpec::LogEnd).await.ok()?;
     let ends = partitions.iter().zip(ends);
-    Some(ends.filter_map(|(it, end)| Some(((it.topic.to_string(), it.index.get()), end.ok()?.get()))).collect())
+    Some(ends.filter_map(|(it, end)| Some(((it.topic.to_string(), it.index.get()), end.ok()?.get()))).into_map())
 }
 
 fn show(status: &Status, output: &mut Output) {

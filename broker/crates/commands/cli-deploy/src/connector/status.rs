@@ -13,6 +13,7 @@ use millrace_config::client::path_segment;
 use millrace_config::suggest::did_you_mean;
 use millrace_connector_config::{CLASS, ConnectorSettings, Topics};
 use millrace_metadata::{ConnectorKind, RunState, THROTTLED};
+use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -246,7 +247,7 @@ fn lags(
         }
     }
     let saved = saved(connector)?;
-    let saved: BTreeMap<_, _> = saved.iter().filter_map(sink_offset).collect();
+    let saved = saved.iter().filter_map(sink_offset).into_map();
     connection.run(async |mut kafka| {
         let mut lags = Vec::new();
         for topic in names().filter(|topic| settings.topics.contains(topic)) {

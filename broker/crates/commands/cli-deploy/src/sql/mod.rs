@@ -15,9 +15,9 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, counted, printable};
 use millrace_cli_base::progress::progress;
 use millrace_config::units::{duration, show_bytes};
+use millrace_model::IntoOrdered as _;
 use printer::{Format, RowPrinter};
 use source::QuerySource;
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -79,7 +79,7 @@ fn declaration(text: &str) -> Result<(String, String), &'static str> {
 
 impl SqlOptions {
     fn request(&self, source: &QuerySource) -> Result<SqlRequest, CliError> {
-        let columns = BTreeMap::from_iter(self.columns.iter().cloned());
+        let columns = self.columns.iter().cloned().into_map();
         if columns.len() < self.columns.len() {
             return Err(CliError::new("--columns names a topic twice").next("declare all its columns together"));
         }

@@ -11,7 +11,7 @@ use millrace_dead_letter_format::Progress;
 use millrace_dead_letter_format::headers::{OMITTED_HEADER, PLUGIN_HEADERS, TIMESTAMP_HEADER};
 use millrace_dead_letter_format::times::restore_delivery_time;
 use millrace_metadata::redrive_group;
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{IntoOrdered as _, Offset, Timestamp};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -40,7 +40,7 @@ impl DeadLetterTopic {
                 stored.map_or_else(Progress::default, |(offset, metadata)| Progress::parse(*offset, metadata));
             (partition, (range.start.max(progress.offset())..range.end, progress))
         };
-        Ok(ranges.into_iter().map(with_progress).collect())
+        Ok(ranges.into_iter().map(with_progress).into_map())
     }
 }
 

@@ -10,8 +10,8 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, cell, counted, printable};
 use millrace_cli_base::preview::{DryRun, warn};
 use millrace_config::client::path_segment;
+use millrace_model::IntoOrdered as _;
 use serde_json::json;
-use std::collections::BTreeSet;
 
 /// `millrace group seek`
 #[derive(Clone, Debug, Args)]
@@ -133,7 +133,7 @@ pub(super) fn delete(
     DeleteOptions { names, dry_run, connection }: &DeleteOptions,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let (client, names) = (Client::new(connection)?, BTreeSet::from_iter(names));
+    let (client, names) = (Client::new(connection)?, names.into_set());
     let (mut lines, mut impacts) = (Vec::new(), Vec::new());
     for name in &names {
         client.order("DELETE", &path(name, "?dry_run=true"), None)?;

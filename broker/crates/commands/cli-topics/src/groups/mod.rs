@@ -14,10 +14,11 @@ use millrace_client::{Client, ClientError};
 use millrace_config::client::path_segment;
 use millrace_config::units::show_age;
 use millrace_group_reader as read;
+use millrace_model::{IntoOrdered as _, SharedSort as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The number of groups that are described at the same time, if the broker does not name their lag.
@@ -120,7 +121,7 @@ struct Description {
 impl Description {
     fn add_backlogs(&mut self, known: Vec<GroupPosition>) {
         let known = known.into_iter().filter_map(|it| Some(((it.topic, it.partition), it.backlog?)));
-        let mut known = BTreeMap::from_iter(known);
+        let mut known = known.into_map();
         for position in &mut self.positions {
             position.backlog = known.remove(&(position.topic.clone(), position.partition));
         }
@@ -145,11 +146,11 @@ fn list(ListOptions { sort, connection }: &ListOptions, output: &mut Output) -> 
     connection.run(async |kafka| {
         let groups = groups(&kafka).await?;
         let summaries = accounts::<GroupSummary>(connection, "/v1/groups", output).into_iter();
-        let mut summaries = BTreeMap::from_iter(summaries.map(|it| (it.group.name.clone(), it)));
+        let mut summaries = summaries.map(|it| (it.group.name.clone(), it)).into_map();
         let each = groups.into_iter().map(|group| listed(kafka.client(), summaries.remove(&group.name), group));
         let mut groups: Vec<ListedGroup> = futures::stream::iter(each).buffered(DESCRIBED_AT_ONCE).collect().await;
         if let Some(column) = *sort {
-            groups.sort_by_key(|group| Reverse(group.figure(column)));
+            groups.shared_sort_by_key(|group| Reverse(group.figure(column)));
         }
         if connection.http.json {
             return output.json(&groups);

@@ -10,6 +10,7 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, counted, printable};
 use millrace_cli_base::time::moment;
 use millrace_config::client::path_segment;
+use millrace_model::IntoOrdered as _;
 
 /// `millrace topic alter-config`
 #[derive(Clone, Debug, Args)]
@@ -85,7 +86,7 @@ fn path(topic: &str, rest: &str) -> String {
 
 pub(super) fn alter_config(options: &AlterConfigOptions, output: &mut Output) -> Result<(), CliError> {
     let AlterConfigOptions { name, config, delete, dry_run, connection } = options.clone();
-    let request = AlterConfigsRequest { set: config.into_iter().collect(), delete, dry_run };
+    let request = AlterConfigsRequest { set: config.into_map(), delete, dry_run };
     show(&Client::new(&connection)?.change(&path(&name, "/configs"), &request)?, &connection, output)
 }
 

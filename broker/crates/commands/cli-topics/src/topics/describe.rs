@@ -12,7 +12,7 @@ use millrace_cli_base::{iceberg, problems};
 use millrace_config::client::path_segment;
 use millrace_config::units::{show_bytes, timestamp_text};
 use millrace_metadata::{QUERY_STAGE, query_of_internal, topic_of_file};
-use millrace_model::Offset;
+use millrace_model::{IntoOrdered as _, Offset, SharedSort as _};
 use millrace_protocol::messages::BrokerId;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
 use serde_json::json;
@@ -109,7 +109,7 @@ fn lags_of_steps<'a>(client: &Client, topic: &str, query: &'a QueryInfo) -> BTre
     let usage = client.get::<UsageAnswer>("/v1/usage").ok().filter(|usage| usage.unanswered.is_empty());
     let own = usage.into_iter().flat_map(|it| it.attachments).filter(|it| it.topic == topic && it.stage == QUERY_STAGE);
     own.filter_map(|it| Some((query.steps.get(it.attachment.checked_sub(1)? as usize)?.name.as_str(), it.lag?)))
-        .collect()
+        .into_map()
 }
 
 fn show_query(query: &QueryInfo, lags: &BTreeMap<&str, u64>, output: &mut Output) {
@@ -141,7 +141,7 @@ fn show_query(query: &QueryInfo, lags: &BTreeMap<&str, u64>, output: &mut Output
 fn archived_partitions(client: &Client, topic: &str) -> BTreeMap<i32, PartitionInfo> {
     let all: Vec<PartitionInfo> =
         client.get(&format!("/v1/topics/{}/partitions", path_segment(topic))).unwrap_or_default();
-    all.into_iter().filter(|it| it.remote_bytes.is_some()).map(|it| (it.partition, it)).collect()
+    all.into_iter().filter(|it| it.remote_bytes.is_some()).map(|it| (it.partition, it)).into_map()
 }
 
 /// Prints a topic's id, configs and plugins, those of its internal topics, and the joins that read it.
@@ -166,7 +166,7 @@ fn head(topic: &TopicInfo, all: &[TopicInfo], output: &mut Output) {
     let mut own =
         Vec::from_iter(all.iter().filter(|it| it.name != topic.name && topic_of_file(&it.name) == topic.name));
     own.retain(|internal| query_of_internal(&internal.name).is_none());
-    own.sort_by_key(|internal| position(&internal.name));
+    own.shared_sort_by_key(|internal| position(&internal.name));
     for internal in own {
         output.line(format!("  on the internal topic {}:", internal.name));
         plugins(internal, "    ", output);
@@ -175,7 +175,7 @@ fn head(topic: &TopicInfo, all: &[TopicInfo], output: &mut Output) {
         output.line(format!("  the query of {results} reads it"));
     }
     let mut joins = Vec::from_iter(&topic.joins);
-    joins.sort_by_key(|join| position(&join.internal_topic));
+    joins.shared_sort_by_key(|join| position(&join.internal_topic));
     for join in joins {
         output.line(format!("  the plugin {} of {} reads {}", join.name, join.topic, inputs_of(join, &steps)));
     }

@@ -137,7 +137,7 @@ fn read_principal(root: &Section<'_, '_>, section: &Section<'_, '_>, is_user: bo
     let acls = read_acls(root, section, &principal);
     let (mut password, mut roles, mut quotas) = (None, BTreeSet::new(), BTreeMap::new());
     if is_user {
-        (password, roles) = (read_password(section), each(section, "roles", role).into_iter().collect());
+        (password, roles) = (read_password(section), each(section, "roles", role).into_set());
         if let Some(table) = section.table("quota") {
             quotas = read_quotas(&table, false);
             table.finish();

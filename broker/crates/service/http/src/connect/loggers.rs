@@ -11,7 +11,7 @@ use crate::table::{Content, Parameter, Route};
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
 use millrace_access::{Operation, Resource};
-use millrace_model::{Clock, SystemClock, lock};
+use millrace_model::{Clock, IntoOrdered as _, SystemClock, lock};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use tracing_subscriber::EnvFilter;
@@ -77,7 +77,7 @@ impl LogLevels {
     /// Lets the HTTP port change the filter, which now has these directives. `reload` must replace it.
     pub fn install(directives: &str, reload: impl Fn(EnvFilter) -> Result<(), String> + Send + 'static) {
         let root = (ROOT.to_owned(), Logger { level: ("OFF", "off"), modified: None });
-        let mut levels = Self { loggers: [root].into(), others: Vec::new(), reload: Box::new(reload) };
+        let mut levels = Self { loggers: [root].into_map(), others: Vec::new(), reload: Box::new(reload) };
         for directive in directives.split(',').filter(|directive| !directive.is_empty()) {
             let (target, level) = directive.rsplit_once('=').unwrap_or((ROOT, directive));
             match logger_name(target).zip(find_level(level)) {
@@ -143,13 +143,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(call: Call) -> Answer {
     call.context.guard.authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
-    Ok(json(
-        &LogLevels::lock()?
-            .loggers
-            .iter()
-            .map(|(name, logger)| (name.as_str(), logger.shown()))
-            .collect::<BTreeMap<_, _>>(),
-    ))
+    Ok(json(&LogLevels::lock()?.loggers.iter().map(|(name, logger)| (name.as_str(), logger.shown())).into_map()))
 }
 
 async fn level(call: Call) -> Answer {

@@ -7,7 +7,7 @@ use millrace_config::kafka_keys::{
     BrokerKeys, BrokerSettings, TopicSettings, check_dynamic, validate_group, validate_topic,
 };
 use millrace_metadata::{Command, REMOTE_STORAGE, SHARE_GROUP_STATE, is_internal_topic};
-use millrace_model::NodeId;
+use millrace_model::{IntoOrdered as _, NodeId};
 use std::collections::BTreeMap;
 
 type Configs = BTreeMap<String, String>;
@@ -31,7 +31,7 @@ pub(super) fn of_topic(topic: &str, kafka: &KafkaMetadata, broker: &BrokerKeys) 
     let mut kept = Configs::new();
     let mut unclear = false;
     for (key, value) in found {
-        let one = Configs::from([(key.clone(), value.clone())]);
+        let one = [(key.clone(), value.clone())].into_map();
         match validate_topic(&one) {
             Ok(()) if key == REMOTE_STORAGE && value.trim().eq_ignore_ascii_case("true") => {
                 tracing::warn!(topic, "the topic is not tiered here, and has only the records on Kafka's disk");
@@ -94,7 +94,7 @@ pub(super) fn of_the_rest(kafka: &KafkaMetadata, node: NodeId, keys: &BrokerKeys
 fn checked<E: std::fmt::Display>(of: &str, found: &Configs, check: impl Fn(&Configs) -> Result<(), E>) -> Configs {
     let mut kept = Configs::new();
     for (key, value) in found {
-        let one = Configs::from([(key.clone(), value.clone())]);
+        let one = [(key.clone(), value.clone())].into_map();
         match check(&one) {
             Ok(()) => kept.extend(one),
             // The value is not logged, because it may be a secret.
@@ -105,5 +105,5 @@ fn checked<E: std::fmt::Display>(of: &str, found: &Configs, check: impl Fn(&Conf
 }
 
 fn changes(configs: Configs) -> BTreeMap<String, Option<String>> {
-    configs.into_iter().map(|(key, value)| (key, Some(value))).collect()
+    configs.into_iter().map(|(key, value)| (key, Some(value))).into_map()
 }

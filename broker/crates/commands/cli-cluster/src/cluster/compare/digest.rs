@@ -4,7 +4,7 @@
 //! the number of records that it has still to read, and a compacted partition counts as the last value of each key.
 
 use millrace_cli_base::kafka::Record;
-use millrace_model::Offset;
+use millrace_model::{IntoOrdered as _, Offset};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -36,7 +36,7 @@ pub(super) struct Digester {
 
 impl Digester {
     pub fn new(is_compacted: bool, group_offsets: impl IntoIterator<Item = Offset>, skipped: u64) -> Self {
-        let unread = group_offsets.into_iter().map(|offset| (offset, 0)).collect();
+        let unread = group_offsets.into_iter().map(|offset| (offset, 0)).into_map();
         Self { digest: Digest { unread, ..Digest::default() }, skipped, latest: is_compacted.then(BTreeMap::new) }
     }
 

@@ -12,9 +12,9 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::error::DIFFERS;
 use millrace_cli_base::kafka::Kafka;
 use millrace_cli_base::output::{Output, counted, printable};
+use millrace_model::IntoOrdered as _;
 use serde::Serialize;
 use side::{Facts, PartitionContent, Side};
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -71,7 +71,7 @@ struct Comparison {
 
 impl Comparison {
     fn add_facts(&mut self, here: &Facts, other: &Facts) {
-        for subject in here.keys().chain(other.keys()).collect::<BTreeSet<_>>() {
+        for subject in here.keys().chain(other.keys()).into_set() {
             let (here, other) = (here.get(subject).cloned(), other.get(subject).cloned());
             if here != other {
                 self.differences.push(Mismatch { subject: subject.clone(), here, other });
@@ -108,7 +108,7 @@ impl Comparison {
                 let unread = content.digest.unread.get(offset).copied().unwrap_or_default();
                 (format!("group {group} in {name}"), format!("{} to read", counted(unread, "record")))
             });
-            each.collect()
+            each.into_map()
         };
         let (our_places, their_places) = (places(here, &ours), places(other, &theirs));
         self.add_facts(&our_places, &their_places);
