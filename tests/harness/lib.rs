@@ -23,7 +23,6 @@ pub mod broker;
 pub mod client;
 pub mod cluster;
 pub mod delay;
-pub mod extent;
 pub mod flights;
 pub mod guests;
 pub mod java;
@@ -53,3 +52,5 @@ pub mod shared;
 pub mod tools;
 pub mod volume;
 pub mod wire;
+
+pub use millrace_extent as extent;

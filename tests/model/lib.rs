@@ -49,9 +49,6 @@ mod actions;
 mod bucket_owner;
 mod checking;
 mod controller;
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../harness/extent.rs"]
-mod extent;
 mod flaws;
 mod groups;
 mod idempotence;
@@ -68,6 +65,7 @@ use actions::Action;
 use controller::Controller;
 use flaws::Flaw;
 use leaders::Leader;
+use millrace_extent as extent;
 use millrace_model::Offset;
 use state::{Limits, Node, Process, State, agree};
 use stateright::{Model, Property};

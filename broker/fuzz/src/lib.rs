@@ -58,10 +58,6 @@ mod certificates;
 mod clients;
 mod cut;
 mod disk;
-#[cfg(test)]
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../tests/harness/extent.rs"]
-mod extent;
 mod facts;
 mod files;
 mod groups;
@@ -76,6 +72,9 @@ mod responses;
 mod schemas;
 mod telemetry;
 mod text;
+
+#[cfg(test)]
+use millrace_extent as extent;
 
 pub use meter::Counting;
 

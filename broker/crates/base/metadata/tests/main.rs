@@ -10,8 +10,7 @@
 
 mod bucket;
 mod delta;
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../../../tests/harness/extent.rs"]
-mod extent;
 mod image;
 mod replication;
+
+use millrace_extent as extent;

@@ -28,10 +28,6 @@ mod archiver;
 mod catch_up;
 mod context;
 mod expiry;
-#[cfg(test)]
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../../../tests/harness/extent.rs"]
-mod extent;
 mod history;
 mod owner;
 mod packer;
@@ -44,6 +40,9 @@ mod status;
 mod sweep;
 #[cfg(test)]
 mod testing;
+
+#[cfg(test)]
+use millrace_extent as extent;
 
 pub use archiver::archive;
 pub use context::Context;

@@ -127,13 +127,12 @@ mod versions;
 mod voters;
 
 #[cfg(test)]
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../../../tests/harness/extent.rs"]
-mod extent;
-#[cfg(test)]
 mod quorum_tests;
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+use millrace_extent as extent;
 
 pub use error::{ClusterError, JoinError, ProposeError};
 pub use founding::{Founder, found};

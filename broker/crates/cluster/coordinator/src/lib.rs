@@ -20,10 +20,6 @@
 //!    the `.txnindex` files.
 
 mod admission;
-#[cfg(test)]
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../../../tests/harness/extent.rs"]
-mod extent;
 pub mod group;
 pub mod groups;
 mod markers;
@@ -34,6 +30,9 @@ pub mod runtime;
 pub mod share_state;
 pub mod transactions;
 pub mod txn;
+
+#[cfg(test)]
+use millrace_extent as extent;
 
 pub use markers::MarkerError;
 pub use runtime::shards::NodeContext;

@@ -40,10 +40,6 @@ mod declared;
 mod deliveries;
 mod error;
 mod expiry;
-#[cfg(test)]
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../../../tests/harness/extent.rs"]
-mod extent;
 mod fetch;
 mod holds;
 mod inspect;
@@ -78,6 +74,8 @@ use millrace_cluster::Late;
 use millrace_config::kafka_keys::{BrokerKeys, ShareOptions};
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::share_state::ShareStates;
+#[cfg(test)]
+use millrace_extent as extent;
 use millrace_metadata::Image;
 use millrace_model::{TopicId, lock};
 use millrace_partition::PartitionHandle;

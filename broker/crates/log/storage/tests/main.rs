@@ -13,9 +13,6 @@ mod cleaning;
 mod common;
 mod crashes;
 mod damaged_files;
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../../../tests/harness/extent.rs"]
-mod extent;
 mod failed_syncs;
 mod generations;
 mod legacy;
@@ -23,3 +20,5 @@ mod local_start;
 mod log;
 mod replicated;
 mod transactions;
+
+use millrace_extent as extent;

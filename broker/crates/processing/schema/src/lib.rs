@@ -18,10 +18,6 @@ pub mod connect;
 mod conversion;
 mod error;
 mod exact;
-#[cfg(test)]
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../../../tests/harness/extent.rs"]
-mod extent;
 mod field_types;
 mod input;
 pub mod json;
@@ -35,6 +31,9 @@ mod schema;
 mod tagged;
 mod types;
 pub mod wire;
+
+#[cfg(test)]
+use millrace_extent as extent;
 
 pub use catalog::{Cached, Catalog, CatalogError, Catalogs, Fetch, Query, Registered, Relatives, Subject};
 pub use conversion::{Conversion, renumbered_fields, reuses_names, unknown_fields};

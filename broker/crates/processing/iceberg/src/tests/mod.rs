@@ -4,9 +4,8 @@ mod bench;
 mod cases;
 mod day;
 mod engine;
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../../../../tests/harness/extent.rs"]
-mod extent;
 mod generated;
 mod model;
 mod recovery;
+
+use millrace_extent as extent;

@@ -23,6 +23,7 @@ pub fn pick<T>(usual: T, full: T) -> T {
 }
 
 /// Returns the number in an environment variable, or what [`pick`] returns if it is not set.
+#[allow(clippy::panic, reason = "a test fails by panicking")]
 pub fn variable<T: FromStr>(name: &str, usual: T, full: T) -> T {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")),
