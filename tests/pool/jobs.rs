@@ -1,5 +1,6 @@
 //! Divides the tests into jobs, each of which is one process.
 
+use crate::options::Options;
 use crate::programs::Program;
 use std::collections::BTreeMap;
 use std::io;
@@ -15,16 +16,15 @@ pub struct Job {
     pub command: Command,
 }
 
-/// Returns the jobs for the tests of a program that the filters and flags select.
-pub fn of_program(program: &Program, arguments: &[String]) -> io::Result<Vec<Job>> {
-    let tests = list(program, arguments)?;
+/// Returns the jobs for the tests of a program that the options select.
+pub fn of_program(program: &Program, options: &Options) -> io::Result<Vec<Job>> {
+    let tests = list(program, options)?;
     if tests.is_empty() {
         return Ok(Vec::new());
     }
     let job = |name: String, tests: &[&str]| {
         let mut command = program.command();
-        command.args(arguments.iter().filter(|argument| argument.starts_with('-') && *argument != "--exact"));
-        command.arg("--exact").args(tests);
+        command.args(&options.flags).arg("--exact").args(tests);
         Job { name, tests: tests.len(), command }
     };
     let tests: Vec<&str> = tests.iter().map(String::as_str).collect();
@@ -40,8 +40,10 @@ pub fn of_program(program: &Program, arguments: &[String]) -> io::Result<Vec<Job
     Ok(divide(&tests).into_iter().map(sequential).collect())
 }
 
-fn list(program: &Program, arguments: &[String]) -> io::Result<Vec<String>> {
-    let output = program.command().args(["--list", "--format=terse"]).args(arguments).output()?;
+/// Returns the names of the tests of a program that the options select.
+pub fn list(program: &Program, options: &Options) -> io::Result<Vec<String>> {
+    let output =
+        program.command().args(["--list", "--format=terse"]).args(&options.flags).args(&options.selection).output()?;
     if !output.status.success() {
         let reason = String::from_utf8_lossy(&output.stderr);
         return Err(io::Error::other(format!("{} does not list its tests: {reason}", program.name)));

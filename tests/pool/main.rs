@@ -8,6 +8,7 @@
 mod history;
 mod jobs;
 mod load;
+mod options;
 mod outcome;
 mod programs;
 mod running;
@@ -15,6 +16,7 @@ mod running;
 use history::History;
 use jobs::Job;
 use load::Load;
+use options::Options;
 use outcome::{Counts, Outcome};
 use running::Running;
 use std::collections::VecDeque;
@@ -38,16 +40,21 @@ fn main() -> ExitCode {
 
 /// Returns true if all tests have passed.
 fn run() -> io::Result<bool> {
-    let mut arguments = env::args().skip(1);
-    let for_cargo: Vec<String> = arguments.by_ref().take_while(|argument| argument != "--").collect();
-    let for_tests: Vec<String> = arguments.collect();
+    let options = Options::parse(env::args().skip(1)).map_err(io::Error::other)?;
+    let programs = programs::build(&options.for_cargo)?;
+    if options.only_lists {
+        for program in &programs {
+            jobs::list(program, &options)?.iter().for_each(|test| println!("{test}: test"));
+        }
+        return Ok(true);
+    }
 
     let mut jobs = Vec::new();
-    for program in programs::build(&for_cargo)? {
-        jobs.extend(jobs::of_program(&program, &for_tests)?);
+    for program in &programs {
+        jobs.extend(jobs::of_program(program, &options)?);
     }
     if jobs.is_empty() {
-        return Err(io::Error::other(format!("no test matches {}", for_tests.join(" "))));
+        return Err(io::Error::other(format!("no test matches {}", options.selection.join(" "))));
     }
 
     let executable = env::current_exe()?;
