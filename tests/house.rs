@@ -151,7 +151,7 @@ fn crates() -> BTreeMap<String, BTreeSet<String>> {
     let packages = metadata["packages"].as_array().unwrap().iter().map(|it| (name(it), dependencies(it)));
     packages
         .filter(|(name, _)| {
-            !["features", "fuzz", "needs", "pool", "sim", "tests", "replication-model", "wasm-target"]
+            !["extent", "features", "fuzz", "needs", "pool", "sim", "tests", "replication-model", "wasm-target"]
                 .contains(&&**name)
         })
         .collect()
