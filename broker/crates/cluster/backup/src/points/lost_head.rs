@@ -59,8 +59,12 @@ impl Points {
             && last.number >= announced
             && last.number + 1 >= number
         {
-            if !listed.iter().any(|point| head.points.contains(&point.origin.reference)) {
-                last.load(&context.bucket).await?;
+            // A damaged point, too, is an object from before the loss.
+            if !listed.iter().any(|point| head.points.contains(&point.origin.reference))
+                && let Err(error) = last.load(&context.bucket).await
+                && (error.is_outage() || error.is_missing())
+            {
+                return Err(error);
             }
             return Ok(Some(Head { random: context.random.u64(), ..head }));
         }
@@ -75,7 +79,7 @@ impl Points {
         let time = context.clock.now();
         let reference = PointRef { number, random, incarnation, time, image: image_key, precedes_deletion: false };
         let newest = match reference.load(&context.bucket).await {
-            Err(error) if error.is_outage() || listed.is_empty() => return Err(error),
+            Err(error) if error.is_outage() => return Err(error),
             loaded => loaded.ok(),
         };
         let (cluster_id, random) = (context.cluster.cluster_id(), context.random.u64());

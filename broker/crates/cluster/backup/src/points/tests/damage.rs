@@ -79,6 +79,18 @@ async fn a_damaged_part_is_uploaded_again_and_the_parts_before_it_stay() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_damaged_manifest_of_the_newest_part_is_found_and_written_again() {
+    let (bench, points) = with_records(&[]).await;
+    let key = part_keys(&bench).await.pop().unwrap();
+    assert!(bench.store.damage(&key, bench.store.object(&key).unwrap().len() - 10));
+    points.audit().await.unwrap();
+    bench.until(10, |bench| repairs(bench) == 1).await;
+    points.attempt().await.unwrap();
+    assert!(audited(&bench, &points).await.is_empty());
+    assert_eq!(bench.archived().await, bench.stored(0, 12).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_next_point_replaces_a_damaged_pack_point_or_image_although_nothing_has_changed() {
     for folder in [keys::PACKS, keys::POINTS, keys::IMAGES] {
         for kind in HARMS {
@@ -130,6 +142,23 @@ async fn a_head_is_written_again_although_the_newest_point_or_its_image_is_lost_
         points.attempt().await.unwrap();
         assert_eq!(standing(&bench).1, BucketAccess::Owner, "{kind:?}, {restarts}, {is_image}");
         assert_eq!(newest_records(&bench).await, 16);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_head_is_written_again_although_all_points_are_damaged_with_it() {
+    for restarts in [false, true] {
+        let (bench, mut points) = with_records(&[]).await;
+        for key in bench.store.keys().iter().filter(|key| key.starts_with(keys::POINTS)) {
+            harm(&bench, key, Harm::Changed);
+        }
+        harm(&bench, keys::HEAD, Harm::Changed);
+        assert!(points.audit().await.is_err());
+        if restarts {
+            points = Points::new(bench.context.clone(), Arc::new(OneComponent));
+        }
+        points.attempt().await.unwrap();
+        assert_eq!((standing(&bench).1, newest_records(&bench).await), (BucketAccess::Owner, 14), "{restarts}");
     }
 }
 
