@@ -317,7 +317,9 @@ fn check_listed(world: &World, damages: &[Damage]) -> Outcome<()> {
     for damage in damages.iter().filter(|damage| damage.partition(world).is_some_and(|at| Some(at.topic) == topic)) {
         // A killed node without its boot id must assume a power loss, which explains a shorter log.
         let lacks_boot_id = damages.iter().any(|other| other.holder == damage.holder && other.target.kind == "boot-id");
-        if damage.hits_end && damage.state == NodeState::Killed && lacks_boot_id {
+        let is_like_power_loss = damage.state == NodeState::Killed && lacks_boot_id;
+        let is_undone_by_append = damage.state == NodeState::Running && damage.cuts_only_zeros;
+        if damage.hits_end && (is_like_power_loss || is_undone_by_append) {
             continue;
         }
         let listed = match damage.holder {

@@ -54,6 +54,8 @@ pub struct Damage {
     pub content: Option<Vec<u8>>,
     /// True if it hits the last segment of a log.
     pub hits_end: bool,
+    /// True if the file has only lost zeros at its end. A write after them brings them back.
+    pub cuts_only_zeros: bool,
 }
 
 impl Damage {
@@ -177,10 +179,12 @@ impl<'a> Round<'a> {
                 continue;
             }
             let harm = self.random.one_of(&harms);
-            let mut damage = Damage { holder, state, target, content: None, hits_end: false };
+            let mut damage = Damage { holder, state, target, content: None, hits_end: false, cuts_only_zeros: false };
             if let Some(present) = self.content(holder, &damage.target.path) {
                 let older = self.memory.older(holder, &damage.target.path, &present);
                 damage.content = harm.apply(&present, older, self.random.next());
+                let lost_end = damage.content.as_deref().and_then(|rest| present.strip_prefix(rest));
+                damage.cuts_only_zeros = lost_end.is_some_and(|end| end.iter().all(|byte| *byte == 0));
                 if damage.content == Some(present) {
                     continue;
                 }
