@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The largest size of an index file in bytes.
-const INDEX_LIMIT: u64 = 1 << 31;
+pub(super) const INDEX_LIMIT: u64 = 1 << 31;
 /// A log begins a new segment after a gap if the offsets would not fit into its index.
 const FAR: i64 = 1 << 30;
 
@@ -84,7 +84,7 @@ pub struct Examination {
     pub(super) runs: Vec<Run>,
     last: Option<LastBatch>,
     has_unreadable_bytes: bool,
-    has_gaps: bool,
+    pub(super) has_gaps: bool,
     /// The number of abort markers. It counts them only in a segment that has no summary of its batches.
     pub(super) aborts: u32,
     /// The summary of all batches with a valid checksum.
@@ -207,16 +207,9 @@ impl Examination {
         }
         let is_done = self.position >= self.size;
         if is_done && self.has_moved_batch() {
-            self.runs.clear();
+            self.runs = self.unmoved_runs(&*file, &path)?;
         }
         Ok(is_done)
-    }
-
-    /// Returns true if a batch has a changed offset that fits into a gap. The digest does not tell which one.
-    fn has_moved_batch(&self) -> bool {
-        let summary = &self.known.summary;
-        let has_same_records = summary.content.map(|it| it.records) == self.found.content.map(|it| it.records);
-        self.has_gaps && self.is_one_run() && summary.size == self.size && has_same_records && !self.matches_summary()
     }
 
     /// Opens the file by its name, because the segment can still have one open that was deleted or replaced.

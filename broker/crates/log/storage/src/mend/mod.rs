@@ -18,6 +18,7 @@
 
 mod derive;
 mod examine;
+mod moved;
 mod refill;
 mod split;
 

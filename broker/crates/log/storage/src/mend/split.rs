@@ -104,6 +104,10 @@ impl Examination {
         let holes: Vec<_> = parts.iter().filter_map(Output::missing_offsets).collect();
         let path = self.segment.path(Kind::Log);
         tracing::error!(path = %path.display(), ?holes, "a segment is damaged or missing; its intact records are kept");
+        // No refill follows, which would list the repair.
+        if holes.is_empty() && !self.extent.is_open_ended && !self.may_be_older_version() {
+            self.shared.dir.note_rebuilt(self.segment.file_name(Kind::Log));
+        }
         Output::finish_all(parts, vec![self.segment], None)
     }
 
