@@ -138,9 +138,10 @@ impl KnownArchive {
         // A trim can pass a transaction that is not decided. It then passes the end too, and leaves no parts.
         let is_archived = |first: Offset| first < self.end() && self.get().manifest.is_some();
         let is_marked = self.end() == Offset::ZERO || self.end().get() == self.marked_end.load(Ordering::Acquire);
-        let is_complete = matches
-            && self.get().recovery.is_none()
-            && (is_marked || !log.first_open_transaction().is_some_and(is_archived));
+        // A marker can be in a hole, and a second one would end a later transaction. The repair compares again.
+        let lacks_marker =
+            || log.first_open_transaction().is_some_and(is_archived) && log.reader().has_reliable_epochs();
+        let is_complete = matches && self.get().recovery.is_none() && (is_marked || !lacks_marker());
         let matched = self.matches.swap(matches, Ordering::AcqRel);
         let was_complete = self.is_complete.swap(is_complete, Ordering::AcqRel);
         (matches && !matched) || (is_complete && !was_complete)

@@ -110,6 +110,10 @@ impl PartitionHandle {
             markers.push(batch.map_err(|error| ReplicaError::Invalid { reason: error.to_string() })?);
         }
         self.as_follower(epoch, |log| {
+            // A hole was found meanwhile, which can have the markers.
+            if !log.reader().has_reliable_epochs() {
+                return Ok(archive.end);
+            }
             for marker in markers.chunks(1) {
                 log.append(marker, epoch)?;
             }

@@ -23,8 +23,8 @@ use tokio::sync::MutexGuard;
 pub(super) struct RepairFlags {
     /// Another replica should lead.
     gives_way: AtomicBool,
-    /// The log does not know the last batches of all producers, so it could append one twice.
-    holds_appends: AtomicBool,
+    /// No copy of the missing records exists, so appends need not wait for them.
+    has_resumed: AtomicBool,
     has_lost_end: AtomicBool,
 }
 
@@ -32,7 +32,7 @@ impl RepairFlags {
     pub(super) fn new(log: &Log) -> Self {
         Self {
             gives_way: AtomicBool::new(false),
-            holds_appends: AtomicBool::new(!log.reader().has_reliable_epochs()),
+            has_resumed: AtomicBool::new(false),
             has_lost_end: AtomicBool::new(log.has_lost_end()),
         }
     }
@@ -43,9 +43,13 @@ impl RepairFlags {
 }
 
 impl PartitionState {
-    /// Returns true if appends must wait for an attempt to fill a hole.
+    /// Returns true if a hole that may still be filled hides the last batches of producers. A retry would be appended twice.
     pub(super) fn holds_appends(&self) -> bool {
-        self.repair.holds_appends.load(Ordering::Acquire) && !self.reader().damage().is_empty()
+        if self.reader().has_reliable_epochs() || self.repair.has_resumed.load(Ordering::Acquire) {
+            return false;
+        }
+        let Damage { suspects, holes, .. } = self.reader().damage();
+        !suspects.is_empty() || !holes.is_empty()
     }
 }
 
@@ -98,9 +102,14 @@ impl PartitionHandle {
         self.inner().mark_active();
     }
 
-    /// Lets a leader append although a hole hides the last batches of some producers.
+    /// Returns true if this replica appends nothing as a leader, because a hole hides the last batches of producers.
+    pub fn holds_appends(&self) -> bool {
+        self.inner().holds_appends()
+    }
+
+    /// Ends [`Self::holds_appends`] until the holes change.
     pub fn resume_appends(&self) {
-        self.inner().repair.holds_appends.store(false, Ordering::Release);
+        self.inner().repair.has_resumed.store(true, Ordering::Release);
     }
 
     /// Returns the leader epoch of the record at `offset − 1`, or `None` if that is not known for certain.
@@ -293,6 +302,9 @@ impl Partition {
             let mut writer = self.lock();
             let log = writer.log()?;
             let reloads_state = !self.reader().has_reliable_epochs();
+            if mended.is_some() {
+                self.repair.has_resumed.store(false, Ordering::Release);
+            }
             log.swap_mended(mended, self.options.clock.now())?;
             if reloads_state {
                 self.gate.begin(log.producers());

@@ -168,7 +168,7 @@ impl PartitionHandle {
     /// Returns the largest leader epoch in the leader's log that is not larger than `epoch`, and its end offset. Returns (−1, −1) if that is
     /// unknown (KIP-101, KIP-320).
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        self.reader().epoch_end(epoch, self.leader_epoch())
+        self.reader().epoch_end_despite_damage(epoch, self.leader_epoch())
     }
 
     /// Like [`Self::epoch_end`], but only for epochs that have records in the log. A follower can ask this, too.
@@ -359,8 +359,7 @@ impl PartitionHandle {
     ) -> BoxFuture<'a, Result<(), ReplicaError>> {
         Box::pin(async move {
             let (before, committed) = (self.inner().log_end(), self.high_watermark());
-            // A hole can hide leader epochs, so that the log differs from the leader's only in what it knows.
-            let has_holes = !self.damage().holes.is_empty();
+            let holes = self.damage().holes;
             let cut = |log: &mut Log, to| {
                 if to < log.start_offset() { log.restart_at(to) } else { log.truncate_without_sync(to) }
             };
@@ -368,7 +367,9 @@ impl PartitionHandle {
             // If the truncation went below the local start, the log needs the state from the archive again.
             *lock(&self.inner().skipped) = None;
             let (after, partition) = (self.inner().log_end(), &self.inner().name);
-            if after < committed && !has_holes {
+            // A hole can hide leader epochs, so that the log differs from the leader's only in what it knows.
+            let ends_at_hole = holes.iter().any(|hole| (hole.start..=hole.end).contains(&after));
+            if after < committed && !ends_at_hole {
                 tracing::error!(
                     %partition, from = %before, to = %after, high_watermark = %committed,
                     "committed records were truncated, because the leader does not have them",

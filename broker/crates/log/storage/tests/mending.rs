@@ -440,7 +440,7 @@ fn a_segment_from_before_a_compaction_is_outdated_and_is_not_cleaned_again() {
 }
 
 #[test]
-fn a_changed_offset_that_fits_into_a_gap_is_never_served() {
+fn a_changed_offset_that_fits_into_a_gap_is_never_served_and_the_other_batches_stay() {
     let bases = [2, 8, 11, 14, 24, 36, 39, 52];
     let first = path("00000000000000000000.log");
     for (number, bit) in (0..bases.len()).flat_map(|number| (0..4).map(move |bit| (number, bit))) {
@@ -475,8 +475,54 @@ fn a_changed_offset_that_fits_into_a_gap_is_never_served() {
             }
             scrub(&mut log);
         }
-        assert!(!reader.damage().holes.is_empty(), "bit {bit} of batch {number}");
+        let missing = Vec::from_iter(bases.into_iter().filter(|base| read(*base, 1).is_none()));
+        // If the changed batch overlaps its neighbour, either can be the wrong one.
+        assert!(missing.contains(&bases[number]) && missing.len() <= 2, "bit {bit} of batch {number}: {missing:?}");
     }
+}
+
+#[test]
+fn a_segment_that_is_rewritten_without_a_hole_counts_as_rebuilt() {
+    let (disk, expected, context) = closed_log(config());
+    let first = path("00000000000000000000.log");
+    disk.replace_behind(&first, Some([disk.content(&first).unwrap(), vec![0; 100]].concat()));
+    let mut log = open(&disk, config(), context);
+    scrub(&mut log);
+    assert!(log.reader().take_rebuilt().contains(&"00000000000000000000.log".to_owned()));
+    assert_eq!(read_all(&log.reader()).len(), expected.len());
+}
+
+#[test]
+fn a_refill_leaves_out_a_batch_of_a_leader_epoch_that_the_log_never_had() {
+    let disk = SimDisk::new(1);
+    let mut log = open(&disk, config(), OpenContext { fresh: true, ..OpenContext::default() });
+    let mut other = open(&SimDisk::new(2), config(), OpenContext { fresh: true, ..OpenContext::default() });
+    for (own, others) in [(1, 1), (1, 2), (3, 3)] {
+        log.append(&[batch(3, 10).build()], LeaderEpoch::new(own)).unwrap();
+        other.append(&[batch(3, 10).build()], LeaderEpoch::new(others)).unwrap();
+    }
+    log.close_active().unwrap();
+    disk.replace_behind(&path("00000000000000000000.log"), None);
+    scrub(&mut log);
+    refill(&mut log, &read_all(&other.reader()));
+    let headers = read_all(&log.reader()).into_values().map(|(batch, _)| *batch.header());
+    let found = Vec::from_iter(headers.map(|header| (header.leader_epoch.get(), header.records_count)));
+    assert_eq!(found, [(1, 3), (1, 0), (3, 3)]);
+}
+
+#[test]
+fn a_leader_denies_no_epoch_that_a_hole_can_hide() {
+    let mut log = open(&SimDisk::new(1), config(), OpenContext { fresh: true, ..OpenContext::default() });
+    let append = |log: &mut Log, epoch| log.append(&[batch(3, 10).build()], LeaderEpoch::new(epoch)).map(drop).unwrap();
+    append(&mut log, 1);
+    append(&mut log, 3);
+    log.append_hole(Offset::new(10)).unwrap();
+    append(&mut log, 6);
+    let end_of = |epoch| {
+        let (epoch, end) = log.reader().epoch_end_despite_damage(LeaderEpoch::new(epoch), LeaderEpoch::new(8));
+        (epoch.get(), end.get())
+    };
+    assert_eq!([2, 5, 7, 9].map(end_of), [(1, 3), (5, 10), (6, 13), (-1, -1)]);
 }
 
 #[test]

@@ -234,7 +234,8 @@ async fn finish(
     let complete = move || {
         let producers = handle.producers().map_err(|error| error.to_string())?;
         let known = producers.iter().map(|producer| producer.id).into_set();
-        state.retain(log_start, |producer| known.contains(&producer));
+        let may_be_hidden = handle.holds_appends();
+        state.retain(log_start, |producer| may_be_hidden || known.contains(&producer));
         builder.finish((name, written), &state.encode(), (&manifest, place), log_start).map(|part| (part, state))
     };
     let (BuiltPart { pieces, manifest, place }, state) = job.offload(complete).await?;

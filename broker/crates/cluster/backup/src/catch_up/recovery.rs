@@ -94,9 +94,16 @@ async fn download(job: &Job, tail: &Tail) -> Result<bool, JobError> {
 fn first_difference(handle: &PartitionHandle, mut batches: &[u8]) -> Option<Offset> {
     // The copy of a cleaned log can lack whole epochs.
     let comparable = handle.local_start().max(handle.cleaned_upto());
+    let holes = handle.damage().holes;
     loop {
         let header = BatchHeader::parse(batches).ok().filter(|header| header.base_offset < handle.log_end())?;
-        let own = handle.epoch_before(header.base_offset.next());
+        let end = header.base_offset.next();
+        let is_in_hole = holes.iter().any(|hole| hole.contains(&header.base_offset));
+        let own = if is_in_hole {
+            handle.certain_epoch_before(end).unwrap_or(LeaderEpoch::NONE)
+        } else {
+            handle.epoch_before(end)
+        };
         if header.base_offset >= comparable && own != LeaderEpoch::NONE && own != header.leader_epoch {
             return Some(header.base_offset);
         }

@@ -183,7 +183,9 @@ impl Repair {
         // The followers cannot pass records that they have not copied yet. Another leader makes these needless.
         let blocks_followers = holes.iter().any(|hole| hole.offsets.end > handle.high_watermark());
         handle.set_gives_way(blocks_followers && handle.is_leader());
-        handle.resume_appends();
+        if !holes.is_empty() && holes.iter().all(|hole| hole.search == Search::Exhausted) {
+            handle.resume_appends();
+        }
 
         let mut lost = Vec::new();
         let mut awaited = handle.damage().outdated;
@@ -211,8 +213,9 @@ impl Repair {
             self.problems.damaged.clear();
         } else {
             let obstacle = obstacle.unwrap_or("no sound replica has answered");
-            let cause =
-                format!("{} are damaged on node {}, and {obstacle}", self.describe(&awaited), self.cluster.node_id());
+            let effect = if handle.is_leader() && handle.holds_appends() { "; producers wait for them" } else { "" };
+            let (offsets, node) = (self.describe(&awaited), self.cluster.node_id());
+            let cause = format!("{offsets} are damaged on node {node}, and {obstacle}{effect}");
             self.problems.damaged.report(
                 cause,
                 "start the nodes with the other replicas, or unregister those that are lost, and check the bucket; the \

@@ -6,6 +6,7 @@ use millrace_metadata::{
     Archive, ArchiveChange, ArchiveStep, BucketAccess, BucketChange, ClusterBucket, ManifestRef, MetadataVersion,
     PartName, REMOTE_STORAGE, Span,
 };
+use millrace_model::control::Marker;
 use millrace_model::{LeaderEpoch, lock};
 use millrace_storage::{AbortedTransaction, FileSlice, LogState, ReadError};
 
@@ -345,4 +346,46 @@ async fn the_cleaner_stops_at_the_pin() {
         assert_eq!(node.bench.partitions.clean_one(&options, &crate::NoOtherReplicas).await, is_cleaned);
         assert_eq!(node.replica().cleaned_upto(), at(pin));
     }
+}
+
+const FIRST_SEGMENT: &str = "/data/t-0/00000000000000000000.log";
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_appends_nothing_while_a_hole_hides_the_last_batches_of_a_producer() {
+    let mut node = Node::new(&[]).await;
+    let batches = node.produce().await;
+    node.restart().await;
+    node.bench.disk.replace_behind(Path::new(FIRST_SEGMENT), None);
+    let leader = node.replica();
+    leader.reader().suspect_all();
+    let mending = leader.mending().await;
+    mending.mend_suspects().await.unwrap();
+    let retry = leader.append(batch(&["a", "b"], Some(2)), Origin::Client).await;
+    assert!(matches!(retry, Err(AppendError::NotLeader)), "{retry:?}");
+
+    let batches = Batch::all(batches).map(Result::unwrap).collect();
+    let (refill, _) = mending.push(mending.refill(at(0)).unwrap(), batches).await.unwrap();
+    mending.finish(refill).await.unwrap();
+    assert!(node.recognizes_a_retry().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_does_not_end_an_archived_transaction_whose_marker_can_be_in_a_hole() {
+    let mut node = Node::new(&[]).await;
+    let (producer_id, producer_epoch) = (ProducerId::new(5), ProducerEpoch::new(0));
+    let Admission::Verify(guard) = node.replica().admission(producer_id, producer_epoch) else { panic!("it is open") };
+    let mut builder = BatchBuilder::new().producer(producer_id, producer_epoch, 0).transactional();
+    builder.append(Timestamp::new(1000), Some(b"k"), Some(b"v"), HeaderSource::None).unwrap();
+    let condition = AppendCondition { guard: Some(guard), ..AppendCondition::default() };
+    node.replica().append_with(builder.build().unwrap(), Origin::Client, condition).await.unwrap();
+    let without_marker = node.bench.disk.content(Path::new(FIRST_SEGMENT));
+    let marker = Marker { producer_id, producer_epoch, committed: true, coordinator_epoch: 0 };
+    node.replica().append(marker.batch(Timestamp::new(1000)).unwrap(), Origin::Coordinator).await.unwrap();
+    node.store(1, EPOCH).await;
+
+    node.bench.disk.replace_behind(Path::new(FIRST_SEGMENT), without_marker);
+    node.restart().await;
+    let leader = node.replica();
+    assert_eq!(leader.damage().holes, [at(1)..at(2)]);
+    assert!(leader.holds_appends() && !leader.lacks_only_markers());
 }

@@ -146,11 +146,11 @@ impl Log {
                 segment.write_summary()?;
             }
         }
-        self.shared.lacks_state.store(lacks_state, Ordering::Release);
         self.replayed = if self.replayed.is_empty() { from..self.end } else { self.replayed.start.min(from)..self.end };
         if self.epochs != before {
             self.show_epochs();
         }
+        self.shared.lacks_state.store(lacks_state, Ordering::Release);
         if self.shared.generations.load().as_slice() != self.generations.entries().as_slice() {
             self.show_generations();
         }

@@ -30,7 +30,7 @@ use crate::io::handover::lock;
 use crate::segment::Segment;
 use crate::summary::{SegmentState, Summary};
 use crate::{LogReader, StorageError};
-use millrace_model::Offset;
+use millrace_model::{LeaderEpoch, Offset};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -120,6 +120,23 @@ impl LogReader {
             segment.replace_summary(Summary { state: SegmentState::Closed, ..segment.summary() })?;
         }
         Ok(())
+    }
+
+    /// Like [`Self::epoch_end`], but if damage hides the epoch of the record before the end, it counts as `epoch`. With an older one,
+    /// a follower would truncate its own records of `epoch`, which can be the last copies.
+    pub fn epoch_end_despite_damage(&self, epoch: LeaderEpoch, leader: LeaderEpoch) -> (LeaderEpoch, Offset) {
+        let was_reliable = self.has_reliable_epochs();
+        let (known, end) = self.epoch_end(epoch, leader);
+        if was_reliable && self.has_reliable_epochs() || end < Offset::ZERO {
+            return (known, end);
+        }
+        let is_hidden = self.segment_at(end.plus(-1)).is_some_and(|(segment, segment_end)| {
+            let health = segment.health();
+            // The epochs are read again only after a hole was filled.
+            let is_just_filled = segment_end == end && health.summary.newest_epoch > known;
+            health.is_suspect || segment.is_hole() || is_just_filled
+        });
+        (if is_hidden { epoch } else { known }, end)
     }
 
     /// Returns the segment that has an offset, or else the first one, and the offset after it.

@@ -10,6 +10,7 @@ use millrace_model::rewrite::placeholder_for;
 use millrace_model::{Batch, LeaderEpoch, Offset};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The segments that replace consecutive offsets of one segment. Their files are removed if it is dropped.
 #[derive(Debug)]
@@ -43,7 +44,7 @@ impl LogReader {
 
     /// Returns false if the leader epochs were read from a log with holes, so that some may begin earlier than it says.
     pub fn has_reliable_epochs(&self) -> bool {
-        self.shared.reliable_epochs().is_some()
+        !self.shared.lacks_state.load(Ordering::Acquire)
     }
 }
 
