@@ -345,6 +345,8 @@ impl ClusterHandle {
             // Waits for files that are being written, because the directory may be opened again immediately.
             drop(self.inner.scrubber.newest_snapshot.lock().await);
             self.inner.group.log.await_writes().await;
+            // The next start relies on it, although the machine may lose its power before that.
+            self.inner.group.log.sync_witness().await;
         })
     }
 

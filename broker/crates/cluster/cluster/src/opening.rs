@@ -57,8 +57,10 @@ pub(super) async fn open(
             (state, Finding::Accepted(format!("the node had lost entries of the metadata up to {}", owed.index)))
         }
         Files::Damaged(mut salvage) => {
+            let may_have_lost_power = options.broker.as_ref().is_none_or(|broker| broker.lost_unsynced);
+            let is_doubtful = salvage.may_have_old_witness || salvage.relies_on_witness && may_have_lost_power;
             // A single node has nobody to ask, and no other node relies on what it has confirmed.
-            if salvage.may_have_old_witness && options.others.is_some() {
+            if is_doubtful && options.others.is_some() {
                 salvage.is_loss_known = false;
             }
             check_owner(options, &salvage.state, node)?;

@@ -76,6 +76,7 @@ struct Machine {
     /// Whether its data directory shows that a node of a cluster has used it.
     was_member: bool,
     accepts_loss: bool,
+    lost_unsynced: bool,
     disk: SimDisk,
     clock: Arc<dyn millrace_model::Clock>,
     seed: u64,
@@ -120,6 +121,7 @@ impl Machine {
             only_controller: false,
             was_member: false,
             accepts_loss: false,
+            lost_unsynced: false,
             seeds,
             directory: u128::from(node.unsigned_abs()),
             disk,
@@ -150,7 +152,7 @@ impl Machine {
             rack: None,
             incarnation: directory,
             node_address: Some(address.clone()),
-            lost_unsynced: false,
+            lost_unsynced: self.lost_unsynced,
         };
         let others = OtherNodes {
             peers: Peers::new(self.network.of(&self.address), Introduction { node: id, cluster: None }),

@@ -2,7 +2,7 @@
 //!
 //! | finding | what the node has confirmed |
 //! |---|---|
-//! | the journal has less than its witness | is in the witness |
+//! | the journal has less than its witness | is in the witness, unless a power loss can have taken its last writes |
 //! | the snapshot ends before the journal begins | is in the journal, whose entries cannot be used |
 //! | the journal is damaged or missing, and no witness is ahead of it | is unknown: the other nodes must tell |
 //! | the journal is damaged, and its witness may be older than its last record | is unknown, too |
@@ -44,6 +44,8 @@ pub(super) struct Salvage {
     pub(super) is_loss_known: bool,
     /// True if the journal is damaged, and nothing proves that the witness was written after its last record.
     pub(super) may_have_old_witness: bool,
+    /// True if only the witness tells how far the journal went.
+    pub(super) relies_on_witness: bool,
 }
 
 /// A journal without a witness, as earlier releases leave it. A start takes it for sound, because a crash can cause each
@@ -141,7 +143,8 @@ pub(super) fn examine(
     if let Some((records, _)) = &later {
         state.owe(&confirmed_by(records));
     }
-    Ok((snapshot, Files::Damaged(Salvage { state, damage, is_loss_known, may_have_old_witness })))
+    let salvage = Salvage { state, damage, is_loss_known, may_have_old_witness, relies_on_witness: is_behind };
+    Ok((snapshot, Files::Damaged(salvage)))
 }
 
 /// Returns true if a witness that is ahead of the intact part of a journal was written after the last record. `later`

@@ -7,6 +7,7 @@
 //! - The witness is never ahead of an intact journal. It is written after the journal is synced and before the node
 //!   answers. Before a truncation it is lowered and synced.
 //! - A witness that is missing, damaged or old proves nothing, and does no harm. So no answer waits for its sync.
+//!   After a power loss, it therefore shows that entries are lost, but not how many.
 //!
 //! The file begins with one frame of JSON, which is overwritten in place. The bytes after the frame have no meaning.
 

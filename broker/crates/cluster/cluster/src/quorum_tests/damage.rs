@@ -86,6 +86,27 @@ async fn an_old_witness_does_not_limit_what_a_damaged_journal_has_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_witness_of_a_shutdown_survives_a_power_loss() {
+    let (mut machines, older) = with_topic_on_two().await;
+    machines[1].disk = machines[1].disk.restart(Crash::Power);
+    FileFault::Older.apply(&machines[1].disk, JOURNAL, &older);
+    expect_wait_for_the_first(&machines, "a power loss after the shutdown").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_power_loss_the_witness_does_not_limit_what_a_cut_journal_has_lost() {
+    let (mut machines, older) = with_topic_on_two().await;
+    let journal = Path::new(JOURNAL);
+    let disk = &machines[1].disk;
+    disk.replace_synced(journal, &older).unwrap();
+    let (opened, state) = crate::journal::Journal::open(Arc::new(disk.clone()), journal).unwrap().unwrap();
+    opened.witness().write(&state.confirmed()).unwrap();
+    disk.replace_synced(journal, &older[..older.len() / 2]).unwrap();
+    machines[1].lost_unsynced = true;
+    expect_wait_for_the_first(&machines, "an old witness").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_loss_is_remembered_across_a_restart_until_an_operator_accepts_it() {
     let (mut machines, older) = with_topic_on_two().await;
     FileFault::Older.apply(&machines[1].disk, JOURNAL, &older);
