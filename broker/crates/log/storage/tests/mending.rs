@@ -511,6 +511,19 @@ fn a_refill_leaves_out_a_batch_of_a_leader_epoch_that_the_log_never_had() {
 }
 
 #[test]
+fn after_a_power_loss_the_segments_after_a_damaged_one_stay_if_that_was_committed() {
+    for is_committed in [true, false] {
+        let (disk, expected, _) = closed_log(config());
+        disk.corrupt(&path("00000000000000000000.log"), 600, 1);
+        let end = expected.values().last().map(|(batch, _)| batch.header().next_offset());
+        let high_watermark = end.filter(|_| is_committed);
+        let log = open(&disk, config(), OpenContext { high_watermark, ..OpenContext::default() });
+        assert_eq!(Some(log.end_offset()) == end, is_committed);
+        assert_eq!(read_all(&log.reader()).len() == expected.len() - 1, is_committed);
+    }
+}
+
+#[test]
 fn a_leader_denies_no_epoch_that_a_hole_can_hide() {
     let mut log = open(&SimDisk::new(1), config(), OpenContext { fresh: true, ..OpenContext::default() });
     let append = |log: &mut Log, epoch| log.append(&[batch(3, 10).build()], LeaderEpoch::new(epoch)).map(drop).unwrap();

@@ -383,7 +383,10 @@ async fn a_leader_does_not_end_an_archived_transaction_whose_marker_can_be_in_a_
     node.replica().append(marker.batch(Timestamp::new(1000)).unwrap(), Origin::Coordinator).await.unwrap();
     node.store(1, EPOCH).await;
 
+    node.restart().await;
     node.bench.disk.replace_behind(Path::new(FIRST_SEGMENT), without_marker);
+    node.replica().reader().suspect_all();
+    node.replica().mending().await.mend_suspects().await.unwrap();
     node.restart().await;
     let leader = node.replica();
     assert_eq!(leader.damage().holes, [at(1)..at(2)]);

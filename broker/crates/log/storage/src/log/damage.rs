@@ -174,7 +174,7 @@ impl Log {
     pub(super) fn extent(&self, segment: &Segment, next: Option<Offset>, context: &OpenContext) -> Extent {
         let is_believed = context.clean_shutdown || context.same_boot;
         let point = context.recovery_point.unwrap_or(Offset::ZERO);
-        if let Some(next) = next.filter(|next| is_believed || *next <= point) {
+        if let Some(next) = next.filter(|next| is_believed || *next <= point || context.is_committed_before(*next)) {
             return Extent::ending_at(next);
         }
         let mut extent = Extent {

@@ -66,6 +66,12 @@ impl OpenContext {
     pub(super) fn synced_and_committed(&self) -> Option<Offset> {
         self.recovery_point.min(self.high_watermark).filter(|_| !self.foreign)
     }
+
+    /// Returns true if a replicated log has only committed records before the segment at `next`. No truncation can then have left
+    /// that segment behind. So what is missing before it is a hole for the other replicas to fill, even if it may not have been synced.
+    pub(super) fn is_committed_before(&self, next: Offset) -> bool {
+        self.is_replicated && !self.foreign && self.high_watermark >= Some(next)
+    }
 }
 
 /// Statistics of the recovery of a log.
@@ -92,6 +98,8 @@ struct Scanned {
     /// The summary of the batches that were read.
     summary: Summary,
     has_control: bool,
+    /// Whether a gap precedes the last batch that was read.
+    ends_after_gap: bool,
 }
 
 /// The bytes after the last complete batch of a segment.
@@ -331,7 +339,8 @@ impl Log {
     }
 
     /// Reads all segments that end after the recovery point, and truncates the log at the first invalid batch. If that is before
-    /// the recovery point, it only suspects the segment. Returns an offset from which the transaction indexes can be rebuilt.
+    /// the recovery point or in a committed segment, it only suspects the segment. Returns an offset from which the transaction
+    /// indexes can be rebuilt.
     fn check_segments(
         &mut self,
         segments: &mut Vec<Arc<Segment>>,
@@ -358,8 +367,13 @@ impl Log {
             let may_end_early = !torn
                 && (is_as_closed || evidence == Evidence::Absent && self.shared.dir.may_have_gap_after(segment.base));
             let lacks_synced = point.is_some_and(|point| scanned.end < next.map_or(point, |next| next.min(point)));
-            let is_damaged =
-                lacks_synced && if next.is_some() { !may_end_early } else { scanned.size < segment.size() };
+            let is_broken = |next: Offset| torn || scanned.end > next || scanned.end < next && !may_end_early;
+            let lacks_committed = next.is_some_and(|next| context.is_committed_before(next) && is_broken(next));
+            // No checksum covers a base offset. If one has changed, it is the batch after it that does not fit.
+            let may_have_moved = scanned.ends_after_gap && (torn || next.is_some_and(|next| scanned.end > next));
+            let is_damaged = lacks_committed
+                || may_have_moved
+                || lacks_synced && if next.is_some() { !may_end_early } else { scanned.size < segment.size() };
             segment.change_health(|health| health.is_suspect = is_damaged && !examined.contains(&segment.base));
             if segment.health().is_suspect {
                 // The later segments are not known to be unsound yet.
@@ -519,6 +533,7 @@ impl Log {
         let mut walk = Walk::new(&*file, &path, from, size, end, SCAN, check);
         let mut summary = Summary::empty(segment.base, self.config.index_interval_bytes);
         let mut has_control = false;
+        let mut ends_after_gap = false;
         let rest = loop {
             let position = walk.position();
             match walk.step()? {
@@ -526,6 +541,7 @@ impl Log {
                     index.batch(&header, header.base_offset, position);
                     summary.add(&header);
                     has_control |= header.attributes.is_control();
+                    ends_after_gap = header.base_offset > end;
                     end = header.next_offset();
                 }
                 WalkStep::End => break Rest::Nothing,
@@ -536,7 +552,7 @@ impl Log {
                 }
             }
         };
-        Ok(Scanned { index, written, trimmed, size: walk.position(), end, rest, summary, has_control })
+        Ok(Scanned { index, written, trimmed, size: walk.position(), end, rest, summary, has_control, ends_after_gap })
     }
 
     /// Returns the last plausible index entry (last offset and position of a batch), and the state of the time index at that
