@@ -140,7 +140,7 @@ impl KnownArchive {
         let is_marked = self.end() == Offset::ZERO || self.end().get() == self.marked_end.load(Ordering::Acquire);
         // A marker can be in a hole, and a second one would end a later transaction. The repair compares again.
         let lacks_marker =
-            || log.first_open_transaction().is_some_and(is_archived) && log.reader().has_reliable_epochs();
+            || log.first_open_transaction().is_some_and(is_archived) && log.reader().has_reliable_state();
         let is_complete = matches && self.get().recovery.is_none() && (is_marked || !lacks_marker());
         let matched = self.matches.swap(matches, Ordering::AcqRel);
         let was_complete = self.is_complete.swap(is_complete, Ordering::AcqRel);

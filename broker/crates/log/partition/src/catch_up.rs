@@ -111,7 +111,7 @@ impl PartitionHandle {
         }
         self.as_follower(epoch, |log| {
             // A hole was found meanwhile, which can have the markers.
-            if !log.reader().has_reliable_epochs() {
+            if !log.reader().has_reliable_state() {
                 return Ok(archive.end);
             }
             for marker in markers.chunks(1) {

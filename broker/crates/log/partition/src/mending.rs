@@ -45,11 +45,11 @@ impl RepairFlags {
 impl PartitionState {
     /// Returns true if a hole that may still be filled hides the last batches of producers. A retry would be appended twice.
     pub(super) fn holds_appends(&self) -> bool {
-        if self.reader().has_reliable_epochs() || self.repair.has_resumed.load(Ordering::Acquire) {
+        if self.reader().has_reliable_state() || self.repair.has_resumed.load(Ordering::Acquire) {
             return false;
         }
         let Damage { suspects, holes, .. } = self.reader().damage();
-        !suspects.is_empty() || !holes.is_empty()
+        !suspects.is_empty() || holes.iter().any(|hole| self.reader().hides_state(hole))
     }
 }
 
@@ -107,6 +107,11 @@ impl PartitionHandle {
         self.inner().holds_appends()
     }
 
+    /// Returns true if this hole is one of those that [`Self::holds_appends`] waits for.
+    pub fn hides_state(&self, hole: &Range<Offset>) -> bool {
+        self.reader().hides_state(hole)
+    }
+
     /// Ends [`Self::holds_appends`] until the holes change.
     pub fn resume_appends(&self) {
         self.inner().repair.has_resumed.store(true, Ordering::Release);
@@ -115,7 +120,7 @@ impl PartitionHandle {
     /// Returns the leader epoch of the record at `offset − 1`, or `None` if that is not known for certain.
     pub fn certain_epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
         Some(self.epoch_before(offset))
-            .filter(|epoch| *epoch != LeaderEpoch::NONE && self.reader().has_reliable_epochs())
+            .filter(|epoch| *epoch != LeaderEpoch::NONE && self.reader().has_reliable_state())
     }
 
     /// Returns true if the log was found to lack its last records when it was opened, and the cluster does not know that yet.
@@ -301,7 +306,7 @@ impl Partition {
         {
             let mut writer = self.lock();
             let log = writer.log()?;
-            let reloads_state = !self.reader().has_reliable_epochs();
+            let reloads_state = !self.reader().has_reliable_state();
             if mended.is_some() {
                 self.repair.has_resumed.store(false, Ordering::Release);
             }

@@ -49,14 +49,27 @@ pub(crate) struct Shared {
     /// A flush has not synced the files that it took over from the log.
     pub(crate) has_missed_flush: AtomicBool,
     pub(crate) failed_syncs: Arc<FailedSyncs>,
-    /// The producers and the leader epochs were read from a log with holes.
-    pub(crate) lacks_state: AtomicBool,
+    /// The offset of the first hole or damaged segment among those that the producers and the leader epochs were read from.
+    pub(crate) hidden_from: AtomicI64,
 }
 
+/// The value of [`Shared::hidden_from`] if there is no such offset.
+pub(crate) const NOTHING_HIDDEN: i64 = i64::MAX;
+
 impl Shared {
+    /// Returns true if the producers and the leader epochs were read from a log with holes.
+    pub(crate) fn lacks_state(&self) -> bool {
+        self.hidden_from.load(Ordering::Acquire) != NOTHING_HIDDEN
+    }
+
+    /// Records that the batches from an offset on have not all gone into the producers and the leader epochs.
+    pub(crate) fn hide_state_from(&self, offset: Offset) {
+        self.hidden_from.fetch_min(offset.get(), Ordering::AcqRel);
+    }
+
     /// Returns the leader epochs, unless they were read from a log with holes.
     pub(crate) fn reliable_epochs(&self) -> Option<Arc<Epochs>> {
-        (!self.lacks_state.load(Ordering::Acquire)).then(|| self.epochs.load_full())
+        (!self.lacks_state()).then(|| self.epochs.load_full())
     }
 
     pub(crate) fn start(&self) -> Offset {

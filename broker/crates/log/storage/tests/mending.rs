@@ -550,3 +550,33 @@ fn a_truncation_into_a_hole_keeps_the_rest_of_it() {
     let log = open(&disk.restart(Crash::Process), config(), OpenContext { same_boot: true, ..OpenContext::default() });
     assert_eq!((log.end_offset(), log.reader().damage().holes), (Offset::new(7), vec![Offset::new(3)..Offset::new(7)]));
 }
+
+#[test]
+fn after_a_power_loss_a_raised_offset_of_the_last_batch_is_not_taken_for_a_gap() {
+    let (first, summary) = (path("00000000000000000000.log"), path("00000000000000000000.summary"));
+    for synced in [3, 6] {
+        let disk = SimDisk::new(1);
+        let mut log = open(&disk, config(), OpenContext { fresh: true, ..OpenContext::default() });
+        log.append(&[batch(3, 10).build()], LeaderEpoch::new(1)).unwrap();
+        let (last, older_summary) = (disk.content(&first).unwrap().len(), disk.content(&summary));
+        log.append(&[batch(3, 10).build()], LeaderEpoch::new(1)).unwrap();
+        drop(log);
+        let disk = disk.restart(Crash::Process);
+        disk.corrupt(&first, last + 7, 16);
+        if synced == 3 {
+            disk.replace_behind(&summary, older_summary);
+        }
+        let log = open(&disk, config(), OpenContext { recovery_point: Some(Offset::new(synced)), ..<_>::default() });
+        assert_eq!((log.end_offset(), log.has_lost_end()), (Offset::new(3), synced == 6), "synced up to {synced}");
+    }
+}
+
+#[test]
+fn only_the_holes_that_the_state_was_read_from_hide_it() {
+    let (disk, _, context) = closed_log(config());
+    disk.replace_behind(&path("00000000000000000000.log"), None);
+    let mut log = open(&disk, config(), context);
+    log.append_hole(log.end_offset().plus(5)).unwrap();
+    let reader = log.reader();
+    assert_eq!(Vec::from_iter(reader.damage().holes.iter().map(|hole| reader.hides_state(hole))), [false, true]);
+}

@@ -183,7 +183,8 @@ impl Repair {
         // The followers cannot pass records that they have not copied yet. Another leader makes these needless.
         let blocks_followers = holes.iter().any(|hole| hole.offsets.end > handle.high_watermark());
         handle.set_gives_way(blocks_followers && handle.is_leader());
-        if !holes.is_empty() && holes.iter().all(|hole| hole.search == Search::Exhausted) {
+        let mut hiding = holes.iter().filter(|hole| handle.hides_state(&hole.offsets)).peekable();
+        if hiding.peek().is_some() && hiding.all(|hole| hole.search == Search::Exhausted) {
             handle.resume_appends();
         }
 

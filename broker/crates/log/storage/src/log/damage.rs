@@ -14,7 +14,6 @@ use millrace_model::{Offset, Timestamp};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 impl Log {
     /// Closes the active segment, so that it can be mended.
@@ -61,7 +60,7 @@ impl Log {
     /// Returns true if the producers and the leader epochs were read from a log with holes. They are not stored then, and
     /// are read again when a hole is filled.
     pub(super) fn lacks_state(&self) -> bool {
-        self.shared.lacks_state.load(Ordering::Acquire)
+        self.shared.lacks_state()
     }
 
     /// Gives up the snapshots and transaction indexes that were derived from damaged batches, or without those of a hole.
@@ -69,7 +68,7 @@ impl Log {
         let Range { start, end } = self.replayed;
         let was_replayed = |hole: &Arc<Segment>| hole.is_hole() && hole.base < end && start < hole.summary().end;
         if mended.is_some_and(|mended| mended.segments.iter().any(was_replayed)) {
-            self.shared.lacks_state.store(true, Ordering::Release);
+            self.shared.hide_state_from(start);
             self.remove_snapshots(|offset| offset > start)?;
         }
         if !self.lacks_state() {
@@ -103,10 +102,10 @@ impl Log {
         list.pop();
         list.extend(hole.segments);
         self.shared.segments.store(Arc::new(list));
+        self.shared.hide_state_from(self.end);
         self.end = upto;
         self.begin_segment(upto);
         self.shared.tail.reset(Border { offset: upto, segment: upto, position: 0 });
-        self.shared.lacks_state.store(true, Ordering::Release);
         self.active_file().map(drop)
     }
 

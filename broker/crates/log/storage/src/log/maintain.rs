@@ -5,6 +5,7 @@ use super::{Active, Log, start_marker, summarize};
 use crate::StorageError;
 use crate::generations::Generations;
 use crate::io::{Disk, Open, ignore_missing};
+use crate::reader::NOTHING_HIDDEN;
 use crate::retention::{Candidate, choose};
 use crate::segment::{Access, Dir, Kind, Segment};
 use crate::summary::Summary;
@@ -173,9 +174,10 @@ impl Log {
         }
         let list: Vec<_> = self.shared.segments.load().iter().skip(expired.len()).cloned().collect();
         let first = list.first().map_or(self.end, |first| first.base);
-        if expired.iter().any(|segment| segment.is_hole()) && !list.iter().any(|segment| segment.is_hole()) {
+        let is_damaged = |segment: &Arc<Segment>| segment.is_hole() || segment.health().is_suspect;
+        if expired.iter().any(is_damaged) && !list.iter().any(is_damaged) {
             // Nothing more can be learned about the state.
-            self.shared.lacks_state.store(false, Ordering::Release);
+            self.shared.hidden_from.store(NOTHING_HIDDEN, Ordering::Release);
         }
         // The start is advanced before the files are renamed, so that all offsets that readers see have their files.
         self.shared.start.fetch_max(first.get(), Ordering::AcqRel);

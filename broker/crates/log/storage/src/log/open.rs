@@ -20,7 +20,7 @@ use crate::index::{INDEX_ENTRY, IndexBuilder, MaxTimestamp, TIME_ENTRY, parse_in
 use crate::io::{Disk, DiskFile, Open};
 use crate::mend::has_batch_after;
 use crate::producers::Producers;
-use crate::reader::Shared;
+use crate::reader::{NOTHING_HIDDEN, Shared};
 use crate::segment::{Access, Dir, Evidence, FileCache, Health, Kind, Segment};
 use crate::summary::{AbortedSum, SegmentState, Summary};
 use crate::tail::{Border, Tail};
@@ -100,6 +100,30 @@ struct Scanned {
     has_control: bool,
     /// Whether a gap precedes the last batch that was read.
     ends_after_gap: bool,
+}
+
+// No checksum covers a base offset. One that was raised leaves a gap before its batch, and it is the next batch that does not fit.
+impl Scanned {
+    const fn is_torn(&self) -> bool {
+        matches!(self.rest, Rest::Torn(_))
+    }
+
+    /// Returns true if a power loss does not explain how a segment ends, whose successor begins at `next`.
+    fn shows_damage_before(&self, next: Offset, may_end_early: bool, context: &OpenContext) -> bool {
+        let overlaps = self.is_torn() || self.end > next;
+        let is_short = self.end < next && !may_end_early;
+        let lacks_synced = is_short && context.recovery_point.is_some_and(|point| self.end < point);
+        let lacks_committed = (overlaps || is_short) && context.is_committed_before(next);
+        lacks_synced || lacks_committed || overlaps && self.ends_after_gap
+    }
+
+    /// Returns true if a power loss does not explain how the last segment ends, or if nothing confirms its last offsets.
+    fn shows_damage_at_end(&self, segment: &Segment, context: &OpenContext) -> bool {
+        let lacks_synced = self.size < segment.size() && context.recovery_point.is_some_and(|point| self.end < point);
+        let ends_unsynced = context.recovery_point.is_some_and(|point| self.end > point);
+        let can_be_copied = context.is_replicated && segment.health().evidence != Evidence::Absent;
+        lacks_synced || self.ends_after_gap && (self.is_torn() || ends_unsynced && can_be_copied)
+    }
 }
 
 /// The bytes after the last complete batch of a segment.
@@ -185,7 +209,7 @@ impl Log {
             failed: AtomicBool::new(false),
             has_missed_flush: AtomicBool::new(false),
             failed_syncs: Arc::clone(&context.failed_syncs),
-            lacks_state: AtomicBool::new(false),
+            hidden_from: AtomicI64::new(NOTHING_HIDDEN),
         };
         Self {
             shared: Arc::new(shared),
@@ -361,19 +385,15 @@ impl Log {
             }
             self.recovered.checked_segments += 1;
             let mut scanned = self.scan(&segment, false, true)?;
-            let torn = matches!(scanned.rest, Rest::Torn(_));
+            let torn = scanned.is_torn();
             let Health { summary: old, evidence, .. } = segment.health();
             let is_as_closed = evidence == Evidence::Recorded && old.size == scanned.size && Some(old.end) == next;
             let may_end_early = !torn
                 && (is_as_closed || evidence == Evidence::Absent && self.shared.dir.may_have_gap_after(segment.base));
-            let lacks_synced = point.is_some_and(|point| scanned.end < next.map_or(point, |next| next.min(point)));
-            let is_broken = |next: Offset| torn || scanned.end > next || scanned.end < next && !may_end_early;
-            let lacks_committed = next.is_some_and(|next| context.is_committed_before(next) && is_broken(next));
-            // No checksum covers a base offset. If one has changed, it is the batch after it that does not fit.
-            let may_have_moved = scanned.ends_after_gap && (torn || next.is_some_and(|next| scanned.end > next));
-            let is_damaged = lacks_committed
-                || may_have_moved
-                || lacks_synced && if next.is_some() { !may_end_early } else { scanned.size < segment.size() };
+            let is_damaged = match next {
+                Some(next) => scanned.shows_damage_before(next, may_end_early, context),
+                None => scanned.shows_damage_at_end(&segment, context),
+            };
             segment.change_health(|health| health.is_suspect = is_damaged && !examined.contains(&segment.base));
             if segment.health().is_suspect {
                 // The later segments are not known to be unsound yet.
@@ -628,7 +648,7 @@ fn tidy(dir: &Arc<Dir>, config: &LogConfig, context: &mut OpenContext) -> Result
 
 /// Returns true if intact batches follow the bytes at which a scan has ended. A process crash does not cause that.
 fn has_inner_damage(segment: &Arc<Segment>, scanned: Option<&Scanned>) -> Result<bool, StorageError> {
-    let Some(scanned) = scanned.filter(|scanned| matches!(scanned.rest, Rest::Torn(_))) else { return Ok(false) };
+    let Some(scanned) = scanned.filter(|scanned| scanned.is_torn()) else { return Ok(false) };
     let file = segment.read_file(Kind::Log, Access::WAITS)?;
     has_batch_after(&*file, &segment.path(Kind::Log), scanned.size..segment.size(), scanned.end)
 }

@@ -9,6 +9,7 @@ use crate::generations::{self, Generations};
 use crate::io::{DiskFile, read_if_exists};
 use crate::mend::with_ends;
 use crate::producers::Producers;
+use crate::reader::NOTHING_HIDDEN;
 use crate::segment::{Access, Kind, Segment};
 use crate::summary::CheckpointSums;
 use crate::transactions::AbortedTransaction;
@@ -86,7 +87,7 @@ impl Log {
     pub(super) fn load_producers(&mut self, believed: bool) -> Result<(), StorageError> {
         self.producers = Producers::default();
         let mut from = None;
-        let mut lacks_state = false;
+        let mut first_damaged = None;
         while let Some(&offset) = self.snapshots.last() {
             let path = self.shared.dir.file(offset, "snapshot");
             let read = self.shared.dir.disk.read(&path, SNAPSHOT_LIMIT).map_err(|error| error.to_string());
@@ -132,12 +133,12 @@ impl Log {
                 segment.trim_aborted(believed)?;
             }
             if end > walk_from {
-                lacks_state |= segment.is_hole();
+                first_damaged = first_damaged.or(segment.is_hole().then_some(segment.base));
                 match self.replay(segment, walk_from, from) {
                     // The state is read again when the segment is mended.
                     Err(error) if error.is_damage() => {
                         segment.suspect();
-                        lacks_state = true;
+                        first_damaged.get_or_insert(segment.base);
                     }
                     replayed => replayed?,
                 }
@@ -150,7 +151,7 @@ impl Log {
         if self.epochs != before {
             self.show_epochs();
         }
-        self.shared.lacks_state.store(lacks_state, Ordering::Release);
+        self.shared.hidden_from.store(first_damaged.map_or(NOTHING_HIDDEN, Offset::get), Ordering::Release);
         if self.shared.generations.load().as_slice() != self.generations.entries().as_slice() {
             self.show_generations();
         }

@@ -208,6 +208,9 @@ impl Examination {
         let is_done = self.position >= self.size;
         if is_done && self.has_moved_batch() {
             self.runs = self.unmoved_runs(&*file, &path)?;
+        } else if is_done && let Some(last) = self.last.filter(|last| self.is_unconfirmed(last)) {
+            self.drop_last(last);
+            self.last = None;
         }
         Ok(is_done)
     }
@@ -278,6 +281,13 @@ impl Examination {
             }
         }
         self.last = Some(LastBatch { header: *header, position: self.position, floor });
+    }
+
+    /// Returns true if the last batch of a log follows a gap, and nothing shows that its base offset is right.
+    fn is_unconfirmed(&self, last: &LastBatch) -> bool {
+        let is_unsynced = self.extent.is_open_ended && last.header.next_offset() > self.extent.synced;
+        let has_summaries = self.known.evidence != Evidence::Absent;
+        last.header.base_offset > last.floor && is_unsynced && has_summaries && !self.matches_summary()
     }
 
     fn drop_last(&mut self, last: LastBatch) {

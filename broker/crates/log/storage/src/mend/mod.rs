@@ -125,9 +125,9 @@ impl LogReader {
     /// Like [`Self::epoch_end`], but if damage hides the epoch of the record before the end, it counts as `epoch`. With an older one,
     /// a follower would truncate its own records of `epoch`, which can be the last copies.
     pub fn epoch_end_despite_damage(&self, epoch: LeaderEpoch, leader: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        let was_reliable = self.has_reliable_epochs();
+        let was_reliable = self.has_reliable_state();
         let (known, end) = self.epoch_end(epoch, leader);
-        if was_reliable && self.has_reliable_epochs() || end < Offset::ZERO {
+        if was_reliable && self.has_reliable_state() || end < Offset::ZERO {
             return (known, end);
         }
         let is_hidden = self.segment_at(end.plus(-1)).is_some_and(|(segment, segment_end)| {

@@ -42,9 +42,15 @@ impl LogReader {
         })
     }
 
-    /// Returns false if the leader epochs were read from a log with holes, so that some may begin earlier than it says.
-    pub fn has_reliable_epochs(&self) -> bool {
-        !self.shared.lacks_state.load(Ordering::Acquire)
+    /// Returns false if the state of the log was read past a hole. A leader epoch can then begin earlier than the log says, and
+    /// the last batches of producers and the markers of transactions can be unknown.
+    pub fn has_reliable_state(&self) -> bool {
+        !self.shared.lacks_state()
+    }
+
+    /// Returns true if the records of a hole can change that state. A snapshot covers the earlier ones.
+    pub fn hides_state(&self, hole: &Range<Offset>) -> bool {
+        hole.end.get() > self.shared.hidden_from.load(Ordering::Acquire)
     }
 }
 
