@@ -22,9 +22,11 @@ fn emptied(machine: &Machine) -> Machine {
 /// had before.
 async fn with_topic_on_two() -> (Vec<Machine>, Vec<u8>) {
     let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    // The third must have all of that journal, or the second would never vote for it.
+    sleep(Duration::from_secs(2)).await;
+    let older = read(&machines[1], JOURNAL);
     machines[2].kill(nodes.remove(2)).await;
     wait_for_controller(&nodes).await;
-    let older = read(&machines[1], JOURNAL);
     nodes[0].cluster.propose(topic("kept")).await.unwrap();
     join_all(machines.iter_mut().zip(nodes).map(|(machine, node)| machine.kill(node))).await;
     (machines, older)
@@ -88,6 +90,7 @@ async fn an_old_witness_does_not_limit_what_a_damaged_journal_has_lost() {
 #[tokio::test(start_paused = true)]
 async fn the_witness_of_a_shutdown_survives_a_power_loss() {
     let (mut machines, older) = with_topic_on_two().await;
+    assert_eq!(machines[1].disk.synced(Path::new(WITNESS)), Some(read(&machines[1], WITNESS)));
     machines[1].disk = machines[1].disk.restart(Crash::Power);
     FileFault::Older.apply(&machines[1].disk, JOURNAL, &older);
     expect_wait_for_the_first(&machines, "a power loss after the shutdown").await;
